@@ -1,8 +1,8 @@
 """What happens to a cluster while clients use it: a mix of faults that changes every few seconds.
 
 A mix has one fault or several: nodes are taken away in one of the ways of `node_losses`, packets
-between them get lost, clocks jump, partitions move. One in four is none at all: what was wrong
-before shows when everything is well again. After the last one everything is given back.
+between them get lost or are late, clocks jump, partitions move. One in four is none at all: what
+was wrong before shows when everything is well again. After the last one everything is given back.
 """
 
 import contextlib
@@ -18,6 +18,8 @@ from kit.network import CLIENTS
 NOTHING_SHARE = 0.25
 STEP_S = (0.5, 4)
 LOSS_PERCENT = (5, 40)
+# Less than the load needs, and waits on both sides of the time after which others lead.
+KILOBITS_PER_SECOND, DELAY_MS_MAX = (50, 500), (100, 1500)
 # A record from more than an hour ahead would be refused, as Kafka does.
 JUMP_S_MAX = 3_000
 DECISION_LIMIT_S, MOVE_LIMIT_S = 2, 60
@@ -71,7 +73,24 @@ def every_link():
 SHAPES = (alone, bridge, deaf, mute, one_way, ring, apart, without_clients)
 
 
-class NodeFaults:
+class Faults:
+    """A kind of them."""
+
+    # For each disk that had to be replaced, why.
+    new_disks = ()
+
+    def begin(self, rng):
+        """Its name and what it does, or None when it can do nothing now."""
+        raise NotImplementedError
+
+    def end(self):
+        """The mix is over, whether this kind was in it or not."""
+
+    def settle(self):
+        """The last mix is over."""
+
+
+class NodeFaults(Faults):
     """Nodes that are gone for a while: one of them half of the time, else some or all."""
 
     def __init__(self, losses, cluster):
@@ -107,7 +126,7 @@ class NodeFaults:
             self.returning.result()
 
 
-class LinkFaults:
+class LinkFaults(Faults):
     """Packets between nodes get lost: all of them on some links, or some on all links."""
 
     def __init__(self, network, shapes, is_lossy):
@@ -125,11 +144,25 @@ class LinkFaults:
     def end(self):
         self.network.lose([])
 
-    def settle(self):
-        pass
+
+class DelayFaults(Faults):
+    """Some nodes or all hear late what the others say."""
+
+    def __init__(self, network):
+        self.network, self.delays = network, contextlib.ExitStack()
+
+    def begin(self, rng):
+        nodes = sorted(rng.sample(NODE_IDS, rng.choice(NODE_IDS)))
+        rate, wait_ms = rng.randint(*KILOBITS_PER_SECOND), rng.randint(*DELAY_MS_MAX)
+        for node in nodes:
+            self.delays.enter_context(self.network.delayed(node, rate, wait_ms))
+        return "delay", f"up to {wait_ms} ms at {rate} kbit/s to nodes {', '.join(map(str, nodes))}"
+
+    def end(self):
+        self.delays.close()
 
 
-class ClockFaults:
+class ClockFaults(Faults):
     """Wall clocks that jump, and jump back."""
 
     def __init__(self, clocks):
@@ -145,11 +178,8 @@ class ClockFaults:
         for node in NODE_IDS:
             self.clocks.set(node, 0)
 
-    def settle(self):
-        pass
 
-
-class MoveFaults:
+class MoveFaults(Faults):
     """Partitions get other replicas, more or fewer, while everybody uses them."""
 
     def __init__(self, cluster, topic, partitions):
@@ -170,9 +200,6 @@ class MoveFaults:
                 return "move", f"partition {partition} to nodes {', '.join(map(str, nodes))}"
         return None
 
-    def end(self):
-        pass
-
     def settle(self):
         """All nodes have everything in the end."""
         for partition in range(self.partitions):
@@ -191,7 +218,8 @@ class Rotation:
         try:
             while time.monotonic() < deadline:
                 self._change()
-                time.sleep(self.rng.uniform(*STEP_S))
+                left_s = max(deadline - time.monotonic(), STEP_S[0])
+                time.sleep(min(self.rng.uniform(*STEP_S), left_s))
         finally:
             # A frozen disk, for one, would stop the end of everything else.
             self._end()
@@ -206,7 +234,8 @@ class Rotation:
     def _change(self):
         self._end()
         chosen = []
-        if self.kinds and self.rng.random() >= NOTHING_SHARE:
+        # No run is without faults, however short it is.
+        if self.kinds and (not self.notes or self.rng.random() >= NOTHING_SHARE):
             chosen = self.rng.sample(self.kinds, self.rng.randint(1, len(self.kinds)))
         begun = [told for one in chosen if (told := one.begin(self.rng))]
         for name, told in begun or [("nothing", "")]:
@@ -214,6 +243,14 @@ class Rotation:
 
     def _note(self, name, told):
         self.notes.append({"time": time.monotonic_ns(), "f": name, "value": told})
+
+    def new_disks(self):
+        return [why for kind in self.kinds for why in kind.new_disks]
+
+    def told(self):
+        """For people, also of a run that has come to no history."""
+        lines = [f"{note['time'] / 1e9:.3f} {note['f']} {note['value']}\n" for note in self.notes]
+        return "".join(lines + [f"a new disk after: {why}\n" for why in self.new_disks()])
 
     def counts(self):
         """How often each fault happened."""

@@ -3,12 +3,9 @@
 import json
 
 from kit import commands
+from kit.procedures import command
 
 TOPIC = "orders"
-
-
-def command(cluster, *words, code=0):
-    return commands.output(cluster.binary, *words, address=cluster.address, code=code)
 
 
 def status(cluster):

@@ -13,8 +13,8 @@ LIBRARIES = {
     "highwater": "Highwater's own client",
 }
 HEAD = (
-    "scenario", "runs", "faults", "operations", "acknowledged", "unknown", "read", "longest lag",
-    "anomalies", "failed runs",
+    "scenario", "runs", "faults", "new disks", "operations", "acknowledged", "unknown", "read",
+    "longest lag", "anomalies", "failed runs",
 )
 TEXT = """\
 # Chaos with real processes
@@ -27,6 +27,10 @@ for what a log that keeps its promises never shows. It wrote this page after a l
 {table}
 
 * *faults*: how often something was taken away.
+* *new disks*: how often a node was refused at its start, with the reason, and got an empty disk
+  under load as [cluster.md](cluster.md) says under "A lost disk". In `replace` that has to follow
+  every fault. In `damage` it may follow damage of superblock, vote, `cluster.toml` or metadata log;
+  every other file has to be repaired.
 * *acknowledged*: records that a producer was told the offset of. *unknown*: those that it gave up;
   they may be there or not. *read*: records that consumers were given, all of them together.
 * *longest lag*: from when a record was known to be there to the beginning of a poll that did not
@@ -40,7 +44,8 @@ for what a log that keeps its promises never shows. It wrote this page after a l
 
 A mix of faults lasts half a second to four seconds, and one in four is none. Then everything is
 given back, the cluster has to be whole, all records are read once more, and the replicas on the
-three disks are compared.
+three disks are compared. In `damage` the node is restarted and scrubbed before that. An old image
+is one from before the node's last start. Packets are late in the queue of a narrow cable (tbf).
 
 {faults}
 
@@ -48,7 +53,7 @@ three disks are compared.
 
 Three idempotent producers with `acks=all`, a consumer that is assigned all partitions, two members
 of a group, and whoever reads everything in the end. Each writes down what it begins, and what it is
-told.
+told. Beside other libraries Java's has one of the six, another one with each seed.
 
 {clients}
 
@@ -92,7 +97,7 @@ def summed(results, field):
 
 
 def row(name, results):
-    figures = ("operations", "acknowledged", "unknown", "read")
+    figures = ("new_disks", "operations", "acknowledged", "unknown", "read")
     return (
         name, len(results), sum(summed(results, "faults").values()),
         *(sum(getattr(result, figure) for result in results) for figure in figures),

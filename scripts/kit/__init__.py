@@ -5,6 +5,8 @@ Brokers, started and ended:
     highwater       a Highwater under test, and starts that must be refused
     apache_kafka    an Apache Kafka to compare with
     commands        the command line of the binary, `log verify` among it
+    procedures      what an operator does to a cluster: a node more, a new disk, a scrub
+    topic           a topic of a cluster: who leads it, who is in sync, and waits for that
     numbered_lines  a load whose records tell what is missing
     operations      the HTTP endpoint of a node: metrics, health
 

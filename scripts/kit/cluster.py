@@ -129,11 +129,12 @@ class Cluster(Nodes):
         self.format_node = format_nodes(binary, directories, places)
         super().__init__(directory, places)
 
-    def begin(self, node, place, data_dir):
+    def begin(self, node, place, data_dir, cores=None):
         rack = [f"rack={self.racks[node - 1]}"] if self.racks else []
         return Highwater(
-            self.binary, data_dir, sets=[*self.sets, *rack], cores=self.cores, port=place.port,
-            host=place.host, words=("--node-id", node),
+            self.binary, data_dir, sets=[*self.sets, *rack], cores=cores or self.cores,
+            port=place.port, host=place.host, words=("--node-id", node),
+            environment={"HIGHWATER_OPS_LISTEN": f"{place.host}:0"},
             command=(*place.prefix, self.binary) if place.prefix else (),
         )
 

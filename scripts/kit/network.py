@@ -2,8 +2,8 @@
 
 A node has two cables: one to clients, which reach it on 10.X.Y.N port 9092, and one to the other
 nodes. On both of them packets can get lost, all or some, each direction for itself. That closes no
-connection: nothing arrives any more, as when a switch dies. Needs root, and the network namespaces
-and nftables of Linux.
+connection: nothing arrives any more, as when a switch dies. Those from other nodes can be late as
+well. Needs root, and the network namespaces, nftables and tbf of Linux.
 """
 
 import contextlib
@@ -21,6 +21,8 @@ CLIENT_PORT, PEER_PORT = 9092, 9093
 CLIENTS = "clients"
 # Of the 256 addresses the upper half is for what nodes say to each other.
 CLIENTS_HOST, PEERS_OFFSET = 126, 128
+# One packet passes a narrow cable at once.
+BURST_BYTES = 1600
 
 
 class Network:
@@ -106,6 +108,18 @@ class Network:
             some = f"numgen random mod 100 < {percent} " if percent < 100 else ""
             rules.append(f"add rule inet loss input ip saddr {self.subnet}.{host} {some}drop")
         run("ip", "netns", "exec", f"{self.name}n{node}", "nft", "; ".join(rules))
+
+    @contextlib.contextmanager
+    def delayed(self, node, kilobits_per_second, wait_ms_max):
+        """What other nodes send to this one queues in front of a narrow cable; what would wait
+        longer is lost. Not every kernel has netem, which delays without narrowing."""
+        cable = ("dev", f"{self.peers}{node}", "root")
+        queue = f"tbf rate {kilobits_per_second}kbit burst {BURST_BYTES} latency {wait_ms_max}ms"
+        run("tc", "qdisc", "add", *cable, *queue.split())
+        try:
+            yield
+        finally:
+            run("tc", "qdisc", "del", *cable)
 
     def links_of(self, nodes):
         """Those between each of these nodes and every other one, in both directions."""

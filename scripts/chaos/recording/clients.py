@@ -5,7 +5,7 @@ import subprocess
 
 from histories import files
 from histories.logs import FAULTS, highest_offsets
-from recording.programs import PROGRAMS
+from recording.programs import PROGRAMS, by_turns
 
 # Longer than any record waits for its outcome.
 END_S = 90
@@ -26,8 +26,8 @@ class Clients:
     def __init__(self, directory, roles, programs, seed, options):
         self.directory, self.seed, self.options = directory, seed, options
         self.processes, self.started = len(roles) + 1, {}
-        for number, role in enumerate(roles, seed):
-            self._start(role, programs[number % len(programs)])
+        for role, program in zip(roles, by_turns(programs, len(roles), seed), strict=True):
+            self._start(role, program)
         self.idle = [self._path(process) for process in range(len(roles))]
 
     def _path(self, process, ending="jsonl"):

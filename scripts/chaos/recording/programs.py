@@ -7,10 +7,15 @@ from pathlib import Path
 from kit import apache_kafka, binary, environments, packages
 
 HERE = Path(__file__).resolve().parent
-JAVA_LIBRARIES = packages.CACHE / "apache-kafka" / "lib" / "*"
+JAVA_LIBRARIES = packages.CACHE / "apache-kafka" / "lib"
+# With all of them it would spend a second on setting up a log.
+JARS = ("kafka-clients-*.jar", "slf4j-api-*.jar")
 JAVA_CLASSES = packages.CACHE / "recording" / "classes"
-# Several of them run beside a cluster on a small machine.
-JAVA_OPTIONS = ("-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
+# It runs for seconds, beside a cluster on a small machine.
+JAVA_OPTIONS = (
+    "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
+    "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote",
+)
 
 
 def librdkafka():
@@ -20,14 +25,15 @@ def librdkafka():
 def java():
     apache_kafka.fetch()
     source = HERE / "JavaClient.java"
+    jars = ":".join(str(jar) for name in JARS for jar in JAVA_LIBRARIES.glob(name))
 
     def build():
         shutil.rmtree(JAVA_CLASSES, ignore_errors=True)
-        words = ["-Xlint:all", "-Werror", "-d", JAVA_CLASSES, "-cp", JAVA_LIBRARIES, source]
+        words = ["-Xlint:all", "-Werror", "-d", JAVA_CLASSES, "-cp", jars, source]
         packages.run(["javac", *words])
 
     packages.stamped("recording", packages.digest_of(source.read_text(encoding="utf-8")), build)
-    return ["java", *JAVA_OPTIONS, "-cp", f"{JAVA_CLASSES}:{JAVA_LIBRARIES}", "JavaClient"]
+    return ["java", *JAVA_OPTIONS, "-cp", f"{JAVA_CLASSES}:{jars}", "JavaClient"]
 
 
 def highwater():
@@ -41,3 +47,13 @@ PROGRAMS = {
     "librdkafka": functools.cache(librdkafka), "java": functools.cache(java),
     "highwater": functools.cache(highwater),
 }
+
+
+def by_turns(names, count, seed):
+    """The programs of so many clients. A JVM costs as much as all the others: beside them there is
+    one, in another place with each seed."""
+    cheap = [name for name in names if name != "java"] or names
+    chosen = [cheap[number % len(cheap)] for number in range(seed, seed + count)]
+    if "java" in names:
+        chosen[seed % count] = "java"
+    return chosen

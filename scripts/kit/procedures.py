@@ -1,0 +1,70 @@
+"""What docs/cluster.md tells an operator to do, done to a `Cluster` that runs."""
+
+import shutil
+
+from kit import commands, operations
+from kit.cluster import NODES, Place, host_of
+from kit.waiting import until
+
+FOURTH = NODES + 1
+LIMIT_S, LOOK_AGAIN_S = 60, 0.2
+
+
+def command(cluster, *words, code=0):
+    return commands.output(cluster.binary, *words, address=cluster.address, code=code)
+
+
+def wait_until_whole(cluster):
+    """Every node is there, and has caught up."""
+
+    def status():
+        return commands.run(cluster.binary, "cluster", "status", address=cluster.address)
+
+    def what():
+        return f"the cluster is whole again\n{status().stdout}"
+
+    until(lambda: status().returncode == 0, what, LIMIT_S, LOOK_AGAIN_S)
+
+
+def restart(cluster, node):
+    """One step of a rolling restart."""
+    cluster[node].stop()
+    cluster.start_again([node])
+    wait_until_whole(cluster)
+
+
+def fourth_node(cluster, **options):
+    """Joins with an empty disk beside three nodes on loopback addresses; the caller ends it."""
+    host, port = host_of(FOURTH), cluster[1].port
+    place = Place(host, port, f"{host}:{port + 1}")
+    data_dir = cluster.data_dirs[0].with_name(str(FOURTH))
+    shutil.rmtree(data_dir, ignore_errors=True)
+    cluster.format_node(data_dir, FOURTH, place.peer_address)
+    return cluster.begin(FOURTH, place, data_dir, **options)
+
+
+def replace_disk(cluster, node):
+    """Of one of three nodes, which has ended and whose data directory is gone."""
+    command(cluster, "cluster", "drain", node, "--fewer-replicas")
+    command(cluster, "cluster", "remove", node)
+    cluster.format_node(cluster[node].data_dir, node)
+    cluster.start_again([node])
+    command(cluster, "partition", "balance", "--replication-factor", NODES)
+    wait_until_whole(cluster)
+
+
+def metric(cluster, node, name):
+    values, _ = operations.samples(operations.get(cluster[node], "/metrics"))
+    return operations.total(values, f"highwater_{name}")
+
+
+def scrub(cluster, node):
+    """A node of one core reads everything; returns when what is damaged is repaired."""
+
+    def wait(holds, name, what):
+        until(lambda: holds(metric(cluster, node, name)), what, LIMIT_S, LOOK_AGAIN_S)
+
+    passes = metric(cluster, node, "scrub_passes_total")
+    command(cluster, "log", "scrub", "--broker", node)
+    wait(lambda now: now > passes, "scrub_passes_total", f"node {node} has read everything")
+    wait(lambda now: now == 0, "partitions_with_holes", f"node {node} is repaired")
