@@ -13,6 +13,7 @@ from aiokafka.errors import for_code
 
 from checks import END, START, Config, Listed, Partition, equal
 from group_checks import Group
+from kit.cluster import NODES
 
 
 def raise_for(code):
@@ -24,14 +25,16 @@ class AdminRequests:
     """A mixin: it needs the `admin` client, the `prefix`, `wait_for` and `consumer`."""
 
     def create(self, name, partitions=1, **configs):
-        """Creates a topic, one replica each, and returns its full name."""
+        """Creates a topic, and returns its full name."""
         topic = f"{self.prefix}-{name}"
         configs = {key.replace("_", "."): value for key, value in configs.items()}
         self.create_named(topic, partitions, configs)
         return topic
 
     def create_named(self, name, partitions=1, configs=None):
-        new = NewTopic(name, partitions, 1, topic_configs=configs or {})
+        # It cannot leave the number of replicas to the broker.
+        replicas = min(len(self.brokers()), NODES)
+        new = NewTopic(name, partitions, replicas, topic_configs=configs or {})
         answer = self.wait_for(self.admin.create_topics([new]))
         for _, code, *_ in answer.topic_errors:
             raise_for(code)

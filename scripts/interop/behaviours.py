@@ -90,7 +90,7 @@ LIMITS |= {
     ("aiokafka", "delete-group"): "no DeleteGroups (admin/client.py)",
 }
 
-# What no group shows whose coordinator and members lose their connections meanwhile (--kill).
+# What no group shows whose coordinator and members lose their connections (--kill, --change).
 QUIET = ("group-cooperative", "group-static")
 
 # The subset for CI (--quick): one behaviour of each kind.

@@ -1,12 +1,11 @@
 """The broker under test, started on fresh directories and stopped as an operator does.
 
-It is one node, or a cluster of three whose topics have three replicas; nodes of a cluster may be
-killed in turn while clients work. Start and stop are checks of their own: it must say `ready` in
-time, and end with exit code 0 on SIGTERM.
+It is one node, or a cluster of three whose topics have three replicas; a cluster may have one of
+the `disturbances` while clients work. Start and stop are checks of their own: it must say `ready`
+in time, and end with exit code 0 on SIGTERM.
 """
 
 import contextlib
-import threading
 import time
 
 from kit import machine
@@ -17,9 +16,6 @@ from kit.highwater import Highwater
 # most of a run there; `apache-kafka` leaves it out in the same way.
 SETTINGS = ("group_initial_rebalance_delay_ms=0",)
 LOG_LINES_TOLD = 40
-# A node that was killed stays away for a moment, and the next one follows when it is back for some
-# time: a cluster outlives the loss of one node, not of two.
-AWAY_S, BETWEEN_KILLS_S = 0.5, 4
 
 
 class TimelyHighwater(Highwater):
@@ -38,35 +34,6 @@ class OneNode:
 
     def said(self, lines):
         return self.server.output.tail(lines)
-
-
-class Killings:
-    """Kills the nodes of a cluster in turn and starts them again, until it is left."""
-
-    def __init__(self, cluster):
-        self.cluster, self.count, self.failure = cluster, 0, None
-        self.ending = threading.Event()
-        self.thread = threading.Thread(target=self._run)
-
-    def _run(self):
-        nodes = list(self.cluster.nodes.values())
-        try:
-            while not self.ending.wait(BETWEEN_KILLS_S):
-                node = nodes[self.count % len(nodes)]
-                node.kill()
-                self.count += 1
-                time.sleep(AWAY_S)
-                node.start_again()
-        except (AssertionError, OSError, RuntimeError) as failure:
-            self.failure = f"after {self.count} kills: {failure}"
-
-    def __enter__(self):
-        self.thread.start()
-        return self
-
-    def __exit__(self, *_):
-        self.ending.set()
-        self.thread.join()
 
 
 class Broker:
@@ -106,13 +73,13 @@ class Broker:
         return why is None
 
     @contextlib.contextmanager
-    def killed_in_turn(self):
-        """Meanwhile the nodes of a cluster are killed. That none fails to come back is a check."""
+    def disturbed(self, kind):
+        """Meanwhile that happens to the cluster. That no step of it fails is a check."""
         began = time.monotonic()
-        with Killings(self.nodes) as killings:
+        with kind(self.nodes) as rounds:
             yield
-        status, note = "fail" if killings.failure else "ok", f"{killings.count} nodes were killed"
-        self.report.add("broker", "killed", status, elapsed_ms(began), killings.failure or note)
+        status, note = "fail" if rounds.failure else "ok", f"{rounds.count} {kind.COUNTED}"
+        self.report.add("broker", kind.NAME, status, elapsed_ms(began), rounds.failure or note)
 
     def stop(self):
         """SIGTERM; anything but exit code 0 in time is a failure."""

@@ -25,6 +25,7 @@ import log_verify
 from behaviours import BEHAVIOURS, CLIENTS, LIMITS, LOG_VERIFY, NAMES, QUICK, QUIET, owed_by
 from broker import Broker
 from checks import LARGE_RECORD_BYTES
+from disturbances import Changes, Killings
 from kit import packages
 from kit.environments import CONFLUENT, PURE_PYTHON
 
@@ -34,9 +35,9 @@ CHECK_LIMIT_S = 60
 # All checks of one client; a healthy one needs about a minute. The matrix as a whole is bounded
 # by this times the number of clients, and each is started again after a check that hung.
 CLIENT_LIMIT_S = 300
-# While nodes are killed a call may fail, as with any cluster: most clients leave it to the program
-# to ask for topics and groups again, and a producer without idempotence sends records twice.
-TRIES_WHILE_KILLED = 4
+# While nodes come and go a call may fail, as with any cluster: most clients leave it to the
+# program to ask for topics and groups again, and a producer without idempotence doubles records.
+TRIES_WHILE_DISTURBED = 4
 
 
 def options():
@@ -54,8 +55,14 @@ def options():
         "--cluster", action="store_true",
         help="start three nodes, so that every topic has three replicas",
     )
-    parser.add_argument(
-        "--kill", action="store_true", help="kill the nodes of the cluster in turn meanwhile"
+    meanwhile = parser.add_mutually_exclusive_group()
+    meanwhile.add_argument(
+        "--kill", dest="disturbance", action="store_const", const=Killings,
+        help="kill the nodes of the cluster in turn meanwhile",
+    )
+    meanwhile.add_argument(
+        "--change", dest="disturbance", action="store_const", const=Changes,
+        help="meanwhile a node joins and leaves, partitions move, and nodes are restarted",
     )
     parser.add_argument("--clients", default=",".join(CLIENTS), help="default: %(default)s")
     subset = parser.add_mutually_exclusive_group()
@@ -64,11 +71,11 @@ def options():
     parser.add_argument("--peer", default="highwater", choices=("highwater", "kafka"))
     parser.add_argument("--json", action="store_true", help="one JSON document on stdout")
     chosen = parser.parse_args()
-    if chosen.kill and not chosen.cluster or chosen.cluster and not chosen.start:
-        parser.error("--kill needs --cluster, and that needs --start")
+    if chosen.disturbance and not chosen.cluster or chosen.cluster and not chosen.start:
+        parser.error("--kill and --change need --cluster, and that needs --start")
     chosen.clients = chosen.clients.split(",")
     every = QUICK if chosen.quick else NAMES
-    every = [name for name in every if name not in QUIET] if chosen.kill else every
+    every = [name for name in every if name not in QUIET] if chosen.disturbance else every
     chosen.only = chosen.only.split(",") if chosen.only else list(every)
     for name, known in ((chosen.clients, CLIENTS), (chosen.only, NAMES)):
         unknown = sorted(set(name) - set(known))
@@ -282,7 +289,7 @@ def run_again_until_passed(client, bootstrap, prefix, checks, report):
     """Every check by itself, and a few times if need be. What failed is told each time."""
     began, starts = time.monotonic(), itertools.count(1)
     for check in checks:
-        for attempt in range(1, TRIES_WHILE_KILLED + 1):
+        for attempt in range(1, TRIES_WHILE_DISTURBED + 1):
             trial, name = Trial(report.as_json), f"{prefix}-{client}-{next(starts)}"
             try:
                 why = run_once(client, bootstrap, name, [check], time.monotonic(), trial)
@@ -290,7 +297,7 @@ def run_again_until_passed(client, bootstrap, prefix, checks, report):
                 why = str(error)
             result = {"client": client, "check": check, "status": "fail", "ms": 0, "note": why}
             result = (trial.results or [result])[0]
-            if result["status"] != "fail" or attempt == TRIES_WHILE_KILLED:
+            if result["status"] != "fail" or attempt == TRIES_WHILE_DISTURBED:
                 report.add(**result)
                 break
             report.say(f"again  {client:<12} {check:<20} {result['ms']:>6} ms  {result['note']}")
@@ -351,7 +358,7 @@ def test(bootstrap, chosen, prefix, report):
         checks = [name for name in owed_by(client, chosen.peer) if name in chosen.only]
         report.say(f"client {number} of {len(chosen.clients)}: {client}, {len(checks)} checks")
         if checks:
-            run = run_again_until_passed if chosen.kill else run_client
+            run = run_again_until_passed if chosen.disturbance else run_client
             run(client, bootstrap, prefix, checks, report)
 
 
@@ -377,7 +384,8 @@ def main():
             os.environ["KEEP_TOPICS"] = "1"
         with Broker(Path(chosen.start), report, is_cluster=chosen.cluster) as broker:
             if broker.start():
-                with broker.killed_in_turn() if chosen.kill else contextlib.nullcontext():
+                kind = chosen.disturbance
+                with broker.disturbed(kind) if kind else contextlib.nullcontext():
                     test(broker.bootstrap, chosen, prefix, report)
                 broker.stop()
                 if is_verified:

@@ -1,43 +1,29 @@
-"""What Kafka's own tools say of three nodes is right: while all are there, when one was
-killed, and when it is back. Started by `scripts/interop/cluster-tools`.
+"""Kafka's own tools describe a cluster rightly and change it, while records are produced and nodes
+are killed, join, restart and leave. In the end every record is there once, and the replicas on the
+disks are equal batch by batch, which stands for kafka-replica-verification.
+
+Started by `scripts/interop/cluster-tools`.
 """
 
 import json
 import re
+import shutil
 import sys
 
 import install
-from kit import binary, checks, machine
+import replicas
+from cluster_calls import Tools, wait
+from cluster_load import TOPIC, check_records
+from kit import binary, checks, machine, procedures
 from kit.cluster import NODES, Cluster
 from kit.numbered_lines import NumberedLines
-from kit.waiting import until
+from kit.procedures import FOURTH
 from side import Side
-from step import File, Step
 
-LIMIT_S = 60
-TOPIC, PARTITIONS, LINES = "orders", 6, 3000
-PARTITION = re.compile(r"Partition: (\d+)\s+Leader: (\S+)\s+Replicas: (\S+)\s+Isr: (\S*)")
-
-
-class Tools:
-    """The tools, and what they print."""
-
-    def __init__(self, side):
-        self.side = side
-
-    def say(self, command, code=0):
-        result = self.side.do(Step(command, command))
-        assert result.code == code, f"{command}: exit code {result.code}: {result.out}{result.err}"
-        return result.out
-
-    def partitions(self, *options):
-        """{partition: (leader, replicas, in sync)}, as kafka-topics describes them."""
-        said = self.say(" ".join(["topics --describe --topic", TOPIC, *options]))
-        found = {}
-        for partition, leader, replicas, in_sync in PARTITION.findall(said):
-            lists = (sorted(map(int, ids.split(",")) if ids else ()) for ids in (replicas, in_sync))
-            found[int(partition)] = (leader, *lists)
-        return found
+PARTITIONS, LINES = 6, 3000
+EVERYONE = list(range(1, NODES + 1))
+SLOWLY, QUICKLY = "--execute --throttle 1", "--execute --additional --throttle 100000000"
+FEATURE, OLDEST, NEWEST = "cluster.version", 2, 3
 
 
 def check_described(tools, there):
@@ -47,18 +33,15 @@ def check_described(tools, there):
     def is_described():
         found = tools.partitions()
         return len(found) == PARTITIONS and all(
-            leader in leaders and replicas == [1, 2, 3] and in_sync == there
-            for leader, replicas, in_sync in found.values()
+            leader in leaders and nodes == EVERYONE and in_sync == there
+            for leader, nodes, in_sync in found.values()
         )
 
-    until(is_described, f"kafka-topics shows nodes {there} in sync, and as leaders", LIMIT_S)
+    wait(is_described, f"kafka-topics shows nodes {there} in sync, and as leaders")
 
 
-def check(tools, cluster):
-    created = f"topics --create --topic {TOPIC} --partitions {PARTITIONS} --replication-factor 3"
-    tools.say(created)
-    everyone = list(range(1, NODES + 1))
-    check_described(tools, everyone)
+def check_killed(tools, cluster):
+    check_described(tools, EVERYONE)
     assert len({leader for leader, *_ in tools.partitions().values()}) == NODES, "all nodes lead"
     assert not tools.partitions("--under-replicated-partitions")
     versions = tools.say("broker-api-versions")
@@ -74,82 +57,134 @@ def check(tools, cluster):
     print("  node 2 killed: others lead, and every partition is under-replicated")
 
     cluster.start_again([2])
-    check_described(tools, everyone)
+    check_described(tools, EVERYONE)
     assert not tools.partitions("--under-replicated-partitions")
     print("  node 2 back: everything is in sync")
 
-    check_quorum(tools, everyone)
-    print("  who keeps the metadata is described")
 
-    check_moved(tools)
-    print("  partitions moved, and led by their preferred replicas")
-
-    check_throttled(tools, cluster)
-    print("  a throttled partition moves when the rate lets it, and the tool lifts the throttle")
-
-
-def check_throttled(tools, cluster):
-    """At a byte a second nothing has moved before the rate is another one."""
-    rates = [f"{side}.replication.throttled.rate" for side in ("leader", "follower")]
-    with NumberedLines(cluster, TOPIC) as load:
-        until(lambda: load.lines > LINES, "lines are written")
-    plan = {"version": 1, "partitions": [{"topic": TOPIC, "partition": 1, "replicas": [2, 3]}]}
-    tools.side.do(File("slow.json", json.dumps(plan).replace("{", "{{").replace("}", "}}")))
-    plan_file = "--reassignment-json-file {dir}/slow.json"
-    tools.say(f"reassign-partitions {plan_file} --execute --throttle 1")
-    with NumberedLines(cluster, TOPIC) as load:
-        until(lambda: load.lines > LINES, "lines are written")
-    said = tools.say(f"reassign-partitions {plan_file} --verify")
-    assert "still in progress" in said, said
-    tools.say(f"reassign-partitions {plan_file} --execute --additional --throttle 100000000")
-
-    def has_moved():
-        return "is completed" in tools.say(f"reassign-partitions {plan_file} --verify")
-
-    until(has_moved, "the partition moves at another rate", LIMIT_S)
-    for node in cluster.nodes:
-        told = tools.say(f"configs --describe --entity-type brokers --entity-name {node}")
-        assert not any(rate in told for rate in rates), f"node {node} is throttled: {told}"
-
-
-def check_quorum(tools, everyone):
+def check_quorum(tools, voters):
     """kafka-metadata-quorum knows the voters, their leader, and that none lags behind."""
-    status = dict(re.findall(r"(\w+):\s+(.+)", tools.say("metadata-quorum describe --status")))
-    assert int(status["LeaderId"]) in everyone and status["MaxFollowerLag"] == "0", status
-    assert sorted(voter["id"] for voter in json.loads(status["CurrentVoters"])) == everyone, status
+    status = {}
+
+    def is_described():
+        status.update(re.findall(r"(\w+):\s+(.+)", tools.say("metadata-quorum describe --status")))
+        found = sorted(voter["id"] for voter in json.loads(status["CurrentVoters"]))
+        return found == voters and status["MaxFollowerLag"] == "0"
+
+    wait(is_described, lambda: f"nodes {voters} have all metadata: {status}")
+    assert int(status["LeaderId"]) in voters, status
     rows = tools.say("metadata-quorum describe --replication").splitlines()[1:]
-    roles = {int(row.split()[0]): row.split()[-1] for row in rows}
-    assert sorted(roles) == everyone, rows
+    roles = {int(row.split()[0]): row.split()[-1] for row in rows if "Observer" not in row}
+    assert sorted(roles) == voters, rows
     assert sorted(roles.values()) == ["Follower", "Follower", "Leader"], rows
 
 
-def check_moved(tools):
+def check_moved(tools, wanted, options="--execute"):
     """Partitions go where kafka-reassign-partitions wants them, and their first replicas lead."""
-    wanted = {0: [3, 1], 1: [2], 2: [1, 3, 2]}
-    moves = [
-        {"topic": TOPIC, "partition": partition, "replicas": replicas}
-        for partition, replicas in wanted.items()
-    ]
-    plan = json.dumps({"version": 1, "partitions": moves})
-    tools.side.do(File("plan.json", plan.replace("{", "{{").replace("}", "}}")))
-    plan_file = "--reassignment-json-file {dir}/plan.json"
-    tools.say(f"reassign-partitions {plan_file} --execute")
-
-    def has_moved():
-        said = tools.say(f"reassign-partitions {plan_file} --verify")
-        return said.count("is completed") == len(wanted)
-
-    until(has_moved, "kafka-reassign-partitions finds its moves completed", LIMIT_S)
+    tools.reassign(wanted, options)
+    tools.wait_until_moved(wanted)
     tools.say("leader-election --election-type preferred --all-topic-partitions")
 
     def are_led():
         found = tools.partitions()
         return all(
-            found[partition] == (str(replicas[0]), sorted(replicas), sorted(replicas))
-            for partition, replicas in wanted.items()
+            found[partition] == (str(nodes[0]), sorted(nodes), sorted(nodes))
+            for partition, nodes in wanted.items()
         )
 
-    until(are_led, "kafka-topics shows the new replicas, led by the first of each", LIMIT_S)
+    wait(are_led, f"kafka-topics shows the new replicas, led by the first of each: {wanted}")
+
+
+def check_throttled(tools, cluster, load):
+    """At a byte a second nothing has moved before the rate is another one."""
+    wanted, written = {1: [2, 3]}, load.lines
+    tools.reassign(wanted, SLOWLY)
+    wait(lambda: load.lines > written + LINES, "lines are written")
+    said = tools.reassign(wanted, "--verify")
+    assert "still in progress" in said, said
+    assert f"{TOPIC}-1: " in tools.say("reassign-partitions --list")
+    check_moved(tools, wanted, QUICKLY)
+    for node in cluster.nodes:
+        told = tools.say(f"configs --describe --entity-type brokers --entity-name {node}")
+        assert "replication.throttled.rate" not in told, f"node {node} is throttled: {told}"
+    print("  a throttled partition moves when the rate lets it, and the tool lifts the throttle")
+
+
+def unregister(tools, cluster, node, server):
+    # For the topics that the cluster has for itself.
+    procedures.command(cluster, "cluster", "drain", node)
+    server.stop()
+    tools.say(f"cluster unregister --id {node}")
+
+
+def check_nodes_change(tools, cluster):
+    """A fourth node takes the place of the third one, and gives it back."""
+    others = [1, 2, FOURTH]
+    check_moved(tools, dict.fromkeys(range(PARTITIONS), EVERYONE))
+    with procedures.fourth_node(cluster) as fourth:
+        wanted = tools.proposal(others)
+        tools.reassign(wanted, SLOWLY)
+        for node in EVERYONE:
+            procedures.restart(cluster, node)
+            check_quorum(tools, EVERYONE)
+        check_moved(tools, wanted, QUICKLY)
+        print("  node 4 joined: moves to it outlast a rolling restart, and the quorum is described")
+
+        unregister(tools, cluster, 3, cluster[3])
+        check_quorum(tools, others)
+        print("  node 3 unregistered: node 4 keeps the metadata in its place")
+
+        shutil.rmtree(cluster[3].data_dir)
+        cluster.format_node(cluster[3].data_dir, 3)
+        cluster.start_again([3])
+        check_moved(tools, tools.proposal(EVERYONE))
+        unregister(tools, cluster, FOURTH, fourth)
+    check_quorum(tools, EVERYONE)
+    print("  node 3 joined with an empty disk, and node 4 left")
+
+
+def check_features(tools):
+    wanted = (
+        rf"Feature: {FEATURE}\s+SupportedMinVersion: {OLDEST}\s+SupportedMaxVersion: {NEWEST}\s+"
+        rf"FinalizedVersionLevel: {NEWEST}\s"
+    )
+    said = tools.say("features describe")
+    assert re.search(wanted, said), f"kafka-features describes {said!r}"
+    said = tools.say(f"features downgrade --feature {FEATURE}={OLDEST}", code=1)
+    assert f"Could not downgrade {FEATURE} to {OLDEST}" in said, said
+    assert "UPDATE_FEATURES" not in said, f"the request is not served: {said}"
+    said = tools.say("features describe")
+    assert re.search(wanted, said), f"after a downgrade that was refused: {said!r}"
+    print(f"  {FEATURE} is {NEWEST}, and a downgrade is refused")
+
+
+def check_log_dirs(tools, cluster):
+    """AlterReplicaLogDirs: a node has one directory."""
+    wanted, own = {0: EVERYONE}, list(map(str, cluster.data_dirs))
+    tools.reassign(wanted, "--execute", log_dirs=own)
+    tools.wait_until_moved(wanted)
+    said = tools.reassign(wanted, "--verify", log_dirs=own)
+    assert said.count("completed successfully") == NODES, said
+    said = tools.reassign(wanted, "--execute", code=1, log_dirs=["/elsewhere", *own[1:]])
+    assert "LogDirNotFoundException" in said, said
+    print("  a plan may name the directory of each node, and no other")
+
+
+def check(tools, cluster):
+    tools.say(f"topics --create --topic {TOPIC} --partitions {PARTITIONS} --replication-factor 3")
+    with NumberedLines(cluster, TOPIC) as load:
+        check_killed(tools, cluster)
+        check_moved(tools, {0: [3, 1], 1: [2], 2: [1, 3, 2]})
+        print("  partitions moved, and led by their preferred replicas")
+        check_throttled(tools, cluster, load)
+        check_nodes_change(tools, cluster)
+    check_records(cluster, load)
+    replicas.wait_until_equal(cluster, TOPIC)
+    print(f"  each of {load.lines:,} records is there once, and the replicas are equal")
+    check_features(tools)
+    check_log_dirs(tools, cluster)
+    cluster.stop()
+    replicas.compare(cluster, TOPIC, PARTITIONS)
 
 
 def main():
