@@ -289,6 +289,23 @@ fn nothing_is_written_to_a_file_that_is_another_segment() {
     check_whole(&mut world, log, &peer);
 }
 
+/// What broke: the repair of the segment in front of it went on over its offsets, and it kept its name.
+#[test]
+fn a_foreign_file_is_moved_aside_though_no_repair_needs_its_name() {
+    let (mut world, _, peer) = whole();
+    let paths = segments(&world);
+    let other = world.disk.image()[&paths[3]].clone();
+    world.disk.remove(&paths[0]).expect("it is there");
+    world
+        .disk
+        .damage(&paths[1], |bytes| bytes.clone_from(&other));
+    let log = restart(&mut world, Keep::All);
+    repair(&mut world, log, &peer, 200);
+    let aside = format!("{}.superseded", paths[1]);
+    assert!(world.disk.image().get(&aside) == Some(&other));
+    check_whole(&mut world, log, &peer);
+}
+
 #[test]
 fn what_no_replica_has_stops_the_log_until_one_has_it() {
     let (mut world, _, peer) = whole();
@@ -316,7 +333,7 @@ fn damage(world: &mut World, path: &str, prng: &mut Prng) {
         return;
     };
     let at = prng.below(last as u64 + 1) as usize;
-    match prng.below(7) {
+    match prng.below(9) {
         0..3 => world
             .disk
             .damage(path, |bytes| bytes[at] ^= 1 << prng.below(8)),
@@ -328,17 +345,22 @@ fn damage(world: &mut World, path: &str, prng: &mut Prng) {
             .disk
             .damage(path, |bytes| bytes.truncate(at - at % BLOCK)),
         5 => world.disk.damage(path, Vec::clear),
+        6..8 => {
+            let paths = segments(world);
+            let other = &image[&paths[prng.below(paths.len() as u64) as usize]];
+            world.disk.damage(path, |bytes| bytes.clone_from(other));
+        }
         _ => world.disk.remove(path).expect("it is there"),
     }
 }
 
 #[test]
 fn any_damage_is_repaired_whenever_the_power_fails() {
-    for seed in 0..100 {
+    for seed in 0..2000 {
         let mut prng = Prng::new(seed);
         let (mut world, _, peer) = whole();
         let paths = segments(&world);
-        for _ in 0..1 + prng.below(2) {
+        for _ in 0..1 + prng.below(4) {
             let path = &paths[prng.below(paths.len() as u64) as usize];
             damage(&mut world, path, &mut prng);
         }

@@ -142,7 +142,7 @@ pub struct PendingFetch {
     pub has_deadline: bool,
     /// The number under which it waits for partitions of this core, if it does.
     pub watch: u64,
-    /// Its answer was due and waited for a position all the same; once is enough.
+    /// Its answer was due and waits for a position all the same, until a later deadline.
     pub waited_for_position: bool,
     /// Cores that watch partitions for this fetch.
     pub watching: Vec<CoreId>,
@@ -199,18 +199,17 @@ impl PendingFetch {
 
     /// Whether there is nothing to answer yet because a position is being looked up. A disk read
     /// takes less time than a client that has to come again, so that an answer that is due waits for
-    /// it as well.
+    /// it as well, however often the reads of others wake it.
     pub fn waits_for_position(&mut self, now: Now) -> bool {
         if self.reads.iter().any(PartitionRead::carries)
             || !self.reads.iter().any(|read| read.locating)
         {
             return false;
         }
-        if self.last_round {
+        if self.last_round && !std::mem::replace(&mut self.waited_for_position, true) {
             self.deadline_ns = now.plus_ms(POSITION_WAIT_MS);
             self.has_deadline = false;
-            return !std::mem::replace(&mut self.waited_for_position, true);
         }
-        true
+        !self.last_round || !now.reached(self.deadline_ns)
     }
 }

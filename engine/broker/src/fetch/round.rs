@@ -381,7 +381,9 @@ impl Fetches {
     /// The node stops: whoever waits for records is answered.
     pub fn stop(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
         while let Some(Reverse((_, key))) = self.deadlines.pop() {
-            if self.pending.get_mut(key).is_some() {
+            if let Some(fetch) = self.pending.get_mut(key) {
+                // No position is waited for any more.
+                (fetch.waited_for_position, fetch.deadline_ns) = (true, 0);
                 self.complete_early(core, now, key, out);
             }
         }

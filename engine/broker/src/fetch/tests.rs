@@ -220,6 +220,26 @@ fn a_cold_fetch_begins_with_the_batch_asked_for() {
     assert!(node.cores[0].file_bytes > 0, "they were cold");
 }
 
+/// What broke: it was answered without records when the read of another consumer ended before its own.
+#[test]
+fn a_fetch_that_is_due_waits_for_its_own_read_whatever_wakes_it() {
+    let mut node = TestNode::with_cache(1, &[("orders", 1)], 64 << 10);
+    for _ in 0..400 {
+        node.append("orders", 0, &batch(300));
+    }
+    node.hold_disk(0);
+    let consumers = [22, 150].map(|offset| {
+        let id = node.connect(0);
+        node.fetch(0, id, &Ask::of(&[(0, offset)]));
+        node.settle();
+        id
+    });
+    node.pass_ms(WAIT_MS as u64);
+    while node.release_one(0) {}
+    let bytes = consumers.map(|id| node.fetched(0, id)[0].bytes());
+    assert_eq!(bytes, [378 * 361, 250 * 361]);
+}
+
 impl TestNode {
     /// Core 0 takes turns while its log is looked at, when all records are too old. The others stand still.
     fn expire_records_of_core_0(&mut self) {

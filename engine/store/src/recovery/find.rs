@@ -2,8 +2,8 @@
 //! batches, and which of two with the same claim is the segment.
 //!
 //! A file is removed here only when it is blank. One whose header block contradicts its name, or
-//! belongs to another partition, is set aside: it stays where it is and is no part of the log, so
-//! that the offsets of its name are a hole where they were acknowledged.
+//! belongs to another partition, is set aside: it is no part of the log, so that the offsets of its name
+//! are a hole where they were acknowledged. It keeps that name, unless other replicas will fill the hole.
 
 use highwater_base::disk::{DirectoryEntry, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
@@ -11,6 +11,7 @@ use highwater_base::{BatchHeader, Epoch, Offset};
 
 use super::walk::{Found, Trust, Walk};
 use super::{RecoverError, at};
+use crate::Quorum;
 use crate::batch_scan::BatchScan;
 use crate::segment::{
     FileName, HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, segment_path,
@@ -73,7 +74,10 @@ impl Walk<'_> {
                 return Ok(None);
             }
             Identity::Misplaced => {
-                self.report.set_aside.push(path);
+                match self.log.ends.quorum() {
+                    Quorum::OfOne => self.report.set_aside.push(path),
+                    Quorum::OfSeveral => self.supersede(&path)?,
+                }
                 return Ok(None);
             }
         };
@@ -191,6 +195,11 @@ impl Walk<'_> {
         if !holds.map_err(at(path))? {
             return self.boot.remove(path).map_err(at(path));
         }
+        self.supersede(path)
+    }
+
+    /// Keeps a file under a name that no segment has.
+    fn supersede(&mut self, path: &str) -> Result<(), RecoverError> {
         let aside = format!("{path}.superseded");
         self.boot.rename(path, &aside).map_err(at(path))?;
         self.report.set_aside.push(aside);
