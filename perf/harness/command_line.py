@@ -8,7 +8,9 @@ from pathlib import Path
 
 from kit.binary import target_dir
 
-from . import consume, durable, footprint, isolation, omission, peers_command, replicated, report
+from . import (
+    cluster_command, consume, durable, footprint, isolation, omission, peers_command, report,
+)
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
 
@@ -54,6 +56,7 @@ examples:
 """
 # Descriptors that are no connections, on either side.
 DESCRIPTORS_BESIDE = 500
+ROUNDS = 3
 
 
 def parse(arguments):
@@ -91,12 +94,11 @@ def parse(arguments):
     peers_command.add_options(beside_kafka)
     in_cluster = commands.add_parser(
         "cluster",
-        help="hold three replicas against one",
-        description=replicated.HELP,
+        help="three nodes: replicas, failover, restarts, catching up",
+        description=cluster_command.HELP,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    in_cluster.add_argument("--kafka", action="store_true",
-                            help="beside three nodes of Apache Kafka, too")
+    cluster_command.add_options(in_cluster)
     omitting = commands.add_parser(
         "omission",
         help="prove that the load generator omits nothing",
@@ -104,22 +106,23 @@ def parse(arguments):
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     omission.add_options(omitting)
-    for command in (floor, beside_kafka, in_cluster, omitting):
+    for command in (floor, beside_kafka, omitting):
         add_common(command)
     add_common(isolated, rounds=5)
+    add_common(in_cluster, rounds=None)
     options = parser.parse_args(arguments)
     if options.binary and not options.no_build:
         parser.error("--binary measures what is there: give --no-build too")
-    if options.rounds < 1:
+    if options.rounds is not None and options.rounds < 1:
         parser.error(f"--rounds is {options.rounds}; allowed is 1 or more")
     return options
 
 
-def add_common(command, rounds=3):
+def add_common(command, rounds=ROUNDS):
     """Options of every measurement."""
     command.add_argument("--json", action="store_true", help="print one JSON object, no table")
     command.add_argument("--rounds", type=int, default=rounds, metavar="N",
-                         help=f"rounds (default {rounds})")
+                         help=f"rounds (default {rounds or 'what suits each part'})")
     command.add_argument("--quick", action="store_true",
                          help="short windows and little data: a smoke test, not a measurement")
     command.add_argument("--idle", choices=["sleep", "adaptive", "spin"], default="adaptive",
@@ -140,12 +143,13 @@ def make_bench(options):
     binaries = target_dir() / "release"
     broker = options.binary.resolve() if options.binary else binaries / "highwater"
     floor = broker.with_name("highwater-floor")
+    rounds = options.rounds or ROUNDS
     bench = Bench(
         floor=floor if floor.is_file() else binaries / "highwater-floor",
         broker=broker,
         # A directory of our own: it is deleted at the end, and --work-dir may hold other things.
         work=(options.work_dir or target_dir()).resolve() / "highwater-perf-floor",
-        rounds=min(options.rounds, 2) if options.quick else options.rounds,
+        rounds=min(rounds, 2) if options.quick else rounds,
         seconds=2.0 if options.quick else 5.0,
         fill_bytes=(256 if options.quick else 1024) << 20,
         partitions=20_000,
@@ -189,8 +193,8 @@ def judge(bench, options):
         lines, failures = measure_isolation(bench, options)
         keys, head = report.ISOLATION_KEYS, report.ISOLATION_HEAD
     elif options.command == "cluster":
-        lines, failures = replicated.measure_cluster(bench, options.kafka), []
-        keys, head = replicated.KEYS, replicated.HEAD
+        lines, failures = cluster_command.measure(bench, options)
+        keys, head = cluster_command.KEYS, cluster_command.HEAD
     else:
         lines, failures = measure(bench, options.only or list(MEASURES))
         keys, head = report.KEYS, report.HEAD

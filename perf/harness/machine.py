@@ -149,6 +149,8 @@ class Noise:
 
     def describe(self):
         """One sentence for the report."""
+        if not self.kept_shares:
+            return "what others used of the CPU meanwhile was not watched"
         loud = [share for share in self.kept_shares if share > QUIET_BUSY_MAX]
         text = f"{len(self.kept_shares)} measurements, {self.repeated} repeated for noise"
         if not loud:

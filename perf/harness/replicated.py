@@ -14,21 +14,6 @@ from .bench import Line, at_least, at_most, median
 from .load_generator import PRODUCE, LoadGenerator, series_of
 from .machine import say
 
-HELP = """\
-Holds a partition with three replicas against one with a single one, in a cluster of three nodes.
-
-Records of 1 KiB, acks=all: one in flight, then 1,024 on 4 connections. Bytes between the nodes are
-counted on their own wires, with all headers. Needs root, for network namespaces. With --kafka three
-nodes of Apache Kafka take turns with them, once with a sync for every record: at a fixed rate, for
-which the yardstick of `perf/run floor` shows what one disk takes, and at ascending ones up to the
-knee, the highest with p99 below 200 ms. No more than 200,000 a second are tried.
-Missed targets do not change the exit code; it is 1 only when something could not be measured.
-
-examples:
-  perf/run cluster                        three rounds: about two minutes
-  perf/run cluster --kafka                beside Apache Kafka: ten minutes
-  perf/run cluster --quick                a smoke test
-"""
 RECORD_BYTES = 1024
 SINGLE = ("--connections", 1, "--closed-loop")
 # Without a warm-up: every record that is on the wire is in the report.
@@ -48,8 +33,6 @@ WIRE_RATIO_MAX = 1.03
 KEYS = ["cluster_p50_ratio", "cluster_p99_ratio", "cluster_rate_ratio", "cluster_wire_ratio",
         "cluster_kafka_p99_ratio", "cluster_kafka_unsynced_p99_ratio", "cluster_floor_p99_ratio",
         "cluster_kafka_knee_ratio", "cluster_kafka_unsynced_knee_ratio"]
-HEAD = ["measured", "unit", "one replica, or Kafka (min..max)", "three replicas (min..max)",
-        "value", "target", "met"]
 
 
 def measure_cluster(bench, with_kafka):

@@ -52,8 +52,8 @@ def row(line):
 
 
 def table(lines, failures, noise, head=HEAD):
-    """The whole report as text."""
-    rows = [head] + [row(line) for line in lines]
+    """The whole report as text; a line that does not say what it is, is for scripts only."""
+    rows = [head] + [row(line) for line in lines if line.what]
     widths = [max(len(cells[column]) for cells in rows) for column in range(len(head))]
     text = []
     for index, cells in enumerate(rows):

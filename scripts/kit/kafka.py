@@ -6,6 +6,7 @@ it; `..._body` is for callers that send it themselves.
 """
 
 import struct
+from collections import namedtuple
 
 from kit.encoding import Reader, compact_string, string, unsigned_varint
 from kit.protocol import Api, Error
@@ -16,6 +17,9 @@ EARLIEST, LATEST = -2, -1
 PRODUCE_VERSION, FETCH_VERSION, LIST_OFFSETS_VERSION = 8, 11, 2
 CREATE_TOPICS_VERSION, DELETE_TOPICS_VERSION = 4, 3
 NO_SESSION = -1
+
+# Of a partition, by the ids of nodes; the leader is -1 where there is none.
+Placement = namedtuple("Placement", "leader replicas in_sync")
 
 
 def api_versions(connection):
@@ -62,8 +66,25 @@ def broker_count(connection):
     return Reader(connection.call(Api.METADATA, 1, struct.pack(">i", 0))).number("i")
 
 
+def quorum_leader(connection):
+    """Who leads the metadata, by DescribeQuorum 0; as its controller Kafka names any broker."""
+    body = b"\0\2" + compact_string("__cluster_metadata") + b"\2" + bytes(4) + b"\0\0\0"
+    answer = Reader(connection.call(Api.DESCRIBE_QUORUM, 0, body), 1)
+    error = answer.number("hx")
+    assert error == 0, f"DescribeQuorum: error {error}"
+    answer.compact_binary()
+    _, error, leader = answer.numbers("xihi")
+    assert error == 0 and leader >= 0, f"DescribeQuorum: error {error}, leader {leader}"
+    return leader
+
+
 def leaders(connection, topic):
-    """{partition: id of its leader, -1 for none} by Metadata 4; creates no topic."""
+    """{partition: id of its leader, -1 for none}"""
+    return {partition: one.leader for partition, one in placements(connection, topic).items()}
+
+
+def placements(connection, topic):
+    """{partition: its `Placement`} by Metadata 4; creates no topic."""
     body = struct.pack(">i", 1) + string(topic) + b"\0"
     answer = Reader(connection.call(Api.METADATA, 4, body), 4)
     for _ in range(answer.number("i")):
@@ -81,9 +102,8 @@ def leaders(connection, topic):
     found = {}
     for _ in range(answer.numbers("xi")[0]):
         _, partition, leader = answer.numbers("hii")
-        found[partition] = leader
-        for _ in ("replicas", "in sync"):
-            answer.take(4 * answer.number("i"))
+        replicas = answer.numbers("i" * answer.number("i"))
+        found[partition] = Placement(leader, replicas, answer.numbers("i" * answer.number("i")))
     return found
 
 
@@ -149,6 +169,20 @@ def produce(connection, topic, batch, partition=0):
     return parse_produce(connection.call(Api.PRODUCE, PRODUCE_VERSION, body))[1:]
 
 
+def produce_errors(connection, topic, batches):
+    """{partition: error} for {partition: batch}"""
+    body = produce_many_body(topic, batches)
+    answer = Reader(connection.call(Api.PRODUCE, PRODUCE_VERSION, body), 4)
+    answer.string()
+    errors = {}
+    for _ in range(answer.number("i")):
+        partition, error, *_, refused_records = answer.numbers("ihqqqi")
+        assert refused_records == 0, f"records of partition {partition} are refused: error {error}"
+        answer.string()
+        errors[partition] = error
+    return errors
+
+
 # Reading.
 
 
@@ -207,6 +241,14 @@ def list_offsets_body(topic, partitions, timestamp):
     """By version 2, which has a byte more than version 1: the isolation level."""
     body = struct.pack(">ibi", -1, 0, 1) + string(topic) + struct.pack(">i", len(partitions))
     return body + b"".join(struct.pack(">iq", one, timestamp) for one in partitions)
+
+
+def list_offsets_errors(connection, topic, partitions):
+    """{partition: error} to the question where they end."""
+    body = list_offsets_body(topic, partitions, LATEST)
+    answer = Reader(connection.call(Api.LIST_OFFSETS, LIST_OFFSETS_VERSION, body), 8)
+    answer.string()
+    return dict(answer.numbers("ihqq")[:2] for _ in range(answer.number("i")))
 
 
 def list_offset_answer(connection, topic, partition, timestamp):
