@@ -107,6 +107,7 @@ fn peer_frames(corpus: &Path) -> Result<()> {
         replica: me,
         position: Position::default(),
         vouches: true,
+        has_damaged_tail: false,
     };
     let mut frames: [Frame; 7] = Default::default();
     frames[0].report(&Report::Register(registration));

@@ -151,7 +151,8 @@ class Directory:
 
     def read_vote(self, content, _):
         vote, at = content.read("vote", 0)
-        content.elements(vote["voter_count"], "voter", at)
+        _, at = content.elements(vote["voter_count"], "voter", at)
+        content.read("last start", at)
 
     def read_marks_ledger(self, content, parts):
         core = int(parts["core"])

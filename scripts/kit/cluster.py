@@ -36,15 +36,14 @@ def loopback_places(port):
 
 def format_nodes(binary, directories, places):
     """Makes empty directories those of the nodes 1, 2, ... of a new cluster; returns what does the
-    same with one more, given a directory, the node's id, and its address if it is another node."""
+    same again for one of them, given a directory and the node's id."""
     cluster_id = commands.output(binary, "cluster", "random-id").strip()
     voters = ",".join(f"{node}@{place.peer_address}" for node, place in enumerate(places, 1))
 
-    def format_node(directory, node, address=None):
+    def format_node(directory, node):
         commands.output(
             binary, "cluster", "format", "--data-dir", directory, "--node-id", node,
             "--cluster-id", cluster_id, "--voters", voters,
-            *(("--address", address) if address else ()),
         )
 
     for node, directory in enumerate(directories, 1):

@@ -1,5 +1,6 @@
 """What docs/cluster.md tells an operator to do, done to a `Cluster` that runs."""
 
+import json
 import shutil
 
 from kit import commands, operations
@@ -39,7 +40,8 @@ def fourth_node(cluster, **options):
     place = Place(host, port, f"{host}:{port + 1}")
     data_dir = cluster.data_dirs[0].with_name(str(FOURTH))
     shutil.rmtree(data_dir, ignore_errors=True)
-    cluster.format_node(data_dir, FOURTH, place.peer_address)
+    words = ("--data-dir", data_dir, "--node-id", FOURTH, "--address", place.peer_address)
+    command(cluster, "cluster", "join", *words)
     return cluster.begin(FOURTH, place, data_dir, **options)
 
 
@@ -51,6 +53,20 @@ def replace_disk(cluster, node):
     cluster.start_again([node])
     command(cluster, "partition", "balance", "--replication-factor", NODES)
     wait_until_whole(cluster)
+
+
+def place_topic(cluster, topic, nodes, *words):
+    """A new topic of one partition on these nodes."""
+    shape = ("--partitions", 1, "--replication-factor", len(nodes))
+    command(cluster, "topic", "create", topic, *shape, *words)
+    command(cluster, "partition", "move", topic, 0, "--to", ",".join(map(str, nodes)))
+
+
+def recover(cluster, topic):
+    """A topic that is about to have no leader goes on with what is left of it."""
+    words = ("partition", "recover", topic)
+    until(lambda: json.loads(command(cluster, *words, "--json"))["partitions"], "it has no leader")
+    command(cluster, *words, "--execute")
 
 
 def metric(cluster, node, name):

@@ -1,13 +1,15 @@
 //! `highwater cluster`, as far as it asks a broker.
 
 mod status;
+mod upgrade;
 
 use clap::Subcommand;
-use highwater_client::calls::{DescribeCluster, Target, UnregisterBroker};
+use highwater_client::calls::{DescribeCluster, DescribeVoters, Target, UnregisterBroker};
+use highwater_client::driver::on_tokio;
 use serde_json::json;
 
 use crate::CommandError;
-use crate::arguments::Common;
+use crate::arguments::{Common, Connect};
 use crate::output::{Lean, Table, print_either};
 use crate::partition::{self, Patience, plan};
 
@@ -15,6 +17,7 @@ use crate::partition::{self, Patience, plan};
 pub const HELP_CLUSTER: &str = "Examples:
   highwater cluster format --data-dir /var/lib/highwater --node-id 1 --cluster-id ID \\
       --voters 1@10.0.0.1:9093,2@10.0.0.2:9093,3@10.0.0.3:9093
+  highwater cluster join -b 10.0.0.1:9092 --data-dir /var/lib/highwater --node-id 4 --address 10.0.0.4:9093
   highwater cluster status -b 10.0.0.1:9092            who is there, who leads, what is missing
   highwater cluster drain 4                            move everything away from node 4
   highwater cluster describe --json";
@@ -55,6 +58,18 @@ pub enum ClusterCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// End a rolling upgrade: when every node runs the new release, the cluster begins to use what is
+    /// new in it. Until then any node can go back to the release before; afterwards none can.
+    #[command(after_help = "Examples:
+  highwater cluster upgrade --dry-run              the version that it has, and the one that it can have
+  highwater cluster upgrade")]
+    Upgrade {
+        #[command(flatten)]
+        common: Common,
+        /// Only look whether it can be done.
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Take a node off the list that has left for good: it was drained, and is stopped.
     #[command(after_help = "Examples:
   highwater cluster drain 4                        then stop it
@@ -70,6 +85,7 @@ pub enum ClusterCommand {
 pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
     match command {
         ClusterCommand::Describe { common } => describe(common).await,
+        ClusterCommand::Upgrade { common, dry_run } => upgrade::run(common, dry_run).await,
         ClusterCommand::Status { common } => status::run(common).await,
         ClusterCommand::Remove { common, node } => {
             let client = common.connect.connect().await?;
@@ -92,6 +108,37 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
                 plan::drain(&places, &racks, node, fewer_replicas).map_err(CommandError::Failed)?;
             partition::carry_out(&client, &common, moves, patience, dry_run).await
         }
+    }
+}
+
+/// What a node has to know of a cluster to join it.
+#[derive(Debug)]
+pub struct RunningCluster {
+    pub id: String,
+    /// The ids that are taken.
+    pub nodes: Vec<i32>,
+    /// See [`DescribeVoters`].
+    pub voters: Vec<(i32, String, u16)>,
+}
+
+impl RunningCluster {
+    /// Asks one of its brokers.
+    ///
+    /// # Errors
+    /// None answers, in a sentence.
+    pub fn ask(connect: &Connect) -> Result<RunningCluster, String> {
+        let asked = on_tokio::block_on(async {
+            let client = connect.connect().await?;
+            let cluster = client.call(Target::Any, &DescribeCluster).await?;
+            Ok(RunningCluster {
+                id: cluster.cluster_id,
+                nodes: cluster.brokers.iter().map(|it| it.id).collect(),
+                voters: client.call(Target::Any, &DescribeVoters).await?,
+            })
+        });
+        asked
+            .map_err(|error| error.to_string())?
+            .map_err(|error: CommandError| error.to_string())
     }
 }
 

@@ -31,7 +31,7 @@ use clap::Subcommand;
 use highwater_client::ClientError;
 use highwater_client::driver::on_tokio;
 
-pub use cluster::{ClusterCommand, HELP_CLUSTER};
+pub use cluster::{ClusterCommand, HELP_CLUSTER, RunningCluster};
 pub use scrub::ScrubArguments;
 
 /// Closes the help of the whole program: the first steps, and what holds for every command.

@@ -1,12 +1,15 @@
 //! `highwater partition`: where partitions are, and moving them to other brokers while they are used.
 
 pub(crate) mod plan;
+mod recover;
 mod throttle;
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use highwater_base::ErrorCode;
+use highwater_client::ClientError;
 use highwater_client::calls::{
     DescribeCluster, ElectPreferredLeaders, FetchMetadata, ListReassignments, OngoingReassignment,
     ReassignPartitions, Reassignment, Target,
@@ -61,6 +64,12 @@ pub enum PartitionCommand {
         #[command(flatten)]
         common: Common,
     },
+    /// Give partitions a leader that cannot elect one, because too many of their replicas are lost. It may
+    /// lose acknowledged records (an unclean election), and says so first.
+    #[command(after_help = "Examples:
+  highwater partition recover                      which have no leader, and what you would decide
+  highwater partition recover orders 0 --execute")]
+    Recover(recover::RecoverArguments),
     /// Spread all replicas evenly over the brokers, as after one was added. Moves no more than it must.
     #[command(after_help = "Examples:
   highwater partition balance --dry-run            what would move
@@ -118,6 +127,7 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             topic,
             partition,
         } => cancel(common, topic, partition).await,
+        PartitionCommand::Recover(arguments) => recover::run(arguments).await,
         PartitionCommand::Moves { common } => list(common).await,
         PartitionCommand::ElectLeaders { common } => elect_leaders(common).await,
         PartitionCommand::Balance {
@@ -267,8 +277,15 @@ async fn move_all(
 async fn reassign(client: &Client, partitions: Vec<Reassignment>) -> Result<(), CommandError> {
     let call = ReassignPartitions { partitions };
     let results = client.call(Target::Controller, &call).await?;
-    results.into_iter().collect::<Result<Vec<()>, _>>()?;
-    Ok(())
+    // Of several partitions that were there when their moves were planned, some may be deleted since.
+    let is_planned = results.len() > 1;
+    let is_deleted = |error: &ClientError| {
+        is_planned && error.code() == Some(ErrorCode::UnknownTopicOrPartition)
+    };
+    let mut refusals = results.into_iter().filter_map(Result::err);
+    refusals
+        .find(|error| !is_deleted(error))
+        .map_or(Ok(()), |error| Err(error.into()))
 }
 
 /// On a terminal, a line that is written over.

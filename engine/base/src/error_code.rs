@@ -49,6 +49,7 @@ error_codes! {
         "this broker is not the leader of this topic-partition",
         "NOT_LEADER_OR_FOLLOWER";
     RequestTimedOut = 7, "the request timed out", "REQUEST_TIMED_OUT";
+    ReplicaNotAvailable = 9, "the broker has no replica of the partition", "REPLICA_NOT_AVAILABLE";
     MessageTooLarge = 10,
         "the record batch is larger than max.message.bytes allows",
         "MESSAGE_TOO_LARGE";
@@ -169,6 +170,7 @@ error_codes! {
         "there are commits to the offset that are not settled, ask again",
         "UNSTABLE_OFFSET_COMMIT";
     ThrottlingQuotaExceeded = 89, "the quota is exceeded", "THROTTLING_QUOTA_EXCEEDED";
+    InvalidUpdateVersion = 95, "the feature cannot have this version", "INVALID_UPDATE_VERSION";
     UnknownTopicId = 100, "this server does not host this topic id", "UNKNOWN_TOPIC_ID";
     BrokerIdNotRegistered = 102,
         "no broker with this id is registered",

@@ -167,6 +167,16 @@ impl fmt::Display for CoreId {
     }
 }
 
+/// What a replica has in a range of committed offsets, in few bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Digest {
+    /// Where its first batch begins, and where its last one ends.
+    pub from: Offset,
+    pub to: Offset,
+    /// CRC32C, chained over the base offset, the epoch and the CRC of each batch.
+    pub checksum: u32,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

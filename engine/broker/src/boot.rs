@@ -38,7 +38,8 @@ use crate::scrubbing;
 use crate::shard::{Shard, ShardParts};
 
 /// What helps when the metadata log is damaged.
-const REMEDY: &str = "restore the data directory from a backup, or move it away to start empty";
+const REMEDY: &str = "restore the data directory from a backup, or move it away to start empty; for a node \
+     of a cluster see \"A lost disk\" in docs/cluster.md instead";
 
 /// Says what became of data that no topic has.
 fn report_moved(moved: &Moved) {
@@ -393,8 +394,8 @@ impl BootFacts<'_> {
             .map_err(|error| format!("the metadata log cannot be recovered: {error}; {REMEDY}"))?;
         if !report.holes.is_empty() && !mutant("B10") {
             return Err(format!(
-                "the metadata log is damaged at offsets {:?}; {REMEDY}",
-                report.holes
+                "the metadata log is damaged at offsets {}; {REMEDY}",
+                partitions::ranges(&report.holes)
             ));
         }
         if self.cluster.is_none() {

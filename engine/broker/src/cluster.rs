@@ -8,33 +8,37 @@
 //! The replicator knows the protocol between nodes. Here is what a broker makes of it: which logs take
 //! records (`leading`), how the metadata log is read and written (`metadata`), who decides on changes of it
 //! (`calls`), how its log stays short (`snapshots`), how fast replicas are filled (`throttles`), what is
-//! said of damage that other nodes mend (`repair`), and how clients see the cluster (`view`,
+//! said of damage that other nodes mend (`repair`), what is known of other nodes (`nodes`), how this one
+//! stops (`leaving`), what an unclean election does (`unclean`), and how clients see the cluster (`view`,
 //! `awaited_leaders`, `hints`).
 
 pub(crate) mod awaited_leaders;
 mod calls;
 pub mod hints;
 mod leading;
+pub(crate) mod leaving;
 pub mod metadata;
 mod moving;
+mod nodes;
 mod quorum;
 mod repair;
 mod snapshots;
 pub mod start;
 mod throttles;
+mod unclean;
 pub mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::mutants::mutant;
-use highwater_base::{Now, Timestamp};
+use highwater_base::{Epoch, NodeId, Now, Timestamp};
 use highwater_cluster::Standing;
 use highwater_meta::Topic;
 use highwater_meta::change::Change;
 use highwater_meta::image::is_internal;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
 use highwater_replica::Partition;
-use highwater_replicator::{Effect, Mail, Replicator, Step};
+use highwater_replicator::{Ailment, Effect, Mail, Replicator, Step};
 use highwater_store::{LogId, Quorum, Store};
 
 use crate::cluster::metadata::MetadataReplica;
@@ -117,6 +121,13 @@ impl Member {
     }
 }
 
+fn report_ailment(ailment: Option<Ailment>) {
+    match ailment.map(Ailment::words) {
+        Some(because) => tracing::warn!(because, "this node asks others to lead in its place"),
+        None => tracing::info!("this node is fit to lead again"),
+    }
+}
+
 impl Shard {
     /// Whether a connection is one to another node.
     pub(crate) fn is_of_peer(&self, connection: ConnectionId) -> bool {
@@ -132,7 +143,7 @@ impl Shard {
         out: &mut Outbox<Message>,
         ask: impl FnOnce(&mut Replicator, &mut Step<'_, Message>) -> R,
     ) -> Option<R> {
-        if !matches!(self.stop, Stop::Serving | Stop::Leaving(_)) {
+        if !matches!(self.stop, Stop::Serving | Stop::Leaving(..)) {
             return None;
         }
         let member = self.member.as_mut()?;
@@ -204,7 +215,10 @@ impl Shard {
         match effect {
             Effect::Store(event) => self.heed_event(now, event, out),
             Effect::Leads(log, _) => self.begin_to_lead(now, log, out),
-            Effect::Resigns(log, _) | Effect::Pauses(log, _) => self.cease_to_lead(now, log, out),
+            Effect::Pauses(log, _) => self.pause_leading(now, log, out),
+            Effect::Resigns(log, _) => self.cease_to_lead(now, log, out),
+            Effect::Down(nodes) => self.core.cluster_view().down = nodes,
+            Effect::Ails(ailment) => report_ailment(ailment),
             Effect::Confirmed(log) => {
                 if let Tenant::Offsets(partition) = self.core.logs[log].tenant {
                     self.groups.confirmed(&mut self.core, now, partition, out);
@@ -280,6 +294,7 @@ impl Shard {
             for (partition, log) in opened {
                 let vouches = !self.core.logs[log].is_unvouched;
                 self.become_replica(now, topic.partition(partition), (log, vouches), out);
+                self.follow_move(now, now.wall_ms, topic.partition(partition), out);
             }
         }
         self.follow_metadata(now, out);
@@ -367,6 +382,13 @@ impl Shard {
         assignment.map(|it| it.replicas().count())
     }
 
+    /// Who leads a partition and in which epoch, by the same.
+    #[must_use]
+    pub fn leader_of(&self, partition: Partition) -> Option<(NodeId, Epoch)> {
+        let assignment = self.core.image.cluster.partition(partition)?;
+        Some((assignment.leader?.node, assignment.epoch))
+    }
+
     /// The partitions that have a replica on this core.
     #[must_use]
     pub fn replicated_logs(&self) -> Vec<(Partition, LogId)> {
@@ -402,22 +424,13 @@ impl Shard {
         )
     }
 
-    /// Whether clients still depend on a log that is led here.
-    pub(crate) fn leads_any(&self) -> bool {
-        let entries = self.core.image.topics_by_name();
-        let entries = entries.filter_map(|topic| self.core.table.by_id(topic.id));
-        let mut logs = entries.flat_map(|entry| entry.local_logs());
-        logs.any(|(_, log)| self.core.check_leads(log).is_ok())
-    }
-
     /// Time has passed.
     pub(crate) fn tick_cluster(&mut self, now: Now, out: &mut Outbox<Message>) {
         if self.member.is_none() {
             return;
         }
         self.core.cluster_view().tick(now);
-        let is_fit = self.stop == Stop::Serving;
-        self.replicate(now, out, |replicator, step| replicator.tick(step, is_fit));
+        self.replicate(now, out, |replicator, step| replicator.tick(step));
         self.tick_metadata(now, out);
         self.look_at_arriving(now, out);
     }
@@ -453,13 +466,5 @@ impl Shard {
             let pending = PendingChange::Deletions(partitions.clone());
             self.request_change(now, pending, Change::DeleteRecords { partitions }, out);
         }
-    }
-
-    /// A node that is to stop lets others lead first, for as long as it is given.
-    pub(crate) fn leaves_until_ns(&self, now: Now) -> Option<u64> {
-        /// Others take over within an election.
-        const LEAVE_MS: u64 = 1_500;
-        let member = self.member.as_ref()?;
-        member.has_joined().then(|| now.plus_ms(LEAVE_MS))
     }
 }

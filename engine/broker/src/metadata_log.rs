@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use highwater_base::disk::DiskError;
 use highwater_base::{CoreId, ErrorCode, NodeId, Now, Offset, PartitionIndex, Timestamp};
-use highwater_cluster::Change as Decided;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion, Origin};
 use highwater_meta::controller::Step;
 use highwater_meta::image::{Effect, is_internal};
@@ -75,6 +74,11 @@ impl Shard {
         change: Change,
         out: &mut Outbox<Message>,
     ) {
+        if let Change::Finalize { version, .. } = change
+            && let Err(refused) = self.check_version(version)
+        {
+            return self.deliver_change(now, origin, vec![Err(refused)], out);
+        }
         if !self.decides() {
             return self.pass_on_change(now, origin, change, out);
         }
@@ -82,6 +86,14 @@ impl Shard {
             let quorum = Changed::Quorum(self.metadata_quorum(now));
             return self.deliver_change(now, origin, vec![Ok(quorum)], out);
         }
+        if let Change::ElectUncleanLeaders { partitions } = change {
+            let outcome = partitions
+                .into_iter()
+                .map(|it| self.elect_uncleanly(now, it, out))
+                .collect();
+            return self.deliver_change(now, origin, outcome, out);
+        }
+        self.note_unfit_nodes(now);
         if let Change::Unregister { broker } = change {
             self.release_metadata_voter(NodeId(broker));
         }
@@ -297,12 +309,7 @@ impl Shard {
             match self.core.image.apply_at(offset, record) {
                 Effect::None => {}
                 Effect::Cluster(record, change) => {
-                    self.replicate(now, out, |replicator, step| {
-                        replicator.applied(step, &record, change);
-                    });
-                    if let Some(Decided::Elected(at) | Decided::Reassigned(at)) = change {
-                        self.follow_move(now, decided_ms, at, out);
-                    }
+                    self.follow_decision(now, decided_ms, (&record, change), out)
                 }
                 Effect::Open { topic, from, to } => {
                     let topic = self.core.image.topic(topic).cloned();
@@ -333,9 +340,9 @@ impl Shard {
                     let topic = self.core.image.topic(topic).cloned();
                     let topic = topic.expect("the image has what it configures");
                     self.core.table.put(&self.core.image, &topic, &[]);
-                    self.reconfigure_partitions(&topic);
+                    self.reconfigure_partitions(now, &topic, out);
                 }
-                Effect::ReconfigureBroker => self.reconfigure_broker(),
+                Effect::ReconfigureBroker => self.reconfigure_broker(now, out),
                 Effect::DeleteRecords { partition, before } => {
                     let owner = self.core.owner_of(partition.0, partition.1.0);
                     if let Some(Owner::Here(log)) = owner {
@@ -505,11 +512,11 @@ impl Shard {
     }
 
     /// Topics follow the changed defaults, the store the changed expiration.
-    fn reconfigure_broker(&mut self) {
+    fn reconfigure_broker(&mut self, now: Now, out: &mut Outbox<Message>) {
         let topics: Vec<Topic> = self.core.image.topics_by_name().cloned().collect();
         for topic in &topics {
             self.core.table.put(&self.core.image, topic, &[]);
-            self.reconfigure_partitions(topic);
+            self.reconfigure_partitions(now, topic, out);
         }
         let from_file = self.core.node.config.producer_id_expiration_ms;
         let changed = self.core.image.producer_id_expiration_ms();
@@ -519,11 +526,14 @@ impl Shard {
         self.core.request_scrub();
     }
 
-    fn reconfigure_partitions(&mut self, topic: &Topic) {
+    fn reconfigure_partitions(&mut self, now: Now, topic: &Topic, out: &mut Outbox<Message>) {
         let entry = self.core.table.by_id(topic.id).cloned();
         let entry = entry.expect("the table has the topics of the image");
-        for (_, log) in entry.local_logs() {
+        for (partition, log) in entry.local_logs() {
             self.core.store.set_config(log, topic.config.log_config());
+            self.replicate(now, out, |replicator, step| {
+                replicator.reconfigured(step, topic.partition(partition))
+            });
         }
     }
 

@@ -176,6 +176,11 @@ impl PartitionTable {
         self.put_places(image, topic, std::iter::once((partition, place)));
     }
 
+    /// A partition of this core has no log until it is moved here again.
+    pub fn vacate(&mut self, image: &Image, topic: &Topic, partition: u32) {
+        self.put_places(image, topic, std::iter::once((partition, Place::OtherNode)));
+    }
+
     /// Takes a topic out and returns what was known of it.
     pub fn remove(&mut self, id: TopicId) -> Option<Arc<TopicEntry>> {
         let entry = self.by_id.remove(&id)?;

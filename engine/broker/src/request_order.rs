@@ -41,6 +41,7 @@ pub fn changed_by(api_key: ApiKey) -> Option<State> {
         | ApiKey::ElectLeaders
         | ApiKey::UnregisterBroker
         | ApiKey::AlterConfigs
+        | ApiKey::UpdateFeatures
         | ApiKey::IncrementalAlterConfigs
         | ApiKey::Metadata
         | ApiKey::FindCoordinator => Some(State::Topics),
@@ -57,6 +58,7 @@ pub fn changed_by(api_key: ApiKey) -> Option<State> {
         | ApiKey::DescribeGroups
         | ApiKey::ListGroups
         | ApiKey::ApiVersions
+        | ApiKey::AlterReplicaLogDirs
         | ApiKey::InitProducerId
         | ApiKey::DescribeQuorum
         | ApiKey::OffsetForLeaderEpoch
@@ -106,6 +108,8 @@ pub fn read_by(api_key: ApiKey) -> &'static [State] {
         | ApiKey::DescribeQuorum
         | ApiKey::UnregisterBroker
         | ApiKey::ListPartitionReassignments
+        | ApiKey::UpdateFeatures
+        | ApiKey::AlterReplicaLogDirs
         | ApiKey::DescribeTopicPartitions => &[State::Topics],
     }
 }

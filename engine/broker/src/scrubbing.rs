@@ -35,6 +35,7 @@ impl Core {
     /// What the scrubber of this core has done, and what was repaired.
     pub(crate) fn scrub_figures(&self, repaired: Repaired) -> ScrubFigures {
         let progress = self.store.scrub_progress();
+        let compared = self.store.compared();
         ScrubFigures {
             bytes: progress.bytes,
             holes: progress.holes,
@@ -44,6 +45,9 @@ impl Core {
             last_pass_began_seconds: (progress.last_pass_began_ms / 1000).max(0) as u64,
             repaired_batches: repaired.batches,
             repaired_bytes: repaired.bytes,
+            digests_equal: compared.equal,
+            digests_different: compared.different,
+            digests_skipped: compared.skipped,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The steps of a shard: every input of the reactor, of other cores and of the store, and what it leads
 //! to. What happens then is in the part or file named there.
 
+use std::net::SocketAddr;
+
 use highwater_base::disk::{DiskCompletion, DiskError, FileId};
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Now, Offset};
@@ -93,11 +95,11 @@ impl Service for Shard {
             let reason = "this node has not joined its cluster yet";
             return FrameVerdict::Close(CloseReason::new(reason));
         }
-        if !matches!(self.stop, Stop::Serving | Stop::Leaving(_)) {
+        if !matches!(self.stop, Stop::Serving | Stop::Leaving(..)) {
             // Answers under way still leave; then the sockets are shut.
             return FrameVerdict::Pause;
         }
-        if self.produces.backlog().is_full() && is_produce(frame) {
+        if (self.produces.backlog().is_full() || self.stop.holds_produces()) && is_produce(frame) {
             self.defer(connection);
             return FrameVerdict::Defer;
         }
@@ -114,6 +116,19 @@ impl Service for Shard {
             return FrameVerdict::Pause;
         }
         FrameVerdict::Continue
+    }
+
+    fn on_datagram(
+        &mut self,
+        now: Now,
+        _from: SocketAddr,
+        bytes: &[u8],
+        out: &mut Outbox<Message>,
+    ) {
+        self.core.meters.input(now);
+        self.replicate(now, out, |replicator, step| {
+            replicator.receive_datagram(step, bytes)
+        });
     }
 
     fn on_drained(&mut self, now: Now, connection: ConnectionId, _out: &mut Outbox<Message>) {
@@ -233,7 +248,7 @@ impl Service for Shard {
     fn next_deadline_ns(&self) -> Option<u64> {
         let leader = self.leader.as_ref();
         let stop = match self.stop {
-            Stop::By(at_ns) | Stop::Leaving(at_ns) => Some(at_ns),
+            Stop::By(at_ns) | Stop::Leaving(_, at_ns) => Some(at_ns),
             Stop::Serving | Stop::Flushing | Stop::Stopped => None,
         };
         let deadlines = [
@@ -262,15 +277,16 @@ impl Service for Shard {
         if !self.moving.is_empty() {
             self.move_connections(out);
         }
-        self.produces.end_turn(out);
         self.stop_if_settled(now, out);
+        if !self.stop.holds_produces() {
+            self.produces.end_turn(out);
+        }
     }
 
     fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Message>) {
         self.core.meters.input(now);
-        match self.leaves_until_ns(now) {
-            Some(until_ns) => self.stop = Stop::Leaving(until_ns),
-            None => self.flush(now, out),
+        if !self.begin_to_leave(now) {
+            self.flush(now, out);
         }
     }
 
@@ -292,28 +308,6 @@ impl Service for Shard {
 
 fn is_of_peer(info: &ConnectionInfo) -> bool {
     info.class == ConnectionClass::Peer
-}
-
-/// The log that an event is about.
-fn log_of(event: &StoreEvent) -> Option<LogId> {
-    match event {
-        StoreEvent::Advanced { log, .. }
-        | StoreEvent::Discarded { log, .. }
-        | StoreEvent::LogStart { log, .. }
-        | StoreEvent::Damaged { log, .. }
-        | StoreEvent::Repaired { log, .. }
-        | StoreEvent::NotRepaired { log, .. }
-        | StoreEvent::Located { log } => Some(*log),
-        StoreEvent::EpochBegun { .. }
-        | StoreEvent::Truncated { .. }
-        | StoreEvent::Quiet { .. }
-        | StoreEvent::LookupRead { .. }
-        | StoreEvent::DamagedHeader { .. }
-        | StoreEvent::StaysBehind { .. }
-        | StoreEvent::FileWritten { .. }
-        | StoreEvent::ShutdownComplete
-        | StoreEvent::Fatal { .. } => None,
-    }
 }
 
 fn is_produce(frame: &Frame<'_>) -> bool {
@@ -357,7 +351,9 @@ impl Shard {
 
     /// Whether an event before this one, in the same turn, had its log dropped: who waited for it knows.
     fn is_over(&self, event: &StoreEvent) -> bool {
-        log_of(event).is_some_and(|log| self.core.store.key(log).is_none())
+        event
+            .log()
+            .is_some_and(|log| self.core.store.key(log).is_none())
     }
 
     /// What the store says, once replicas know it.
@@ -390,25 +386,24 @@ impl Shard {
             StoreEvent::NotRepaired { log, error } => self.not_repaired(log, error),
             StoreEvent::LookupRead { lookup, result } => {
                 let bytes = result.as_ref().map(|slice| slice.bytes());
-                let bytes = bytes.map_err(|error| *error);
-                let core = &mut self.core;
-                let read = core.reads.remove(Key::from_ticket(lookup));
-                match read.expect("somebody waits for every read") {
-                    PendingRead::Time(pending) => {
-                        self.queries.lookup_read(core, pending, bytes, out);
-                    }
-                    PendingRead::Offsets(at) => self.groups.log_read(core, now, at, bytes, out),
-                    PendingRead::Metadata => self.metadata_read(now, bytes, out),
-                }
+                self.lookup_read(now, lookup, bytes.map_err(|error| *error), out);
             }
             StoreEvent::Located { log } => self.fetches.wake_waiters(log, out),
             StoreEvent::FileWritten { result, .. } => self.quorum_state_written(now, result, out),
             // Replicas know them already.
             StoreEvent::EpochBegun { .. }
             | StoreEvent::Truncated { .. }
+            | StoreEvent::Digested { .. }
             | StoreEvent::Quiet { .. } => {}
+            StoreEvent::Differs { log, digest } => self.report_difference(log, digest),
             StoreEvent::DamagedHeader { path, error, .. } => {
                 tracing::error!(%error, path, "a segment's header block is damaged, its batches are not");
+            }
+            StoreEvent::DamagedSidecar { path } => {
+                tracing::warn!(
+                    path,
+                    "a damaged file beside a segment is replaced; no record is lost"
+                );
             }
             StoreEvent::StaysBehind { path, error } => {
                 tracing::error!(%path, %error, "cannot be moved, written or removed; what no topic has \
@@ -426,6 +421,23 @@ impl Shard {
                     ));
                 }
             }
+        }
+    }
+
+    /// A read has ended that some part waits for.
+    fn lookup_read(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        bytes: Result<&[u8], DiskError>,
+        out: &mut Outbox<Message>,
+    ) {
+        let core = &mut self.core;
+        let read = core.reads.remove(Key::from_ticket(ticket));
+        match read.expect("somebody waits for every read") {
+            PendingRead::Time(pending) => self.queries.lookup_read(core, pending, bytes, out),
+            PendingRead::Offsets(at) => self.groups.log_read(core, now, at, bytes, out),
+            PendingRead::Metadata => self.metadata_read(now, bytes, out),
         }
     }
 
@@ -572,9 +584,7 @@ impl Shard {
 
     /// Stops once every produce request is answered, or when other cores take too long.
     fn stop_if_settled(&mut self, now: Now, out: &mut Outbox<Message>) {
-        if let Stop::Leaving(until_ns) = self.stop
-            && (now.reached(until_ns) || !self.leads_any())
-        {
+        if self.has_left(now) {
             self.flush(now, out);
         }
         if let Stop::By(by_ns) = self.stop

@@ -15,6 +15,7 @@ use highwater_store::{LogId, Store, StoreEvent};
 use self::core::{Core, Leadership, Tenant};
 use crate::cluster::Member;
 use crate::cluster::awaited_leaders::AwaitedLeaders;
+use crate::cluster::leaving::Leaving;
 use crate::cluster::view::ClusterView;
 use crate::connections::Connections;
 use crate::fetch::table::Fetches;
@@ -60,8 +61,8 @@ pub struct Shard {
 pub(crate) enum Stop {
     /// It serves.
     Serving,
-    /// It serves until this moment at the latest, so that other nodes can take over what it leads.
-    Leaving(u64),
+    /// Other nodes take over what it leads; this step of that ends by this moment.
+    Leaving(Leaving, u64),
     /// No further request is taken; the store brings to disk what was.
     Flushing,
     /// Everything is on disk. By this moment the core stops, whatever other cores still owe its clients.

@@ -10,6 +10,7 @@ use highwater_base::{CoreId, Epoch, NodeId};
 use highwater_replica::{Assignment, Incarnation, Partition, Quorum};
 
 use crate::record::{Record, Registration};
+use crate::version;
 
 /// A node as it registered last.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub enum Change {
     Reassigned(Partition),
     /// Its preferred replica is to lead it.
     HandedOver(Partition),
+    /// The cluster has a later version.
+    Finalized,
 }
 
 /// See the module.
@@ -48,6 +51,10 @@ pub struct Cluster {
     partitions: BTreeMap<Partition, Placement>,
     /// How many partitions that others could lead as well each node leads.
     led: BTreeMap<NodeId, usize>,
+    /// The last version that was finalized.
+    finalized: Option<u16>,
+    /// Some partition has had an unclean election.
+    had_unclean_election: bool,
 }
 
 /// Who leads a partition that others could lead as well.
@@ -103,7 +110,12 @@ impl Cluster {
                 self.change(*partition, |assignment| assignment.elect(*epoch, *leader));
                 Some(Change::Elected(*partition))
             }
-            Record::ChangeVoters { .. }
+            Record::Finalize { version } => (*version > self.version()).then(|| {
+                self.finalized = Some(*version);
+                Change::Finalized
+            }),
+            Record::ElectUncleanly { .. }
+            | Record::ChangeVoters { .. }
             | Record::Reassign { .. }
             | Record::HandOver { .. }
             | Record::Remove(_) => self.rearrange(record),
@@ -127,6 +139,21 @@ impl Cluster {
                 self.change(*partition, |assignment| assignment.change_voters(quorum));
                 Some(Change::Reassigned(*partition))
             }
+            Record::ElectUncleanly {
+                partition,
+                epoch,
+                leader,
+                version,
+                ..
+            } => {
+                let known = self.partition(*partition)?;
+                if *epoch <= known.epoch || *version != known.version || !self.is_current(*leader) {
+                    return None;
+                }
+                self.had_unclean_election = true;
+                self.change(*partition, |it| it.elect_uncleanly(*epoch, *leader));
+                Some(Change::Elected(*partition))
+            }
             Record::Remove(incarnation) => {
                 let node = incarnation.node;
                 if !self.is_current(*incarnation) || self.has_replicas(node) {
@@ -147,7 +174,10 @@ impl Cluster {
                 self.change(*partition, |assignment| assignment.reassign(nodes));
                 Some(Change::Reassigned(*partition))
             }
-            Record::Coordinate { .. } | Record::Register { .. } | Record::Elect { .. } => None,
+            Record::Coordinate { .. }
+            | Record::Register { .. }
+            | Record::Elect { .. }
+            | Record::Finalize { .. } => None,
         }
     }
 
@@ -161,11 +191,12 @@ impl Cluster {
         self.count_leader(former, later);
     }
 
-    /// `min.insync.replicas` of a partition is this from now on. Its leader sees to it that the quorum
-    /// becomes so.
-    pub fn require_insync(&mut self, partition: Partition, min_insync: usize) {
+    /// `min.insync.replicas` and `unclean.leader.election.enable` of a partition are these from now on. Its
+    /// leader sees to it that the quorum becomes so.
+    pub fn configure(&mut self, partition: Partition, min_insync: usize, allows_unclean: bool) {
         self.change(partition, |assignment| {
             assignment.target.min_insync = min_insync.max(1);
+            assignment.target.allows_unclean = allows_unclean;
         });
     }
 
@@ -180,6 +211,24 @@ impl Cluster {
             (assignment.version, assignment.quorum) = (version, quorum);
             (assignment.target.nodes, assignment.former) = (nodes, former);
         });
+    }
+
+    /// A snapshot says that a partition had its last unclean election in this epoch.
+    pub fn restore_unclean_epoch(&mut self, partition: Partition, epoch: Epoch) {
+        self.had_unclean_election = true;
+        self.change(partition, |it| it.unclean_epoch = Some(epoch));
+    }
+
+    /// Whether any partition has had an unclean election.
+    #[must_use]
+    pub fn had_unclean_election(&self) -> bool {
+        self.had_unclean_election
+    }
+
+    /// The [`version`] that is finalized.
+    #[must_use]
+    pub fn version(&self) -> u16 {
+        self.finalized.unwrap_or(version::OLDEST)
     }
 
     /// There is a new partition. Nothing was ever written to it, so any of its replicas may lead first.

@@ -3,12 +3,15 @@
 //! It knows nothing that a new one could not find out: whoever leads the metadata log next begins with
 //! [`Coordinator::new`], and every node tells it which partitions go on without a leader.
 
+mod unclean;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId};
 use highwater_replica::{Assignment, Fenced, Incarnation, Partition, Proposal};
 
+pub use self::unclean::Recovery;
 use crate::cluster::{Change, Cluster};
 use crate::election::Election;
 use crate::leases::Leases;
@@ -20,6 +23,10 @@ const EPOCH_MAX: u32 = i32::MAX as u32;
 
 /// Leaders that change at once because others are preferred.
 const REBALANCED_MAX: usize = 1_000;
+
+/// Each fence that a node gets along with others gives all of them this much more time. Elections that are
+/// begun anew sooner than thousands can be answered never end.
+const FENCE_NS: u64 = 150_000;
 
 /// [`Timing::lease_ns`], unless a test wants another.
 pub const LEASE_NS: u64 = 600_000_000;
@@ -133,36 +140,47 @@ impl Coordinator {
             return;
         };
         let has_leader = self.has_leader(now_ns, cluster, assignment);
+        let leader = assignment.leader.filter(|it| cluster.is_current(*it));
+        let is_gone = leader.is_none_or(|it| !self.leases.is_valid(it.node, now_ns));
         let election = self.elections.entry(partition).or_default();
         if has_leader && !election.is_needed() {
             self.elections.remove(&partition);
             return;
         }
+        let is_leaderless = is_gone || election.is_needed();
+        let since_ns = election.leaderless_since_ns.unwrap_or(now_ns);
+        election.leaderless_since_ns = is_leaderless.then_some(since_ns);
+        election.is_last_resort = unclean::is_allowed(now_ns, cluster, assignment, election);
+        let is_there = |node: &NodeId| self.leases.is_valid(*node, now_ns);
         let voters = assignment.quorum.voters().iter().copied();
         let able: Vec<NodeId> = voters
             .clone()
             .filter(|node| self.leases.may_lead(*node, now_ns))
             .collect();
-        let there: Vec<NodeId> = voters
-            .filter(|node| self.leases.is_valid(*node, now_ns))
-            .collect();
-        let enough = assignment.quorum.election_size();
+        let (enough, least_ns) = match election.is_last_resort {
+            true => (1, self.timing.retry_ns_max),
+            false => (assignment.quorum.election_size(), self.timing.retry_ns),
+        };
         // The preferred one has everything, and must not be too late: others could do without it.
         let are_few = self.handed_over.remove(&partition);
-        let asked = match able.len() >= enough {
+        // Those that are able may not be enough, for what they have lost.
+        let is_late = now_ns >= since_ns + self.timing.retry_ns_max;
+        let asked = match able.len() >= enough && !is_late {
+            _ if election.is_last_resort => assignment.replicas().filter(is_there).collect(),
             true if are_few => able[..enough].to_vec(),
             true => able,
             // Who is there and not able to lead well does it better than nobody.
-            false if election.is_needed() => there,
+            false if is_leaderless => voters.filter(is_there).collect(),
             false => Vec::new(),
         };
-        let latest = assignment.epoch.max(promised).max(election.epoch());
+        let refused = if mutant("C09") { Epoch(0) } else { promised };
+        let latest = assignment.epoch.max(refused).max(election.epoch());
         if asked.len() < enough || latest.0 >= EPOCH_MAX {
             election.wait(now_ns + self.timing.retry_ns_max);
             return;
         }
         let epoch = Epoch(latest.0 + 1);
-        let patience = (self.timing.retry_ns, self.timing.retry_ns_max);
+        let patience = (least_ns, self.timing.retry_ns_max);
         let version = assignment.version;
         election.begin((epoch, version), now_ns, patience);
         for node in asked {
@@ -260,7 +278,7 @@ impl Coordinator {
                 (known.starts > registration.starts).then_some(Refusal::Outdated)
             }
             // The same disk has one process: whoever registers from it again has ended the former one.
-            Some(_) => Some(Refusal::Taken),
+            Some(_) => (!mutant("C10")).then_some(Refusal::Taken),
             None => None,
         };
         Some(match refused {
@@ -318,7 +336,7 @@ impl Coordinator {
         let assignment = cluster.partition(partition);
         let is_outdated = assignment.is_none_or(|it| it.epoch != epoch);
         let election = self.elections.get(&partition);
-        if is_outdated || election.is_some_and(|it| it.is_beyond(promised)) {
+        if is_outdated || election.is_some_and(|it| it.covers(promised)) {
             return;
         }
         self.elections.entry(partition).or_default().need();
@@ -329,6 +347,12 @@ impl Coordinator {
     #[must_use]
     pub fn is_there(&self, node: NodeId, now_ns: u64) -> bool {
         self.leases.is_valid(node, now_ns)
+    }
+
+    /// Whether a node was heard lately, and said that it is able to lead.
+    #[must_use]
+    pub fn is_fit(&self, node: NodeId, now_ns: u64) -> bool {
+        self.leases.may_lead(node, now_ns)
     }
 
     /// A node's connection was reset, and it refuses another one: its process has ended.
@@ -351,7 +375,10 @@ impl Coordinator {
                 self.replace(now_ns, cluster, node);
                 self.elections.values_mut().for_each(Election::hurry);
             }
-            (Record::Elect { epoch, .. }, Some(Change::Elected(partition))) => {
+            (
+                Record::Elect { epoch, .. } | Record::ElectUncleanly { epoch, .. },
+                Some(Change::Elected(partition)),
+            ) => {
                 let election = self.elections.get(&partition);
                 if election.is_some_and(|it| it.epoch() <= *epoch) {
                     self.elections.remove(&partition);
@@ -371,6 +398,9 @@ impl Coordinator {
             }
             (
                 Record::Elect {
+                    partition, epoch, ..
+                }
+                | Record::ElectUncleanly {
                     partition, epoch, ..
                 },
                 None,
@@ -402,13 +432,22 @@ impl Coordinator {
         let due = elections.filter(|(_, election)| now_ns >= election.retry_at_ns());
         let due: Vec<Partition> = due.map(|(partition, _)| *partition).collect();
         for partition in due {
-            self.search(now_ns, cluster, partition, Epoch(0));
+            let election = self.elections.get_mut(&partition);
+            match election.and_then(|it| it.end_uncleanly(partition)) {
+                Some(record) => out.push(Output::Write(record)),
+                None => self.search(now_ns, cluster, partition, Epoch(0)),
+            }
         }
         if now_ns >= self.rebalance_at_ns {
             self.rebalance_at_ns = now_ns + self.timing.rebalance_ns;
             self.rebalance(now_ns, cluster, out);
         }
         for (node, fences) in std::mem::take(&mut self.fences) {
+            let delay_ns = (fences.len() as u64 - 1) * FENCE_NS;
+            for fence in &fences {
+                let election = self.elections.get_mut(&fence.partition);
+                election.into_iter().for_each(|it| it.allow_for(delay_ns));
+            }
             out.push(Output::Send(node, Order::Fence(fences)));
         }
     }
@@ -416,6 +455,9 @@ impl Coordinator {
     /// When [`Coordinator::tick`] has something to do.
     #[must_use]
     pub fn deadline_ns(&self) -> Option<u64> {
+        if !self.fences.is_empty() {
+            return Some(0);
+        }
         let retries = self.elections.values().map(Election::retry_at_ns);
         let deadlines = retries.chain(self.leases.deadline_ns());
         deadlines.chain([self.rebalance_at_ns]).min()

@@ -6,6 +6,9 @@ use highwater_replica::{Assignment, Fenced, Partition, choose_leader};
 
 use crate::record::Record;
 
+/// A record that is on its way is given this much longer: another fence would depose whom it elects.
+const PROPOSED_NS: u64 = 10_000_000_000;
+
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Stage {
     /// Nobody was asked: too few replicas are there.
@@ -30,6 +33,12 @@ pub(crate) struct Election {
     /// When to begin anew.
     retry_at_ns: u64,
     patience_ns: u64,
+    /// Since when the partition has no leader that is there.
+    pub leaderless_since_ns: Option<u64>,
+    /// An operator accepts a leader that may lack committed records.
+    pub may_be_unclean: bool,
+    /// Every replica that is there was fenced, and the best of them leads when the time is over.
+    pub is_last_resort: bool,
 }
 
 impl Election {
@@ -50,9 +59,9 @@ impl Election {
         self.is_needed = true;
     }
 
-    /// Whether replicas that have promised this epoch are being asked for a later one, or were.
-    pub fn is_beyond(&self, promised: Epoch) -> bool {
-        self.stage != Stage::Waiting && self.epoch > promised
+    /// Whether replicas that have promised this epoch can follow whoever is being elected.
+    pub fn covers(&self, promised: Epoch) -> bool {
+        self.stage != Stage::Waiting && self.epoch >= promised
     }
 
     /// Looks again at once.
@@ -60,6 +69,11 @@ impl Election {
         if self.stage == Stage::Waiting {
             self.retry_at_ns = 0;
         }
+    }
+
+    /// Answers take longer, because there are many.
+    pub fn allow_for(&mut self, delay_ns: u64) {
+        self.retry_at_ns += delay_ns;
     }
 
     /// Too few are there.
@@ -84,6 +98,24 @@ impl Election {
         self.retry_at_ns = now_ns + self.patience_ns;
     }
 
+    /// The time of the last resort is over: the record that makes the farthest log the partition, whatever
+    /// it lacks. Of equal ones the least damaged is taken.
+    pub fn end_uncleanly(&mut self, partition: Partition) -> Option<Record> {
+        if !self.is_last_resort || self.stage != Stage::Fencing {
+            return None;
+        }
+        let rank = |it: &&Fenced| (it.position, !it.has_damaged_tail, it.vouches);
+        let best = self.fenced.iter().max_by_key(rank)?;
+        (self.stage, self.retry_at_ns) = (Stage::Proposed, self.retry_at_ns + PROPOSED_NS);
+        Some(Record::ElectUncleanly {
+            partition,
+            epoch: self.epoch,
+            leader: best.replica,
+            version: self.version,
+            end: best.position.end,
+        })
+    }
+
     /// A replica has answered: the record to write when that decides who leads.
     pub fn note(
         &mut self,
@@ -98,7 +130,7 @@ impl Election {
         }
         self.fenced.push(fenced);
         let leader = choose_leader(&assignment.quorum, &self.fenced)?;
-        self.stage = Stage::Proposed;
+        (self.stage, self.retry_at_ns) = (Stage::Proposed, self.retry_at_ns + PROPOSED_NS);
         Some(Record::Elect {
             partition,
             epoch: self.epoch,

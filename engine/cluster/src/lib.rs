@@ -32,9 +32,10 @@ mod message;
 mod metadata_voters;
 mod placement;
 mod record;
+pub mod version;
 
 pub use cluster::{Change, Cluster, Node};
-pub use coordinator::{Coordinator, LEASE_NS, Output, Timing};
+pub use coordinator::{Coordinator, LEASE_NS, Output, Recovery, Timing};
 pub use member::{Member, Standing};
 pub use message::{Fence, Order, Refusal, Report};
 pub use metadata_voters::next_voters;

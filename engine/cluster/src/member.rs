@@ -39,6 +39,10 @@ pub struct Member {
     next_at_ns: u64,
     /// When this node spoke that the coordinator heard last, and what it has to apply to know as much.
     heard: Option<(u64, Offset)>,
+    /// It may ask to be registered.
+    may_ask: bool,
+    /// What the coordinator was told last.
+    was_fit: bool,
 }
 
 impl Member {
@@ -51,7 +55,28 @@ impl Member {
             coordinator: None,
             next_at_ns: 0,
             heard: None,
+            may_ask: false,
+            was_fit: true,
         }
+    }
+
+    /// Whether the metadata know of a later start on this disk than `last_start`, which the disk itself
+    /// takes for the last one that has joined. Then it is an old copy, and this process is refused.
+    pub fn refuse_old_copy(&mut self, cluster: &Cluster, last_start: u64) -> bool {
+        let known = cluster
+            .node(self.registration.node)
+            .map(|it| &it.registration);
+        let is_old =
+            known.is_some_and(|it| it.disk == self.registration.disk && it.starts > last_start);
+        if is_old && !mutant("C12") {
+            self.standing = Standing::Refused(Refusal::Outdated);
+        }
+        self.standing != Standing::Joining
+    }
+
+    /// It asks to be registered from now on.
+    pub fn begin_to_ask(&mut self) {
+        self.may_ask = true;
     }
 
     /// What this process is to its cluster.
@@ -92,7 +117,7 @@ impl Member {
         let is_me = known.registration.disk == self.registration.disk
             && (known.registration.starts == self.registration.starts || mutant("C04"));
         self.standing = match self.standing {
-            Standing::Joining if is_me => Standing::Joined(known.incarnation),
+            Standing::Joining if is_me && self.may_ask => Standing::Joined(known.incarnation),
             Standing::Joined(me) if known.incarnation != me => Standing::Replaced,
             standing => standing,
         };
@@ -118,7 +143,8 @@ impl Member {
 
     /// What the coordinator is told now, if it is time. `is_fit`: see [`Report::Beat`].
     pub fn tick(&mut self, now_ns: u64, is_fit: bool) -> Option<(NodeId, Report)> {
-        if now_ns < self.next_at_ns {
+        let has_news = std::mem::replace(&mut self.was_fit, is_fit) != is_fit;
+        if now_ns < self.next_at_ns && !has_news || !self.may_ask {
             return None;
         }
         let coordinator = self.coordinator?;
@@ -143,6 +169,6 @@ impl Member {
     #[must_use]
     pub fn deadline_ns(&self) -> Option<u64> {
         let speaks = matches!(self.standing, Standing::Joining | Standing::Joined(_));
-        (speaks && self.coordinator.is_some()).then_some(self.next_at_ns)
+        (speaks && self.may_ask && self.coordinator.is_some()).then_some(self.next_at_ns)
     }
 }

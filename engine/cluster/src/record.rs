@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use highwater_base::{DiskId, Epoch, NodeId};
+use highwater_base::{DiskId, Epoch, NodeId, Offset};
 use highwater_replica::{Incarnation, Partition, Quorum};
 
 /// What a process says of itself when it joins its cluster.
@@ -44,6 +44,18 @@ pub enum Record {
         /// Of the partition when they were: see [`highwater_replica::Assignment`].
         version: u32,
     },
+    /// A replica leads a partition from now on, as its only voter, though it may lack committed records.
+    ElectUncleanly {
+        partition: Partition,
+        epoch: Epoch,
+        leader: Incarnation,
+        /// Of the partition when its replicas were fenced.
+        version: u32,
+        /// Where the leader's log ends. What any other one has behind that is given up.
+        end: Offset,
+    },
+    /// Every node knows this [`crate::version`].
+    Finalize { version: u16 },
     /// The leader of a partition has asked for other voters, or asks for nothing any more: then they are
     /// those that there are.
     ChangeVoters {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use highwater_base::{DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, TopicId};
 use highwater_cluster::{
-    Cluster, Coordinator, Fence, Member, Order, Output, Record, Refusal, Registration, Report,
-    Standing, Timing,
+    Cluster, Coordinator, Fence, Member, Order, Output, Record, Recovery, Refusal, Registration,
+    Report, Standing, Timing, version,
 };
 use highwater_replica::{Fenced, Incarnation, Partition, Proposal, Quorum};
 
@@ -38,6 +38,8 @@ struct Nodes {
     /// Fences that nobody has looked at yet.
     fences: BTreeMap<NodeId, Vec<Fence>>,
     refusals: Vec<Refusal>,
+    /// What waits for a metadata log that is slow.
+    unwritten: Option<Vec<Record>>,
 }
 
 impl Nodes {
@@ -51,6 +53,7 @@ impl Nodes {
             coordinator,
             fences: BTreeMap::new(),
             refusals: Vec::new(),
+            unwritten: None,
         };
         for node in 0..3 {
             nodes.report(Report::Register(registration(node, node as u8, 1)));
@@ -72,11 +75,13 @@ impl Nodes {
         self.carry_out(out);
     }
 
-    /// The metadata log takes every record at once.
     fn carry_out(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
-                Output::Write(record) => self.apply(&record),
+                Output::Write(record) => match &mut self.unwritten {
+                    Some(unwritten) => unwritten.push(record),
+                    None => self.apply(&record),
+                },
                 Output::Send(node, Order::Fence(fences)) => {
                     self.fences.entry(node).or_default().extend(fences);
                 }
@@ -128,6 +133,7 @@ impl Nodes {
                     replica,
                     position,
                     vouches,
+                    has_damaged_tail: false,
                 };
                 self.report(Report::Fenced(fence.partition, fenced));
             }
@@ -453,6 +459,7 @@ fn copies_of_a_disk_and_other_disks_do_not_take_a_node_over() {
 fn a_member_that_is_replaced_knows_it() {
     let mut nodes = Nodes::new();
     let mut member = Member::new(registration(1, 1, 1));
+    member.begin_to_ask();
     assert_eq!(member.tick(0, true), None, "it knows no coordinator");
     member.follow(Some(NodeId(0)));
     let register = Report::Register(registration(1, 1, 1));
@@ -469,8 +476,127 @@ fn a_member_that_is_replaced_knows_it() {
 fn a_process_joins_by_its_own_registration() {
     let mut nodes = Nodes::new();
     let mut member = Member::new(registration(1, 1, 2));
+    member.begin_to_ask();
     assert_eq!(member.applied(&nodes.cluster), Standing::Joining);
     nodes.report(Report::Register(registration(1, 1, 2)));
     let me = nodes.incarnation(1);
     assert_eq!(member.applied(&nodes.cluster), Standing::Joined(me));
+}
+
+/// What broke: a copy that lacked exactly one start took the registration of that start for its own.
+#[test]
+fn an_old_copy_of_a_disk_does_not_join_however_often_it_is_started() {
+    let mut nodes = Nodes::new();
+    nodes.report(Report::Register(registration(1, 1, 2)));
+    for starts in 2..5 {
+        let mut member = Member::new(registration(1, 1, starts));
+        assert_eq!(member.applied(&nodes.cluster), Standing::Joining);
+        assert!(member.refuse_old_copy(&nodes.cluster, 1));
+        assert_eq!(member.standing(), Standing::Refused(Refusal::Outdated));
+    }
+    assert!(!Member::new(registration(1, 1, 5)).refuse_old_copy(&nodes.cluster, 2));
+}
+
+#[test]
+fn a_node_with_a_wiped_disk_does_not_join() {
+    let mut nodes = Nodes::new();
+    nodes.report(Report::Register(registration(1, 9, 1)));
+    assert_eq!(nodes.refusals, [Refusal::Taken]);
+}
+
+#[test]
+fn a_fence_that_is_refused_is_followed_by_one_beyond_the_promise() {
+    let mut nodes = Nodes::new();
+    nodes.coordinator.lost(NodeId(0));
+    nodes.tick();
+    nodes.fences.clear();
+    nodes.report(Report::Refused {
+        partition: partition(0),
+        epoch: Epoch(2),
+        promised: Epoch(70),
+    });
+    nodes.tick();
+    assert_eq!(nodes.fences[&NodeId(1)][0].epoch, Epoch(71));
+}
+
+/// What broke: with thousands of partitions every leader was deposed before its election was applied.
+#[test]
+fn nobody_is_fenced_again_while_an_election_is_on_its_way_to_the_log() {
+    let mut nodes = Nodes::new();
+    nodes.unwritten = Some(Vec::new());
+    nodes.coordinator.lost(NodeId(0));
+    nodes.pass_seconds(3, &[1, 2]);
+    let records = nodes.unwritten.take().expect("they were kept");
+    assert_eq!(records.len(), 10, "one for each partition that it has led");
+    records.iter().for_each(|record| nodes.apply(record));
+    assert_eq!(nodes.led()[0], 0);
+}
+
+#[test]
+fn a_node_that_cannot_keep_up_helps_to_replace_one_that_is_gone() {
+    let mut nodes = Nodes::new();
+    nodes.coordinator.lost(NodeId(0));
+    nodes.beat(1, false);
+    nodes.tick();
+    nodes.answer(&[1, 2]);
+    assert_eq!(nodes.led()[0], 0);
+}
+
+impl Nodes {
+    /// Only these nodes are there for so long.
+    fn pass_seconds(&mut self, seconds: u64, there: &[i32]) {
+        for _ in 0..seconds * 10 {
+            self.now_ns += 100_000_000;
+            there.iter().for_each(|node| self.beat(*node, true));
+            self.tick();
+            self.answer(there);
+        }
+    }
+
+    fn recover(&mut self, index: i32) -> Recovery {
+        self.coordinator
+            .recover(self.now_ns, &self.cluster, partition(index))
+    }
+
+    fn finalize(&mut self) {
+        self.apply(&Record::Finalize {
+            version: version::NEWEST,
+        });
+    }
+}
+
+#[test]
+fn one_of_three_leads_only_where_an_operator_accepts_the_loss() {
+    let mut nodes = Nodes::new();
+    nodes.pass_seconds(1, &[2]);
+    assert_eq!(nodes.recover(0), Recovery::NotFinalized);
+    nodes.finalize();
+    nodes.cluster.configure(partition(1), 2, true);
+    nodes.pass_seconds(8, &[2]);
+    assert_eq!(nodes.led(), [10, 10, 10], "they may be back soon");
+    nodes.pass_seconds(20, &[2]);
+    assert_eq!(nodes.led(), [10, 9, 11], "its topic allows it");
+    assert_eq!(nodes.coordinator.deadlocked(nodes.now_ns).count(), 19);
+    assert_eq!(nodes.recover(0), Recovery::Begun);
+    nodes.pass_seconds(2, &[2]);
+    assert_eq!(nodes.recover(0), Recovery::NotNeeded);
+    let recovered = nodes.cluster.partition(partition(0)).expect("it is there");
+    assert_eq!(recovered.quorum.voters(), [NodeId(2)]);
+    assert_eq!(recovered.voters_needed(), 2);
+    assert!(recovered.supersedes(NodeId(0), Epoch(1)));
+    assert!(!recovered.supersedes(NodeId(2), Epoch(1)));
+    nodes.pass_seconds(1, &[]);
+    assert_eq!(nodes.recover(3), Recovery::NoReplica);
+}
+
+#[test]
+fn an_election_that_can_be_clean_is_so_whatever_an_operator_accepts() {
+    let mut nodes = Nodes::new();
+    nodes.finalize();
+    nodes.pass_seconds(1, &[2]);
+    nodes.beat(1, true);
+    assert_eq!(nodes.recover(0), Recovery::Begun);
+    nodes.pass_seconds(3, &[1, 2]);
+    assert_eq!(nodes.led()[0], 0);
+    assert!(!nodes.cluster.had_unclean_election());
 }

@@ -1,9 +1,7 @@
 //! See the crate.
 
 use highwater_base::{Epoch, NodeId, Now, Offset, Position};
-use highwater_cluster::{
-    Change, Cluster, Coordinator, Member, Order, Record, Registration, Report, Standing,
-};
+use highwater_cluster::{Change, Cluster, Member, Order, Record, Registration, Report, Standing};
 use highwater_replica::{
     Assignment, Ballot, Choice, Elector, Incarnation, Message as ReplicaMessage, Partition, Quorum,
     QuorumState,
@@ -11,6 +9,8 @@ use highwater_replica::{
 use highwater_replication::{Batches, DamagedBatch, Notice, Replicas};
 use highwater_store::{LogId, Store, StoreEvent};
 
+use crate::joining::Joining;
+use crate::office::Office;
 use crate::outbox::{Message, Outbox, Output};
 
 /// What a process knows when it starts.
@@ -27,15 +27,6 @@ pub struct Start {
     pub seed: u64,
 }
 
-/// What this node does for the cluster.
-#[derive(Debug)]
-pub(crate) enum Office {
-    None,
-    /// It leads the metadata log, and has not applied all that its predecessors wrote.
-    Elected(Epoch),
-    Coordinating(Coordinator),
-}
-
 /// See the crate.
 #[derive(Debug)]
 pub struct Control {
@@ -44,8 +35,9 @@ pub struct Control {
     pub(crate) log: LogId,
     pub(crate) replicas: Replicas,
     pub(crate) elector: Elector,
-    member: Member,
-    coordination: highwater_cluster::Timing,
+    pub(crate) member: Member,
+    pub(crate) joining: Joining,
+    pub(crate) coordination: highwater_cluster::Timing,
     pub(crate) office: Office,
     /// A node that is to keep the metadata log no more, says an operator.
     pub(crate) leaving: Option<NodeId>,
@@ -54,7 +46,7 @@ pub struct Control {
     /// Who leads the metadata log, and since which term.
     leader: Option<(Epoch, NodeId)>,
     /// Nodes whose processes are known to have ended.
-    ended: Vec<NodeId>,
+    pub(crate) ended: Vec<NodeId>,
     pub(crate) choices: Vec<Choice>,
     /// Where the metadata log of the coordinator begins.
     start_at: Option<Offset>,
@@ -76,6 +68,8 @@ impl Control {
             registration: start.registration.starts,
         };
         let last_epoch = store.last_epoch(log).unwrap_or_default();
+        let mut joining = Joining::default();
+        joining.note_durable(&start.state);
         let elector = Elector::new(
             now.monotonic_ns,
             (me.node, start.registration.disk),
@@ -90,6 +84,7 @@ impl Control {
             log,
             replicas,
             elector,
+            joining,
             member: Member::new(start.registration),
             coordination: start.coordination,
             office: Office::None,
@@ -371,10 +366,7 @@ impl Control {
         if let Record::Coordinate { node, term } = record {
             let is_mine = matches!(self.office, Office::Elected(elected) if elected == *term);
             if is_mine && *node == self.me.node {
-                let now_ns = now.monotonic_ns;
-                let mut coordinator = Coordinator::new(now_ns, cluster, self.coordination);
-                self.ended.iter().for_each(|node| coordinator.lost(*node));
-                self.office = Office::Coordinating(coordinator);
+                self.take_office(now, cluster, out);
             }
             // Now it listens, whenever this node has heard of it.
             if self.leader.is_none_or(|known| known.0 <= *term) {
@@ -408,6 +400,7 @@ impl Control {
         let (now_ns, position) = (now.monotonic_ns, position(store, self.log));
         match is_durable {
             true => {
+                self.joining.note_durable(state);
                 let choices = &mut self.choices;
                 self.elector.persisted(now_ns, state, position, choices);
             }
@@ -456,7 +449,14 @@ impl Control {
 
     /// Gives followers of the metadata log what they lack. What is in front of the coordinator's log goes
     /// here too when this node has applied it, which it has up to `applied`.
-    pub fn end_turn(&mut self, now: Now, store: &mut Store, applied: Offset, out: &mut Outbox) {
+    pub fn end_turn(
+        &mut self,
+        now: Now,
+        store: &mut Store,
+        (cluster, applied): (&Cluster, Offset),
+        out: &mut Outbox,
+    ) {
+        self.join(now, store, (cluster, applied), out);
         if let Some(offset) = self.start_at.filter(|offset| *offset <= applied) {
             store.follow_log_start(self.log, offset);
             self.start_at = (store.log_start(self.log) < offset).then_some(offset);
@@ -538,7 +538,7 @@ impl Control {
 
     /// A replica that does not lead any more is no leader, whatever the elector thinks. Of what it has to
     /// say only that its leader contradicts it is for the host.
-    fn heed_replica(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
+    pub(crate) fn heed_replica(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
         let (log, mut is_over, mut latest) = (self.log, false, Epoch(0));
         out.replication.notices.retain(|(of, notice)| {
             if *of != log {

@@ -15,6 +15,8 @@
 #![forbid(unsafe_code)]
 
 mod control;
+mod joining;
+mod office;
 mod outbox;
 mod voters;
 

@@ -5,7 +5,8 @@ use highwater_cluster::{Cluster, next_voters};
 use highwater_replica::VoterSet;
 use highwater_store::Store;
 
-use crate::control::{Control, Office};
+use crate::control::Control;
+use crate::office::Office;
 use crate::outbox::Outbox;
 
 impl Control {

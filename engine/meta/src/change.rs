@@ -1,6 +1,7 @@
 //! Requests to the controller, and their outcomes.
 
 use highwater_base::{CoreId, ErrorCode, NodeId, TopicId};
+use highwater_wire::answer_text::shortened;
 use serde::{Deserialize, Serialize};
 
 /// Ids and codes of errors as nodes pass changes on to each other.
@@ -132,6 +133,15 @@ pub enum Change {
     ElectPreferredLeaders {
         partitions: Vec<(String, i32)>,
     },
+    /// These partitions get leaders, though committed records may be lost by it.
+    ElectUncleanLeaders {
+        partitions: Vec<(String, i32)>,
+    },
+    /// The cluster has this version from now on.
+    Finalize {
+        version: u16,
+        validate_only: bool,
+    },
     /// Nothing changes: who keeps the metadata log, which only the coordinator knows.
     DescribeQuorum,
     /// A broker has left for good.
@@ -157,10 +167,12 @@ impl Change {
             Change::Configure { changes, .. } => changes.len(),
             Change::DeleteRecords { partitions } => partitions.len(),
             Change::Reassign { partitions, .. } => partitions.len(),
-            Change::ElectPreferredLeaders { partitions } => partitions.len(),
+            Change::ElectUncleanLeaders { partitions }
+            | Change::ElectPreferredLeaders { partitions } => partitions.len(),
             Change::ProducerIds
             | Change::CreateOffsetsTopic
             | Change::DescribeQuorum
+            | Change::Finalize { .. }
             | Change::Unregister { .. } => 1,
         }
     }
@@ -208,7 +220,7 @@ pub enum Changed {
         name: String,
     },
     Done,
-    /// The preferred replica of this partition is to lead.
+    /// This partition is about to get the leader that was asked for.
     HandedOver {
         topic: String,
         partition: i32,
@@ -226,6 +238,16 @@ pub struct ChangeError {
     #[serde(with = "as_numbers::error_code")]
     pub code: ErrorCode,
     pub message: String,
+}
+
+impl ChangeError {
+    /// A refusal with this code, and why.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> ChangeError {
+        ChangeError {
+            code,
+            message: shortened(message.into()),
+        }
+    }
 }
 
 /// One result per entry of the change, in its order.

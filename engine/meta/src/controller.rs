@@ -15,12 +15,12 @@ use std::collections::{BTreeSet, VecDeque};
 use highwater_base::limits::{PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, TopicId};
-use highwater_wire::answer_text::shortened;
 
 use self::configure::{check_configs, configure_all};
 use self::offsets_topic::offsets_topic_config;
 use self::placement::{Wanted, replicas_of};
-use self::reassign::{delete_records, elect_preferred, unregister};
+pub use self::reassign::known_partition;
+use self::reassign::{delete_records, elect_preferred, finalize, unregister};
 use super::change::{
     Assignments, Change, ChangeError, ChangeOutcome, Changed, ConfigChange, ConfigOperation,
     ConfigTarget, Deletion, NewTopic, Origin, TopicRef,
@@ -87,13 +87,12 @@ pub struct Controller {
     in_flight: Option<InFlight>,
     /// There was a topic of offsets, and its data is there.
     lacks_offsets_topic: bool,
+    /// Nodes that are gone, or not fit to lead.
+    unfit_nodes: Vec<i32>,
 }
 
 fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ChangeError> {
-    Err(ChangeError {
-        code,
-        message: shortened(message.into()),
-    })
+    Err(ChangeError::new(code, message))
 }
 
 fn hand_out_producer_ids(image: &Image, records: &mut Vec<MetadataRecord>) -> Changed {
@@ -113,12 +112,8 @@ impl Controller {
             queue: VecDeque::new(),
             in_flight: None,
             lacks_offsets_topic: false,
+            unfit_nodes: Vec::new(),
         }
-    }
-
-    /// These nodes keep the cluster's metadata; the former ones.
-    pub fn know_metadata_nodes(&mut self, nodes: Vec<i32>) -> Vec<i32> {
-        std::mem::replace(&mut self.config.metadata_nodes, nodes)
     }
 
     /// Queues a change; a full queue answers at once.
@@ -246,7 +241,13 @@ impl Controller {
                 .iter()
                 .map(|partition| elect_preferred(partition, image, records))
                 .collect(),
-            Change::DescribeQuorum => unreachable!("whoever has the log answers it"),
+            Change::Finalize {
+                version,
+                validate_only,
+            } => vec![finalize(*version, *validate_only, image, records)],
+            Change::DescribeQuorum | Change::ElectUncleanLeaders { .. } => {
+                unreachable!("the coordinator answers it")
+            }
             Change::ProducerIds => vec![Ok(hand_out_producer_ids(image, records))],
         }
     }

@@ -3,6 +3,7 @@
 //! `apply` is the only way to change it. It also returns what the core that holds the image has to
 //! do about the change: open partitions, drop them, hand a new configuration to the store.
 
+mod replicas;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -15,10 +16,10 @@ use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
 use highwater_base::{CoreId, NodeId, Offset, PartitionIndex, TopicId};
 use highwater_cluster::{Change, Cluster, Record};
 use highwater_groups::OFFSETS_TOPIC;
-use highwater_replica::{Partition, Quorum};
+use highwater_replica::Partition;
 
 use super::METADATA_TOPIC;
-use super::record::{MetadataRecord, PlacedPartition, Voters, quorum_of};
+use super::record::MetadataRecord;
 use crate::config::broker::{DynamicConfig, Layer};
 use crate::config::{ReplicaSelector, TopicConfig};
 
@@ -198,19 +199,9 @@ impl Image {
                 let partition = (TopicId(*topic_id), PartitionIndex(*partition));
                 self.delete_records(partition, Offset(*before))
             }
-            MetadataRecord::Replicas {
-                topic_id,
-                first,
-                min_insync,
-                partitions,
-            } => {
-                for (index, placed) in (*first..).zip(partitions) {
-                    let partition = (TopicId(*topic_id), PartitionIndex(index as i32));
-                    self.place(partition, placed, *min_insync as usize);
-                }
-                Effect::None
-            }
-            MetadataRecord::VotersAre(known) => self.restore_voters(known),
+            MetadataRecord::Replicas { .. }
+            | MetadataRecord::VotersAre(_)
+            | MetadataRecord::UncleanEpoch { .. } => self.place_all(record),
             MetadataRecord::Coordinator { .. }
             | MetadataRecord::NodeRegistered(_)
             | MetadataRecord::LeaderElected { .. }
@@ -218,6 +209,8 @@ impl Image {
             | MetadataRecord::VotersChanged { .. }
             | MetadataRecord::HandedOver { .. }
             | MetadataRecord::NodeRemoved { .. }
+            | MetadataRecord::VersionFinalized { .. }
+            | MetadataRecord::LeaderElectedUncleanly(_)
             | MetadataRecord::Reassigned { .. } => self.apply_of_cluster(offset, record),
         }
     }
@@ -227,15 +220,6 @@ impl Image {
         self.dynamic.put(layer, config);
         self.follow_dynamic_config();
         Effect::ReconfigureBroker
-    }
-
-    fn restore_voters(&mut self, known: &Voters) -> Effect {
-        let partition = (TopicId(known.topic_id), PartitionIndex(known.partition));
-        let voters = (known.version, quorum_of(&known.voters, known.commit_size));
-        let nodes = [&known.nodes, &known.former];
-        let nodes = nodes.map(|nodes| nodes.iter().copied().map(NodeId).collect());
-        self.cluster.restore(partition, voters, nodes);
-        Effect::None
     }
 
     fn delete_records(&mut self, partition: Partition, before: Offset) -> Effect {
@@ -264,7 +248,7 @@ impl Image {
         self.next_core_slot = self
             .next_core_slot
             .max(topic.core_slot_base.saturating_add(partitions));
-        self.require_insync(id);
+        self.configure_quorums(id);
         Effect::Open {
             topic: id,
             from,
@@ -279,50 +263,8 @@ impl Image {
         topic.config = Arc::new(self.parse_config(&topic.name, config));
         topic.overrides = config.to_vec();
         self.topics.insert(id, topic);
-        self.require_insync(id);
+        self.configure_quorums(id);
         Effect::Reconfigure { topic: id }
-    }
-
-    /// A new partition has its replicas here. The preferred one leads it first, where its node has ever
-    /// joined.
-    fn place(&mut self, partition: Partition, placed: &PlacedPartition, min_insync: usize) {
-        let voters: Vec<NodeId> = placed.nodes.iter().copied().map(NodeId).collect();
-        if let Some(preferred) = voters.first() {
-            let leader = self.cluster.incarnation(*preferred);
-            let quorum = Quorum::new(voters.clone(), min_insync.min(voters.len()));
-            let placement = (placed.core_slot, quorum);
-            self.cluster.create(partition, placement, leader);
-        }
-    }
-
-    fn apply_of_cluster(&mut self, offset: u64, record: &MetadataRecord) -> Effect {
-        let Some(record) = record.of_cluster() else {
-            return Effect::None;
-        };
-        let was_alone = self.cluster.nodes().next().is_none();
-        let change = self.cluster.apply(offset, &record);
-        if let Some(Change::Registered(node)) = change
-            && was_alone
-        {
-            self.give_topics(node);
-        }
-        Effect::Cluster(record, change)
-    }
-
-    /// What was created while there was no cluster is on the node that begins one.
-    fn give_topics(&mut self, node: NodeId) {
-        let leader = self.cluster.incarnation(node);
-        for topic in self.topics.values() {
-            for number in 0..topic.partitions {
-                let partition = topic.partition(number);
-                if self.cluster.partition(partition).is_none() {
-                    let core_slot = topic.core_slot_base.wrapping_add(number);
-                    let placement = (core_slot, Quorum::new(vec![node], 1));
-                    self.cluster.create(partition, placement, leader);
-                }
-            }
-        }
-        self.require_insync_of_all();
     }
 
     /// On this node a partition belongs to the core with this number, modulo their count. `None` when other
@@ -377,23 +319,7 @@ impl Image {
         for (topic, config) in self.topics.values_mut().zip(configs) {
             topic.config = Arc::new(config);
         }
-        self.require_insync_of_all();
-    }
-
-    fn require_insync_of_all(&mut self) {
-        let topics: Vec<TopicId> = self.topics.keys().copied().collect();
-        topics.into_iter().for_each(|id| self.require_insync(id));
-    }
-
-    /// The quorums of a topic's partitions become those that its configuration asks for.
-    fn require_insync(&mut self, id: TopicId) {
-        if let Some(topic) = self.topics.get(&id) {
-            let min_insync = topic.config.min_insync();
-            for partition in 0..topic.partitions {
-                let partition = topic.partition(partition);
-                self.cluster.require_insync(partition, min_insync);
-            }
-        }
+        self.configure_all_quorums();
     }
 
     fn add_topic(
@@ -427,7 +353,7 @@ impl Image {
             self.by_unified.insert((name.into(), id));
         }
         self.lookup.insert(name, id);
-        self.require_insync(id);
+        self.configure_quorums(id);
         Effect::Open {
             topic: id,
             from: 0,

@@ -12,7 +12,9 @@ use highwater_wire::records::{Record, RecordBatchBuilder, RecordIterator};
 use rkyv::{Archive, Deserialize, Serialize};
 
 pub(crate) use of_cluster::quorum_of;
-pub use of_cluster::{Election, NodeRegistration, PlacedPartition, ReplicaId, Voters};
+pub use of_cluster::{
+    Election, NodeRegistration, PlacedPartition, ReplicaId, UncleanElection, Voters,
+};
 
 const VALUE_VERSION: u8 = 1;
 
@@ -110,6 +112,17 @@ pub enum MetadataRecord {
     /// Only in a cluster: a node has left for good. It has no effect while the node has replicas, or
     /// when it has registered since.
     NodeRemoved { node_id: i32, registration: u64 },
+    /// Only in a cluster: every node knows this [`highwater_cluster::version`].
+    VersionFinalized { version: u16 },
+    /// Only in a cluster of version 3: a replica leads a partition, and is its only voter, though it may
+    /// lack committed records.
+    LeaderElectedUncleanly(Box<UncleanElection>),
+    /// Only in a cluster of version 3, in a snapshot: the last epoch of a partition that began so.
+    UncleanEpoch {
+        topic_id: [u8; 16],
+        partition: i32,
+        epoch: u32,
+    },
 }
 
 /// A reader looks for the record so far from the archive's end; see docs/storage-format.md.

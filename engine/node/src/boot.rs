@@ -275,6 +275,7 @@ pub fn hold_addresses(
             frame_bytes_max: highwater_peer::FRAME_BYTES_MAX,
             waits_for_service: false,
         });
+        let bound = bound.and_then(|address| held.bind_datagrams(address));
         bound.map_err(|error| BootError(format!("the address for other nodes: {error}")))?;
     }
     if config.advertise == Advertise::Core {

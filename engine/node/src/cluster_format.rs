@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::{ClusterId, NodeId};
+use highwater_cli::RunningCluster;
+use highwater_cli::arguments::Connect;
 use highwater_reactor::OsBootDisk;
 use highwater_store::Superblock;
 use serde::Deserialize;
@@ -46,6 +48,23 @@ pub struct FormatArgs {
         required = true
     )]
     voters: Vec<Voter>,
+}
+
+/// Flags of `highwater cluster join`.
+#[derive(Debug, Args)]
+pub struct JoinArgs {
+    #[command(flatten)]
+    connect: Connect,
+    /// Empty directory that is to hold everything of the node; created when absent.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Identity of this node: one that the cluster does not have.
+    #[arg(long, value_name = "ID",
+        value_parser = clap::value_parser!(i32).range(0..i64::from(NodeId::LIMIT)))]
+    node_id: i32,
+    /// Where this node listens for the others.
+    #[arg(long, value_name = "HOST:PORT")]
+    address: String,
 }
 
 /// A node that keeps the cluster's metadata.
@@ -126,6 +145,54 @@ fn check(voters: &[Voter], node_id: i32, address: Option<&str>) -> Result<(), St
 /// Voters that make no cluster, or a directory that can be none of theirs.
 pub fn format(args: &FormatArgs) -> Result<String, BootError> {
     check(&args.voters, args.node_id, args.address.as_deref()).map_err(BootError)?;
+    write(args)
+}
+
+/// Formats a directory for a cluster that runs.
+///
+/// # Errors
+/// The cluster does not answer or has such a node, or as [`format`].
+pub fn join(args: JoinArgs) -> Result<String, BootError> {
+    let (running, node_id) = (
+        RunningCluster::ask(&args.connect).map_err(BootError)?,
+        args.node_id,
+    );
+    if running.voters.is_empty() {
+        let why = "that broker runs alone; `highwater cluster format` makes it a cluster first";
+        return Err(BootError(why.to_owned()));
+    }
+    if running.nodes.contains(&node_id) {
+        return Err(BootError(format!(
+            "the cluster has a node {node_id}; choose another id, or if that node has lost its disk, \
+             `highwater cluster drain` and `highwater cluster remove` it first"
+        )));
+    }
+    if let Err(error) = args.address.to_socket_addrs() {
+        return Err(BootError(format!(
+            "--address is {:?}: {error}; allowed is HOST:PORT",
+            args.address
+        )));
+    }
+    let voters = running
+        .voters
+        .into_iter()
+        .map(|(node_id, host, port)| Voter {
+            node_id,
+            address: match host.contains(':') {
+                true => format!("[{host}]:{port}"),
+                false => format!("{host}:{port}"),
+            },
+        });
+    write(&FormatArgs {
+        data_dir: args.data_dir,
+        node_id,
+        address: Some(args.address),
+        cluster_id: cluster_id(&running.id).map_err(BootError)?,
+        voters: voters.collect(),
+    })
+}
+
+fn write(args: &FormatArgs) -> Result<String, BootError> {
     let _lock = highwater_reactor::lock_data_dir(&args.data_dir).map_err(BootError::of)?;
     let probe = highwater_reactor::probe_disk(&args.data_dir).map_err(BootError::of)?;
     let mut disk = OsBootDisk::new(&args.data_dir, probe.buffered.is_none());

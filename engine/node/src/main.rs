@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use highwater_meta::config;
-use highwater_node::cluster_format::{self, FormatArgs};
+use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
 use highwater_node::{configuration, dev, doctor, log_tool, logging, output, serve, watchdog};
 
 /// Counts heap allocations per thread, so that "the hot path allocates nothing" can be shown on the
@@ -65,6 +65,8 @@ enum Command {
 enum ClusterCommand {
     /// Make an empty data directory one of a cluster's nodes.
     Format(FormatArgs),
+    /// The same for a node that joins a running cluster, which is asked for its id and its voters.
+    Join(JoinArgs),
     /// Print an id for a new cluster.
     RandomId,
     #[command(flatten)]
@@ -173,6 +175,10 @@ fn main() -> ExitCode {
             output::print(&String::from_utf8_lossy(&script))
         }
         Command::Cluster(ClusterCommand::Format(args)) => match cluster_format::format(&args) {
+            Ok(done) => output::print(&done),
+            Err(error) => report(Err(error.to_string())),
+        },
+        Command::Cluster(ClusterCommand::Join(args)) => match cluster_format::join(args) {
             Ok(done) => output::print(&done),
             Err(error) => report(Err(error.to_string())),
         },

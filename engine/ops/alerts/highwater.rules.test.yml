@@ -246,3 +246,37 @@ tests:
             exp_annotations:
               summary: a has not joined its cluster
               description: "It serves no client. It joins when a majority of the nodes have found each other: start the others, and open the port for nodes between them."
+
+  - name: disks that fail in a cluster
+    interval: 1m
+    input_series:
+      - series: highwater_partitions_deadlocked{instance="a"}
+        values: 0x2 4x10
+      - series: highwater_node_unfit{instance="a"}
+        values: 0x2 1x10
+      - series: highwater_digests_different_total{instance="a", core="0"}
+        values: 0x5 1x7
+    alert_rule_test:
+      - {eval_time: 5m, alertname: HighwaterDeadlocked, exp_alerts: []}
+      - {eval_time: 5m, alertname: HighwaterReplicasDiffer, exp_alerts: []}
+      - eval_time: 10m
+        alertname: HighwaterDeadlocked
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: 4 partitions cannot elect a leader
+              description: Too few of their replicas are there and whole. Start the nodes that are gone; highwater partition recover says what else can be decided.
+      - eval_time: 10m
+        alertname: HighwaterNodeUnfit
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a has asked others to lead in its place
+              description: Its disk is full or takes nothing, or a core stands still; GET /health says which.
+      - eval_time: 10m
+        alertname: HighwaterReplicasDiffer
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: a has other committed records than their leader
+              description: The checksums of both are right. Its log names partition and offsets.

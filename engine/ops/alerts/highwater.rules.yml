@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. Thresholds are where a node of any size needs a look; tune them to yours.
-# METRICS.md says what each metric means and what to do.
+# METRICS.md says what each metric means, docs/runbooks.md what to do at each alert.
 groups:
   - name: highwater
     rules:
@@ -51,6 +51,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader of {{ $value }} partitions"
           description: "They are neither written nor read. Start the nodes that have their replicas; if all are there, GET /health names what is damaged."
+      - alert: HighwaterDeadlocked
+        expr: highwater_partitions_deadlocked > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions cannot elect a leader"
+          description: "Too few of their replicas are there and whole. Start the nodes that are gone; highwater partition recover says what else can be decided."
+      - alert: HighwaterNodeUnfit
+        expr: highwater_node_unfit == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has asked others to lead in its place"
+          description: "Its disk is full or takes nothing, or a core stands still; GET /health says which."
+      - alert: HighwaterReplicasDiffer
+        expr: sum by (instance) (highwater_digests_different_total) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has other committed records than their leader"
+          description: "The checksums of both are right. Its log names partition and offsets."
       - alert: HighwaterUnderMinIsr
         expr: sum by (instance) (highwater_partitions_under_min_isr) > 0
         for: 1m

@@ -93,7 +93,9 @@ pub fn lacks(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<Lack> {
             "they are not in sync; the partitions are served, and the next node that fails may stop them",
         )
     });
-    nodes.chain(under_replicated).collect()
+    let ailment = known(cores).and_then(|it| it.ailment);
+    let leaders = ailment.map(|because| lack("leaders on this node".to_owned(), because));
+    nodes.chain(under_replicated).chain(leaders).collect()
 }
 
 type ReplicaValue = fn(&ReplicaFigures) -> u64;
@@ -108,7 +110,7 @@ pub(crate) fn expose(
     let alone = ClusterFigures {
         joined: true,
         coordinator: Some(node_id),
-        unreachable: Vec::new(),
+        ..ClusterFigures::default()
     };
     let cluster = known(cores).unwrap_or(&alone);
     let is_coordinator = cluster.coordinator == Some(node_id);
@@ -120,6 +122,17 @@ pub(crate) fn expose(
         text.single(family, f64::from(u8::from(holds)));
     }
     text.single(metric::NODES_UNREACHABLE, cluster.unreachable.len() as f64);
+    for (family, value) in [
+        (metric::CLUSTER_VERSION, cluster.version.into()),
+        (metric::CLUSTER_VERSION_KNOWN, cluster.version_known.into()),
+        (metric::NODE_UNFIT, cluster.ailment.is_some().into()),
+        (metric::DEADLOCKED, cluster.deadlocked),
+        (metric::GOSSIP_SUSPECTED, cluster.suspected),
+        (metric::GOSSIP_STALLED_CORES, cluster.stalled_cores),
+        (metric::GOSSIP_METADATA_LAG, cluster.metadata_lag_records),
+    ] {
+        text.single(family, value as f64);
+    }
     let without_leader: u64 = damage.iter().map(|it| it.replicas.without_leader).sum();
     text.single(metric::WITHOUT_LEADER, without_leader as f64);
     let families: [(Metric, ReplicaValue); 3] = [
@@ -188,6 +201,7 @@ mod tests {
             joined: true,
             coordinator: Some(2),
             unreachable: vec![3],
+            ..ClusterFigures::default()
         });
         let replicas = ReplicaFigures {
             led: 5,
@@ -217,6 +231,7 @@ mod tests {
             joined: true,
             coordinator: None,
             unreachable: vec![2, 3],
+            ..ClusterFigures::default()
         });
         let replicas = ReplicaFigures {
             led: 2,

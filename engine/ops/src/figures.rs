@@ -283,6 +283,18 @@ pub struct ClusterFigures {
     pub coordinator: Option<i32>,
     /// Nodes that have joined once and cannot be reached from here.
     pub unreachable: Vec<i32>,
+    /// The version that is finalized, and the newest one that this node knows.
+    pub version: u16,
+    pub version_known: u16,
+    /// Why this node asks others to lead in its place.
+    pub ailment: Option<&'static str>,
+    /// On the coordinator: partitions for which no election can end.
+    pub deadlocked: u64,
+    /// What gossip says: nodes that are suspected or down, cores of other nodes that stand still, and
+    /// records of the metadata that another node has applied and this one has not.
+    pub suspected: u64,
+    pub stalled_cores: u64,
+    pub metadata_lag_records: u64,
 }
 
 /// What the scrubber of one core has done since the process began, and where it is.
@@ -299,6 +311,10 @@ pub struct ScrubFigures {
     /// What was damaged, whoever has found it, and is there again from other replicas.
     pub repaired_batches: u64,
     pub repaired_bytes: u64,
+    /// Digests of leaders that this core has held against its replicas, and those that it could not.
+    pub digests_equal: u64,
+    pub digests_different: u64,
+    pub digests_skipped: u64,
 }
 
 /// The groups of one core together.

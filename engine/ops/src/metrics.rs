@@ -314,6 +314,15 @@ fn expose_scrub(cores: &[CoreFigures], text: &mut Exposition) {
     per_core(cores, text, metric::REPAIRED_BYTES, |core| {
         core.scrub.repaired_bytes
     });
+    per_core(cores, text, metric::DIGESTS_EQUAL, |core| {
+        core.scrub.digests_equal
+    });
+    per_core(cores, text, metric::DIGESTS_DIFFERENT, |core| {
+        core.scrub.digests_different
+    });
+    per_core(cores, text, metric::DIGESTS_SKIPPED, |core| {
+        core.scrub.digests_skipped
+    });
 }
 
 type TopicValue = fn(&TopicFigures) -> u64;

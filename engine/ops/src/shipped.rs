@@ -1,5 +1,5 @@
-//! What is shipped beside the endpoint speaks of metrics that exist: the Grafana dashboard and the
-//! alert rules. Nothing of this is in the program.
+//! What is shipped beside the endpoint speaks of metrics that exist: the Grafana dashboard, the
+//! alert rules and their runbooks. Nothing of this is in the program.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use crate::catalog::{ALL, Kind};
 
 const DASHBOARD: &str = include_str!("../dashboard/highwater.json");
 const ALERTS: &str = include_str!("../alerts/highwater.rules.yml");
+const RUNBOOKS: &str = include_str!("../../../docs/runbooks.md");
 
 /// Every name of a time series that is exported.
 fn series() -> BTreeSet<String> {
@@ -90,6 +91,21 @@ fn the_alerts_watch_only_metrics_that_are_exported() {
     }
     assert!(rules > 0);
     assert_eq!(expressions, rules);
+}
+
+#[test]
+fn every_alert_has_a_runbook() {
+    let behind = |text: &'static str, prefix| {
+        let lines = text.lines().map(str::trim);
+        lines
+            .filter_map(|line| line.strip_prefix(prefix))
+            .collect::<BTreeSet<_>>()
+    };
+    assert_eq!(behind(ALERTS, "- alert: "), behind(RUNBOOKS, "### "));
+    let known = |name: &str| ALL.iter().any(|metric| metric.name == name);
+    for name in named(RUNBOOKS) {
+        assert!(known(name), "{name} in the runbooks");
+    }
 }
 
 /// Whether a line of a rule begins a new key.

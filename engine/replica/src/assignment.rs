@@ -12,6 +12,8 @@ pub struct Target {
     pub nodes: Vec<NodeId>,
     /// Kafka's `min.insync.replicas`.
     pub min_insync: usize,
+    /// Kafka's `unclean.leader.election.enable`.
+    pub allows_unclean: bool,
 }
 
 impl Target {
@@ -40,6 +42,8 @@ pub struct Assignment {
     pub target: Target,
     /// Where it was to be before an operator has moved it. Empty once it has moved.
     pub former: Vec<NodeId>,
+    /// The last epoch whose leader was elected though it may have lacked committed records.
+    pub unclean_epoch: Option<Epoch>,
 }
 
 impl Assignment {
@@ -52,10 +56,12 @@ impl Assignment {
             target: Target {
                 nodes: quorum.voters().to_vec(),
                 min_insync: quorum.commit_size(),
+                allows_unclean: false,
             },
             quorum,
             version: 0,
             former: Vec::new(),
+            unclean_epoch: None,
         }
     }
 
@@ -80,6 +86,32 @@ impl Assignment {
     pub fn elect(&mut self, epoch: Epoch, leader: Incarnation) {
         (self.epoch, self.leader) = (epoch, Some(leader));
         self.settle();
+    }
+
+    /// A replica leads it that may lack committed records. It is the only voter until others have its log.
+    pub fn elect_uncleanly(&mut self, epoch: Epoch, leader: Incarnation) {
+        self.unclean_epoch = Some(epoch);
+        self.elect(epoch, leader);
+        self.change_voters(&Quorum::new(vec![leader.node], 1));
+    }
+
+    /// Whether a node's log, which ends in this epoch, may have committed records that an unclean election
+    /// has given up. Nothing can be cut off such a log: the node begins with an empty one.
+    #[must_use]
+    pub fn supersedes(&self, node: NodeId, last_epoch: Epoch) -> bool {
+        Some(last_epoch) < self.unclean_epoch && !self.quorum.voters().contains(&node)
+    }
+
+    /// How many voters have to be there for `acks=all`. The quorum may lag behind `min.insync.replicas`:
+    /// when that was raised while a voter was gone, and after an unclean election.
+    #[must_use]
+    pub fn voters_needed(&self) -> usize {
+        let wanted = self.target.min_insync.min(self.target.nodes.len());
+        let possible = match self.unclean_epoch {
+            Some(_) => wanted,
+            None => wanted.min(self.quorum.voters().len()),
+        };
+        possible.max(self.quorum.commit_size())
     }
 
     /// It is where it is to be, or is to be where it was: nothing moves any more.

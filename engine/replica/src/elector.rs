@@ -48,6 +48,8 @@ pub struct Elector {
     pub(crate) voters: VoterSet,
     /// Later ones, on their way to the disk.
     pub(crate) coming: Option<VoterSet>,
+    /// See [`QuorumState::last_start`].
+    pub(crate) last_start: Option<u64>,
     /// The disk did not take them: they are written again.
     pub(crate) has_failed: bool,
     /// Voters other than this node.
@@ -81,7 +83,11 @@ impl Elector {
         seed: u64,
     ) -> Elector {
         assert!(timing.is_consistent(), "{timing:?}");
-        let QuorumState { vote, voters } = state;
+        let QuorumState {
+            vote,
+            voters,
+            last_start,
+        } = state;
         let followed = Vote {
             term: last_epoch.max(voters.version.term),
             candidate: None,
@@ -92,6 +98,7 @@ impl Elector {
             others: voters.others(me),
             voters,
             coming: None,
+            last_start,
             has_failed: false,
             timing,
             vote: if vote.term < followed.term {
@@ -317,6 +324,12 @@ impl Elector {
         }
     }
 
+    /// The same, and the others have time to be elected before this node stands again.
+    pub fn stand_back(&mut self, now_ns: u64, out: &mut Vec<Choice>) {
+        self.give_up(now_ns, out);
+        self.patience_ns = 4 * self.timing.election_ns;
+    }
+
     /// A leader of this term sends batches or anything else.
     pub fn hear(&mut self, now_ns: u64, term: Epoch, out: &mut Vec<Choice>) {
         if term < self.vote.term {
@@ -524,6 +537,7 @@ mod tests {
         let state = QuorumState {
             vote: Vote { term, candidate },
             voters: elector.voters().clone(),
+            last_start: None,
         };
         elector.persisted(now_ns, &state, position, &mut out);
         elector.receive(now_ns, other, Ballot::Voted { term }, position, &mut out);

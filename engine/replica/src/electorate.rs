@@ -42,7 +42,14 @@ impl Elector {
         out.push(Choice::Persist(QuorumState {
             vote: self.vote,
             voters: voters.clone(),
+            last_start: self.last_start,
         }));
+    }
+
+    /// The process of this start is about to ask to join: the disk is to know.
+    pub fn note_start(&mut self, starts: u64, out: &mut Vec<Choice>) {
+        self.last_start = Some(starts);
+        self.persist(out);
     }
 
     /// The disk does not take its state. Nobody hears of a vote in it; a voter set is tried again.
@@ -146,6 +153,7 @@ pub(crate) mod testing {
         let state = QuorumState {
             vote: Vote::default(),
             voters: VoterSet::founding(voters.iter().copied().map(voter).collect()),
+            last_start: None,
         };
         Elector::new(0, (me, DISK), (state, last_epoch), Timing::default(), 7)
     }

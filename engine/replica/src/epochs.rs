@@ -27,6 +27,13 @@ impl Log<'_> {
         self.epochs.last().map_or(Epoch(0), |last| last.0)
     }
 
+    /// Whether something is damaged that is not known to be committed. Nobody may have it, so it cannot be
+    /// repaired; everybody may have counted on it, so it cannot be cut off.
+    #[must_use]
+    pub fn has_damaged_tail(&self) -> bool {
+        self.committed <= self.intact && self.intact < self.durable
+    }
+
     /// How far it reaches, as elections compare it.
     #[must_use]
     pub fn position(&self) -> Position {

@@ -155,7 +155,7 @@ impl Replica {
             // Nothing becomes durable by it: what it says is committed counts at once.
             follower.commit(log, out);
         }
-        base == log.end
+        base == log.end || base < log.end && mutant("P37")
     }
 
     /// What was offered found no room: nothing behind it is missed until [`Replica::ask_again`].

@@ -77,6 +77,11 @@ impl Replica {
             confirmation: Confirmation::default(),
             leaving: None,
         }));
+        if assignment.unclean_epoch == Some(assignment.epoch) {
+            // Whatever it has is the partition from now on.
+            self.vouches = true;
+            out.push(Output::Commit(log.durable));
+        }
         out.push(Output::BeginEpoch(assignment.epoch));
         for at in 0..self.peers.len() {
             self.lead_peer(now_ns, log, self.peers[at], out);

@@ -83,4 +83,6 @@ pub struct Fenced {
     pub position: Position,
     /// The log holds everything that this replica ever acknowledged.
     pub vouches: bool,
+    /// See [`crate::Log::has_damaged_tail`]: it counts in an election, and cannot win it.
+    pub has_damaged_tail: bool,
 }

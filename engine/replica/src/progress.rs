@@ -15,6 +15,8 @@ pub const WINDOW_BYTES: usize = 4 << 20;
 const WINDOW_BYTES_MIN: usize = 128 << 10;
 /// A follower that does not answer is led again after this time: it may not know the partition yet.
 const LEAD_AGAIN_NS: u64 = 50_000_000;
+/// That time doubles up to this, or a node that is slow to answer for thousands of partitions never would.
+const LEAD_AGAIN_NS_MAX: u64 = 1_600_000_000;
 /// A follower whose log is too short to start where the leader's does is told so again after this time.
 const START_AGAIN_NS: u64 = 50_000_000;
 /// A follower that acknowledges nothing of what it was sent for so long is asked where it is: it may have
@@ -55,7 +57,7 @@ pub(crate) struct Progress {
 #[derive(Debug, PartialEq, Eq)]
 enum Stage {
     /// Lead was sent; what it has is not known.
-    Asked { at_ns: u64 },
+    Asked { at_ns: u64, patience_ns: u64 },
     /// It gets batches from `next` on.
     Replicating { next: Offset },
 }
@@ -72,7 +74,10 @@ impl Progress {
             follower,
             since_version: version,
             introduced_at: log_end,
-            stage: Stage::Asked { at_ns: now_ns },
+            stage: Stage::Asked {
+                at_ns: now_ns,
+                patience_ns: LEAD_AGAIN_NS,
+            },
             news_ns,
             matched: None,
             committed_told: Offset::ZERO,
@@ -90,7 +95,7 @@ impl Progress {
     /// When it has to be asked where it is, unless it says so before.
     fn ask_at_ns(&self) -> Option<u64> {
         match self.stage {
-            Stage::Asked { at_ns } => Some(at_ns + LEAD_AGAIN_NS),
+            Stage::Asked { at_ns, patience_ns } => Some(at_ns + patience_ns),
             Stage::Replicating { .. } if self.in_flight.is_empty() => None,
             Stage::Replicating { .. } => Some(self.looked_at_ns + STUCK_AFTER_NS),
         }
@@ -105,7 +110,14 @@ impl Progress {
         if std::mem::take(&mut self.has_moved) {
             return false;
         }
-        self.stage = Stage::Asked { at_ns: now_ns };
+        let patience_ns = match self.stage {
+            Stage::Asked { patience_ns, .. } => (2 * patience_ns).min(LEAD_AGAIN_NS_MAX),
+            Stage::Replicating { .. } => LEAD_AGAIN_NS,
+        };
+        self.stage = Stage::Asked {
+            at_ns: now_ns,
+            patience_ns,
+        };
         self.introduced_at = log_end;
         true
     }

@@ -100,8 +100,11 @@ impl Quorum {
     }
 }
 
-/// Who leads next: the one whose log reaches farthest of those that were fenced, if these are enough. Of
-/// equal ones the one that is preferred.
+/// Who leads next: the one whose log reaches farthest of those that were fenced and can be followed, if
+/// enough of them have no more than it has. Of equal ones the one that is preferred.
+///
+/// So what only a damaged log has is given up when as many voters as elect say that they never had it: it
+/// was not committed (the quorum of negative acknowledgements of Alagappan et al., FAST 2018).
 #[must_use]
 pub fn choose_leader(quorum: &Quorum, fenced: &[Fenced]) -> Option<Incarnation> {
     let preference = |it: &Fenced| {
@@ -110,16 +113,16 @@ pub fn choose_leader(quorum: &Quorum, fenced: &[Fenced]) -> Option<Incarnation> 
             .iter()
             .position(|voter| *voter == it.replica.node)
     };
-    let counts = |it: &&Fenced| preference(it).is_some() && (it.vouches || mutant("P10"));
-    let counted = fenced.iter().filter(counts);
-    if counted.clone().count() < quorum.election_size() {
-        return None;
-    }
-    let best = counted.max_by_key(|it| {
-        let position = (!mutant("P03")).then_some(it.position);
-        (position, std::cmp::Reverse(preference(it)))
-    });
-    best.map(|it| it.replica)
+    let voters = fenced.iter().filter(|it| preference(it).is_some());
+    let vouches = |it: &Fenced| it.vouches || mutant("P10");
+    let can_lead = |it: &&Fenced| vouches(it) && (!it.has_damaged_tail || mutant("P32"));
+    let position = |it: &Fenced| (!mutant("P03")).then_some(it.position);
+    let candidates = voters.clone().filter(can_lead);
+    let best = candidates.max_by_key(|it| (position(it), std::cmp::Reverse(preference(it))))?;
+    let has_no_more = |it: &&Fenced| {
+        (vouches(it) || mutant("P33")) && (position(it) <= position(best) || mutant("P34"))
+    };
+    (voters.filter(has_no_more).count() >= quorum.election_size()).then_some(best.replica)
 }
 
 #[cfg(test)]
@@ -154,9 +157,8 @@ mod tests {
         assert_eq!(reached([None, Some(4), None], 1), None);
     }
 
-    #[test]
-    fn the_longest_log_leads_and_the_later_epoch_is_longer() {
-        let fenced = |node, epoch, end, vouches| Fenced {
+    fn fenced(node: i32, epoch: u32, end: i64, vouches: bool) -> Fenced {
+        Fenced {
             epoch: Epoch(9),
             replica: Incarnation {
                 node: NodeId(node),
@@ -167,8 +169,38 @@ mod tests {
                 end: Offset(end),
             },
             vouches,
+            has_damaged_tail: false,
+        }
+    }
+
+    fn leader(fenced: &[Fenced]) -> Option<i32> {
+        Some(choose_leader(&quorum(3, 1), fenced)?.node.0)
+    }
+
+    #[test]
+    fn a_damaged_tail_is_given_up_only_when_enough_voters_never_had_it() {
+        let damaged = Fenced {
+            has_damaged_tail: true,
+            ..fenced(1, 4, 90, true)
         };
-        let leader = |fenced: &[Fenced]| Some(choose_leader(&quorum(3, 1), fenced)?.node.0);
+        assert_eq!(
+            leader(&[damaged, fenced(2, 4, 90, true)]),
+            Some(2),
+            "it has a copy"
+        );
+        let shorter = fenced(2, 4, 80, true);
+        assert_eq!(leader(&[damaged, shorter]), None, "the third may have it");
+        assert_eq!(leader(&[damaged, shorter, fenced(3, 4, 70, true)]), Some(2));
+        let doubtful = fenced(3, 4, 70, false);
+        assert_eq!(
+            leader(&[damaged, shorter, doubtful]),
+            None,
+            "the third may have had it"
+        );
+    }
+
+    #[test]
+    fn the_longest_log_leads_and_the_later_epoch_is_longer() {
         assert_eq!(leader(&[fenced(1, 4, 90, true)]), None, "one of three");
         let two = [fenced(1, 4, 90, true), fenced(3, 5, 2, true)];
         assert_eq!(leader(&two), Some(3));

@@ -258,6 +258,7 @@ impl Replica {
             replica: self.me,
             position: log.position(),
             vouches: self.vouches,
+            has_damaged_tail: log.has_damaged_tail(),
         }));
     }
 
@@ -265,6 +266,8 @@ impl Replica {
     pub fn persisted(&mut self, log: &Log<'_>, out: &mut Vec<Output>) {
         match &self.role {
             Role::Idle | Role::Fencing(_) => {}
+            // No follower can get past that. Others decide whether it was committed.
+            Role::Leading(_) if log.has_damaged_tail() => self.resign(out),
             Role::Leading(_) => self.commit(log, out),
             Role::Following(_) => self.acknowledge(log, false, out),
         }

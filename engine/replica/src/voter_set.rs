@@ -49,6 +49,8 @@ pub struct VoterSet {
 pub struct QuorumState {
     pub vote: Vote,
     pub voters: VoterSet,
+    /// The last start on this disk whose process has asked to join the cluster, where that is kept.
+    pub last_start: Option<u64>,
 }
 
 impl VoterSet {

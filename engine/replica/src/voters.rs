@@ -85,6 +85,7 @@ impl Voters {
     /// The quorum that has to have a record as well before it is committed.
     pub fn second_quorum(&self) -> Option<&Quorum> {
         let wanted = self.wanted.as_ref().filter(|_| !mutant("P21"));
+        let wanted = wanted.filter(|it| !(it.is_withdrawn && mutant("P36")));
         wanted.map(|wanted| &wanted.quorum)
     }
 
@@ -119,7 +120,7 @@ fn better_quorum(
         return are_enough.then(|| Quorum::new(there, target.min_insync));
     }
     // Some of those that were given up are back. An even number survives no more losses than one less.
-    if able.len().is_multiple_of(2) {
+    if able.len().is_multiple_of(2) && able.len() > target.voters_min() {
         let newest = able.iter().rposition(|node| !voters.contains(node));
         newest.map(|at| able.remove(at));
     }
@@ -129,10 +130,16 @@ fn better_quorum(
 }
 
 impl Leader {
+    /// Whether a follower can be reached, however far behind it is.
+    fn is_there(&self, node: NodeId) -> bool {
+        let is_late = |it: &Progress| it.matched < Some(self.start) && mutant("P35");
+        self.progress(node).is_some_and(|it| !is_late(it))
+    }
+
     /// The voters that can be reached, `me` included.
     fn voters_there(&self, me: NodeId) -> usize {
         let voters = self.quorum.voters().iter();
-        let is_there = |node: &&NodeId| **node == me || self.progress(**node).is_some();
+        let is_there = |node: &&NodeId| **node == me || self.is_there(**node);
         voters.filter(is_there).count()
     }
 
@@ -213,10 +220,10 @@ impl Leader {
     /// Notes who cannot be reached.
     fn note_gone(&mut self, me: NodeId, now_ns: u64) {
         let mut gone = std::mem::take(&mut self.voters.gone);
-        gone.retain(|(node, _)| self.progress(*node).is_none());
+        gone.retain(|(node, _)| !self.is_there(*node));
         for node in self.quorum.voters() {
             let is_known = gone.iter().any(|known| known.0 == *node);
-            if *node != me && !is_known && self.progress(*node).is_none() {
+            if *node != me && !is_known && !self.is_there(*node) {
                 gone.push((*node, now_ns));
             }
         }
@@ -319,5 +326,118 @@ impl Replica {
         }
         leader.mind_voters(me, now_ns + LOOK_NS);
         self.look_at_confirmation(out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::{Ack, Incarnation, Message};
+
+    /// Node 1, which leads in epoch 1 and has ten records on its disk.
+    struct Leading {
+        replica: Replica,
+        log: Log<'static>,
+        now_ns: u64,
+    }
+
+    fn incarnation(node: i32) -> Incarnation {
+        Incarnation {
+            node: NodeId(node),
+            registration: 1,
+        }
+    }
+
+    impl Leading {
+        /// Node 2 can be reached, and is to have the partition as well.
+        fn among(voters: &[i32]) -> Leading {
+            let log = Log {
+                first: Offset(0),
+                start: Offset(0),
+                committed: Offset(10),
+                durable: Offset(10),
+                intact: Offset(10),
+                end: Offset(10),
+                epochs: &[(Epoch(1), Offset(0))],
+            };
+            let quorum = Quorum::new(voters.iter().copied().map(NodeId).collect(), 1);
+            let mut assignment = Assignment::new(Epoch(1), Some(incarnation(1)), quorum);
+            assignment.target.nodes = vec![NodeId(1), NodeId(2)];
+            assignment.target.min_insync = 1;
+            let mut replica = Replica::new(incarnation(1), Epoch(0), &log, true);
+            replica.assign(0, &log, &assignment, &mut Vec::new());
+            replica.peer_up(0, &log, incarnation(2), &mut Vec::new());
+            Leading {
+                replica,
+                log,
+                now_ns: 0,
+            }
+        }
+
+        fn follower_has(&mut self, end: i64) {
+            let ack = Message::Ack(Ack {
+                epoch: Epoch(1),
+                version: 0,
+                held: Epoch(1),
+                durable: Offset(end),
+                end: Offset(end),
+                resend: false,
+            });
+            self.replica
+                .receive(&self.log, incarnation(2), ack, &mut Vec::new());
+        }
+
+        /// How many voters it proposes last while some seconds pass.
+        fn proposes(&mut self) -> Option<usize> {
+            let mut out = Vec::new();
+            for _ in 0..30 {
+                self.now_ns += LOOK_NS;
+                self.replica.tick(self.now_ns, &self.log, &mut out);
+            }
+            out.iter().rev().find_map(|output| match output {
+                Output::Propose(proposal) => Some(proposal.quorum.voters().len()),
+                _ => None,
+            })
+        }
+    }
+
+    #[test]
+    fn a_voter_is_given_up_when_it_is_gone_and_never_for_being_slow() {
+        let mut leading = Leading::among(&[1, 2]);
+        leading.follower_has(3);
+        assert_eq!(leading.proposes(), None);
+        leading.replica.peer_down(NodeId(2));
+        assert_eq!(leading.proposes(), Some(1));
+    }
+
+    /// The proposal may be accepted before its withdrawal arrives.
+    #[test]
+    fn both_quorums_count_until_a_withdrawal_is_in_the_metadata() {
+        let mut leading = Leading::among(&[1]);
+        leading.follower_has(10);
+        assert_eq!(leading.proposes(), Some(2));
+        leading.replica.peer_down(NodeId(2));
+        assert_eq!(leading.proposes(), Some(1));
+        let (end, mut out) = (Offset(12), Vec::new());
+        let longer = Log {
+            durable: end,
+            intact: end,
+            end,
+            ..leading.log
+        };
+        leading.replica.persisted(&longer, &mut out);
+        assert_eq!(out, []);
+    }
+
+    #[test]
+    fn a_leader_that_finds_its_tail_damaged_resigns() {
+        let mut leading = Leading::among(&[1, 2]);
+        let damaged = Log {
+            durable: Offset(12),
+            end: Offset(12),
+            ..leading.log
+        };
+        leading.replica.persisted(&damaged, &mut Vec::new());
+        assert_eq!(leading.replica.leads(), None);
     }
 }

@@ -20,6 +20,8 @@ pub(crate) struct Ties {
     pub heard_ns: Option<u64>,
     /// It knows everything that was decided up to that moment.
     pub is_informed: bool,
+    /// Its disk or a core does not keep up: what it has not applied it may not apply for long.
+    pub ails: bool,
 }
 
 /// See the module.
@@ -41,7 +43,7 @@ impl Isolation {
         let now_ns = now.monotonic_ns;
         let lease_ns = ties.heard_ns.map(|at_ns| at_ns + LEASE_NS);
         let is_forgotten = lease_ns.is_some_and(|until_ns| now.reached(until_ns));
-        if !ties.has_majority || is_forgotten {
+        if !ties.has_majority || is_forgotten || ties.ails && !ties.is_informed {
             let alone = self
                 .alone
                 .get_or_insert((now_ns, now.plus_ms(LOOK_AGAIN_MS)));
@@ -73,6 +75,7 @@ mod tests {
 
     fn ties(has_majority: bool, heard_ms: Option<u64>) -> Ties {
         Ties {
+            ails: false,
             has_majority,
             heard_ns: heard_ms.map(|ms| at_ms(ms).monotonic_ns),
             is_informed: true,

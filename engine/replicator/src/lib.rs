@@ -18,14 +18,18 @@
 
 #![forbid(unsafe_code)]
 
+mod fitness;
 mod in_sync;
 mod isolation;
 mod local;
 mod repair;
 mod replicator;
+mod rumours;
 mod settle;
 mod step;
 
+pub use fitness::{Ailment, Condition};
+pub use highwater_gossip::{Liveness, Rumour};
 pub use highwater_replication::{Bounds, Limits};
 pub use repair::Repaired;
 pub use replicator::{Replicator, Start};

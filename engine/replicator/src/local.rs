@@ -333,6 +333,7 @@ impl Local {
             | Entry::Answer(_)
             | Entry::Missing { .. }
             | Entry::Found { .. } => unreachable!("the replicator takes them"),
+            Entry::Digest(partition, digest) => self.compare(step, partition, digest),
             Entry::Ballot(ballot) => self.control_message(step, sender, Message::Ballot(ballot)),
             Entry::Voters(voters) => self.control_message(step, sender, Message::Voters(voters)),
             Entry::Report(report) => self.control_message(step, sender, Message::Report(report)),

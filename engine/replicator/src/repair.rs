@@ -8,7 +8,8 @@
 
 use std::collections::VecDeque;
 
-use highwater_base::{NodeId, Now, Offset};
+use highwater_base::{Digest, NodeId, Now, Offset};
+use highwater_cluster::version;
 use highwater_links::Peer;
 use highwater_replica::Partition;
 use highwater_store::{LogId, ReadError, RepairError, StoreEvent};
@@ -205,6 +206,20 @@ impl Replicator {
         None
     }
 
+    /// The scrubber has read some of a log. Where that is led here, the other replicas compare it.
+    pub(crate) fn send_digest<M>(&mut self, step: &Step<'_, M>, log: LogId, digest: Digest) {
+        let Some(partition) = self.local.partition_of(log).filter(|_| self.leads(log)) else {
+            return;
+        };
+        for node in self.local.nodes_with(step, partition) {
+            let peer = self.local.peer_with(step, node, partition);
+            let link = peer.and_then(|peer| self.links.to(peer));
+            if let Some(link) = link.filter(|link| link.version >= version::DIGESTS) {
+                link.frame().digest(partition, digest);
+            }
+        }
+    }
+
     /// Another node lacks what its log had at an offset.
     pub(crate) fn answer_missing<M>(
         &mut self,
@@ -227,6 +242,13 @@ impl Replicator {
 }
 
 impl Local {
+    /// The leader of a partition has sent a digest.
+    pub fn compare<M>(&self, step: &mut Step<'_, M>, partition: Partition, digest: Digest) {
+        if let Some(log) = self.log_of(partition) {
+            step.store.compare(step.now, log, digest);
+        }
+    }
+
     /// Another node has answered.
     pub fn take_found<M>(
         &mut self,

@@ -1,7 +1,7 @@
 //! See the crate.
 
 use highwater_base::{CoreId, NodeId, Now, Offset};
-use highwater_cluster::{Change, Record, Standing};
+use highwater_cluster::{Change, Record, Recovery, Standing};
 use highwater_control::Control;
 use highwater_links::{Event, Identity, Links, Peer, Received};
 use highwater_peer::Entry;
@@ -10,10 +10,12 @@ use highwater_replica::{Incarnation, Partition, QuorumState, VoterSet};
 use highwater_replication::{Limits, Replicas};
 use highwater_store::{LogId, StoreEvent};
 
+use crate::fitness::Fitness;
 use crate::in_sync::InSync;
 use crate::isolation::{Isolation, Ties};
 use crate::local::{Local, Sender};
 use crate::repair::Repaired;
+use crate::rumours::Rumours;
 use crate::step::{Effect, Mail, Step};
 
 /// What a core knows when its process starts.
@@ -34,6 +36,8 @@ pub struct Replicator {
     pub(crate) links: Links,
     pub(crate) local: Local,
     isolation: Isolation,
+    pub(crate) fitness: Fitness,
+    pub(crate) rumours: Option<Rumours>,
     /// Of this node. Core 0 has it.
     in_sync: InSync,
     /// What core 0 knows of this core's replicas: see [`Mail::Behind`].
@@ -51,6 +55,8 @@ impl Replicator {
         Replicator {
             in_sync: InSync::new(start.identity.cores),
             are_behind: true,
+            fitness: Fitness::new(start.identity.cores),
+            rumours: None,
             links: Links::new(start.identity.clone(), start.seed),
             local: Local::new(start.identity, start.metadata, start.control),
             isolation: Isolation::default(),
@@ -166,6 +172,26 @@ impl Replicator {
         if let Some(control) = &mut self.local.control {
             control.release(node);
         }
+    }
+
+    /// As [`Control::recover`].
+    pub fn recover<M>(&mut self, step: &Step<'_, M>, partition: Partition) -> Option<Recovery> {
+        self.local
+            .control
+            .as_mut()?
+            .recover(step.now, step.cluster, partition)
+    }
+
+    /// The highest version that this node and another one know; `None` when that cannot be reached.
+    pub fn version_with(&mut self, node: NodeId) -> Option<u16> {
+        let core = CoreId(0);
+        self.links.to(Peer { node, core }).map(|link| link.version)
+    }
+
+    /// The topic of a partition has other settings: its leader may want another quorum.
+    pub fn reconfigured<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, partition: Partition) {
+        self.local.assign(step, partition);
+        self.settle(step);
     }
 
     /// Wants something of the host of another node, on core 0. [`Effect::Reply`] follows with the ticket,
@@ -352,6 +378,8 @@ impl Replicator {
                 step.effects.push(Effect::InSync(node, is_in_sync));
             }
             Mail::Behind(core, are_behind) => self.in_sync.note(step.now, core, are_behind),
+            Mail::Down(nodes) => step.effects.push(Effect::Down(nodes)),
+            Mail::Condition(core, condition) => self.fitness.note(core, condition),
             Mail::Report(report) => self.local.report(step, report),
             Mail::Connection => unreachable!("it comes with a connection"),
         }
@@ -360,6 +388,9 @@ impl Replicator {
 
     /// The store says something, of its own accord or because the host has asked for it.
     pub fn handle<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, event: &StoreEvent) {
+        if let StoreEvent::Digested { log, digest } = *event {
+            self.send_digest(step, log, digest);
+        }
         self.local.handle(step, event);
         self.settle(step);
     }
@@ -390,7 +421,10 @@ impl Replicator {
             }
             Some(Change::Removed(node)) => self.links.forget(node),
             Some(Change::HandedOver(partition)) => self.local.hand_over(step, partition),
-            Some(Change::Coordinator(_)) | None => {}
+            Some(Change::Coordinator(_) | Change::Finalized) | None => {}
+        }
+        if let Some(Change::Registered(_) | Change::Removed(_)) = change {
+            self.know_members(step);
         }
         self.settle(step);
     }
@@ -409,18 +443,20 @@ impl Replicator {
         self.settle(step);
     }
 
-    /// Does what is due. `is_fit`: the disks and cores of this node keep up, and it does not mean to stop.
-    pub fn tick<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, is_fit: bool) {
+    /// Does what is due.
+    pub fn tick<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        self.look_at_fitness(step);
         let (now, out) = (step.now, &mut self.local.out);
         self.links.tick(now, step.out);
         self.local
             .replicas
             .tick(now, step.store, &mut out.replication);
         if let Some(control) = &mut self.local.control {
-            control.tick(now, step.store, step.cluster, is_fit, out);
+            control.tick(now, step.store, step.cluster, self.fitness.is_fit(), out);
         }
         self.look_around(step);
         self.repair(step);
+        self.gossip(step);
         self.settle(step);
     }
 
@@ -438,6 +474,7 @@ impl Replicator {
         let ties = Ties {
             has_majority: self.links.has_majority(),
             heard_ns: control.heard_ns(),
+            ails: self.fitness.ailment.is_some(),
             is_informed: control.is_informed(step.applied),
         };
         let news = self.isolation.look(step.now, ties);
@@ -456,6 +493,8 @@ impl Replicator {
         let control = self.local.control.as_ref();
         let deadlines = [
             self.in_sync.deadline_ns(),
+            Some(self.fitness.deadline_ns()),
+            self.rumours.as_ref().map(Rumours::deadline_ns),
             self.links.deadline_ns(),
             self.isolation.deadline_ns(),
             self.local.replicas.deadline_ns(),
@@ -472,7 +511,7 @@ impl Replicator {
             .replicas
             .end_turn(now, step.store, &mut out.replication);
         if let Some(control) = &mut self.local.control {
-            control.end_turn(now, step.store, step.applied, out);
+            control.end_turn(now, step.store, (step.cluster, step.applied), out);
         }
         if self.isolation.is_isolated() {
             self.look_around(step);

@@ -6,6 +6,8 @@ use highwater_port::Outbox;
 use highwater_replica::{Incarnation, QuorumState, VoterSet};
 use highwater_store::{LogId, Store, StoreEvent};
 
+use crate::fitness::{Ailment, Condition};
+
 /// What the host lends for one call.
 pub struct Step<'a, M> {
     pub now: Now,
@@ -54,6 +56,10 @@ pub enum Effect {
     /// The replicas of a node have caught up with their leaders, or some may lack what those have. None of
     /// a node counts before this says so, nor after it was lost.
     InSync(NodeId, bool),
+    /// Gossip says that no node reaches these. It may be wrong.
+    Down(Vec<NodeId>),
+    /// On core 0: this node asks to lead nothing for this reason, or is well again.
+    Ails(Option<Ailment>),
     /// A node is there, for it has answered this question of [`crate::Replicator::ask`].
     Answered(NodeId, u64),
     /// The host of another node wants something of this one; then [`crate::Replicator::reply`].
@@ -89,6 +95,10 @@ pub enum Mail {
     Isolated(bool),
     /// From core 0: see [`Effect::InSync`].
     InSync(NodeId, bool),
+    /// From core 0: see [`Effect::Down`].
+    Down(Vec<NodeId>),
+    /// To core 0: this core runs, and is so.
+    Condition(CoreId, Condition),
     /// To core 0: this core has replicas that may lack something, or none any more.
     Behind(CoreId, bool),
     /// From core 0: there is a coordinator that does not know what the former one was told.

@@ -13,6 +13,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod clock;
 mod machines;
 pub mod network;
 pub mod queue;

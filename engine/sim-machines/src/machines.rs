@@ -12,6 +12,7 @@ use highwater_port::{
 use highwater_sim_disk::SimDisk;
 use highwater_sim_disk::fate::Fate;
 
+use crate::clock::Clock;
 use crate::network::{Arrival, Network};
 use crate::queue::Queue;
 
@@ -39,6 +40,8 @@ struct Core<S: Service> {
     turn_at_ns: Option<u64>,
     /// Turns in a row after which its timer was due again.
     turns_due: u32,
+    /// It alone does nothing before this moment.
+    stands_still_until_ns: u64,
 }
 
 struct Process<S: Service> {
@@ -50,6 +53,9 @@ struct Process<S: Service> {
 
 struct Machine<S: Service> {
     disk: SimDisk,
+    clock: Clock,
+    /// Its disk ends no request before this moment.
+    disk_stalls_until_ns: u64,
     process: Option<Process<S>>,
     /// Its process does nothing before this moment.
     stands_still_until_ns: u64,
@@ -93,6 +99,8 @@ impl<S: Service> Machines<S> {
         let mut prng = Prng::new(seed);
         let machine = || Machine {
             disk: SimDisk::default(),
+            clock: Clock::default(),
+            disk_stalls_until_ns: 0,
             process: None,
             stands_still_until_ns: 0,
         };
@@ -133,6 +141,17 @@ impl<S: Service> Machines<S> {
         self.now
     }
 
+    /// What the clocks of a machine show.
+    #[must_use]
+    pub fn now_on(&self, machine: usize) -> Now {
+        self.machines[machine].clock.read(self.now)
+    }
+
+    /// Those clocks.
+    pub fn clock(&mut self, machine: usize) -> &mut Clock {
+        &mut self.machines[machine].clock
+    }
+
     /// The disk of a machine, which outlives its processes.
     pub fn disk(&mut self, machine: usize) -> &mut SimDisk {
         &mut self.machines[machine].disk
@@ -150,9 +169,10 @@ impl<S: Service> Machines<S> {
     pub fn start(&mut self, machine: usize, services: Vec<S>) {
         assert!(!self.is_running(machine), "a machine has one process");
         let cores = services.into_iter().map(|service| Core {
-            host: MemoryHost::start(self.now, service),
+            host: MemoryHost::start(self.now_on(machine), service),
             turn_at_ns: None,
             turns_due: 0,
+            stands_still_until_ns: 0,
         });
         let cores: Vec<Core<S>> = cores.collect();
         let count = cores.len() as u16;
@@ -195,6 +215,19 @@ impl<S: Service> Machines<S> {
         self.machines[machine].stands_still_until_ns = self.now.monotonic_ns + ns;
     }
 
+    /// One core does nothing for a while; whether there is such a core.
+    pub fn stop_core_for(&mut self, place: Place, ns: u64) -> bool {
+        let until_ns = self.now.monotonic_ns + ns;
+        self.core(place)
+            .map(|core| core.stands_still_until_ns = until_ns)
+            .is_some()
+    }
+
+    /// Requests that a machine's disk gets from now on end after this time at the earliest.
+    pub fn stall_disk_for(&mut self, machine: usize, ns: u64) {
+        self.machines[machine].disk_stalls_until_ns = self.now.monotonic_ns + ns;
+    }
+
     /// The service of a core, if its process runs.
     #[must_use]
     pub fn service(&self, place: Place) -> Option<&S> {
@@ -224,10 +257,11 @@ impl<S: Service> Machines<S> {
         place: Place,
         step: impl FnOnce(&mut S, Now, &mut Outbox<S::Message>) -> R,
     ) -> Option<R> {
+        let now = self.now_on(place.machine);
         let process = self.machines[place.machine].process.as_mut()?;
         let core = process.cores.get_mut(usize::from(place.core.0))?;
         let MemoryHost { service, out, .. } = &mut core.host;
-        let done = step(service, self.now, out);
+        let done = step(service, now, out);
         self.wake(place, WAKE_NS);
         Some(done)
     }
@@ -248,6 +282,7 @@ impl<S: Service> Machines<S> {
         let Some(core) = self.core(place) else {
             return;
         };
+        let at_ns = at_ns.max(core.stands_still_until_ns);
         if core.turn_at_ns.is_none_or(|planned_ns| at_ns < planned_ns) {
             core.turn_at_ns = Some(at_ns);
             self.push(at_ns, place.machine, Event::Turn(place.core));
@@ -319,6 +354,7 @@ impl<S: Service> Machines<S> {
             Arrival::Dialled(ticket, dialled) => {
                 Input::Dialled(ticket, dialled.map(|id| (id, self.info(id))))
             }
+            Arrival::Datagram(from, bytes) => Input::Datagram(from, bytes),
             Arrival::Bytes(id, bytes) => Input::Bytes(id, bytes),
             Arrival::Closed(id) => {
                 let reason = CloseReason::of(CloseKind::Network, "the connection has ended");
@@ -334,13 +370,18 @@ impl<S: Service> Machines<S> {
 
     /// A turn, if it was not run since it was planned.
     fn turn(&mut self, place: Place) -> bool {
+        let Machine {
+            clock,
+            disk_stalls_until_ns,
+            ..
+        } = self.machines[place.machine];
         let now = self.now;
         let core = self.core(place).expect("turns end with their process");
         if core.turn_at_ns.is_none_or(|at_ns| at_ns > now.monotonic_ns) {
             return false;
         }
         core.turn_at_ns = None;
-        core.host.turn(now);
+        core.host.turn(clock.read(now));
         let out = &mut core.host.out;
         if let Some(reason) = out.take_fatal() {
             panic!("{place:?} ends its process: {reason}");
@@ -352,7 +393,7 @@ impl<S: Service> Machines<S> {
             let request = (place.core, request);
             if let Some((number, took_ns)) = process.queue.issue(disk, &mut self.prng, now, request)
             {
-                let at_ns = now.monotonic_ns + took_ns;
+                let at_ns = now.monotonic_ns.max(disk_stalls_until_ns) + took_ns;
                 self.push(at_ns, place.machine, Event::Disk(number));
             }
         }
@@ -365,6 +406,7 @@ impl<S: Service> Machines<S> {
         process.queue.detach(disk);
         let core = &mut process.cores[usize::from(place.core.0)];
         let deadline_ns = core.host.service.next_deadline_ns();
+        let deadline_ns = deadline_ns.map(|shown_ns| clock.true_ns(shown_ns));
         let is_due = deadline_ns.is_some_and(|deadline_ns| now.reached(deadline_ns));
         core.turns_due = if is_due { core.turns_due + 1 } else { 0 };
         assert!(
@@ -427,9 +469,10 @@ impl<S: Service> Machines<S> {
             }
             // In this world whoever connects is served, or closed.
             Command::Listen | Command::Report(_) => {}
-            Command::Datagram(..) | Command::Stop => {
-                unreachable!("services that run here neither stop nor send datagrams")
+            Command::Datagram(to, bytes) => {
+                self.network.send_datagram(now_ns, place.machine, to, bytes)
             }
+            Command::Stop => unreachable!("services that run here do not stop"),
         }
     }
 }

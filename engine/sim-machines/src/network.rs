@@ -16,6 +16,8 @@ use crate::Place;
 const MS: u64 = 1_000_000;
 /// Who gets no answer gives up connecting after this time.
 const CONNECT_MS: u64 = 500;
+/// Bytes whose packet was lost arrive so much later (the least timeout of Linux).
+const RETRANSMIT_MS: u64 = 200;
 /// The port of the first machine.
 const FIRST_PORT: u16 = 1000;
 
@@ -26,6 +28,7 @@ pub enum Arrival {
     Dialled(u64, Result<ConnectionId, ConnectError>),
     Bytes(ConnectionId, Vec<u8>),
     Closed(ConnectionId),
+    Datagram(SocketAddr, Vec<u8>),
 }
 
 impl Arrival {
@@ -36,9 +39,19 @@ impl Arrival {
             | Arrival::Dialled(_, Ok(id))
             | Arrival::Bytes(id, _)
             | Arrival::Closed(id) => Some(*id),
-            Arrival::Dialled(_, Err(_)) => None,
+            Arrival::Dialled(_, Err(_)) | Arrival::Datagram(..) => None,
         }
     }
+}
+
+/// What becomes of every datagram.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Datagrams {
+    #[default]
+    Arrive,
+    Lost,
+    /// Some of its bytes are others.
+    Garbled,
 }
 
 /// One end of a connection.
@@ -74,6 +87,9 @@ pub struct Network {
     /// Nothing gets from one machine to another before this moment.
     cuts: BTreeMap<(usize, usize), u64>,
     next: u64,
+    pub datagrams: Datagrams,
+    /// So many of a hundred packets are lost.
+    pub loss_percent: u64,
 }
 
 impl Network {
@@ -88,6 +104,8 @@ impl Network {
             arrivals: BTreeMap::new(),
             cuts: BTreeMap::new(),
             next: 0,
+            datagrams: Datagrams::Arrive,
+            loss_percent: 0,
         }
     }
 
@@ -118,7 +136,37 @@ impl Network {
         } else {
             0
         };
+        let late_ns = late_ns + u64::from(self.loses_packet()) * RETRANSMIT_MS * MS;
         now_ns + cut_ns + late_ns + shortest + self.prng.below(longest - shortest + 1)
+    }
+
+    fn loses_packet(&mut self) -> bool {
+        self.loss_percent > 0 && self.prng.chance(self.loss_percent, 100)
+    }
+
+    /// A datagram leaves. Nobody sends it again.
+    pub fn send_datagram(&mut self, now_ns: u64, from: usize, to: SocketAddr, mut bytes: Vec<u8>) {
+        let machine = usize::from(to.port() - FIRST_PORT);
+        let is_cut = self
+            .cuts
+            .get(&(from, machine))
+            .is_some_and(|until_ns| now_ns < *until_ns);
+        if is_cut || self.datagrams == Datagrams::Lost || self.loses_packet() {
+            return;
+        }
+        if self.datagrams == Datagrams::Garbled {
+            for _ in 0..=self.prng.below(3) {
+                // Small numbers are more likely to mean something.
+                let (at, bound) = (self.prng.below(bytes.len() as u64), 4 << self.prng.below(7));
+                bytes[at as usize] = self.prng.below(bound) as u8;
+            }
+        }
+        let (at_ns, core) = (self.arrives_ns(now_ns, from, machine), CoreId(0));
+        self.push(
+            at_ns,
+            Place { machine, core },
+            Arrival::Datagram(Network::address(from), bytes),
+        );
     }
 
     /// A process begins to listen; any of its cores accepts.
@@ -153,6 +201,7 @@ impl Network {
     /// All ways are free from now on.
     pub fn heal(&mut self) {
         self.cuts.clear();
+        self.loss_percent = 0;
     }
 
     /// Resets a connection at both ends, whichever it is.

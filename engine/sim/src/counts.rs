@@ -1,9 +1,6 @@
 //! What happened in runs, by kind. A kind that never happens is tested by nobody: many seeds in which one
 //! did not occur have failed.
 
-use std::fmt;
-use std::ops::AddAssign;
-
 macro_rules! counts {
     ($($field:ident: $name:literal,)*) => {
         /// See the module.
@@ -20,13 +17,35 @@ macro_rules! counts {
             }
         }
 
-        impl AddAssign for Counts {
+        impl std::ops::AddAssign for Counts {
             fn add_assign(&mut self, other: Counts) {
                 $(self.$field += other.$field;)*
             }
         }
+
+        impl Counts {
+            /// Kinds that did not happen.
+            #[must_use]
+            pub fn missing(&self) -> Vec<&'static str> {
+                let kinds = self.kinds().into_iter();
+                kinds.filter(|it| it.1 == 0).map(|it| it.0).collect()
+            }
+        }
+
+        impl std::fmt::Display for Counts {
+            fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                let kinds = self.kinds().into_iter().filter(|it| it.1 > 0);
+                for (at, (name, count)) in kinds.enumerate() {
+                    let separator = if at == 0 { "" } else { ", " };
+                    write!(out, "{separator}{count} {name}")?;
+                }
+                Ok(())
+            }
+        }
     };
 }
+
+pub(crate) use counts;
 
 counts! {
     events: "events",
@@ -51,24 +70,4 @@ counts! {
     fenced_commits: "fenced commits",
     leaves: "leaves",
     deaths: "deaths",
-}
-
-impl Counts {
-    /// Kinds that did not happen.
-    #[must_use]
-    pub fn missing(&self) -> Vec<&'static str> {
-        let kinds = self.kinds().into_iter();
-        kinds.filter(|it| it.1 == 0).map(|it| it.0).collect()
-    }
-}
-
-impl fmt::Display for Counts {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kinds = self.kinds().into_iter().filter(|it| it.1 > 0);
-        for (at, (name, count)) in kinds.enumerate() {
-            let separator = if at == 0 { "" } else { ", " };
-            write!(out, "{separator}{count} {name}")?;
-        }
-        Ok(())
-    }
 }

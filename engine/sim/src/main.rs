@@ -12,7 +12,8 @@ use std::thread::available_parallelism;
 use std::time::Instant;
 
 use clap::Parser;
-use highwater_sim::cluster::world as cluster;
+use highwater_sim::cluster;
+use highwater_sim::cluster::profile::Profile;
 use highwater_sim::counts::Counts;
 use highwater_sim::parallel::run_all;
 use highwater_sim::plan::{Kind, Plan};
@@ -48,6 +49,9 @@ struct Arguments {
     /// --fail-fast go with it.
     #[arg(long, conflicts_with_all = ["until_ms", "without", "shrink"])]
     cluster: bool,
+    /// What runs of three nodes have most of.
+    #[arg(long, default_value_t, requires = "cluster")]
+    profile: Profile,
     /// Prints every event.
     #[arg(long)]
     trace: bool,
@@ -115,34 +119,40 @@ fn print_smallest(plan: &Plan) {
 
 /// Runs seeds of three nodes.
 fn run_clusters(arguments: &Arguments) -> ExitCode {
+    let profile = arguments.profile;
     let mut seeds: Vec<u64> = arguments.seeds.clone().collect();
     if seeds.len() > 1 {
-        let kept = kept_runs().filter(|run| run.cluster);
+        let kept = kept_runs().filter(|run| run.cluster && run.profile == profile);
         seeds.splice(0..0, kept.flat_map(|run| run.seeds));
     }
-    let (started, mut failed, mut counts) =
-        (Instant::now(), Vec::new(), cluster::Counts::default());
+    let (started, mut failed, mut counts) = (
+        Instant::now(),
+        Vec::new(),
+        cluster::counts::Counts::default(),
+    );
     let at_once = available_parallelism().map_or(1, NonZero::get);
-    let run_one = |seed: &u64| cluster::run(*seed, arguments.trace);
+    let run_one = |seed: &u64| cluster::world::run(profile, *seed, arguments.trace);
     run_all(&seeds, at_once, run_one, |seed, ended| match ended {
         Some(ended) => {
-            counts.add(&ended);
+            counts += ended;
             if !arguments.quiet {
                 println!("seed {seed}: {ended}");
             }
             true
         }
         None => {
-            println!("seed {seed}: FAILED; repeat it: cargo sim -- --cluster --seeds {seed}");
+            println!(
+                "seed {seed}: FAILED; repeat it: cargo sim -- --cluster --profile {profile} \
+                 --seeds {seed}"
+            );
             failed.push(*seed);
             !arguments.fail_fast
         }
     });
     let (runs, seconds) = (seeds.len(), started.elapsed().as_secs());
     println!("{runs} runs of three nodes in {seconds} s: {counts}");
-    let untried = counts.kinds().into_iter().filter(|kind| kind.1 == 0);
-    let untried: Vec<&str> = untried.map(|kind| kind.0).collect();
-    let is_tried = untried.is_empty() || (seeds.len() as u64) < SEEDS_OF_ALL_KINDS;
+    let untried = counts.missing();
+    let is_tried = untried.is_empty() || !arguments.has_all_kinds() || profile != Profile::Mixed;
     if !is_tried {
         println!("never happened: {}", untried.join(", "));
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::ValueEnum;
-use highwater_sim::cluster::world as cluster;
+use highwater_sim::cluster;
+use highwater_sim::cluster::profile::Profile;
 use highwater_sim::counts::Counts;
 use highwater_sim::parallel::run_all;
 use highwater_sim::plan::{Kind, Plan};
@@ -53,17 +54,21 @@ fn what_is_left_out_does_not_happen() {
 
 #[test]
 fn three_nodes_keep_their_promises_whatever_fails() {
-    let seeds: Vec<u64> = (1..80).collect();
-    let mut counts = cluster::Counts::default();
-    let run_one = |seed: &u64| cluster::run(*seed, false);
-    run_all(&seeds, 2, run_one, |seed, ended| {
-        counts.add(&ended.unwrap_or_else(|| panic!("cargo sim -- --cluster --seeds {seed}")));
-        true
-    });
-    assert!(counts.kinds().iter().all(|kind| kind.1 > 0), "{counts}");
+    let seeds: Vec<u64> = (1..=20).collect();
+    let mut counts = cluster::counts::Counts::default();
+    for &profile in Profile::value_variants() {
+        let run_one = |seed: &u64| cluster::world::run(profile, *seed, false);
+        run_all(&seeds, 2, run_one, |seed, ended| {
+            let again = format!("cargo sim -- --cluster --profile {profile} --seeds {seed}");
+            counts += ended.expect(&again);
+            true
+        });
+    }
+    assert_eq!(counts.missing(), Vec::<&str>::new(), "everything was tried");
 }
 
 #[test]
 fn a_seed_of_three_nodes_repeats_itself() {
-    assert_eq!(cluster::run(3, false), cluster::run(3, false));
+    let run = || cluster::world::run(Profile::Mixed, 3, false);
+    assert_eq!(run(), run());
 }

@@ -35,6 +35,8 @@ pub(crate) struct Buffers {
     cached: VecDeque<LogId>,
     /// Logs with an append window, in the order in which they may lose it.
     windows: LogQueue,
+    /// None of them could, and no write has ended since in this turn: thousands are not asked again.
+    are_windows_in_use: bool,
     borrowed: Borrowed,
 }
 
@@ -57,6 +59,7 @@ impl Buffers {
             bytes_max,
             cached: VecDeque::new(),
             windows: LogQueue::default(),
+            are_windows_in_use: false,
             borrowed: Borrowed::default(),
         }
     }
@@ -102,6 +105,11 @@ impl Buffers {
     /// The lists of what is borrowed may be gone through again: once a turn is enough.
     pub fn allow_sweep(&mut self) {
         self.borrowed.swept = false;
+    }
+
+    /// An append window that was in use may be free.
+    pub fn allow_eviction(&mut self) {
+        self.are_windows_in_use = false;
     }
 
     pub fn retain_logs(&mut self, keeps: impl Fn(&LogId) -> bool) {
@@ -169,6 +177,9 @@ impl Buffers {
     }
 
     fn evict_window(&mut self, logs: &mut Logs) -> bool {
+        if self.are_windows_in_use {
+            return false;
+        }
         for _ in 0..2 * self.windows.len() {
             let Some(log) = self.windows.pop() else {
                 return false;
@@ -189,6 +200,7 @@ impl Buffers {
             }
             return true;
         }
+        self.are_windows_in_use = true;
         false
     }
 }

@@ -474,6 +474,9 @@ impl Store {
         let stretch = &request.stretch;
         let holes = self.logs[stretch.log].holes.as_slice().len();
         let passes = self.passes(stretch, &whole, stretch.start());
+        if passes && request.purpose == CheckFor::Scrubber {
+            self.digest(stretch, whole.slice(0, whole.filled()));
+        }
         match passes && request.purpose == CheckFor::Reader {
             true => self.keep_chunk(stretch, whole),
             false => self.buffers.release(whole),

@@ -1,7 +1,7 @@
 //! What the store tells its host, in the order in which it happened.
 
 use highwater_base::disk::DiskError;
-use highwater_base::{BufferSlice, Epoch, Offset};
+use highwater_base::{BufferSlice, Digest, Epoch, Offset};
 
 use crate::log::{Hole, LogId};
 use crate::segment::SegmentHeaderError;
@@ -47,6 +47,12 @@ pub enum StoreEvent {
     },
     /// They could not be put into their place.
     NotRepaired { log: LogId, error: DiskError },
+    /// The scrubber has read committed batches of a replicated log: for [`crate::Store::compare`].
+    Digested { log: LogId, digest: Digest },
+    /// This log has other batches than the replica whose digest this is.
+    Differs { log: LogId, digest: Digest },
+    /// The index or the snapshot of producers beside a segment was damaged. It is written anew, or removed.
+    DamagedSidecar { path: String },
     /// The header block of a segment file is damaged, and its batches are not.
     DamagedHeader {
         log: LogId,
@@ -66,4 +72,32 @@ pub enum StoreEvent {
     ShutdownComplete,
     /// A write or flush failed: what is on disk is unknown. The host ends the process.
     Fatal { path: String, error: DiskError },
+}
+
+impl StoreEvent {
+    /// The log whose records it is about.
+    #[must_use]
+    pub fn log(&self) -> Option<LogId> {
+        match self {
+            StoreEvent::Advanced { log, .. }
+            | StoreEvent::Discarded { log, .. }
+            | StoreEvent::LogStart { log, .. }
+            | StoreEvent::Damaged { log, .. }
+            | StoreEvent::Repaired { log, .. }
+            | StoreEvent::NotRepaired { log, .. }
+            | StoreEvent::Digested { log, .. }
+            | StoreEvent::Differs { log, .. }
+            | StoreEvent::Located { log } => Some(*log),
+            StoreEvent::EpochBegun { .. }
+            | StoreEvent::Truncated { .. }
+            | StoreEvent::Quiet { .. }
+            | StoreEvent::LookupRead { .. }
+            | StoreEvent::DamagedHeader { .. }
+            | StoreEvent::DamagedSidecar { .. }
+            | StoreEvent::StaysBehind { .. }
+            | StoreEvent::FileWritten { .. }
+            | StoreEvent::ShutdownComplete
+            | StoreEvent::Fatal { .. } => None,
+        }
+    }
 }

@@ -31,6 +31,7 @@ use crate::{LedgerFlush, Mark};
 const INDIVIDUALLY_DURABLE_MAX: usize = 2;
 /// Segment files being created at once for logs that wait with appends.
 const CREATES_IN_FLIGHT_MAX: usize = 64;
+const FEW_DIRTY_MAX: usize = 256;
 /// `group` byte of a token whose request is a `Create`.
 const CREATE_GROUP: u64 = 0xff;
 /// Times of ended groups that are kept until the host takes them; more are not kept.
@@ -113,10 +114,21 @@ impl GroupCommit {
         }
     }
 
+    /// When the oldest group was issued that is under way.
+    pub fn oldest_issued_ns(&self) -> Option<u64> {
+        let under_way = self.groups.iter().filter(|it| it.state != GroupState::Free);
+        under_way.map(|group| group.issued_ns).min()
+    }
+
     fn free_group(&self) -> Option<usize> {
         self.groups
             .iter()
             .position(|group| group.state == GroupState::Free)
+    }
+
+    /// Whether it is cheap to look at them whenever a request has ended, and not only when a turn does.
+    pub fn has_few_dirty(&self) -> bool {
+        self.dirty.len() <= FEW_DIRTY_MAX
     }
 
     /// Whether nothing is dirty and nothing is under way.

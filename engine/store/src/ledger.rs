@@ -30,7 +30,7 @@ use highwater_base::{AlignedBuffer, CoreId, Epoch, Offset};
 
 use crate::checkpoint;
 use crate::marks::{
-    BlockHeader, Mark, PartitionKey, RECORDS_PER_BLOCK, SNAPSHOT_ENDS, encode_block,
+    BlockHeader, Mark, PartitionKey, RECORDS_PER_BLOCK, SNAPSHOT_ENDS, decode_block, encode_block,
 };
 
 pub use image::LedgerImage;
@@ -149,6 +149,8 @@ pub struct MarksLedger {
     next_flush: u64,
     flights: VecDeque<Flight>,
     buffers: Vec<Rc<AlignedBuffer>>,
+    /// Blocks of the generation before the first that are damaged in a copy.
+    flawed_blocks: Vec<u32>,
     attached: bool,
     failed: bool,
 }
@@ -178,6 +180,7 @@ impl MarksLedger {
             next_flush: 0,
             flights: VecDeque::new(),
             buffers: Vec::new(),
+            flawed_blocks: image.flawed_blocks(core),
             attached: false,
             failed: false,
         }
@@ -227,6 +230,7 @@ impl MarksLedger {
                 // The other file may hold the only good generation; it is made only when absent.
                 let path = path_of(self.core, copy, number);
                 let fresh = number == generation
+                    || mutant("S69")
                     || matches!(boot.read(&path, 0, &mut [0u8; 1]), Err(DiskError::NotFound));
                 if fresh {
                     let size = (file_blocks * BLOCK_BYTES) as u64;
@@ -249,7 +253,30 @@ impl MarksLedger {
                 .map_err(|error| LedgerError { path, error })?;
         }
         self.next_block = blocks.len();
+        for index in std::mem::take(&mut self.flawed_blocks) {
+            self.mend_former_block(boot, u64::from(index) * BLOCK_BYTES as u64)?;
+        }
         Ok(())
+    }
+
+    /// Gives a block of the former generation to the copy that lacks it.
+    fn mend_former_block(&self, boot: &mut dyn BootDisk, offset: u64) -> Result<(), LedgerError> {
+        let copies = [0, 1].map(|copy| {
+            let path = path_of(self.core, copy, self.generation + 1);
+            let mut block = vec![0; BLOCK_BYTES];
+            let is_read = boot.read(&path, offset, &mut block) == Ok(BLOCK_BYTES);
+            (
+                path,
+                (is_read && decode_block(&block).is_some()).then_some(block),
+            )
+        });
+        match copies {
+            [(path, None), (_, Some(block))] | [(_, Some(block)), (path, None)] => {
+                let written = boot.write(&path, offset, &block);
+                written.map_err(|error| LedgerError { path, error })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn header(&self, index: usize, flags: u16) -> BlockHeader {

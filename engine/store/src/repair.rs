@@ -63,6 +63,8 @@ enum Phase {
     MovingAside {
         file: FileId,
         size_bytes: u64,
+        /// Names that were tried for it.
+        taken: u32,
     },
 }
 
@@ -231,11 +233,22 @@ impl Store {
                 self.take_back_in(now, &mut repair)
             }
             (&Phase::Creating { file, size_bytes }, Err(DiskError::Exists)) => {
-                self.move_aside_for(&mut repair, file, size_bytes)
+                self.move_aside_for(&mut repair, file, size_bytes, 0)
             }
-            (&Phase::MovingAside { file, size_bytes }, Ok(_)) => {
-                self.create_file(&mut repair, file, size_bytes)
-            }
+            (
+                &Phase::MovingAside {
+                    file,
+                    size_bytes,
+                    taken,
+                },
+                Err(DiskError::Exists),
+            ) => self.move_aside_for(&mut repair, file, size_bytes, taken + 1),
+            (
+                &Phase::MovingAside {
+                    file, size_bytes, ..
+                },
+                Ok(_),
+            ) => self.create_file(&mut repair, file, size_bytes),
             (&Phase::Creating { file, .. } | &Phase::MovingAside { file, .. }, Err(error)) => {
                 self.files.detach(file, &mut self.outbox);
                 Err(error)

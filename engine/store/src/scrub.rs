@@ -16,6 +16,7 @@ use highwater_base::{CoreId, Now, Offset, PartitionIndex, Timestamp, TopicId};
 use crate::PartitionKey;
 use crate::checkpoint::read_whole;
 use crate::log::LogId;
+use crate::scrub_sidecars::SidecarRead;
 use crate::shutdown::Shutdown;
 use crate::sidecar::{frame, unframe};
 use crate::store::Store;
@@ -93,6 +94,9 @@ pub(crate) struct Scrub {
     next_at_ns: u64,
     save_at_ns: u64,
     in_flight: bool,
+    /// That read is for a comparison, and no part of a pass.
+    is_comparing: bool,
+    pub sidecar: Option<SidecarRead>,
     progress: ScrubProgress,
     /// Where the process before this one was.
     resumes: Option<Image>,
@@ -112,6 +116,10 @@ struct Image {
 }
 
 impl Scrub {
+    fn may_read(&self) -> bool {
+        self.config.bytes_per_second > 0 && !self.in_flight && self.sidecar.is_none()
+    }
+
     /// The pass under way. It lasts until its last read has ended.
     fn pass(&mut self) -> &mut Pass {
         self.pass.as_mut().expect("a pass is under way")
@@ -162,20 +170,25 @@ impl Store {
 
     /// When the scrubber wants the next tick.
     pub(crate) fn scrub_deadline_ns(&self) -> Option<u64> {
-        let idle = self.scrub.config.bytes_per_second == 0 || self.scrub.in_flight;
         let serving = self.shutdown == Shutdown::Serving;
-        (!idle && serving && self.logs.id_count() > 0).then_some(self.scrub.next_at_ns)
+        (self.scrub.may_read() && serving && self.logs.id_count() > 0)
+            .then_some(self.scrub.next_at_ns)
     }
 
     /// Reads the next stretch, if it is time.
     pub(crate) fn step_scrub(&mut self, now: Now) {
         let scrub = &mut self.scrub;
-        let is_off = scrub.config.bytes_per_second == 0 || scrub.in_flight;
-        if is_off || self.shutdown != Shutdown::Serving || !now.reached(scrub.next_at_ns) {
+        if !scrub.may_read() || self.shutdown != Shutdown::Serving || !now.reached(scrub.next_at_ns)
+        {
             return;
         }
         let due_ns = scrub.next_at_ns;
         scrub.next_at_ns = now.plus_ms(IDLE_MS);
+        let to_compare = self.stretch_to_compare(now);
+        self.scrub.is_comparing = to_compare.is_some();
+        if let Some(stretch) = to_compare {
+            return self.read_for_scrub(now, due_ns, stretch);
+        }
         if !self.has_pass(now) {
             return;
         }
@@ -288,8 +301,10 @@ impl Store {
             let took_ns = bytes.saturating_mul(1_000_000_000) / pace;
             let from_ns = due_ns.max(now.monotonic_ns.saturating_sub(CREDIT_NS));
             self.scrub.next_at_ns = from_ns + took_ns;
+        } else {
+            self.comparisons.end_read();
         }
-        if now.reached(self.scrub.save_at_ns) {
+        if self.scrub.pass.is_some() && now.reached(self.scrub.save_at_ns) {
             self.scrub.save_at_ns = now.plus_ms(SAVE_INTERVAL_MS);
             self.save_scrub();
         }
@@ -300,6 +315,9 @@ impl Store {
         self.scrub.in_flight = false;
         self.scrub.progress.bytes += stretch.to.0 - stretch.from.0;
         self.scrub.progress.holes += holes as u64;
+        if holes == 0 && !self.scrub.is_comparing {
+            self.scrub_sidecars(stretch);
+        }
         self.pass_over(stretch);
     }
 
@@ -312,11 +330,15 @@ impl Store {
 
     /// There was no memory for it: it is read again.
     pub(crate) fn scrub_waits(&mut self) {
+        self.comparisons.end_read();
         self.scrub.in_flight = false;
     }
 
     fn pass_over(&mut self, stretch: &Stretch) {
-        self.scrub.pass().offset = stretch.to.1;
+        match self.scrub.is_comparing {
+            true => self.comparisons.end_read(),
+            false => self.scrub.pass().offset = stretch.to.1,
+        }
     }
 
     fn end_pass(&mut self, now: Now) {

@@ -167,6 +167,14 @@ pub fn sidecar_paths(directory: &str, base: Offset, epoch: Epoch) -> [String; 2]
     ["index", "producers"].map(|kind| segment_path(directory, base, epoch, kind))
 }
 
+/// The name for a file that has to give up its own, when so many others have had to before it.
+pub(crate) fn superseded_path(path: &str, taken: u32) -> String {
+    match taken {
+        0 => format!("{path}.superseded"),
+        _ => format!("{path}.{taken}.superseded"),
+    }
+}
+
 /// `{directory}/prepared-{number}.log`
 #[must_use]
 pub fn prepared_path(directory: &str, number: u32) -> String {

@@ -52,14 +52,23 @@ pub(crate) fn frame(magic: [u8; 8], payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The payload of a frame, aligned for rkyv; `None` when anything does not match.
-pub(crate) fn unframe(magic: [u8; 8], bytes: &[u8]) -> Option<AlignedVec> {
+fn payload(magic: [u8; 8], bytes: &[u8]) -> Option<&[u8]> {
     let (head, payload) = bytes.split_at_checked(FRAME_BYTES)?;
     let crc = u32::from_le_bytes(head[8..12].try_into().ok()?);
     let len = u32::from_le_bytes(head[12..16].try_into().ok()?);
-    if head[..8] != magic || payload.len() != len as usize || crc32c(payload) != crc {
-        return None;
-    }
+    (head[..8] == magic && payload.len() == len as usize && crc32c(payload) == crc)
+        .then_some(payload)
+}
+
+/// Whether the frame of a file beside a segment matches what is in it.
+pub(crate) fn is_whole(bytes: &[u8]) -> bool {
+    let mut magics = [INDEX_MAGIC, PRODUCERS_MAGIC, PRODUCERS_MAGIC_1].into_iter();
+    magics.any(|magic| payload(magic, bytes).is_some())
+}
+
+/// The payload of a frame, aligned for rkyv; `None` when anything does not match.
+pub(crate) fn unframe(magic: [u8; 8], bytes: &[u8]) -> Option<AlignedVec> {
+    let payload = payload(magic, bytes)?;
     let mut aligned = AlignedVec::with_capacity(payload.len());
     aligned.extend_from_slice(payload);
     Some(aligned)

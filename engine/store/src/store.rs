@@ -15,6 +15,7 @@ pub use crate::append::{AppendError, Appended};
 use crate::awaited_marks::{AwaitedMark, AwaitedMarks};
 use crate::cache::Buffers;
 use crate::checkpoint::FormerCheckpoint;
+use crate::compare::Comparisons;
 pub use crate::config::{BARRIERS_IN_FLIGHT_MAX, Barrier, StoreConfig};
 use crate::dropped::Dropped;
 pub use crate::event::StoreEvent;
@@ -64,6 +65,8 @@ pub struct Store {
     pub(crate) lookups: Lookups,
     /// Who reads everything in turn, to find damage before a consumer does.
     pub(crate) scrub: Scrub,
+    /// Digests of other replicas that it has to hold against these.
+    pub(crate) comparisons: Comparisons,
     /// Batches on their way into a hole.
     pub(crate) repair: Option<Box<Repair>>,
 
@@ -109,6 +112,7 @@ impl Store {
             quieting: LogQueue::default(),
             lookups: Lookups::default(),
             scrub: Scrub::default(),
+            comparisons: Comparisons::default(),
             repair: None,
             zeroing: Zeroing::default(),
             full_disk: FullDisk::default(),
@@ -216,6 +220,7 @@ impl Store {
     pub fn end_turn(&mut self, now: Now, disk: &mut Vec<DiskRequest>) {
         self.former_checkpoint = FormerCheckpoint::OutOfDate;
         self.buffers.allow_sweep();
+        self.buffers.allow_eviction();
         self.lookups.checks.age_chunks();
         if self.shutdown != Shutdown::Failed {
             self.free_dropped_ids();
@@ -232,6 +237,7 @@ impl Store {
         disk: &mut Vec<DiskRequest>,
         events: &mut Vec<StoreEvent>,
     ) {
+        self.buffers.allow_eviction();
         if self.shutdown != Shutdown::Failed {
             if MarksLedger::owns(completion.token) {
                 match self.ledger.complete(completion) {
@@ -314,6 +320,7 @@ impl Store {
             TokenKind::Lookup => self.finish_lookup(id, result),
             TokenKind::Locate => self.finish_locate(id, result),
             TokenKind::Check => self.finish_check(id, result),
+            TokenKind::Sidecar => self.sidecar_read(result),
             TokenKind::MoveAside => self.move_done(id, result),
             TokenKind::Checkpoint => self.checkpoint_written(result),
             TokenKind::Write => self.write_done(now, LogId(id), completion),
@@ -339,7 +346,7 @@ impl Store {
                     .event(StoreEvent::FileWritten { ticket, result });
             }
         }
-        if !kind.is_read_of_slot() {
+        if !kind.is_read_of_slot() && self.group_commit.has_few_dirty() {
             // What is dirty may have waited for that.
             self.issue_writes(now);
         }
@@ -440,6 +447,18 @@ impl Store {
     #[must_use]
     pub fn disk_full_since_ms(&self, log: LogId, now_ns: u64) -> Option<i64> {
         self.logs[log].room.short_since_ms(now_ns)
+    }
+
+    /// Whether some log waits for room on the disk.
+    #[must_use]
+    pub fn lacks_room(&self) -> bool {
+        self.full_disk.deadline_ns().is_some()
+    }
+
+    /// When the oldest write of appends was issued that is not durable yet.
+    #[must_use]
+    pub fn writing_since_ns(&self) -> Option<u64> {
+        self.group_commit.oldest_issued_ns()
     }
 
     /// Each epoch that the log knows and its first offset, ascending.

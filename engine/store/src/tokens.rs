@@ -34,9 +34,11 @@ pub(crate) enum TokenKind {
     /// Batches into a hole, and what is read for that.
     Repair,
     RepairRead,
+    /// The scrubber's read of a file beside a segment.
+    Sidecar,
 }
 
-const KINDS: [TokenKind; 16] = [
+const KINDS: [TokenKind; 17] = [
     TokenKind::Write,
     TokenKind::CreatePrepared,
     TokenKind::Zero,
@@ -53,6 +55,7 @@ const KINDS: [TokenKind; 16] = [
     TokenKind::HostFile,
     TokenKind::Repair,
     TokenKind::RepairRead,
+    TokenKind::Sidecar,
 ];
 /// The top byte of the first kind's tokens. The ledger's is below.
 const FIRST_KIND: u64 = 0x02;
@@ -87,7 +90,8 @@ pub(crate) fn may_have_lost_writes(kind: TokenKind, error: DiskError) -> bool {
         | TokenKind::Lookup
         | TokenKind::Locate
         | TokenKind::Check
-        | TokenKind::RepairRead => false,
+        | TokenKind::RepairRead
+        | TokenKind::Sidecar => false,
         // A tree that is in use or not empty stays where it is, and that is all.
         TokenKind::Remove | TokenKind::MoveAside => error == DiskError::Io(EIO),
         TokenKind::Write

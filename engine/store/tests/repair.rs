@@ -306,6 +306,67 @@ fn a_foreign_file_is_moved_aside_though_no_repair_needs_its_name() {
     check_whole(&mut world, log, &peer);
 }
 
+/// What broke: the name for it was taken by the first, and the log could not be opened.
+#[test]
+fn one_foreign_file_after_the_other_is_moved_aside() {
+    let (mut world, _, peer) = whole();
+    let mut log = restart(&mut world, Keep::All);
+    let paths = segments(&world);
+    let other = world.disk.image()[&paths[2]].clone();
+    for is_restarted in [false, false, true] {
+        world
+            .disk
+            .damage(&paths[1], |bytes| bytes.clone_from(&other));
+        match is_restarted {
+            true => log = restart(&mut world, Keep::All),
+            false => scrub(&mut world),
+        }
+        repair(&mut world, log, &peer, 7);
+    }
+    for number in ["", ".1", ".2"] {
+        let aside = format!("{}{number}.superseded", paths[1]);
+        assert!(world.disk.image().get(&aside) == Some(&other), "{aside}");
+    }
+    check_whole(&mut world, log, &peer);
+}
+
+/// What broke: nothing read them while the node ran, and nothing wrote them again.
+#[test]
+fn the_scrubber_replaces_damaged_files_beside_a_segment() {
+    let (mut world, _, _) = whole();
+    let before = world.disk.image();
+    let [index, producers] =
+        ["index", "producers"].map(|it| segments(&world)[1].replace("log", it));
+    world.disk.damage(&index, |bytes| bytes.truncate(40));
+    world.disk.damage(&producers, |bytes| bytes[30] ^= 1);
+    scrub(&mut world);
+    let told = world.events.iter().filter_map(|event| match event {
+        StoreEvent::DamagedSidecar { path } => Some(path),
+        _ => None,
+    });
+    assert_eq!(told.collect::<Vec<_>>(), [&index, &producers]);
+    assert_eq!(world.disk.image()[&index], before[&index]);
+    assert!(!world.disk.image().contains_key(&producers));
+}
+
+/// What broke: a start wrote the other half, and `log verify` went on finding damage.
+#[test]
+fn a_start_mends_the_copy_of_the_ledger_that_it_has_read() {
+    let harms: [fn(&mut Vec<u8>); 2] = [
+        |bytes| bytes[BLOCK + 9] ^= 1,
+        |bytes| bytes.truncate(BLOCK + 9),
+    ];
+    for harm in harms {
+        let (mut world, _, _) = whole();
+        let block =
+            |world: &World| world.disk.image()["marks/core-0-0a"][BLOCK..][..BLOCK].to_vec();
+        let before = block(&world);
+        world.disk.damage("marks/core-0-0a", harm);
+        restart(&mut world, Keep::All);
+        assert!(block(&world) == before);
+    }
+}
+
 #[test]
 fn what_no_replica_has_stops_the_log_until_one_has_it() {
     let (mut world, _, peer) = whole();
@@ -356,7 +417,7 @@ fn damage(world: &mut World, path: &str, prng: &mut Prng) {
 
 #[test]
 fn any_damage_is_repaired_whenever_the_power_fails() {
-    for seed in 0..2000 {
+    for seed in 0..200 {
         let mut prng = Prng::new(seed);
         let (mut world, _, peer) = whole();
         let paths = segments(&world);

@@ -23,6 +23,8 @@ pub struct Link {
     pub(crate) dialled_by: NodeId,
     /// The one at the other end.
     pub(crate) process: Process,
+    /// Of the protocol: the highest that both ends know.
+    pub version: u16,
     pub(crate) lane: Lane,
     frame: Frame,
     /// The batches that belong to the frame.
@@ -37,13 +39,14 @@ impl Link {
     pub(crate) fn new(
         connection: ConnectionId,
         dialled_by: NodeId,
-        process: Process,
+        (process, version): (Process, u16),
         now: Now,
     ) -> Link {
         Link {
             connection,
             dialled_by,
             process,
+            version,
             lane: Lane::default(),
             frame: Frame::default(),
             batches: Vec::new(),
@@ -167,7 +170,7 @@ mod tests {
         let link = |dialled_by, starts| {
             let disk = DiskId([1; 16]);
             let process = Process { disk, starts };
-            Link::new(ConnectionId(1), NodeId(dialled_by), process, now)
+            Link::new(ConnectionId(1), NodeId(dialled_by), (process, 3), now)
         };
         // Each end may have seen either of them first.
         assert!(link(1, 5).replaces(&link(2, 5)));

@@ -73,7 +73,8 @@ pub enum Received<'a> {
 }
 
 const ANOTHER_DISK: &str = "comes with another data directory than the one that it joined the cluster \
-     with, and lacks what it acknowledged there: start it on that one";
+     with, and lacks what it acknowledged there: start it on that one, or see \"A lost disk\" in \
+     docs/cluster.md";
 
 #[derive(Debug)]
 struct Known {
@@ -417,14 +418,14 @@ impl Links {
             core: theirs.core,
         };
         let mine = self.hello(greeting.dialled.unwrap_or(peer));
-        if let Err(stranger) = mine.agree(&theirs) {
+        let version = mine.agree(&theirs).map_err(|stranger| {
             if greeting.dialled.is_none() {
                 // It has the same reason in its log then.
                 self.say_hello(greeting.connection, peer, out);
             }
             events.push(Event::Stranger(stranger.to_string()));
-            return Err(CloseReason::new(stranger.to_string()));
-        }
+            CloseReason::new(stranger.to_string())
+        })?;
         if self.comes_with_another_disk(&theirs) {
             let why = format!("node {} {ANOTHER_DISK}", theirs.node.0);
             events.push(Event::Stranger(why.clone()));
@@ -441,7 +442,7 @@ impl Links {
             disk: theirs.disk,
             starts: theirs.starts,
         };
-        let link = Link::new(greeting.connection, dialled_by, process, now);
+        let link = Link::new(greeting.connection, dialled_by, (process, version), now);
         let known = self.known_or_new(peer);
         if known.link.as_ref().is_some_and(|old| !link.replaces(old)) {
             return Err(CloseReason::new(

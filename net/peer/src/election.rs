@@ -30,6 +30,11 @@ const ALIVE: u8 = 5;
 const HEARD: u8 = 6;
 const LATE: u8 = 7;
 
+/// What a fenced replica says of its log. Version 2 takes the last for the one before it.
+const IN_DOUBT: u8 = 0;
+const WHOLE: u8 = 1;
+const DAMAGED_TAIL: u8 = 2;
+
 impl Frame {
     fn table(&mut self, bytes: &[u8]) {
         self.entries.push(TABLE);
@@ -59,7 +64,11 @@ impl Frame {
                 put(out, fenced.replica.node.0.to_le_bytes());
                 put(out, fenced.replica.registration.to_le_bytes());
                 put_position(out, fenced.position);
-                out.push(u8::from(fenced.vouches));
+                out.push(match (fenced.vouches, fenced.has_damaged_tail) {
+                    (false, _) => IN_DOUBT,
+                    (true, false) => WHOLE,
+                    (true, true) => DAMAGED_TAIL,
+                });
             }
             Report::Refused {
                 partition,
@@ -198,11 +207,13 @@ pub(crate) fn decode(
         FENCED => {
             let (partition, epoch) = (fields.partition()?, fields.epoch()?);
             let replica = incarnation(fields)?;
+            let (position, [state]) = (position(fields)?, fields.take()?);
             let fenced = Fenced {
                 epoch,
                 replica,
-                position: position(fields)?,
-                vouches: fields.take::<1>()? != [0],
+                position,
+                vouches: state != IN_DOUBT,
+                has_damaged_tail: state == DAMAGED_TAIL,
             };
             Entry::Report(Report::Fenced(partition, fenced))
         }

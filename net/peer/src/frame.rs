@@ -1,6 +1,6 @@
 //! A frame on its way out, and the entries of one that has arrived.
 
-use highwater_base::{Epoch, Offset};
+use highwater_base::{Digest, Epoch, Offset};
 use highwater_cluster::{Order, Report};
 use highwater_replica::{Ballot, Message, Partition, VoterSet};
 
@@ -19,6 +19,7 @@ pub(crate) const ASK: u8 = 17;
 pub(crate) const ANSWER: u8 = 18;
 pub(crate) const MISSING: u8 = 22;
 pub(crate) const FOUND: u8 = 23;
+pub(crate) const DIGEST: u8 = 24;
 
 /// Entries that go out together. Its buffer is used again and again.
 #[derive(Debug, Default)]
@@ -86,6 +87,16 @@ impl Frame {
         put(out, (bytes.unwrap_or(0) as u32).to_le_bytes());
     }
 
+    /// What this node has of a partition, for the other one to compare.
+    pub fn digest(&mut self, partition: Partition, digest: Digest) {
+        let out = &mut self.entries;
+        out.push(DIGEST);
+        put_partition(out, partition);
+        put(out, digest.from.0.to_le_bytes());
+        put(out, digest.to.0.to_le_bytes());
+        put(out, digest.checksum.to_le_bytes());
+    }
+
     fn between_hosts(&mut self, kind: u8, ticket: u64, body: &[u8]) {
         let out = &mut self.entries;
         out.push(kind);
@@ -142,6 +153,8 @@ pub enum Entry<'a> {
         ticket: u64,
         body: &'a [u8],
     },
+    /// What the other node has of a partition.
+    Digest(Partition, Digest),
     /// The other node lacks what its log had from an offset on.
     Missing {
         partition: Partition,
@@ -233,7 +246,7 @@ impl<'a> Entries<'a> {
             IN_SYNC => Entry::InSync(fields.take()? != [0]),
             ASK => Entry::Ask(fields.u64()?),
             ANSWER => Entry::Answer(fields.u64()?),
-            MISSING | FOUND => self.of_damage(*kind, &mut fields)?,
+            MISSING | FOUND | DIGEST => self.of_damage(*kind, &mut fields)?,
             kind => election::decode(kind, version, &mut fields)?,
         };
         self.entries = fields.rest;
@@ -263,11 +276,15 @@ impl<'a> Entries<'a> {
         Ok(bytes)
     }
 
-    /// What is missing of a log, or the answer.
+    /// What is missing of a log, the answer to that, or a digest.
     fn of_damage(&mut self, kind: u8, fields: &mut Fields<'_>) -> Result<Entry<'a>, FrameError> {
         let (partition, from) = (fields.partition()?, fields.offset()?);
         if kind == MISSING {
             return Ok(Entry::Missing { partition, from });
+        }
+        if kind == DIGEST {
+            let (to, checksum) = (fields.offset()?, fields.u32()?);
+            return Ok(Entry::Digest(partition, Digest { from, to, checksum }));
         }
         let has_them = fields.take()? != [0];
         let batches = self.take_batches(fields.u32()? as usize)?;

@@ -1,9 +1,10 @@
 //! The first thing on a connection, in both directions: who speaks, and in which versions of the protocol.
 
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId};
+use highwater_cluster::version;
 
 /// The versions of the protocol that this node speaks, first and last.
-pub const PROTOCOL: (u16, u16) = (2, 2);
+pub const PROTOCOL: (u16, u16) = (version::OLDEST, version::NEWEST);
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,7 +19,7 @@
 //! | 4 | outbid | alias u32, epoch u32, promised u32 |
 //! | 5 | batches | alias u32, bytes u32, committed i32 |
 //! | 6 | fence | number u32, then topic id 16, partition i32, epoch u32 of each |
-//! | 7 | fenced | topic id 16, partition i32, epoch u32, node i32, registration u64, position, vouches u8 |
+//! | 7 | fenced | topic id 16, partition i32, epoch u32, node i32, registration u64, position, state u8 |
 //! | 8, 9 | refused, abandoned | topic id 16, partition i32, epoch u32, promised u32 |
 //! | 10 | ballot | its kind u8, term u32, then by kind a position, a time u64, the version of the voters |
 //! | 11 | table | bytes u32, a flatbuffer: `schema/control.fbs` |
@@ -32,9 +32,12 @@
 //! | 21 | voters | who keeps the metadata log: `highwater_replica::VoterSet::encode` |
 //! | 22 | missing | topic id 16, partition i32, offset i64: the sender's log is damaged from there on |
 //! | 23 | found | topic id 16, partition i32, offset i64, u8: 0 where it is damaged as well, bytes u32 |
+//! | 24 | digest | since version 3: topic id 16, partition i32, from i64, to i64, checksum u32 |
 //!
 //! A *position* is an epoch u32 and an end i64, a *version* a term u32 and a number u32. A connection
 //! begins with one table from each side, a [`Hello`].
+//!
+//! The *state* of a fenced log is 0 in doubt, 1 whole, 2 with a damaged tail.
 //!
 //! The three offsets of a *lead* are i64. Its epochs are their number (u32), then epoch u32 and first
 //! offset i64 of each.

@@ -3,7 +3,7 @@
 use highwater_base::crc::crc32c;
 use highwater_base::prng::Prng;
 use highwater_base::{
-    ClusterId, CoreId, DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, TopicId,
+    ClusterId, CoreId, Digest, DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, TopicId,
 };
 use highwater_cluster::{Fence, Order, Refusal, Registration, Report};
 use highwater_peer::{Entry, Frame, FrameError, HEADER_BYTES, Hello, Lane, PROTOCOL, Stranger};
@@ -51,7 +51,7 @@ fn hello(node: i32, to: i32) -> Hello {
 }
 
 fn report(prng: &mut Prng) -> Report {
-    match prng.below(5) {
+    match prng.below(6) {
         0 => Report::Register(Registration {
             node: NodeId(prng.below(1 << 20) as i32),
             disk: DiskId([prng.below(256) as u8; 16]),
@@ -67,11 +67,13 @@ fn report(prng: &mut Prng) -> Report {
             is_fit: prng.chance(1, 2),
         },
         2 => {
+            let vouches = prng.chance(2, 3);
             let fenced = Fenced {
                 epoch: epoch(prng),
                 replica: incarnation(prng),
                 position: position(prng),
-                vouches: prng.chance(1, 2),
+                vouches,
+                has_damaged_tail: vouches && prng.chance(1, 2),
             };
             Report::Fenced(partition(prng), fenced)
         }
@@ -114,6 +116,14 @@ fn order(prng: &mut Prng) -> Order {
             });
             Order::Fence(fences.collect())
         }
+    }
+}
+
+fn digest(prng: &mut Prng) -> Digest {
+    Digest {
+        from: position(prng).end,
+        to: position(prng).end,
+        checksum: prng.next_u64() as u32,
     }
 }
 
@@ -167,7 +177,7 @@ fn frame(prng: &mut Prng) -> (Vec<u8>, Vec<Entry<'static>>) {
     for _ in 0..=prng.below(5) {
         let (ticket, body) = (prng.next_u64(), &b"{\"any\":1}"[..prng.below(10) as usize]);
         let from = Offset(prng.below(1 << 40) as i64);
-        let entry = match prng.below(12) {
+        let entry = match prng.below(13) {
             0 => Entry::Hello(hello(prng.below(99) as i32, 7)),
             1 => Entry::Report(report(prng)),
             2 => Entry::Order(order(prng)),
@@ -186,6 +196,7 @@ fn frame(prng: &mut Prng) -> (Vec<u8>, Vec<Entry<'static>>) {
                 from,
                 batches: prng.chance(1, 2).then_some(&[]),
             },
+            11 => Entry::Digest(partition(prng), digest(prng)),
             _ => Entry::Ballot(ballot(prng)),
         };
         match &entry {
@@ -196,6 +207,7 @@ fn frame(prng: &mut Prng) -> (Vec<u8>, Vec<Entry<'static>>) {
             Entry::Voters(voters) => frame.voters(voters),
             Entry::Request { ticket, body } => frame.request(*ticket, body),
             Entry::Reply { ticket, body } => frame.reply(*ticket, body),
+            Entry::Digest(partition, digest) => frame.digest(*partition, *digest),
             Entry::InSync(is_in_sync) => frame.in_sync(*is_in_sync),
             Entry::Ask(question) => frame.ask(*question),
             Entry::Answer(question) => frame.answer(*question),
@@ -271,7 +283,7 @@ fn nodes_that_do_not_belong_together_know_why() {
         protocol: (PROTOCOL.1 + 1, PROTOCOL.1 + 3),
         ..two.clone()
     };
-    assert!(strange(one.agree(&much_newer)).contains("versions (3, 5)"));
+    assert!(strange(one.agree(&much_newer)).contains("versions (4, 6)"));
     let elsewhere = Hello {
         cluster: ClusterId([4; 16]),
         ..two.clone()

@@ -14,6 +14,7 @@ from kit.records import record_count, whole_batches
 from power_cuts.load import identity
 
 RESUME_STEPS_MAX = 200
+EMPTY_WAIT_MS = 5000
 
 
 @dataclasses.dataclass
@@ -89,6 +90,11 @@ class PartitionCheck:
         offset = 0
         while True:
             error, high_watermark, _, data = self._fetch(offset)
+            if not error and not data and offset < high_watermark:
+                # A fetch that does not wait may be answered before its records are read.
+                error, high_watermark, _, data = self._fetch(offset, EMPTY_WAIT_MS)
+            if error or (not data and offset < high_watermark):
+                self.told = f" (error {error} and no records at {offset} of {high_watermark})"
             if error:
                 self.outcome.holes += 1
                 offset = self._resume(offset)
@@ -104,9 +110,10 @@ class PartitionCheck:
                 self.outcome.holes += offset < high_watermark
                 return
 
-    def _fetch(self, offset):
+    def _fetch(self, offset, wait_ms=0):
         partition = self.partition
-        return kafka.fetch(self.connection, partition.topic, partition.index, offset)
+        place = partition.topic, partition.index, offset
+        return kafka.fetch(self.connection, *place, wait_ms=wait_ms)
 
     def _place(self, base, records, key, offset, by_identity):
         """Notes a batch; the offset behind it."""

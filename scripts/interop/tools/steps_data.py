@@ -173,7 +173,7 @@ NODE = Suite(
             "features",
             "features describe",
             by_design=ByDesign(
-                "Highwater has no levels of features to switch",
+                "a node alone has no levels of features; a cluster has one of its own",
                 r"^Feature: ",
             ),
         ),

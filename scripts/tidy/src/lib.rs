@@ -36,6 +36,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("highwater-ops", &[]),
+    ("highwater-gossip", &["highwater-base"]),
     (
         "highwater-cluster",
         &["highwater-base", "highwater-replica"],
@@ -75,6 +76,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-base",
             "highwater-cluster",
             "highwater-control",
+            "highwater-gossip",
             "highwater-links",
             "highwater-peer",
             "highwater-port",
@@ -177,6 +179,7 @@ pub const SANS_IO: &[&str] = &[
     "engine/broker/src",
     "engine/cluster/src",
     "engine/control/src",
+    "engine/gossip/src",
     "engine/groups/src",
     "engine/meta/src",
     "engine/replica/src",

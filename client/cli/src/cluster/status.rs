@@ -120,7 +120,8 @@ fn findings(cluster: &ClusterDescription, health: &Health) -> Vec<String> {
     }
     if !health.unavailable.is_empty() {
         findings.push(format!(
-            "Partitions that take no records: {} ({}). They go on with a majority of their replicas.",
+            "Partitions that take no records: {} ({}). They go on with a majority of their replicas; if \
+             those are lost, see `highwater partition recover`.",
             health.unavailable.len(),
             listed(&health.unavailable)
         ));

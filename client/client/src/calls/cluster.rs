@@ -1,8 +1,11 @@
 //! The brokers of a cluster and its controller; brokers that have left.
 
 use highwater_wire::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use highwater_wire::describe_quorum::{
+    DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic,
+};
 use highwater_wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use highwater_wire::{ApiKey, EncodeError};
+use highwater_wire::{ApiKey, Array, EncodeError};
 
 use super::{AnswerError, Call, owned};
 use crate::error::ClientError;
@@ -66,6 +69,38 @@ impl Call for DescribeCluster {
             controller_id: Some(response.controller_id).filter(|id| *id >= 0),
             brokers,
         })
+    }
+}
+
+/// Requests the nodes that keep the cluster's metadata: each one's id, and the host and port at which other
+/// nodes reach it (KIP-853).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DescribeVoters;
+
+impl Call for DescribeVoters {
+    const API: ApiKey = ApiKey::DescribeQuorum;
+    type Answer = Vec<(i32, String, u16)>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let partitions = vec![DescribeQuorumPartition { partition_index: 0 }];
+        let topics = vec![DescribeQuorumTopic {
+            topic_name: "__cluster_metadata",
+            partitions: Array::from(&partitions),
+        }];
+        DescribeQuorumRequest {
+            topics: Array::from(&topics),
+        }
+        .encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
+        let response = DescribeQuorumResponse::parse(version, body)?;
+        ClientError::check("the voters", response.error_code, response.error_message)?;
+        let voters = response.nodes.iter().filter_map(|node| {
+            let listener = node.listeners.iter().next()?;
+            Some((node.node_id, listener.host.to_owned(), listener.port))
+        });
+        Ok(voters.collect())
     }
 }
 

@@ -6,6 +6,7 @@
 mod attempts;
 mod cluster;
 mod configs;
+mod features;
 mod group_admin;
 mod group_membership;
 mod group_offsets;
@@ -19,11 +20,14 @@ mod topics;
 mod versions;
 
 pub use attempts::{AfterFailure, Attempts};
-pub use cluster::{ClusterDescription, DescribeCluster, DescribedBroker, UnregisterBroker};
+pub use cluster::{
+    ClusterDescription, DescribeCluster, DescribeVoters, DescribedBroker, UnregisterBroker,
+};
 pub use configs::{
     AlterConfig, AlterConfigs, ConfigEntry, ConfigOperation, ConfigResource, ConfigSource,
     DescribeConfigs,
 };
+pub use features::{DescribeFeatures, Feature, UpgradeFeature};
 pub use group_admin::{
     DeleteGroup, DescribeGroup, DescribedGroup, DescribedMember, GroupList, ListGroups, ListedGroup,
 };
@@ -40,7 +44,8 @@ pub use metadata::FetchMetadata;
 pub use offsets::{DeleteRecords, ListOffsets, OffsetAt, OffsetSpec};
 pub use producer_id::{InitProducerId, ProducerIdentity};
 pub use reassignments::{
-    ElectPreferredLeaders, ListReassignments, OngoingReassignment, ReassignPartitions, Reassignment,
+    ElectPreferredLeaders, ElectUncleanLeaders, ListReassignments, OngoingReassignment,
+    ReassignPartitions, Reassignment,
 };
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
 pub use versions::{ApiVersions, BrokerVersions};

@@ -1,10 +1,13 @@
 //! Partitions that go to other brokers (KIP-455), and replicas that are to lead them (KIP-460).
 
+use highwater_base::ErrorCode;
 use highwater_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignableTopic,
 };
-use highwater_wire::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
+use highwater_wire::elect_leaders::{
+    ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopicPartitions,
+};
 use highwater_wire::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
@@ -151,5 +154,45 @@ impl Call for ElectPreferredLeaders {
         let topics = response.replica_election_results.iter();
         let partitions = topics.flat_map(|topic| topic.partition_result.iter());
         Ok(partitions.filter(|it| it.error_code == 0).count())
+    }
+}
+
+/// Gives those of some partitions of a topic a leader that have none, though committed records may be
+/// lost by it. The answer is how many had none.
+#[derive(Clone, Debug)]
+pub struct ElectUncleanLeaders {
+    pub topic: String,
+    pub partitions: Vec<i32>,
+}
+
+impl Call for ElectUncleanLeaders {
+    const API: ApiKey = ApiKey::ElectLeaders;
+    type Answer = usize;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        const UNCLEAN: i8 = 1;
+        let topics = vec![ElectLeadersTopicPartitions {
+            topic: &self.topic,
+            partitions: Array::from(&self.partitions),
+        }];
+        ElectLeadersRequest {
+            election_type: UNCLEAN,
+            topic_partitions: Some(Array::from(&topics)),
+            timeout_ms: CHANGE_TIMEOUT_MS,
+        }
+        .encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<usize, AnswerError> {
+        let response = ElectLeadersResponse::parse(version, body)?;
+        ClientError::check("the election", response.error_code, None)?;
+        let topics = response.replica_election_results.iter();
+        let results = topics.flat_map(|topic| topic.partition_result.iter());
+        let mut begun = 0;
+        for result in results.filter(|it| it.error_code != ErrorCode::ElectionNotNeeded.code()) {
+            ClientError::check("the election", result.error_code, result.error_message)?;
+            begun += 1;
+        }
+        Ok(begun)
     }
 }

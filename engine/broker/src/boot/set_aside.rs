@@ -55,6 +55,9 @@ impl Tombstones {
             | MetadataRecord::VotersChanged { .. }
             | MetadataRecord::HandedOver { .. }
             | MetadataRecord::NodeRemoved { .. }
+            | MetadataRecord::VersionFinalized { .. }
+            | MetadataRecord::LeaderElectedUncleanly(_)
+            | MetadataRecord::UncleanEpoch { .. }
             | MetadataRecord::Reassigned { .. }
             | MetadataRecord::VotersAre(_) => {}
         }

@@ -72,6 +72,8 @@ fn is_repeatable(change: &Change) -> bool {
         | Change::DeleteRecords { .. }
         | Change::ElectPreferredLeaders { .. }
         | Change::Unregister { .. }
+        | Change::ElectUncleanLeaders { .. }
+        | Change::Finalize { .. }
         | Change::Reassign { .. } => true,
         Change::CreateTopics { validate_only, .. }
         | Change::CreatePartitions { validate_only, .. }

@@ -45,8 +45,17 @@ impl Shard {
     }
 
     pub(super) fn cease_to_lead(&mut self, now: Now, log: LogId, out: &mut Outbox<Message>) {
+        self.pause_leading(now, log, out);
+        if !mutant("B14") {
+            let refusal = ErrorCode::NotLeaderOrFollower;
+            self.produces.refuse_all(&mut self.core, log, refusal, out);
+        }
+    }
+
+    /// Nothing new is taken. Records that were are still committed here, and acknowledged.
+    pub(super) fn pause_leading(&mut self, now: Now, log: LogId, out: &mut Outbox<Message>) {
         if self.core.check_leads(log).is_err() {
-            // It was isolated before.
+            // It was isolated before, or has paused.
             return;
         }
         let (partition, epoch) = (self.core.store.key(log), self.core.store.last_epoch(log));
@@ -55,9 +64,6 @@ impl Shard {
         self.core.logs[log].leadership = Leadership::Follows;
         let core = &mut self.core;
         let refusal = ErrorCode::NotLeaderOrFollower;
-        if !mutant("B14") {
-            self.produces.refuse_all(core, log, refusal, out);
-        }
         self.queries.refuse_all(core, log, refusal, out);
         if let Tenant::Offsets(partition) = core.logs[log].tenant {
             self.groups.cease_to_lead(core, now, partition, out);
@@ -134,9 +140,10 @@ mod tests {
         assert_eq!(test.shard.core.log_start(log), Offset(5));
     }
 
-    /// The next leader may have the records or lack them: only who sends them again finds out.
-    #[test]
-    fn who_leads_no_more_acknowledges_nothing() {
+    const REFUSED: (i16, i64) = (ErrorCode::NotLeaderOrFollower as i16, -1);
+
+    /// The answers to a record that is on its way to the disk when this happens, and to the next one.
+    fn answers_around(change: fn(&mut Shard, Now, LogId, &mut Outbox<Message>)) -> Vec<(i16, i64)> {
         let mut node = TestNode::new(1, &[("orders", 1)]);
         let (client, (core, log)) = (node.connect(0), node.log_of("orders", 0));
         let mut records = RecordBatchBuilder::new();
@@ -146,11 +153,22 @@ mod tests {
         node.produce(core, client, 0, -1, &records);
         node.settle();
         let MemoryHost { service, out, .. } = &mut node.cores[core].host;
-        service.cease_to_lead(node.now, log, out);
+        change(service, node.now, log, out);
         node.produce(core, client, 0, -1, &records);
         node.settle();
         node.release_disk(core);
-        let refused = (ErrorCode::NotLeaderOrFollower.code(), -1);
-        assert_eq!(node.produced(core, client), [refused; 2]);
+        node.produced(core, client)
+    }
+
+    /// The next leader may have the records or lack them: only who sends them again finds out.
+    #[test]
+    fn who_leads_no_more_acknowledges_nothing() {
+        assert_eq!(answers_around(Shard::cease_to_lead), [REFUSED; 2]);
+    }
+
+    /// What broke: it was stored and refused, so that a producer without idempotence doubled it.
+    #[test]
+    fn who_hands_over_acknowledges_what_it_has_taken() {
+        assert_eq!(answers_around(Shard::pause_leading), [(0, 0), REFUSED]);
     }
 }

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
-use highwater_base::{BatchHeader, CoreId, NodeId, Now, Offset};
+use highwater_base::{BatchHeader, CoreId, NodeId, Now, Offset, Timestamp};
+use highwater_cluster::{Change, Record};
 use highwater_meta::record::{self, MetadataRecord, decode_batch};
 use highwater_port::Outbox;
 use highwater_replica::{QuorumState, VoterSet};
@@ -98,7 +99,7 @@ impl MetadataReplica {
     }
 
     /// Up to where every core has applied it.
-    pub(super) fn settled(&self) -> Offset {
+    pub(crate) fn settled(&self) -> Offset {
         self.applied.iter().copied().min().unwrap_or_default()
     }
 
@@ -226,6 +227,45 @@ impl Shard {
         metadata.applied[0] = header.next_offset();
         let first = header.base_offset as u64;
         self.apply_on_all_cores(now, (first, Arc::new(records)), out);
+    }
+
+    /// On every core: a record about nodes or leaders was applied, and has changed this.
+    pub(crate) fn follow_decision(
+        &mut self,
+        now: Now,
+        decided_ms: Timestamp,
+        (record, change): (&Record, Option<Change>),
+        out: &mut Outbox<Message>,
+    ) {
+        if let (
+            &Record::ElectUncleanly {
+                partition,
+                epoch,
+                end,
+                ..
+            },
+            Some(_),
+        ) = (record, change)
+        {
+            self.elected_uncleanly(partition, epoch, end);
+        }
+        self.replicate(now, out, |replicator, step| {
+            replicator.applied(step, record, change)
+        });
+        match change {
+            Some(Change::Elected(at) | Change::Reassigned(at)) => {
+                self.follow_move(now, decided_ms, at, out)
+            }
+            // What its former process led is about to be led again.
+            Some(Change::Registered(_)) => self.awaited.expect(now),
+            Some(
+                Change::Coordinator(_)
+                | Change::Removed(_)
+                | Change::HandedOver(_)
+                | Change::Finalized,
+            )
+            | None => {}
+        }
     }
 
     /// Another core has applied the log up to `upto`.

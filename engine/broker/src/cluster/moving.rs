@@ -4,6 +4,7 @@
 //! place: a partition that comes back at once waits.
 
 use highwater_base::{Now, Timestamp};
+use highwater_meta::Topic;
 use highwater_meta::image::is_internal;
 use highwater_port::Outbox;
 use highwater_replica::Partition;
@@ -35,6 +36,13 @@ impl Shard {
         };
         let place = core.image.core_of(topic, number, core.cores);
         let owner = core.owner_of(partition.0, partition.1.0);
+        if let Some(Owner::Here(log)) = owner
+            && place == Some(core.id)
+            && core.is_superseded(partition, log)
+        {
+            let topic = topic.clone();
+            return self.begin_anew(now, decided_ms, (&topic, number), log, out);
+        }
         let is_here = place == Some(core.id);
         let is_known = match owner {
             Some(Owner::Elsewhere(core)) => place == Some(core),
@@ -80,6 +88,25 @@ impl Shard {
             tracing::info!(topic = %topic.name, partition = number, "a replica comes to this node");
             self.become_replica(now, partition, log, out);
         }
+    }
+
+    /// A replica stays on this core and begins with an empty log: it leaves, and comes back.
+    fn begin_anew(
+        &mut self,
+        now: Now,
+        decided_ms: Timestamp,
+        (topic, number): (&Topic, u32),
+        log: LogId,
+        out: &mut Outbox<Message>,
+    ) {
+        let partition = topic.partition(number);
+        let aside = self.aside_of_moved(now, (decided_ms, partition), true);
+        self.close_moved(now, log, (&topic.name, number), aside, out);
+        let core = &mut self.core;
+        core.table.vacate(&core.image, topic, number);
+        self.member_mut()
+            .arriving
+            .insert(partition, now.plus_ms(LOOK_AGAIN_MS));
     }
 
     /// Where the data of a partition goes that has left this node; nowhere when it is not kept.

@@ -1,7 +1,7 @@
 //! Damage that other replicas mend: what is said of it, and who goes on because of it.
 
 use highwater_base::disk::DiskError;
-use highwater_base::{NodeId, Now, Offset};
+use highwater_base::{Digest, NodeId, Now, Offset};
 use highwater_port::Outbox;
 use highwater_store::LogId;
 
@@ -11,7 +11,7 @@ use crate::shard::core::{Core, Tenant};
 
 impl Core {
     /// A log's topic and partition, for messages.
-    fn name_of(&self, log: LogId) -> (&str, i32) {
+    pub(super) fn name_of(&self, log: LogId) -> (&str, i32) {
         let key = self.store.key(log);
         let entry = key.and_then(|key| self.table.by_id(key.topic_id));
         let topic = entry.map_or("", |entry| &entry.name);
@@ -49,6 +49,19 @@ impl Shard {
         tracing::error!(topic, partition, node = node.0, %from, why,
             "another replica has other records than this one had where they are damaged; nothing of it \
              is taken, and somebody has to look");
+    }
+
+    /// The leader of a log has other records than this replica.
+    pub(crate) fn report_difference(&self, log: LogId, digest: Digest) {
+        let (topic, partition) = self.core.name_of(log);
+        tracing::error!(
+            topic,
+            partition,
+            from = digest.from.0,
+            to = digest.to.0,
+            "this replica has other committed records than its leader, though their checksums are right; \
+             see HighwaterReplicasDiffer in docs/runbooks.md"
+        );
     }
 
     /// No replica has all of them.

@@ -3,11 +3,12 @@
 //!
 //! | bytes of `vote` | what |
 //! |---|---|
-//! | 0..8 | `HWVOTE02` |
+//! | 0..8 | `HWVOTE03`; `HWVOTE02` until the cluster has version 3 |
 //! | 8..12 | CRC32C of what is behind |
 //! | 12..16 | term, u32 |
 //! | 16..20 | the node it voted for, i32; -1 for none |
 //! | 20.. | the voters: [`VoterSet::encode`] |
+//! | the last 8 | only in `HWVOTE03`: [`QuorumState::last_start`], u64 |
 //!
 //! Numbers are little endian. `HWVOTE01` had no voters: they were those that the cluster was formatted
 //! with.
@@ -31,6 +32,7 @@ pub const METADATA_RECORDS_MAX: u64 = 10_000;
 /// The file in a data directory.
 pub const STATE_PATH: &str = "vote";
 const MAGIC: &[u8; 8] = b"HWVOTE02";
+const MAGIC_WITH_START: &[u8; 8] = b"HWVOTE03";
 const FORMER_MAGIC: &[u8; 8] = b"HWVOTE01";
 const FORMER_BYTES: usize = 20;
 /// Longest file that is read.
@@ -63,8 +65,10 @@ pub fn encode_state(state: &QuorumState) -> Vec<u8> {
     let candidate = state.vote.candidate.map_or(NOBODY, |node| node.0);
     body.extend(candidate.to_le_bytes());
     state.voters.encode(&mut body);
+    body.extend(state.last_start.iter().flat_map(|it| it.to_le_bytes()));
+    let magic = state.last_start.map_or(MAGIC, |_| MAGIC_WITH_START);
     let crc = highwater_base::crc::crc32c(&body).to_le_bytes();
-    [&MAGIC[..], &crc, &body].concat()
+    [&magic[..], &crc, &body].concat()
 }
 
 /// What is on this disk, or of a fresh one: no vote, and the founders as voters.
@@ -83,6 +87,7 @@ pub fn read_state(
     let founding = |vote| QuorumState {
         vote,
         voters: VoterSet::founding(founders.iter().map(founder).collect()),
+        last_start: None,
     };
     let mut bytes = [0; STATE_BYTES_MAX];
     let got = match boot.read(STATE_PATH, 0, &mut bytes) {
@@ -92,20 +97,27 @@ pub fn read_state(
     let former = decode_former(&bytes[..got]).map(founding);
     former.or_else(|| decode_state(&bytes[..got])).ok_or_else(|| {
         format!(
-            "the file {STATE_PATH} is damaged, and with it what this node has promised in elections; let \
-             the node join anew with an empty data directory"
+            "the file {STATE_PATH} is damaged, and with it what this node has promised in elections, or a \
+             newer version has written it; if not that, see \"A lost disk\" in docs/cluster.md"
         )
     })
 }
 
 fn decode_state(bytes: &[u8]) -> Option<QuorumState> {
-    let (crc, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+    let (magic, rest) = bytes.split_first_chunk()?;
+    let (crc, body) = rest.split_first_chunk()?;
     if u32::from_le_bytes(*crc) != highwater_base::crc::crc32c(body) {
         return None;
     }
     let (vote, voters) = body.split_first_chunk()?;
     let (voters, rest) = VoterSet::decode(voters)?;
-    rest.is_empty().then(|| QuorumState {
+    let last_start = match magic {
+        MAGIC if rest.is_empty() => None,
+        MAGIC_WITH_START => Some(u64::from_le_bytes(rest.try_into().ok()?)),
+        _ => return None,
+    };
+    Some(QuorumState {
+        last_start,
         vote: decode_vote(*vote),
         voters,
     })

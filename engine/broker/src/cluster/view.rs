@@ -35,6 +35,8 @@ pub struct ClusterView {
     /// Those that the log has as reachable.
     told: BTreeSet<NodeId>,
     me: NodeId,
+    /// Gossip says that no other node reaches these either.
+    pub(super) down: Vec<NodeId>,
     /// This node is cut off: what it leads may be led by others.
     pub(super) is_isolated: bool,
 }
@@ -50,6 +52,7 @@ impl ClusterView {
             now: Now::default(),
             told: BTreeSet::from([me]),
             me,
+            down: Vec::new(),
             is_isolated: false,
         }
     }
@@ -96,9 +99,10 @@ impl ClusterView {
     }
 
     /// Whether a node would have been replaced as a leader by now if others could not reach it either. On
-    /// a node that reaches no majority that means nothing.
+    /// a node that reaches no majority that means nothing, nor where too few replicas are left to elect
+    /// another one: gossip tells.
     fn is_there_for_others(&self, node: NodeId) -> bool {
-        self.is_gone_for(node, REPLACED_MS) && !self.is_isolated
+        self.is_gone_for(node, REPLACED_MS) && !self.is_isolated && !self.down.contains(&node)
     }
 
     /// Whether a record can be on as many disks as it has to be. A node that was lost just now may be back
@@ -106,7 +110,7 @@ impl ClusterView {
     fn has_enough(&self, replicas: &Assignment) -> bool {
         let voters = replicas.quorum.voters().iter();
         let there = voters.filter(|node| !self.is_gone_for(**node, REPLACED_MS));
-        there.count() >= replicas.quorum.commit_size()
+        there.count() >= replicas.voters_needed()
     }
 
     /// Tells what has changed since the last call. One connection that replaces another is no news.
@@ -250,7 +254,9 @@ impl Core {
     /// # Errors
     /// NOT_ENOUGH_REPLICAS.
     pub fn check_replicas(&self, log: LogId) -> Result<(), ErrorCode> {
-        let Some(view) = self.cluster.as_ref().filter(|it| !it.lost.is_empty()) else {
+        let may_lack =
+            |it: &&ClusterView| !it.lost.is_empty() || self.image.cluster.had_unclean_election();
+        let Some(view) = self.cluster.as_ref().filter(may_lack) else {
             return Ok(());
         };
         let key = self.store.key(log);
@@ -271,6 +277,10 @@ impl Core {
             return (!is_damaged).then(|| self.node.broker_of(core));
         };
         let replicas = self.image.cluster.partition(topic.partition(partition))?;
+        // A process that has started since leads nothing that the former one led.
+        replicas
+            .leader
+            .filter(|it| self.image.cluster.is_current(*it))?;
         let leader = view.leads(replicas)?;
         (!(is_damaged && leader == view.me)).then_some(leader.0)
     }

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, Now};
+use highwater_cluster::version::{FEATURE, NEWEST, OLDEST};
 use highwater_port::Outbox;
-use highwater_wire::api_versions::ApiVersionsRequest;
+use highwater_wire::api_versions::{ApiVersionsRequest, FinalizedFeatureKey, SupportedFeatureKey};
 use highwater_wire::offered::{api_versions_response, offered_apis};
-use highwater_wire::{ApiKey, DecodeError};
+use highwater_wire::{ApiKey, Array, DecodeError};
 
 use crate::message::Message;
 use crate::ops::client_software;
@@ -42,7 +43,24 @@ pub(super) fn handle(
         ..arrived.request
     };
     let apis = offered_apis();
-    let response = api_versions_response(code.code(), &apis);
+    let mut response = api_versions_response(code.code(), &apis);
+    let level = shard.core.image.cluster.version() as i16;
+    let supported = vec![SupportedFeatureKey {
+        name: FEATURE,
+        min_version: OLDEST as i16,
+        max_version: NEWEST as i16,
+    }];
+    let finalized = vec![FinalizedFeatureKey {
+        name: FEATURE,
+        min_version_level: level,
+        max_version_level: level,
+    }];
+    if shard.core.cluster.is_some() {
+        response.supported_features = Array::from(&supported);
+        response.finalized_features = Array::from(&finalized);
+        // It only has to grow with every change.
+        response.finalized_features_epoch = level.into();
+    }
     shard
         .core
         .respond(&request, out, |_, bytes| response.encode(version, bytes));

@@ -1,7 +1,7 @@
-//! ElectLeaders (key 43): the preferred replicas lead (KIP-183, KIP-460).
+//! ElectLeaders (key 43): the preferred replicas lead, or any replica where none does (KIP-183, KIP-460).
 //!
 //! The answer says that it is decided; a leader hands over within milliseconds then, or keeps leading when
-//! the preferred replica is gone. A leader that lacks committed records (an unclean one) is never elected.
+//! the preferred replica is gone. An unclean election takes a second.
 
 use std::collections::BTreeMap;
 
@@ -36,21 +36,15 @@ pub(super) fn handle(
     let decoded = arrived.decode(ElectLeadersRequest::parse)?;
     let named = decoded.topic_partitions.unwrap_or_default();
     check_entries(named.iter().map(|topic| topic.partitions.len()))?;
+    let is_unclean = decoded.election_type == UNCLEAN;
     let partitions = match decoded.topic_partitions {
         Some(_) => named_by(&decoded),
-        None => led_by_others(&shard.core),
+        None => all_in_need(&shard.core, is_unclean),
     };
-    if decoded.election_type == UNCLEAN {
-        let request = arrived.request;
-        shard.core.respond(&request, out, |core, bytes| {
-            let refused = partitions
-                .iter()
-                .map(|place| (place.clone(), refusal(core, place)));
-            encode_results(refused.collect(), request.version, bytes)
-        });
-        return Ok(());
-    }
-    let change = Change::ElectPreferredLeaders { partitions };
+    let change = match is_unclean {
+        true => Change::ElectUncleanLeaders { partitions },
+        false => Change::ElectPreferredLeaders { partitions },
+    };
     shard.request_client_change(now, arrived, encode, change, out);
     Ok(())
 }
@@ -64,8 +58,8 @@ fn named_by(decoded: &ElectLeadersRequest<'_>) -> Vec<Place> {
     partitions
 }
 
-/// The partitions that others lead than their preferred replicas.
-fn led_by_others(core: &Core) -> Vec<Place> {
+/// The partitions that others lead than their preferred replicas, or for an unclean election nobody.
+fn all_in_need(core: &Core, is_unclean: bool) -> Vec<Place> {
     let mut partitions = Vec::new();
     for topic in core.image.topics_by_name() {
         for number in 0..topic.partitions {
@@ -73,33 +67,16 @@ fn led_by_others(core: &Core) -> Vec<Place> {
             let is_led_by_another = assignment.is_some_and(|it| {
                 it.leader.map(|leader| leader.node) != it.target.nodes.first().copied()
             });
-            if is_led_by_another {
+            let is_in_need = match is_unclean {
+                true => core.leading_broker(topic, number).is_none(),
+                false => is_led_by_another,
+            };
+            if is_in_need {
                 partitions.push((topic.name.to_string(), number as i32));
             }
         }
     }
     partitions
-}
-
-/// Why no replica is elected that may lack committed records.
-fn refusal(core: &Core, (topic, partition): &Place) -> Outcome {
-    let topic = core.image.topic_by_name(topic);
-    let number = u32::try_from(*partition).ok();
-    let known = topic
-        .zip(number)
-        .filter(|(topic, number)| *number < topic.partitions);
-    let (code, message) = match known.map(|(topic, number)| core.leading_broker(topic, number)) {
-        None => (
-            ErrorCode::UnknownTopicOrPartition,
-            "there is no such partition",
-        ),
-        Some(Some(_)) => (ErrorCode::ElectionNotNeeded, "the partition has a leader"),
-        Some(None) => (
-            ErrorCode::EligibleLeadersNotAvailable,
-            "no leader is elected that may lack committed records; start the nodes that have them",
-        ),
-    };
-    Err((code, message.to_owned()))
 }
 
 fn encode(

@@ -6,6 +6,7 @@
 //! connection with the reason logged: after it the byte stream cannot be trusted.
 
 mod alter_configs;
+mod alter_replica_log_dirs;
 mod api_versions;
 mod authorized_operations;
 mod create_partitions;
@@ -39,6 +40,7 @@ mod partition_reassignments;
 mod produce;
 mod sync_group;
 mod unregister_broker;
+mod update_features;
 
 use highwater_base::{ErrorCode, Now};
 use highwater_meta::change::{ChangeError, Changed};
@@ -116,6 +118,8 @@ pub(crate) fn handler_of(api_key: ApiKey) -> Handler {
         ApiKey::ElectLeaders => elect_leaders::handle,
         ApiKey::DescribeQuorum => describe_quorum::handle,
         ApiKey::UnregisterBroker => unregister_broker::handle,
+        ApiKey::UpdateFeatures => update_features::handle,
+        ApiKey::AlterReplicaLogDirs => alter_replica_log_dirs::handle,
         ApiKey::DeleteGroups => delete_groups::handle,
         ApiKey::IncrementalAlterConfigs => alter_configs::handle_incremental,
         ApiKey::OffsetDelete => offset_delete::handle,

@@ -1,8 +1,10 @@
 //! What this core tells of its cluster: what metadata show to clients, counted when it is asked for.
 
 use highwater_base::{CoreId, NodeId};
+use highwater_cluster::version;
 use highwater_meta::Topic;
 use highwater_ops::figures::{ClusterFigures, ReplicaFigures};
+use highwater_replicator::{Ailment, Liveness};
 
 use crate::shard::Shard;
 
@@ -20,7 +22,24 @@ impl Shard {
         let coordinator = member.replicator.coordinator().map(|node| node.0);
         let nodes = self.core.known_brokers();
         let nodes = nodes.iter().map(|broker| broker.id);
+        let (alive, suspected): (Vec<_>, Vec<_>) = member
+            .replicator
+            .rumours()
+            .partition(|it| it.liveness == Liveness::Alive);
+        let said = alive.iter().filter_map(|it| it.status);
+        let applied = member.metadata.as_ref()?.settled();
+        let farthest = said.clone().fold(applied, |far, it| far.max(it.applied));
+        let in_office = member.replicator.control()?.coordinator();
         Some(ClusterFigures {
+            version: self.core.image.cluster.version(),
+            version_known: version::NEWEST,
+            ailment: member.replicator.ailment().map(Ailment::words),
+            deadlocked: in_office.map_or(0, |it| {
+                it.deadlocked(self.core.meters.now_ns).count() as u64
+            }),
+            suspected: suspected.len() as u64,
+            stalled_cores: said.map(|it| u64::from(it.stalled_cores)).sum(),
+            metadata_lag_records: (farthest.0 - applied.0) as u64,
             joined: member.has_joined(),
             coordinator: coordinator.filter(decides),
             unreachable: nodes.filter(|node| !self.core.is_there(*node)).collect(),
@@ -53,7 +72,7 @@ impl Shard {
             let is_missing =
                 |node: &i32| !replicas.in_sync.contains(node) && !placed.is_arriving(NodeId(*node));
             figures.under_replicated += u64::from(replicas.nodes.iter().any(is_missing));
-            figures.under_min_isr += u64::from(in_sync < placed.quorum.commit_size());
+            figures.under_min_isr += u64::from(in_sync < placed.voters_needed());
         }
         figures
     }

@@ -67,7 +67,7 @@ pub struct LogFacts {
     /// Its marks were lost: how far it was durable is not known.
     pub is_unvouched: bool,
     /// In a cluster: clients have deleted what is in front of it. The store may not know yet.
-    first_kept: Offset,
+    pub first_kept: Offset,
 }
 
 /// See the module.

@@ -218,6 +218,13 @@ impl TopicConfig {
         self.value(key).parse().unwrap_or(1)
     }
 
+    /// `unclean.leader.election.enable`.
+    #[must_use]
+    pub fn allows_unclean(&self) -> bool {
+        let key = find("unclean.leader.election.enable").expect("it is one of Kafka's keys");
+        self.value(key) == "true"
+    }
+
     /// What the store needs of it.
     #[must_use]
     pub fn log_config(&self) -> LogConfig {

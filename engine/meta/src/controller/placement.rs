@@ -30,6 +30,16 @@ pub(super) struct Wanted<'a> {
 }
 
 impl Controller {
+    /// These nodes keep the cluster's metadata; the former ones.
+    pub fn know_metadata_nodes(&mut self, nodes: Vec<i32>) -> Vec<i32> {
+        std::mem::replace(&mut self.config.metadata_nodes, nodes)
+    }
+
+    /// These nodes get new partitions only where the others are too few.
+    pub fn know_unfit_nodes(&mut self, nodes: Vec<i32>) {
+        self.unfit_nodes = nodes;
+    }
+
     /// The brokers that clients may name.
     pub(super) fn broker_ids(&self, image: &Image) -> Vec<i32> {
         match self.config.is_cluster {
@@ -159,7 +169,10 @@ impl Controller {
         };
         let count = wanted.partitions.len() as u32;
         let slots = (wanted.first_slot, wanted.first_slot.saturating_add(count));
-        let Some(placed) = place(&nodes, factor, slots) else {
+        let mut fit = nodes.clone();
+        fit.retain(|node| !self.unfit_nodes.contains(&node.0.0));
+        let Some(placed) = place(&fit, factor, slots).or_else(|| place(&nodes, factor, slots))
+        else {
             return refuse(
                 ErrorCode::InvalidReplicationFactor,
                 format!(

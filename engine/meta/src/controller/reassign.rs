@@ -152,7 +152,32 @@ pub(super) fn unregister(
     Ok(Changed::Done)
 }
 
-fn known_partition<'a>(
+/// The cluster has a later version (KIP-584). That every node knows it, the caller has seen to.
+pub(super) fn finalize(
+    version: u16,
+    validate_only: bool,
+    image: &Image,
+    records: &mut Vec<MetadataRecord>,
+) -> Result<Changed, ChangeError> {
+    let present = image.cluster.version();
+    if version < present {
+        let message = format!(
+            "the cluster has version {present}, and cannot go back to {version}: its metadata may have \
+             what that does not know"
+        );
+        return refuse(ErrorCode::InvalidUpdateVersion, message);
+    }
+    if version > present && !validate_only {
+        records.push(MetadataRecord::VersionFinalized { version });
+    }
+    Ok(Changed::Done)
+}
+
+/// A partition that a client names.
+///
+/// # Errors
+/// UNKNOWN_TOPIC_OR_PARTITION.
+pub fn known_partition<'a>(
     topic: &str,
     partition: i32,
     image: &'a Image,

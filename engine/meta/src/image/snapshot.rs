@@ -2,7 +2,7 @@
 //! an image that has seen what is before them passes them over.
 
 use highwater_base::NodeId;
-use highwater_cluster::Record;
+use highwater_cluster::{Record, version};
 use highwater_replica::Assignment;
 
 use super::{Image, Topic};
@@ -14,6 +14,10 @@ impl Image {
     #[must_use]
     pub fn snapshot(&self) -> Vec<MetadataRecord> {
         let mut records = vec![MetadataRecord::SnapshotBegin];
+        let version = self.cluster.version();
+        records.extend(
+            (version > version::OLDEST).then_some(MetadataRecord::VersionFinalized { version }),
+        );
         for (layer, config) in self.dynamic.layers() {
             records.push(MetadataRecord::BrokerConfig {
                 node_id: match layer {
@@ -34,6 +38,7 @@ impl Image {
             });
             records.extend(self.leaders(topic));
             records.extend(self.changed_voters(topic));
+            records.extend(self.unclean_epochs(topic));
             records.extend(self.deletions(topic));
         }
         records.push(MetadataRecord::ProducerIds {
@@ -130,6 +135,18 @@ impl Image {
                 former: ids(&assignment.former),
             }))
         })
+    }
+
+    fn unclean_epochs<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = MetadataRecord> + 'a {
+        (0..)
+            .zip(self.assignments(topic))
+            .filter_map(|(partition, assignment)| {
+                Some(MetadataRecord::UncleanEpoch {
+                    topic_id: topic.id.0,
+                    partition,
+                    epoch: assignment.unclean_epoch?.0,
+                })
+            })
     }
 
     fn nodes(&self) -> impl Iterator<Item = MetadataRecord> {

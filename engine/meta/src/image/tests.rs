@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::record::NodeRegistration;
+use crate::record::PlacedPartition;
 
 fn topic(id: u8, name: &str, partitions: u32, core_slot_base: u32) -> MetadataRecord {
     MetadataRecord::Topic {

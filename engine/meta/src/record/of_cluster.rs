@@ -1,6 +1,6 @@
 //! What the coordinator writes about nodes and leaders, as metadata records have it.
 
-use highwater_base::{DiskId, Epoch, NodeId, PartitionIndex, TopicId};
+use highwater_base::{DiskId, Epoch, NodeId, Offset, PartitionIndex, TopicId};
 use highwater_cluster::{Record, Registration};
 use highwater_replica::{Incarnation, Quorum};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -51,6 +51,19 @@ pub struct Election {
     pub version: u32,
     pub leader: ReplicaId,
     pub fenced: Vec<ReplicaId>,
+}
+
+/// Who leads a partition though it may lack committed records.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct UncleanElection {
+    pub topic_id: [u8; 16],
+    pub partition: i32,
+    pub epoch: u32,
+    /// Of the partition when its replicas were fenced.
+    pub version: u32,
+    pub leader: ReplicaId,
+    /// Where the leader's log ends.
+    pub end: i64,
 }
 
 /// Who votes in a partition, and who is to.
@@ -129,6 +142,8 @@ impl From<&Record> for MetadataRecord {
             Record::ChangeVoters { .. }
             | Record::Reassign { .. }
             | Record::HandOver { .. }
+            | Record::ElectUncleanly { .. }
+            | Record::Finalize { .. }
             | Record::Remove(_) => rearranged(record),
         }
     }
@@ -149,6 +164,21 @@ fn rearranged(record: &Record) -> MetadataRecord {
             voters: quorum.voters().iter().map(|node| node.0).collect(),
             commit_size: quorum.commit_size() as u32,
         },
+        Record::Finalize { version } => MetadataRecord::VersionFinalized { version: *version },
+        Record::ElectUncleanly {
+            partition: (topic_id, partition),
+            epoch,
+            leader,
+            version,
+            end,
+        } => MetadataRecord::LeaderElectedUncleanly(Box::new(UncleanElection {
+            topic_id: topic_id.0,
+            partition: partition.0,
+            epoch: epoch.0,
+            version: *version,
+            leader: (*leader).into(),
+            end: end.0,
+        })),
         Record::Remove(incarnation) => MetadataRecord::NodeRemoved {
             node_id: incarnation.node.0,
             registration: incarnation.registration,
@@ -247,8 +277,11 @@ impl MetadataRecord {
             | MetadataRecord::VotersChanged { .. }
             | MetadataRecord::HandedOver { .. }
             | MetadataRecord::NodeRemoved { .. }
+            | MetadataRecord::VersionFinalized { .. }
+            | MetadataRecord::LeaderElectedUncleanly(_)
             | MetadataRecord::Reassigned { .. } => self.of_voters(),
             MetadataRecord::VotersAre(_)
+            | MetadataRecord::UncleanEpoch { .. }
             | MetadataRecord::Topic { .. }
             | MetadataRecord::Partitions { .. }
             | MetadataRecord::TopicDeleted { .. }
@@ -311,6 +344,19 @@ impl MetadataRecord {
             } => Some(Record::Reassign {
                 partition: (TopicId(*topic_id), PartitionIndex(*partition)),
                 nodes: nodes.iter().copied().map(NodeId).collect(),
+            }),
+            MetadataRecord::VersionFinalized { version } => {
+                Some(Record::Finalize { version: *version })
+            }
+            MetadataRecord::LeaderElectedUncleanly(election) => Some(Record::ElectUncleanly {
+                partition: (
+                    TopicId(election.topic_id),
+                    PartitionIndex(election.partition),
+                ),
+                epoch: Epoch(election.epoch),
+                leader: election.leader.into(),
+                version: election.version,
+                end: Offset(election.end),
             }),
             _ => None,
         }

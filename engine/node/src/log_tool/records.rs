@@ -252,6 +252,9 @@ fn metadata_record(record: &MetadataRecord) -> Value {
         | MetadataRecord::VotersChanged { .. }
         | MetadataRecord::HandedOver { .. }
         | MetadataRecord::NodeRemoved { .. }
+        | MetadataRecord::VersionFinalized { .. }
+        | MetadataRecord::LeaderElectedUncleanly(_)
+        | MetadataRecord::UncleanEpoch { .. }
         | MetadataRecord::Reassigned { .. }
         | MetadataRecord::VotersAre(_)
         | MetadataRecord::RecordsDeleted { .. } => cluster_record(record),
@@ -388,6 +391,36 @@ fn voters_record(record: &MetadataRecord) -> Value {
             "commit_size": known.commit_size,
             "nodes": known.nodes,
             "former": known.former,
+        }),
+        _ => version_3_record(record),
+    }
+}
+
+/// The same of those that came with version 3 of a cluster.
+fn version_3_record(record: &MetadataRecord) -> Value {
+    match record {
+        MetadataRecord::VersionFinalized { version } => {
+            json!({ "kind": "version_finalized", "version": version })
+        }
+        MetadataRecord::LeaderElectedUncleanly(election) => json!({
+            "kind": "leader_elected_uncleanly",
+            "topic_id": id(&election.topic_id),
+            "partition": election.partition,
+            "epoch": election.epoch,
+            "version": election.version,
+            "leader": election.leader.node_id,
+            "leader_registration": election.leader.registration,
+            "end": election.end,
+        }),
+        MetadataRecord::UncleanEpoch {
+            topic_id,
+            partition,
+            epoch,
+        } => json!({
+            "kind": "unclean_epoch",
+            "topic_id": id(topic_id),
+            "partition": partition,
+            "epoch": epoch,
         }),
         _ => Value::Null,
     }

@@ -107,6 +107,9 @@ impl Topics {
             | MetadataRecord::VotersChanged { .. }
             | MetadataRecord::HandedOver { .. }
             | MetadataRecord::NodeRemoved { .. }
+            | MetadataRecord::VersionFinalized { .. }
+            | MetadataRecord::LeaderElectedUncleanly(_)
+            | MetadataRecord::UncleanEpoch { .. }
             | MetadataRecord::Reassigned { .. }
             | MetadataRecord::VotersAre(_) => {}
         }

@@ -268,6 +268,7 @@ fn a_member_of_a_cluster_is_ready_once_it_has_joined_and_healthy_throughout() {
                 joined,
                 coordinator: joined.then_some(1),
                 unreachable: vec![3],
+                ..ClusterFigures::default()
             }),
             ..TestCores::default()
         }));

@@ -62,6 +62,7 @@ pub fn join(node: NodeId, starts: u64) -> Member {
         client_address: ("localhost".to_owned(), 9092),
     });
     member.follow(Some(NodeId(0)));
+    member.begin_to_ask();
     member
 }
 

@@ -31,6 +31,7 @@ fn voter(node: NodeId) -> Voter {
 pub fn founding_state(voters: &[NodeId]) -> QuorumState {
     QuorumState {
         vote: Vote::default(),
+        last_start: None,
         voters: VoterSet::founding(voters.iter().copied().map(voter).collect()),
     }
 }

@@ -133,7 +133,7 @@ impl Core {
             now,
             store: &mut self.store,
             cluster: &self.cluster,
-            applied: Offset::ZERO,
+            applied: self.metadata.as_ref().map_or(Offset::ZERO, |it| it.applied),
             out,
             effects: &mut self.effects,
         };
@@ -155,7 +155,7 @@ impl Core {
             Effect::Persist(state) => {
                 self.metadata().writing = Some((now.monotonic_ns + VOTE_NS, state));
             }
-            Effect::VotersAre(_) => {}
+            Effect::VotersAre(_) | Effect::Down(_) | Effect::Ails(_) => {}
             Effect::Write(record) => {
                 let metadata = self.metadata();
                 metadata.records.borrow_mut().push(record);
@@ -417,6 +417,18 @@ impl Service for Core {
         unreachable!("nobody asks from outside");
     }
 
+    fn on_datagram(
+        &mut self,
+        now: Now,
+        _: std::net::SocketAddr,
+        bytes: &[u8],
+        out: &mut Outbox<Message>,
+    ) {
+        self.replicate(now, out, |replicator, step| {
+            replicator.receive_datagram(step, bytes)
+        });
+    }
+
     fn on_timer(&mut self, now: Now, out: &mut Outbox<Message>) {
         let mut events = Vec::new();
         self.store.tick(now, out.disk(), &mut events);
@@ -432,7 +444,7 @@ impl Service for Core {
         }) {
             self.apply(now, out);
         }
-        self.replicate(now, out, |replicator, step| replicator.tick(step, true));
+        self.replicate(now, out, |replicator, step| replicator.tick(step));
     }
 
     fn next_deadline_ns(&self) -> Option<u64> {

@@ -64,6 +64,7 @@ impl Node {
         };
         let state = QuorumState {
             vote: Vote::default(),
+            last_start: None,
             voters: VoterSet::founding(voters.iter().map(voter).collect()),
         };
         let disk_id = DiskId([id.0 as u8 + 1; 16]);

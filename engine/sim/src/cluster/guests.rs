@@ -143,8 +143,8 @@ async fn topic_of(client: &Client<Lan>) {
     }
 }
 
-/// Sends records for as long as it may, and waits until all are delivered.
-pub async fn produce(scene: Rc<Scene>, number: u64, mut prng: Prng) {
+/// Sends records for as long as it may, in so many rounds at most, and waits until all are delivered.
+pub async fn produce(scene: Rc<Scene>, (number, rounds): (u64, u64), mut prng: Prng) {
     let client = connect(&scene).await;
     topic_of(&client).await;
     let told = Rc::clone(&scene);
@@ -152,7 +152,7 @@ pub async fn produce(scene: Rc<Scene>, number: u64, mut prng: Prng) {
         told.promises.borrow_mut().delivered(number, delivery);
     });
     let mut next = 0u64;
-    while !scene.is_over() {
+    for _ in (0..rounds).take_while(|_| !scene.is_over()) {
         for _ in 0..prng.below(8) {
             let length = match prng.below(50) {
                 0 => prng.below(60_000),

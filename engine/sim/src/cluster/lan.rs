@@ -130,7 +130,7 @@ impl Tasks {
     /// Something has arrived for a client.
     pub fn arrive(&self, arrival: Arrival) {
         let waker = with(|state| match arrival {
-            Arrival::Accepted(_) => unreachable!("clients do not listen"),
+            Arrival::Accepted(_) | Arrival::Datagram(..) => unreachable!("clients do not listen"),
             Arrival::Dialled(ticket, dialled) => {
                 let ended = dialled.map_err(|error| io::Error::other(error.to_string()));
                 if let Ok(id) = &ended {

@@ -4,6 +4,7 @@
 //! | file | what |
 //! |---|---|
 //! | `world` | what happens, what goes wrong, and how a run ends |
+//! | `profile`, `counts` | what a run has most of, and what it has had |
 //! | `node` | a data directory, and how a process starts on it |
 //! | `lan` | the client driver's runtime: its sockets, its time, its tasks |
 //! | `guests` | what clients do |
@@ -13,11 +14,13 @@
 //! | `rot` | bits that flip on a disk |
 //! | `promises` | what clients were told, and what has to hold of it |
 
+pub mod counts;
 mod deleter;
 mod guests;
 mod lan;
 mod mover;
 mod node;
+pub mod profile;
 mod promises;
 mod replacer;
 mod rot;

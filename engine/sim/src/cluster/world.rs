@@ -1,6 +1,10 @@
 //! A run: three nodes and their clients, faults until a moment, then everything comes to its end, and what
 //! is stored is held against what clients were promised.
 
+mod faults;
+#[cfg(test)]
+mod scenarios;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,16 +15,16 @@ use highwater_base::{BatchHeader, CoreId, Offset};
 use highwater_broker::shard::Shard;
 use highwater_client::driver::Runtime;
 use highwater_replica::Partition;
-use highwater_sim_machines::network::Network;
+use highwater_sim_machines::network::{Datagrams, Network};
 use highwater_sim_machines::{Machines, Place};
 
+use super::counts::Counts;
 use super::deleter;
 use super::guests::{self, Scene};
 use super::lan::{Lan, Tasks, Wanted};
 use super::mover;
-use super::node::{Node, id_of, rack_of};
-use super::replacer;
-use super::rot;
+use super::node::{Node, rack_of};
+use super::profile::Profile;
 
 const MS: u64 = 1_000_000;
 const NODES: usize = 3;
@@ -34,87 +38,8 @@ const SETTLE_MS: u64 = 60_000;
 /// Every so many turns the books of a shard are looked at.
 const CHECK_EVERY: u64 = 16;
 
-/// What has happened in a run, so that nothing stays untried.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
-    pub acknowledged: u64,
-    pub read: u64,
-    /// Bytes, by consumers in the rack of another node than the leader, as processes count them that last
-    /// to the end.
-    pub read_from_followers: u64,
-    pub commits: u64,
-    pub deletions: u64,
-    pub moves: u64,
-    pub handed_over: u64,
-    pub kills: u64,
-    pub power_losses: u64,
-    pub standstills: u64,
-    pub cut_ways: u64,
-    pub cut_off: u64,
-    pub resets: u64,
-    pub all_at_once: u64,
-    pub shortened: u64,
-    pub disks_lost: u64,
-    pub flipped_bits: u64,
-}
-
-impl Counts {
-    /// Every kind by its name.
-    #[must_use]
-    pub fn kinds(&self) -> [(&'static str, u64); 17] {
-        [
-            ("acknowledged", self.acknowledged),
-            ("read", self.read),
-            ("bytes read from followers", self.read_from_followers),
-            ("commits", self.commits),
-            ("deletions", self.deletions),
-            ("partitions moved", self.moves),
-            ("leaders that handed over", self.handed_over),
-            ("kills", self.kills),
-            ("power losses", self.power_losses),
-            ("standstills", self.standstills),
-            ("cut ways", self.cut_ways),
-            ("nodes cut off", self.cut_off),
-            ("resets of connections", self.resets),
-            ("losses of all nodes", self.all_at_once),
-            ("metadata logs begun anew", self.shortened),
-            ("disks lost", self.disks_lost),
-            ("flipped bits", self.flipped_bits),
-        ]
-    }
-
-    pub fn add(&mut self, other: &Counts) {
-        self.acknowledged += other.acknowledged;
-        self.read += other.read;
-        self.read_from_followers += other.read_from_followers;
-        self.commits += other.commits;
-        self.deletions += other.deletions;
-        self.moves += other.moves;
-        self.handed_over += other.handed_over;
-        self.kills += other.kills;
-        self.power_losses += other.power_losses;
-        self.standstills += other.standstills;
-        self.cut_ways += other.cut_ways;
-        self.cut_off += other.cut_off;
-        self.resets += other.resets;
-        self.all_at_once += other.all_at_once;
-        self.shortened += other.shortened;
-        self.disks_lost += other.disks_lost;
-        self.flipped_bits += other.flipped_bits;
-    }
-}
-
-impl fmt::Display for Counts {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (name, count)) in self.kinds().into_iter().enumerate() {
-            let separator = if at == 0 { "" } else { ", " };
-            write!(out, "{separator}{count} {name}")?;
-        }
-        Ok(())
-    }
-}
-
 struct World {
+    profile: Profile,
     prng: Prng,
     faults: Prng,
     machines: Machines<Shard>,
@@ -138,8 +63,15 @@ struct World {
 /// # Panics
 /// When something that has to hold does not.
 #[must_use]
-pub fn run(seed: u64, prints: bool) -> Counts {
-    let mut world = World::new(seed, prints);
+pub fn run(profile: Profile, seed: u64, prints: bool) -> Counts {
+    let mut world = World::new(profile, seed, prints);
+    let fates = [
+        Datagrams::Arrive,
+        Datagrams::Arrive,
+        Datagrams::Lost,
+        Datagrams::Garbled,
+    ];
+    world.machines.network.datagrams = fates[world.faults.below(4) as usize];
     let clients = world.invite();
     (0..NODES).for_each(|node| world.start(node));
     let quiet_at_ns = (500 + world.faults.below(FAULTS_MS_MAX - 500)) * MS;
@@ -157,32 +89,12 @@ pub fn run(seed: u64, prints: bool) -> Counts {
     }
     // Now there is most to lose.
     world.rot();
-    world.machines.network.heal();
-    for node in 0..NODES {
-        world.machines.stop_for(node, 0);
-        world.start(node);
-    }
-    let has_topic = |world: &World| *world.scene.done.borrow() > 0;
-    world.settle("the topic is made", has_topic);
-    world.pass_until(world.now_ns() + 300 * MS, |_| false);
-    *world.scene.is_over.borrow_mut() = true;
-    let are_done = |world: &World| *world.scene.done.borrow() == clients;
-    world.settle("all clients are done", are_done);
-    // Whoever stood still when others were elected tells old ends until he hears of them.
-    world.pass_until(world.now_ns() + 1_000 * MS, |_| false);
-    Lan::spawn(guests::read_all(Rc::clone(&world.scene)));
-    world.settle("all is read", |world| world.scene.stored.borrow().is_some());
-    world.settle("replicas are equal", World::are_replicas_equal);
-    world.settle("all are in sync", World::are_in_sync);
-    world.scrub();
-    // Files are still being renamed.
-    world.pass_until(world.now_ns() + 500 * MS, |_| false);
-    world.check();
+    world.end(clients);
     world.counts
 }
 
 impl World {
-    fn new(seed: u64, prints: bool) -> World {
+    fn new(profile: Profile, seed: u64, prints: bool) -> World {
         let mut prng = Prng::new(seed);
         let mut machines = Machines::with_guests(NODES, 1, WAY_NS, prng.next_u64());
         let offsets_partitions = 1 + prng.below(3);
@@ -194,6 +106,7 @@ impl World {
             .map(|node| Network::address(node).to_string())
             .collect();
         World {
+            profile,
             nodes: nodes.collect(),
             machines,
             faults: Prng::new(prng.next_u64()),
@@ -201,7 +114,10 @@ impl World {
             scene: Rc::new(Scene {
                 bootstrap: bootstrap.join(","),
                 partitions: 1 + prng.below(4) as i32,
-                replication_factor: [1, 2, 3, 3, 3, 3][prng.below(6) as usize],
+                replication_factor: match profile {
+                    Profile::Disks => NODES as i16,
+                    _ => [1, 2, 3, 3, 3, 3][prng.below(6) as usize],
+                },
                 nodes: NODES,
                 promises: RefCell::default(),
                 is_over: RefCell::new(false),
@@ -228,7 +144,7 @@ impl World {
         let producers = 1 + self.prng.below(3);
         for number in 0..producers {
             let prng = Prng::new(self.prng.next_u64());
-            Lan::spawn(guests::produce(scene(), number + 1, prng));
+            Lan::spawn(guests::produce(scene(), (number + 1, u64::MAX), prng));
         }
         let consumers = self.prng.below(3);
         for number in 0..consumers {
@@ -248,7 +164,11 @@ impl World {
             let prng = Prng::new(self.prng.next_u64());
             Lan::spawn(deleter::delete_records(scene(), prng));
         }
-        let movers = self.prng.below(2);
+        let movers = match self.profile {
+            Profile::Reconfiguration => 2,
+            Profile::Disks => 0,
+            Profile::Mixed | Profile::Clocks => self.prng.below(2),
+        };
         for _ in 0..movers {
             let prng = Prng::new(self.prng.next_u64());
             Lan::spawn(mover::move_partitions(scene(), prng));
@@ -263,13 +183,36 @@ impl World {
         1 + others as usize + usize::from(self.is_unlucky)
     }
 
+    /// The faults are over: so many clients come to their ends, and all that was promised holds.
+    fn end(&mut self, clients: usize) {
+        self.heal();
+        let has_topic = |world: &World| *world.scene.done.borrow() > 0;
+        self.settle("the topic is made", has_topic);
+        self.pass_until(self.now_ns() + 300 * MS, |_| false);
+        *self.scene.is_over.borrow_mut() = true;
+        let are_done = |world: &World| *world.scene.done.borrow() == clients;
+        self.settle("all clients are done", are_done);
+        // Whoever stood still when others were elected tells old ends until he hears of them.
+        self.pass_until(self.now_ns() + 1_000 * MS, |_| false);
+        Lan::spawn(guests::read_all(Rc::clone(&self.scene)));
+        self.settle("all is read", |world| world.scene.stored.borrow().is_some());
+        self.settle("replicas are equal", World::are_replicas_equal);
+        self.settle("all are in sync", World::are_in_sync);
+        self.scrub();
+        // Files are still being renamed, and digests compared.
+        self.pass_until(self.now_ns() + 1_100 * MS, |_| false);
+        self.check();
+    }
+
     fn now_ns(&self) -> u64 {
         self.machines.now().monotonic_ns
     }
 
     fn start(&mut self, node: usize) {
         if !self.machines.is_running(node) && self.without_disk != Some(node) {
-            let (now, disk) = (self.machines.now(), self.machines.disk(node));
+            let (now, disk) = (self.machines.now_on(node), self.machines.disk(node));
+            // Whoever starts a node has made room for that.
+            disk.full = false;
             let shards = self.nodes[node].start(now, disk, &mut self.prng);
             self.note(|| format!("node {node} starts with {} cores", shards.len()));
             self.machines.start(node, shards);
@@ -280,19 +223,6 @@ impl World {
         if self.prints {
             println!("{:>10} us  {}", self.now_ns() / 1000, what());
         }
-    }
-
-    /// A disk is gone, and another one takes its place.
-    fn lose_disk(&mut self) {
-        let node = self.luck.below(NODES as u64) as usize;
-        self.note(|| format!("node {node} loses its disk"));
-        self.counts.disks_lost += 1;
-        self.is_unlucky = false;
-        self.without_disk = Some(node);
-        self.machines.lose_power(node);
-        self.nodes[node].format(self.machines.disk(node));
-        let (scene, prng) = (Rc::clone(&self.scene), Prng::new(self.luck.next_u64()));
-        Lan::spawn(replacer::replace_disk(scene, id_of(node).0, prng));
     }
 
     /// Clients do what they can; what they want of the network happens.
@@ -348,69 +278,6 @@ impl World {
             let shard = self.machines.service(place);
             shard.expect("it has run just now").check_invariants();
         }
-    }
-
-    fn fail_somehow(&mut self) {
-        let node = self.faults.below(NODES as u64) as usize;
-        let other = self.faults.below(NODES as u64 + 1) as usize;
-        let now_ns = self.now_ns();
-        match self.faults.below(24) {
-            0..4 if self.machines.is_running(node) => {
-                self.note(|| format!("node {node} is killed"));
-                self.counts.kills += 1;
-                self.machines.kill(node);
-            }
-            4..6 if self.machines.is_running(node) => {
-                self.note(|| format!("node {node} loses power"));
-                self.counts.power_losses += 1;
-                self.machines.lose_power(node);
-            }
-            6 => {
-                self.note(|| "all nodes lose power".to_owned());
-                self.counts.all_at_once += 1;
-                (0..NODES).for_each(|node| self.machines.lose_power(node));
-            }
-            0..12 => self.start(node),
-            12..14 => {
-                let ns = self.faults.below(1_500 * MS);
-                self.note(|| format!("node {node} stands still for {} ms", ns / MS));
-                self.counts.standstills += 1;
-                self.machines.stop_for(node, ns);
-            }
-            14..17 if node != other => {
-                let until_ns = now_ns + self.faults.below(2_000 * MS);
-                self.note(|| format!("nothing gets from {node} to {other}"));
-                self.counts.cut_ways += 1;
-                self.machines.network.cut(node, other, until_ns);
-            }
-            17..20 => {
-                self.counts.resets += 1;
-                self.machines.network.break_any(now_ns);
-            }
-            20..22 => {
-                let until_ns = now_ns + self.faults.below(3_000 * MS);
-                self.note(|| format!("clients reach node {node}, and other nodes do not"));
-                self.counts.cut_off += 1;
-                let network = &mut self.machines.network;
-                for other in (0..NODES).filter(|other| *other != node) {
-                    network.cut(node, other, until_ns);
-                    network.cut(other, node, until_ns);
-                }
-            }
-            22 => self.rot(),
-            _ => {}
-        }
-    }
-
-    /// The process of a node is killed, and bits flip on its disk.
-    fn rot(&mut self) {
-        let Some(node) = self.rotting else {
-            return;
-        };
-        self.machines.kill(node);
-        let flipped = rot::flip_bits(self.machines.disk(node), &mut self.luck);
-        self.note(|| format!("node {node} is killed, and {flipped} bits flip on its disk"));
-        self.counts.flipped_bits += flipped;
     }
 
     /// Everything is read once more, and what is damaged is repaired.
@@ -489,6 +356,9 @@ impl World {
         for place in places {
             let disk = self.machines.disk(place.machine).clone();
             let shard = self.machines.service(place).expect("it runs");
+            let compared = shard.store().compared();
+            assert_eq!(compared.different, 0, "no digest differs");
+            self.counts.digests += compared.equal;
             for (partition, log) in shard.replicated_logs() {
                 let mut batches = Vec::new();
                 let mut visit = |header: &BatchHeader, _: &[u8]| batches.push(*header);

@@ -33,6 +33,8 @@ pub struct LedgerImage {
     old: Vec<CoreId>,
     /// Cores that served last and have no ledger.
     missing: Vec<CoreId>,
+    /// Blocks that are damaged in a copy, by core and half.
+    flawed: BTreeMap<(CoreId, u64), Vec<u32>>,
     /// The run of this process.
     run: u64,
 }
@@ -72,6 +74,7 @@ impl LedgerImage {
             for half in 0..2 {
                 let found = Generation::read(boot, core, half)?;
                 anything |= found.anything;
+                image.flawed.insert((core, half), found.flawed);
                 damaged_snapshot = damaged_snapshot.max(found.damaged_snapshot);
                 if let Some(found) = found.generation
                     && best
@@ -195,6 +198,12 @@ impl LedgerImage {
         self.generations.get(&core).map_or(0, |number| number + 1)
     }
 
+    /// Those in the files that the next generation leaves as they are.
+    pub(super) fn flawed_blocks(&self, core: CoreId) -> Vec<u32> {
+        let half = (self.next_generation(core) + 1) % 2;
+        self.flawed.get(&(core, half)).cloned().unwrap_or_default()
+    }
+
     pub(super) fn partitions(&self) -> impl Iterator<Item = (&PartitionKey, &PartitionMarks)> {
         let partitions = self.partitions.iter();
         partitions.map(|(key, (_, marks))| (key, marks))
@@ -261,6 +270,8 @@ struct Half {
     generation: Option<Generation>,
     /// A newer generation whose snapshot is damaged in both copies.
     damaged_snapshot: Option<u64>,
+    /// Blocks that are damaged in a copy, or in which one ends.
+    flawed: Vec<u32>,
     anything: bool,
 }
 
@@ -320,7 +331,12 @@ impl Generation {
         if let Some(generation) = generation.as_mut() {
             generation.gap |= is_cut;
         }
+        let cut = sizes_bytes
+            .iter()
+            .filter(|size| *size % BLOCK_BYTES as u64 > 0);
+        let cut = cut.map(|size| (size / BLOCK_BYTES as u64) as u32);
         Ok(Half {
+            flawed: damaged.into_keys().chain(cut).collect(),
             generation,
             damaged_snapshot,
             anything,

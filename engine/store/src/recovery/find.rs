@@ -14,7 +14,7 @@ use super::{RecoverError, at};
 use crate::Quorum;
 use crate::batch_scan::BatchScan;
 use crate::segment::{
-    FileName, HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, segment_path,
+    FileName, HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, segment_path, superseded_path,
 };
 
 /// What a file in the partition's directory is.
@@ -200,9 +200,14 @@ impl Walk<'_> {
 
     /// Keeps a file under a name that no segment has.
     fn supersede(&mut self, path: &str) -> Result<(), RecoverError> {
-        let aside = format!("{path}.superseded");
-        self.boot.rename(path, &aside).map_err(at(path))?;
-        self.report.set_aside.push(aside);
+        for aside in (0..).map(|taken| superseded_path(path, taken)) {
+            match self.boot.rename(path, &aside) {
+                Err(DiskError::Exists) => continue,
+                renamed => renamed.map_err(at(path))?,
+            }
+            self.report.set_aside.push(aside);
+            break;
+        }
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use crate::index::SparseIndex;
 use crate::log::{Hole, LogId};
 use crate::segment::{
     FileState, NO_PREVIOUS_EPOCH, Naming, SEGMENT_BYTES_LIMIT, Segment, SegmentFile, SegmentHeader,
-    Stage, block_ceil, segment_path,
+    Stage, block_ceil, segment_path, superseded_path,
 };
 use crate::sidecar;
 use crate::store::{Store, StoreEvent};
@@ -103,7 +103,11 @@ impl Store {
         repair.fill_blocks(&header);
         repair.blocks.zero_block_rest();
         if is_given_up {
-            repair.phase = Phase::MovingAside { file, size_bytes };
+            repair.phase = Phase::MovingAside {
+                file,
+                size_bytes,
+                taken: 0,
+            };
             self.request(
                 TokenKind::Repair,
                 repair.log,
@@ -120,11 +124,16 @@ impl Store {
         repair: &mut Repair,
         file: FileId,
         size_bytes: u64,
+        taken: u32,
     ) -> Result<Step, DiskError> {
         let name = self.file_name(file).map(|name| name.path.clone());
         let from = name.ok_or(DiskError::NotFound)?;
-        let to = format!("{from}.superseded");
-        repair.phase = Phase::MovingAside { file, size_bytes };
+        let to = superseded_path(&from, taken);
+        repair.phase = Phase::MovingAside {
+            file,
+            size_bytes,
+            taken,
+        };
         let rename = DiskOperation::Rename { from, to };
         self.request(TokenKind::Repair, repair.log, rename);
         Ok(Step::GoesOn)
@@ -220,7 +229,7 @@ impl Store {
     }
 
     /// The next start may take the segment without reading it.
-    pub(super) fn save_repaired_index(&mut self, log: LogId, base: Offset) {
+    pub(crate) fn save_repaired_index(&mut self, log: LogId, base: Offset) {
         let state = &mut self.logs[log];
         let directory = state.directory();
         if let Some(segment) = state.segments.at_base(base) {

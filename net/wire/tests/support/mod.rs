@@ -219,6 +219,8 @@ macro_rules! for_each_api {
                 DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse,
             elect_leaders ElectLeadersRequest ElectLeadersResponse,
             describe_quorum DescribeQuorumRequest DescribeQuorumResponse,
+            alter_replica_log_dirs AlterReplicaLogDirsRequest AlterReplicaLogDirsResponse,
+            update_features UpdateFeaturesRequest UpdateFeaturesResponse,
             unregister_broker UnregisterBrokerRequest UnregisterBrokerResponse,
             fetch FetchRequest FetchResponse,
             find_coordinator FindCoordinatorRequest FindCoordinatorResponse,

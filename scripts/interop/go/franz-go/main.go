@@ -65,7 +65,7 @@ func (client *client) CreateTopic(
 	for name, value := range configs {
 		given[name] = &value
 	}
-	_, err := client.admin.CreateTopic(ctx, partitions, 1, given, topic)
+	_, err := client.admin.CreateTopic(ctx, partitions, -1, given, topic)
 	return err
 }
 

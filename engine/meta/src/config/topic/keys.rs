@@ -223,7 +223,8 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::Boolean,
         "false",
         Rule::Boolean,
-        "No effect: acknowledged records are never traded for availability.",
+        "Whether a partition that has had no leader for 10 s is led by the best replica that is there, \
+         though acknowledged records may be lost by it.",
     ),
     key(
         "leader.replication.throttled.replicas",

@@ -49,7 +49,7 @@ final class Broker implements AutoCloseable {
 
     /** Creates a topic, one replica each, and returns its full name. */
     String create(String name, int partitions, Map<String, String> configs) throws Exception {
-        NewTopic topic = new NewTopic(name(name), Optional.of(partitions), Optional.of((short) 1));
+        NewTopic topic = new NewTopic(name(name), Optional.of(partitions), Optional.empty());
         admin.createTopics(List.of(topic.configs(configs))).all().get();
         return topic.name();
     }

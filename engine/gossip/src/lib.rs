@@ -1,0 +1,17 @@
+//! What nodes hear of each other beside their connections: who is there, whose cores stand still, and how
+//! much of the metadata each has applied.
+//!
+//! It is SWIM (Das, Gupta and Motivala, DSN 2002) as the crate `foca` has it. A node that does not answer a
+//! probe is probed through others before it is suspected, and may refute that before it is down. So gossip
+//! tells a node that is gone from one that only this node cannot reach, which no connection can.
+//!
+//! All of it is a hint, for clients and for people. No leader is replaced, no voter given up and no byte
+//! changed because of it: every datagram may be lost or false. Sans-io: no socket, clock or random source.
+
+#![forbid(unsafe_code)]
+
+mod datagram;
+mod gossip;
+
+pub use datagram::Status;
+pub use gossip::{Gossip, Liveness, Rumour};

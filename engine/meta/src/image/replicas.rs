@@ -1,0 +1,113 @@
+//! The part of the fold that only a cluster has: where partitions are, who leads them, and what their
+//! topics want of their quorums.
+
+use highwater_base::{Epoch, NodeId, PartitionIndex, TopicId};
+use highwater_cluster::{Change, Record};
+use highwater_replica::{Partition, Quorum};
+
+use super::{Effect, Image};
+use crate::record::{MetadataRecord, PlacedPartition, Voters, quorum_of};
+
+impl Image {
+    /// Partitions get their places, or from a snapshot what has become of those.
+    pub(super) fn place_all(&mut self, record: &MetadataRecord) -> Effect {
+        match record {
+            MetadataRecord::Replicas {
+                topic_id,
+                first,
+                min_insync,
+                partitions,
+            } => {
+                for (index, placed) in (*first..).zip(partitions) {
+                    let partition = (TopicId(*topic_id), PartitionIndex(index as i32));
+                    self.place(partition, placed, *min_insync as usize);
+                }
+            }
+            MetadataRecord::VotersAre(known) => self.restore_voters(known),
+            MetadataRecord::UncleanEpoch {
+                topic_id,
+                partition,
+                epoch,
+            } => {
+                let partition = (TopicId(*topic_id), PartitionIndex(*partition));
+                self.cluster.restore_unclean_epoch(partition, Epoch(*epoch));
+            }
+            _ => unreachable!("no other record places a partition"),
+        }
+        Effect::None
+    }
+
+    fn restore_voters(&mut self, known: &Voters) {
+        let partition = (TopicId(known.topic_id), PartitionIndex(known.partition));
+        let voters = (known.version, quorum_of(&known.voters, known.commit_size));
+        let nodes = [&known.nodes, &known.former];
+        let nodes = nodes.map(|nodes| nodes.iter().copied().map(NodeId).collect());
+        self.cluster.restore(partition, voters, nodes);
+    }
+
+    /// A new partition has its replicas here. The preferred one leads it first, where its node has ever
+    /// joined.
+    fn place(&mut self, partition: Partition, placed: &PlacedPartition, min_insync: usize) {
+        let voters: Vec<NodeId> = placed.nodes.iter().copied().map(NodeId).collect();
+        if let Some(preferred) = voters.first() {
+            let leader = self.cluster.incarnation(*preferred);
+            let quorum = Quorum::new(voters.clone(), min_insync.min(voters.len()));
+            let placement = (placed.core_slot, quorum);
+            self.cluster.create(partition, placement, leader);
+        }
+    }
+
+    pub(super) fn apply_of_cluster(&mut self, offset: u64, record: &MetadataRecord) -> Effect {
+        let Some(record) = record.of_cluster() else {
+            return Effect::None;
+        };
+        let was_alone = self.cluster.nodes().next().is_none();
+        let change = self.cluster.apply(offset, &record);
+        if let Some(Change::Registered(node)) = change
+            && was_alone
+        {
+            self.give_topics(node);
+        }
+        if let (Record::ElectUncleanly { partition, end, .. }, Some(_)) = (&record, change)
+            && let Some(first_kept) = self.first_kept.get_mut(partition)
+        {
+            // New records get the offsets behind that end, and nobody has deleted those.
+            *first_kept = (*end).min(*first_kept);
+        }
+        Effect::Cluster(record, change)
+    }
+
+    /// What was created while there was no cluster is on the node that begins one.
+    fn give_topics(&mut self, node: NodeId) {
+        let leader = self.cluster.incarnation(node);
+        for topic in self.topics.values() {
+            for number in 0..topic.partitions {
+                let partition = topic.partition(number);
+                if self.cluster.partition(partition).is_none() {
+                    let core_slot = topic.core_slot_base.wrapping_add(number);
+                    let placement = (core_slot, Quorum::new(vec![node], 1));
+                    self.cluster.create(partition, placement, leader);
+                }
+            }
+        }
+        self.configure_all_quorums();
+    }
+
+    pub(super) fn configure_all_quorums(&mut self) {
+        let topics: Vec<TopicId> = self.topics.keys().copied().collect();
+        topics.into_iter().for_each(|id| self.configure_quorums(id));
+    }
+
+    /// The quorums of a topic's partitions become those that its configuration asks for.
+    pub(super) fn configure_quorums(&mut self, id: TopicId) {
+        if let Some(topic) = self.topics.get(&id) {
+            let (min_insync, allows_unclean) =
+                (topic.config.min_insync(), topic.config.allows_unclean());
+            for partition in 0..topic.partitions {
+                let partition = topic.partition(partition);
+                self.cluster
+                    .configure(partition, min_insync, allows_unclean);
+            }
+        }
+    }
+}

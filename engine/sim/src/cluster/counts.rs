@@ -1,0 +1,26 @@
+//! What has happened in runs of three nodes, so that nothing stays untried.
+
+crate::counts::counts! {
+    acknowledged: "acknowledged",
+    read: "read",
+    read_from_followers: "bytes read from followers",
+    commits: "commits",
+    deletions: "deletions",
+    moves: "partitions moved",
+    handed_over: "leaders that handed over",
+    kills: "kills",
+    power_losses: "power losses",
+    standstills: "standstills",
+    stalled_cores: "stalled cores",
+    cut_ways: "cut ways",
+    cut_off: "nodes cut off",
+    resets: "resets of connections",
+    all_at_once: "losses of all nodes",
+    shortened: "metadata logs begun anew",
+    disks_lost: "disks lost",
+    flipped_bits: "flipped bits",
+    full_disks: "full disks",
+    stalled_disks: "stalled disks",
+    wrong_clocks: "clocks set wrong",
+    digests: "digests compared",
+}

@@ -1,0 +1,133 @@
+//! The scrubber's look at the small files beside a sealed segment, which otherwise only a start after a
+//! crash would read.
+//!
+//! A damaged index is written anew from memory. A damaged snapshot of producers is removed: nothing says
+//! any more what it held, and a start takes the one before it either way. Only frames are checked.
+
+use std::rc::Rc;
+
+use highwater_base::disk::{DiskError, DiskOperation, FileId};
+use highwater_base::{AlignedBuffer, Epoch, Offset};
+
+use crate::PartitionKey;
+use crate::log::LogId;
+use crate::segment::{Stage, segment_path};
+use crate::shutdown::Shutdown;
+use crate::sidecar;
+use crate::store::{Store, StoreEvent};
+use crate::stretch::Stretch;
+use crate::tokens::{TokenKind, token};
+
+/// The size of a file is not known: a read that fills its buffer is done again with a larger one. A file
+/// beyond the largest is left to `highwater log verify`.
+const READ_BYTES: [usize; 4] = [16 << 10, 256 << 10, 2 << 20, 16 << 20];
+const INDEX: &str = "index";
+const PRODUCERS: &str = "producers";
+
+#[derive(Clone, Copy, Debug)]
+struct Sidecar {
+    log: LogId,
+    key: PartitionKey,
+    segment: (Offset, Epoch),
+    extension: &'static str,
+}
+
+/// The one read that is under way.
+#[derive(Debug)]
+pub(crate) struct SidecarRead {
+    sidecar: Sidecar,
+    file: FileId,
+    buffer: Rc<AlignedBuffer>,
+}
+
+impl Store {
+    /// Begins with the files of a segment, if this stretch was its last one.
+    pub(crate) fn scrub_sidecars(&mut self, stretch: &Stretch) {
+        let Some(state) = self.logs.live(stretch.log) else {
+            return;
+        };
+        let sidecar = Sidecar {
+            log: stretch.log,
+            key: state.key,
+            segment: (stretch.segment_base, stretch.epoch),
+            extension: INDEX,
+        };
+        let segment = state.segments.at_base(stretch.segment_base);
+        if segment.is_some_and(|segment| segment.next_offset == stretch.to.1) {
+            self.read_sidecar(sidecar, READ_BYTES[0]);
+        }
+    }
+
+    /// Where it is, as long as nobody else writes or removes it.
+    fn settled_path(&mut self, sidecar: Sidecar) -> Option<String> {
+        let (base, epoch) = sidecar.segment;
+        let state = self.logs.live(sidecar.log)?;
+        let is_last = state.segments.last()?.base_offset == base;
+        let segment = state.segments.at_base(base)?;
+        let is_settled = segment.stage == Stage::Settled && segment.epoch == epoch && !is_last;
+        let is_whole = state.key == sidecar.key && state.holes.is_empty();
+        (is_settled && is_whole && self.shutdown == Shutdown::Serving)
+            .then(|| segment_path(&state.directory(), base, epoch, sidecar.extension))
+    }
+
+    fn read_sidecar(&mut self, sidecar: Sidecar, len: usize) {
+        let Some(path) = self.settled_path(sidecar) else {
+            return;
+        };
+        let file = self.files.attach(path, &mut self.outbox);
+        let buffer = Rc::new(AlignedBuffer::with_capacity(len));
+        let read = DiskOperation::Read {
+            file,
+            offset: 0,
+            len,
+            buffer: Rc::clone(&buffer),
+            aside: true,
+        };
+        self.outbox.request(token(TokenKind::Sidecar, 0), read);
+        self.scrub.sidecar = Some(SidecarRead {
+            sidecar,
+            file,
+            buffer,
+        });
+    }
+
+    pub(crate) fn sidecar_read(&mut self, result: Result<usize, DiskError>) {
+        let read = self.scrub.sidecar.take().expect("it waits for its read");
+        self.files.detach(read.file, &mut self.outbox);
+        let sidecar = read.sidecar;
+        match result {
+            Ok(len) if len == read.buffer.capacity() => {
+                if let Some(more) = READ_BYTES.into_iter().find(|more| *more > len) {
+                    return self.read_sidecar(sidecar, more);
+                }
+            }
+            Ok(len) if !sidecar::is_whole(read.buffer.slice(0, len)) => {
+                self.replace_sidecar(sidecar)
+            }
+            // Not every segment has both.
+            Ok(_) | Err(_) => {}
+        }
+        if sidecar.extension == INDEX {
+            let extension = PRODUCERS;
+            self.read_sidecar(
+                Sidecar {
+                    extension,
+                    ..sidecar
+                },
+                READ_BYTES[0],
+            );
+        }
+    }
+
+    fn replace_sidecar(&mut self, sidecar: Sidecar) {
+        let Some(path) = self.settled_path(sidecar) else {
+            return;
+        };
+        let event = StoreEvent::DamagedSidecar { path: path.clone() };
+        self.outbox.event(event);
+        match sidecar.extension {
+            INDEX => self.save_repaired_index(sidecar.log, sidecar.segment.0),
+            _ => self.request_in_background(sidecar.log, DiskOperation::Remove { path }),
+        }
+    }
+}
