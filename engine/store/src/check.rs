@@ -39,7 +39,7 @@ const CHECK_BYTES: u64 = 504 << 10;
 const CHECK_SHARES: usize = 128;
 /// Checks under way at once.
 const CHECKS_IN_FLIGHT_MAX: usize = 16;
-/// Readers that wait for a place; those beyond find out when they read again.
+/// Readers that wait for a place; for those beyond see `waiting_readers`.
 const CHECKS_WAITING_MAX: usize = 256;
 /// Checked chunks kept for the readers that waited for them.
 const CHUNKS_KEPT: usize = 32;
@@ -116,6 +116,10 @@ pub(crate) struct Checks {
 impl Checks {
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.under_way.is_idle()
+    }
+
+    pub fn has_line(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     /// Chunks that nobody was given yet, and those to come.
@@ -200,8 +204,11 @@ impl Store {
     /// Puts an offset in line for a check of the batches around it.
     pub(crate) fn check(&mut self, log: LogId, offset: Offset) {
         let checks = &mut self.lookups.checks;
-        if !checks.is_known(log, offset) && checks.waiting.len() < CHECKS_WAITING_MAX {
-            checks.waiting.push_back((log, offset));
+        if !checks.is_known(log, offset) {
+            match checks.waiting.len() < CHECKS_WAITING_MAX {
+                true => checks.waiting.push_back((log, offset)),
+                false => self.lookups.readers.push(log),
+            }
         }
     }
 
@@ -248,6 +255,7 @@ impl Store {
             let stretch = state.and_then(|state| state.stretch_at(log, offset, bytes));
             let Some(stretch) = stretch else {
                 // What was asked for is gone meanwhile.
+                self.lookups.readers.push(log);
                 self.lookups.checks.waiting.pop_front();
                 continue;
             };
@@ -337,8 +345,9 @@ impl Store {
                 Stage::Blocks { .. } => self.block_read(slot, check, result),
             }
         } else {
-            if check.request.purpose == CheckFor::Scrubber {
-                self.scrub_given_up(&stretch);
+            match check.request.purpose {
+                CheckFor::Scrubber => self.scrub_given_up(&stretch),
+                CheckFor::Reader => self.lookups.readers.push(stretch.log),
             }
             self.end_check(check);
         }

@@ -53,6 +53,7 @@ pub mod tail;
 mod tokens;
 mod truncate;
 mod unchecked;
+mod waiting_readers;
 mod zeroing;
 
 pub use append::{AppendError, Appended};

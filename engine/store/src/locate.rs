@@ -24,7 +24,7 @@ use crate::tokens::{TokenKind, token};
 const CHUNK_BYTES: u64 = 64 << 10;
 /// Walks under way at once.
 const LOCATES_IN_FLIGHT_MAX: usize = 32;
-/// Walks that wait for a place; readers beyond them find out when they read again.
+/// Walks that wait for a place; for those beyond see `waiting_readers`.
 const LOCATES_WAITING_MAX: usize = 256;
 /// Positions kept per log.
 const POSITIONS_KEPT: usize = 8;
@@ -142,6 +142,10 @@ impl Locates {
         self.waiting.is_empty() && self.under_way.is_idle()
     }
 
+    pub fn has_line(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub fn retain_waiting(&mut self, keeps: impl Fn(&LogId) -> bool) {
         self.waiting.retain(|(log, _)| keeps(log));
     }
@@ -217,9 +221,11 @@ impl Store {
         let walks = locates.under_way.iter();
         let known = walks.map(|(walk, _)| (walk.log, walk.offset));
         let mut known = known.chain(locates.waiting.iter().copied());
-        if !known.any(|entry| entry == (log, offset)) && locates.waiting.len() < LOCATES_WAITING_MAX
-        {
-            locates.waiting.push_back((log, offset));
+        if !known.any(|entry| entry == (log, offset)) {
+            match locates.waiting.len() < LOCATES_WAITING_MAX {
+                true => locates.waiting.push_back((log, offset)),
+                false => self.lookups.readers.push(log),
+            }
         }
     }
 
@@ -232,6 +238,7 @@ impl Store {
             let state = self.logs.live(log);
             let Some(walk) = state.and_then(|state| state.walk_to(log, offset)) else {
                 // What was asked for is gone meanwhile.
+                self.lookups.readers.push(log);
                 self.lookups.locates.waiting.pop_front();
                 continue;
             };
@@ -289,6 +296,8 @@ impl Store {
             };
             self.logs[log].positions.note(entry, None);
             self.outbox.event(StoreEvent::Located { log });
+        } else {
+            self.lookups.readers.push(walk.log);
         }
         self.issue_locates();
     }

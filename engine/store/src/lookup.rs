@@ -15,6 +15,7 @@ use crate::slots::Slots;
 use crate::store::{Store, StoreEvent};
 use crate::stretch::Stretch;
 use crate::tokens::{TokenKind, token};
+use crate::waiting_readers::WaitingReaders;
 
 /// Lookup reads under way at once; further ones answer with [`Lookup::Busy`].
 pub const LOOKUPS_IN_FLIGHT_MAX: usize = 64;
@@ -54,6 +55,7 @@ pub(crate) struct Lookups {
     under_way: Slots<PendingRead, LOOKUPS_IN_FLIGHT_MAX>,
     pub locates: Locates,
     pub checks: Checks,
+    pub readers: WaitingReaders,
 }
 
 impl Lookups {

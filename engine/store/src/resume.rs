@@ -24,6 +24,7 @@ use highwater_base::crc::Crc32c;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::limits::FRAME_BYTES_MAX;
 use highwater_base::record_batch::{CRC_COVERED_FROM, HEADER_BYTES, LENGTH_PREFIX_BYTES};
+use highwater_base::zeros::is_zero;
 use highwater_base::{BatchHeader, Epoch, Offset};
 
 use crate::batch_scan::{BatchFault, BatchScan, CHUNK_BYTES};
@@ -190,7 +191,13 @@ impl Search<'_, '_> {
             return Ok(None);
         };
         let base = Offset(header.base_offset);
-        let goes_on = may_begin_at(damage, position, base) && self.chain(position, base)?.is_proven;
+        // No CRC covers its offset, and one that is damaged may end at a landmark by chance.
+        let end = position + header.total_bytes() as u64;
+        let next = self.batches.raw(self.boot, end, LENGTH_PREFIX_BYTES)?;
+        let fits_next = is_zero(next) || next.starts_with(&header.next_offset().0.to_be_bytes());
+        let goes_on = fits_next
+            && may_begin_at(damage, position, base)
+            && self.chain(position, base)?.is_proven;
         Ok(goes_on.then_some((position, header)))
     }
 

@@ -260,6 +260,7 @@ impl Store {
         if self.shutdown == Shutdown::Serving {
             self.retry_full_disk(now);
             self.drop_old_chunks(now);
+            self.wake_readers(now);
             self.housekeep_if_due(now);
             self.step_scrub(now);
         }
@@ -282,6 +283,7 @@ impl Store {
         let all = [
             self.housekeeping.deadline_ns(),
             self.lookups.checks.deadline_ns(),
+            self.lookups.readers.deadline_ns(),
             self.full_disk.deadline_ns(),
             lag_ns,
             self.removals.deadline_ns(),
@@ -299,6 +301,7 @@ impl Store {
         self.start_zeroing();
         self.issue_locates();
         self.issue_checks();
+        self.plan_waking_readers(now);
         self.remove_due_files(now);
     }
 

@@ -28,10 +28,12 @@ impl Stretch {
     pub fn batch_at(&self, bytes: &[u8], start: u64, at: Boundary) -> Option<BatchHeader> {
         let rest = bytes.get((at.0 - start) as usize..)?;
         let header = BatchHeader::parse(rest).ok()?;
+        let end = (at.0 + header.total_bytes() as u64, header.next_offset());
         let continues = (header.base_offset == at.1.0 || mutant("S50"))
             && (header.partition_leader_epoch == self.epoch.as_leader_epoch() || mutant("S51"))
-            && at.0 + header.total_bytes() as u64 <= self.to.0
-            && header.next_offset() <= self.to.1;
+            && end.0 <= self.to.0
+            // The offsets do not end before the bytes do.
+            && (end.1 < self.to.1 || end == self.to);
         let whole = header.verify_crc(rest).is_ok() || mutant("S52");
         (continues && whole).then_some(header)
     }

@@ -178,6 +178,31 @@ fn a_flip_in_any_header_field_costs_the_batch_it_is_in_and_is_an_error() {
     }
 }
 
+/// Found by the simulated world: the batch behind the damage was taken for the segment's last one.
+#[test]
+fn a_damaged_offset_behind_a_damaged_batch_is_not_believed_for_ending_where_the_segment_does() {
+    for has_index in [true, false] {
+        let mut stopped = stopped(has_index);
+        let path = stopped.segments(0)[0].clone();
+        let batches = stopped.batches(&path);
+        let last = (batches.len() as i64 - 1) * RECORDS;
+        let disk = &mut stopped.world.disk;
+        disk.damage(&path, |bytes| {
+            bytes[batches[2].start + 100] ^= 1;
+            bytes[batches[3].start..][..8].copy_from_slice(&last.to_be_bytes());
+        });
+        if !has_index {
+            disk.damage(&path.replace(".log", ".index"), Vec::clear);
+        }
+        let log = stopped.start();
+        let read = stopped.world.read(log, 2 * RECORDS, 5_000, true);
+        let Err(ReadError::Hole { to, .. }) = read else {
+            panic!("{read:?}");
+        };
+        assert_ne!(to.0, last, "index: {has_index}");
+    }
+}
+
 /// Found by the simulated world: the hole began in front of the log's start.
 #[test]
 fn damage_to_a_batch_that_is_half_deleted_is_a_hole_from_the_log_start_on() {

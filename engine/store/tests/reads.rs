@@ -5,7 +5,7 @@ mod support;
 use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation};
 use highwater_base::prng::Prng;
 use highwater_base::{BatchHeader, Offset};
-use highwater_store::{LogConfig, LogId, ReadError, StoreConfig};
+use highwater_store::{LogConfig, LogId, ReadError, StoreConfig, StoreEvent};
 use support::disk::Keep;
 use support::{Batch, World, spec, test_config};
 
@@ -180,4 +180,37 @@ fn a_partition_dropped_while_a_position_is_looked_up_is_forgotten() {
     world.settle();
     assert_eq!(world.located(), 0);
     world.shutdown();
+}
+
+/// What broke: a node that came back caught up in some hundred partitions, and never in the others.
+#[test]
+fn every_reader_that_is_told_to_wait_is_woken_however_many_there_are() {
+    let mut world = World::new(test_config());
+    let specs = || (0..400).map(|number| spec(number, wide_index()));
+    for spec in specs() {
+        let log = world.create(spec);
+        for _ in 0..2 {
+            world.append(log, &Batch::of(3, 100)).expect("room");
+        }
+        world.settle();
+    }
+    let image = world.restart(test_config(), Keep::All);
+    let recovered = specs().map(|spec| world.recover(&image, spec).expect("whole").0);
+    let mut woken: Vec<LogId> = recovered.collect();
+    let mut served = 0;
+    while !woken.is_empty() {
+        for log in woken.drain(..) {
+            let read = world
+                .store
+                .read(log, Offset(3), 1000, true, &mut Vec::new());
+            served += usize::from(read.is_ok());
+        }
+        world.settle();
+        world.pass_ms(10);
+        woken.extend(world.events.drain(..).filter_map(|event| match event {
+            StoreEvent::Located { log } => Some(log),
+            _ => None,
+        }));
+    }
+    assert_eq!(served, specs().count());
 }
