@@ -30,6 +30,7 @@ struct Flag(AtomicBool);
 impl Wake for Flag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
+        IS_ANY_WOKEN.set(true);
     }
 }
 
@@ -72,6 +73,8 @@ struct State {
 
 thread_local! {
     static STATE: RefCell<State> = RefCell::default();
+    /// Some task is to be polled: after most events none is.
+    static IS_ANY_WOKEN: Cell<bool> = const { Cell::new(false) };
     /// Nothing is woken or closed any more.
     static IS_OVER: Cell<bool> = const { Cell::new(false) };
 }
@@ -100,26 +103,23 @@ impl Tasks {
     /// Runs what can go on at this moment: what clients want of the network.
     pub fn run(&mut self, now: Now) -> Vec<Wanted> {
         with(|state| state.now = now);
-        for waker in due_timers(now) {
+        while let Some(waker) = take_due_timer(now) {
             waker.wake();
         }
-        loop {
+        while IS_ANY_WOKEN.take() {
             self.0
                 .extend(with(|state| std::mem::take(&mut state.spawned)));
-            let mut has_run = false;
             self.0.retain_mut(|task| {
-                if !task.flag.0.swap(false, Ordering::Relaxed) {
+                if !task.flag.0.load(Ordering::Relaxed) {
                     return true;
                 }
-                has_run = true;
+                task.flag.0.store(false, Ordering::Relaxed);
                 let waker = Waker::from(Arc::clone(&task.flag));
                 let polled = task.future.as_mut().poll(&mut Context::from_waker(&waker));
                 polled.is_pending()
             });
-            if !has_run {
-                return with(|state| std::mem::take(&mut state.wanted));
-            }
         }
+        with(|state| std::mem::take(&mut state.wanted))
     }
 
     /// When the next timer is due.
@@ -164,11 +164,10 @@ impl Tasks {
     }
 }
 
-fn due_timers(now: Now) -> Vec<Waker> {
+fn take_due_timer(now: Now) -> Option<Waker> {
     with(|state| {
-        let later = state.timers.split_off(&(now.monotonic_ns + 1, 0));
-        let due = std::mem::replace(&mut state.timers, later);
-        due.into_values().collect()
+        let first = state.timers.first_entry()?;
+        now.reached(first.key().0).then(|| first.remove())
     })
 }
 
@@ -239,6 +238,7 @@ impl Runtime for Lan {
             flag: Arc::new(Flag(AtomicBool::new(true))),
         };
         with(|state| state.spawned.push(task));
+        IS_ANY_WOKEN.set(true);
     }
 
     async fn sleep(duration: Duration) {
@@ -296,9 +296,8 @@ impl Reader for Half {
                     stream.reader = Some(context.waker().clone());
                     return Poll::Pending;
                 }
-                for (place, byte) in buffer.iter_mut().zip(stream.received.drain(..count)) {
-                    *place = byte;
-                }
+                buffer[..count].copy_from_slice(&stream.received.make_contiguous()[..count]);
+                stream.received.drain(..count);
                 Poll::Ready(Some(count))
             })
         });

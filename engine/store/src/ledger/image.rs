@@ -320,7 +320,6 @@ impl Generation {
                 if read < bytes.len() {
                     break;
                 }
-                bytes.fill(0);
             }
         }
         let (mut generation, damaged_snapshot) = Self::newest(&blocks, &damaged);
