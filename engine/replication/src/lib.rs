@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod batches;
+mod catch_up;
 mod outbox;
 mod pace;
 mod replicas;

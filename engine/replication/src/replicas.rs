@@ -11,6 +11,7 @@ use highwater_replica::{Assignment, Incarnation, Log, Message, Output, Quorum, R
 use highwater_store::{AppendError, LogId, ReadError, Store, StoreEvent};
 
 use crate::batches::{Batches, DamagedBatch};
+use crate::catch_up::CatchUp;
 use crate::outbox::{Notice, Outbox, Sent, ToSend};
 use crate::pace::{Limits, Pace};
 
@@ -41,6 +42,7 @@ pub struct Replicas {
     /// become durable on this core.
     without_room: VecDeque<LogId>,
     pace: Pace,
+    catch_up: CatchUp,
     /// Of the replica that is being asked; empty otherwise.
     outputs: Vec<Output>,
     /// How many may lack something that their leaders have: see [`Replica::is_behind`].
@@ -329,6 +331,9 @@ impl Replicas {
         message: Message,
         out: &mut Outbox,
     ) {
+        if let Message::Ack(ack) = &message {
+            self.catch_up.stored((log, from.node), ack.durable);
+        }
         self.step(store, log, out, |replica, log, outputs| {
             replica.receive(log, from, message, outputs);
         });
@@ -450,12 +455,18 @@ impl Replicas {
     #[must_use]
     pub fn deadline_ns(&self) -> Option<u64> {
         let wakes_at_ns = self.wakes.peek().map(|Reverse((at_ns, _))| *at_ns);
-        wakes_at_ns.into_iter().chain(self.pace.deadline_ns()).min()
+        let all = [
+            wakes_at_ns,
+            self.pace.deadline_ns(),
+            self.catch_up.deadline_ns(),
+        ];
+        all.into_iter().flatten().min()
     }
 
     /// Gives followers what their logs lack, as far as their windows have room.
     pub fn end_turn(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
-        while let Some(log) = self.with_news.pop() {
+        // Who has waited in line goes before those that would join it.
+        while let Some(log) = self.catch_up.next(now).or_else(|| self.with_news.pop()) {
             let Some(entry) = self.entry(log) else {
                 continue;
             };
@@ -494,6 +505,10 @@ impl Replicas {
             return false;
         }
         let (to, counts) = ((log, follower.node), replica.counts(follower.node));
+        let catches_up = next < store.committed_end(log);
+        if catches_up && !self.catch_up.allow(to) {
+            return false;
+        }
         let bytes_max = match counts {
             true => SEND_BYTES_MAX,
             false => match self.pace.allow(now, to, SEND_BYTES_MAX) {
@@ -508,6 +523,9 @@ impl Replicas {
                 let committed = log_now.committed;
                 let upto = read.next_offset;
                 replica.sent(now.monotonic_ns, &log_now, follower.node, upto, read.bytes);
+                if catches_up {
+                    self.catch_up.sent(now, to, upto);
+                }
                 if !counts {
                     self.pace.sent(now, to, read.bytes);
                 }
