@@ -6,10 +6,11 @@ import shutil
 import sys
 from pathlib import Path
 
-from kit.binary import target_dir
+from kit.binary import existing, target_dir
 
 from . import (
-    cluster_command, consume, durable, footprint, isolation, omission, peers_command, report,
+    builds, cluster_command, consume, durable, footprint, isolation, omission, peers_command,
+    report,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -106,6 +107,7 @@ def parse(arguments):
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     omission.add_options(omitting)
+    add_against(commands)
     for command in (floor, beside_kafka, omitting):
         add_common(command)
     add_common(isolated, rounds=5)
@@ -116,6 +118,17 @@ def parse(arguments):
     if options.rounds is not None and options.rounds < 1:
         parser.error(f"--rounds is {options.rounds}; allowed is 1 or more")
     return options
+
+
+def add_against(commands):
+    against = commands.add_parser(
+        "against",
+        help="hold this build against another one",
+        description=builds.HELP,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    against.add_argument("other", type=existing, metavar="BINARY", help="the other highwater")
+    add_common(against, rounds=builds.ROUNDS)
 
 
 def add_common(command, rounds=ROUNDS):
@@ -192,6 +205,9 @@ def judge(bench, options):
     if options.command == "isolation":
         lines, failures = measure_isolation(bench, options)
         keys, head = report.ISOLATION_KEYS, report.ISOLATION_HEAD
+    elif options.command == "against":
+        lines, failures = builds.measure(bench, Path(options.other)), []
+        keys, head = tuple(builds.FIGURES), builds.HEAD
     elif options.command == "cluster":
         lines, failures = cluster_command.measure(bench, options)
         keys, head = cluster_command.KEYS, cluster_command.HEAD
