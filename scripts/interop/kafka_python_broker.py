@@ -86,6 +86,8 @@ class Broker(AdminRequests):
     def produce(self, topic, records, acks="all", codec="none", largest=None):
         """Sends all, then waits; returns [(partition, offset)], raises on any delivery error."""
         config = {"acks": int(acks) if acks.isdigit() else acks, "enable_idempotence": False}
+        # Without idempotence a retry, as after a change of leader, is overtaken by later requests.
+        config["max_in_flight_requests_per_connection"] = 1
         if codec != "none":
             config["compression_type"] = codec
         if largest is not None:
