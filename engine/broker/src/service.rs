@@ -406,8 +406,7 @@ impl Shard {
                 );
             }
             StoreEvent::StaysBehind { path, error } => {
-                tracing::error!(%path, %error, "cannot be moved, written or removed; what no topic has \
-                    goes to quarantine at the next start");
+                tracing::error!(%path, %error, "cannot be moved, written or removed; it is tried again");
             }
             StoreEvent::ShutdownComplete => {
                 tracing::info!(core = self.core.id.0, "everything is on disk");

@@ -2,6 +2,7 @@
 //! its process dies or power is lost before.
 
 use std::borrow::Borrow;
+use std::path::Path;
 use std::rc::Rc;
 
 use highwater_base::AlignedBuffer;
@@ -198,6 +199,10 @@ impl SimDisk {
             DiskOperation::Rename { from, to } => {
                 self.find_tree(from)?;
                 self.require_free(to)?;
+                // Another directory may have to be made for it.
+                if self.full && Path::new(from).parent() != Path::new(to).parent() {
+                    return Err(DiskError::Full);
+                }
                 self.change_names([Change::Move(from.clone(), to.clone())]);
             }
             DiskOperation::Remove { path } => {

@@ -84,6 +84,9 @@ pub struct Machines<S: Service> {
     next: u64,
     /// What has arrived for guests.
     for_guests: Vec<Arrival>,
+    /// Words of the one reason for which a process may end itself, and the machines on which one has.
+    pub may_end_for: Option<&'static str>,
+    pub ended: Vec<usize>,
 }
 
 impl<S: Service> Machines<S> {
@@ -115,6 +118,8 @@ impl<S: Service> Machines<S> {
             events: BTreeMap::new(),
             next: 0,
             for_guests: Vec::new(),
+            may_end_for: None,
+            ended: Vec::new(),
         }
     }
 
@@ -384,7 +389,11 @@ impl<S: Service> Machines<S> {
         core.host.turn(clock.read(now));
         let out = &mut core.host.out;
         if let Some(reason) = out.take_fatal() {
-            panic!("{place:?} ends its process: {reason}");
+            let is_expected = self.may_end_for.is_some_and(|words| reason.contains(words));
+            assert!(is_expected, "{place:?} ends its process: {reason}");
+            self.kill(place.machine);
+            self.ended.push(place.machine);
+            return false;
         }
         let (commands, requests) = (out.take_commands(), std::mem::take(out.disk()));
         for request in requests {

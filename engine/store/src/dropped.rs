@@ -5,13 +5,15 @@
 //! topics that come and go leave nothing behind; then the ids are free.
 //!
 //! The directory of a dropped partition is removed or moved aside, as the host says; what moves ends
-//! with the operations under way. Where that fails the host is told and the directory stays.
+//! with the operations under way. Where that fails the host is told, and it is tried again: a full
+//! disk has no room for a directory in quarantine.
 //!
 //! A partition of a cluster may come back. Its marks are gone from the disk before its directory is:
 //! otherwise a new log in its place would lack what the former one had.
 
 use std::collections::BTreeMap;
 
+use highwater_base::Now;
 use highwater_base::disk::{DiskError, DiskOperation, DiskRequest};
 use highwater_base::mutants::mutant;
 
@@ -23,6 +25,24 @@ use crate::{Mark, PartitionKey, Quorum};
 
 /// The queues are gone through when this part of all ids are of dropped logs.
 const RETIRED_SHARES: usize = 4;
+/// What could not be moved, written or removed is tried again after this time.
+const AGAIN_MS: u64 = 1_000;
+
+/// What is to become of a path that no log has.
+#[derive(Debug)]
+enum Fate {
+    MovedTo(String),
+    Written(Vec<u8>),
+    Removed,
+}
+
+#[derive(Debug)]
+struct Move {
+    path: String,
+    fate: Fate,
+    /// The host knows that it has failed.
+    is_told: bool,
+}
 
 /// A dropped partition whose last disk operations are still under way.
 #[derive(Debug)]
@@ -40,9 +60,18 @@ pub(crate) struct Dropped {
     dropping: Vec<Dropping>,
     /// Ids of dropped logs that queues or disk operations may still name.
     retired: Vec<LogId>,
-    /// Moves and notes under way, by the number in their token: what stays behind if they fail.
-    moving: BTreeMap<u32, String>,
+    /// Moves and notes that are not done, by the number in their token.
+    moving: BTreeMap<u32, Move>,
     next_move: u32,
+    /// Those that have failed, and when they are tried again.
+    failed: Vec<u32>,
+    again_at_ns: Option<u64>,
+}
+
+impl Dropped {
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.again_at_ns
+    }
 }
 
 impl Store {
@@ -74,52 +103,89 @@ impl Store {
         let dropping = self.dropped.dropping.iter();
         let mut directories = dropping.map(|dropping| &dropping.directory);
         directories.any(|it| it == directory)
-            || self.dropped.moving.values().any(|it| it == directory)
+            || self.dropped.moving.values().any(|it| it.path == directory)
     }
 
     /// Moves a file or directory that no log of this store has. [`StoreEvent::StaysBehind`] follows
     /// when that fails; a path that is not there is fine.
     pub fn move_aside(&mut self, from: String, to: String, disk: &mut Vec<DiskRequest>) {
-        self.push_move(from.clone(), DiskOperation::Rename { from, to });
+        self.push_move(from, Fate::MovedTo(to));
         self.outbox.hand_over_requests(disk);
     }
 
     /// Writes a small file beside what was moved. [`StoreEvent::StaysBehind`] follows when that
     /// fails.
     pub fn write_note(&mut self, path: String, bytes: Vec<u8>, disk: &mut Vec<DiskRequest>) {
-        self.push_move(path.clone(), DiskOperation::WriteWhole { path, bytes });
+        self.push_move(path, Fate::Written(bytes));
         self.outbox.hand_over_requests(disk);
     }
 
     /// Removes a file or directory that no log of this store has.
     pub fn discard(&mut self, path: String, disk: &mut Vec<DiskRequest>) {
-        self.push_move(path.clone(), DiskOperation::Remove { path });
+        self.push_move(path, Fate::Removed);
         self.outbox.hand_over_requests(disk);
     }
 
-    fn push_move(&mut self, path: String, operation: DiskOperation) {
-        let number = self.dropped.next_move;
+    fn push_move(&mut self, path: String, fate: Fate) {
+        let (number, is_told) = (self.dropped.next_move, false);
         self.dropped.next_move = number.wrapping_add(1);
-        self.dropped.moving.insert(number, path);
+        self.dropped.moving.insert(
+            number,
+            Move {
+                path,
+                fate,
+                is_told,
+            },
+        );
+        self.issue_move(number);
+    }
+
+    fn issue_move(&mut self, number: u32) {
+        let path = self.path_of_move(number);
+        let operation = match &self.dropped.moving[&number].fate {
+            Fate::MovedTo(to) => DiskOperation::Rename {
+                from: path,
+                to: to.clone(),
+            },
+            Fate::Written(bytes) => DiskOperation::WriteWhole {
+                path,
+                bytes: bytes.clone(),
+            },
+            Fate::Removed => DiskOperation::Remove { path },
+        };
         let token = token(TokenKind::MoveAside, number);
         self.outbox.request_in_background(token, operation);
     }
 
     /// A move or a note has ended.
-    pub(crate) fn move_done(&mut self, number: u32, result: Result<usize, DiskError>) {
+    pub(crate) fn move_done(&mut self, now: Now, number: u32, result: Result<usize, DiskError>) {
         self.outbox.background_done();
-        let path = self.dropped.moving.remove(&number);
-        let path = path.expect("a move ends once");
-        if let Err(error) = result
-            && error != DiskError::NotFound
-        {
+        let dropped = &mut self.dropped;
+        let mut ended = dropped.moving.remove(&number).expect("a move ends once");
+        let Some(error) = result.err().filter(|error| *error != DiskError::NotFound) else {
+            return;
+        };
+        if !std::mem::replace(&mut ended.is_told, true) {
+            let path = ended.path.clone();
             self.outbox.event(StoreEvent::StaysBehind { path, error });
+        }
+        dropped.moving.insert(number, ended);
+        dropped.failed.push(number);
+        dropped.again_at_ns.get_or_insert(now.plus_ms(AGAIN_MS));
+    }
+
+    pub(crate) fn retry_moves(&mut self, now: Now) {
+        let again_at_ns = &mut self.dropped.again_at_ns;
+        if again_at_ns.take_if(|at_ns| now.reached(*at_ns)).is_some() {
+            for number in std::mem::take(&mut self.dropped.failed) {
+                self.issue_move(number);
+            }
         }
     }
 
     /// What a move is about, for the message.
     pub(crate) fn path_of_move(&self, number: u32) -> String {
-        self.dropped.moving[&number].clone()
+        self.dropped.moving[&number].path.clone()
     }
 
     fn drop_log(&mut self, log: LogId, aside: Option<String>) {
@@ -227,14 +293,9 @@ impl Store {
     }
 
     fn clear_away(&mut self, gone: Dropping) {
-        let from = gone.directory;
-        let operation = match gone.aside {
-            None => DiskOperation::Remove { path: from.clone() },
-            Some(to) => DiskOperation::Rename {
-                from: from.clone(),
-                to,
-            },
-        };
-        self.push_move(from, operation);
+        self.push_move(
+            gone.directory,
+            gone.aside.map_or(Fate::Removed, Fate::MovedTo),
+        );
     }
 }

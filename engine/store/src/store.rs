@@ -259,6 +259,7 @@ impl Store {
     pub fn tick(&mut self, now: Now, disk: &mut Vec<DiskRequest>, events: &mut Vec<StoreEvent>) {
         if self.shutdown == Shutdown::Serving {
             self.retry_full_disk(now);
+            self.retry_moves(now);
             self.drop_old_chunks(now);
             self.wake_readers(now);
             self.housekeep_if_due(now);
@@ -285,6 +286,7 @@ impl Store {
             self.lookups.checks.deadline_ns(),
             self.lookups.readers.deadline_ns(),
             self.full_disk.deadline_ns(),
+            self.dropped.deadline_ns(),
             lag_ns,
             self.removals.deadline_ns(),
             self.scrub_deadline_ns(),
@@ -324,7 +326,7 @@ impl Store {
             TokenKind::Locate => self.finish_locate(id, result),
             TokenKind::Check => self.finish_check(id, result),
             TokenKind::Sidecar => self.sidecar_read(result),
-            TokenKind::MoveAside => self.move_done(id, result),
+            TokenKind::MoveAside => self.move_done(now, id, result),
             TokenKind::Checkpoint => self.checkpoint_written(result),
             TokenKind::Write => self.write_done(now, LogId(id), completion),
             TokenKind::CreatePrepared => self.prepared_done(now, LogId(id), result),

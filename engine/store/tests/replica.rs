@@ -247,3 +247,21 @@ fn what_a_dropped_log_had_is_missed_by_none_that_takes_its_place() {
         }
     }
 }
+
+/// What broke: the partition came back, met its former files, and the process ended.
+#[test]
+fn nothing_takes_the_place_of_a_log_that_a_full_disk_could_not_move_aside() {
+    let (mut world, log) = replica(test_config());
+    world.append(log, &Batch::of(2, 439)).expect("room");
+    world.settle();
+    world.disk.full = true;
+    world.move_partition_away(log);
+    for is_full in [true, true, false] {
+        world.disk.full = is_full;
+        world.pass_ms(1_100);
+        world.settle();
+        assert_eq!(world.store.is_clearing(&directory(0)), is_full);
+    }
+    assert!(world.disk.paths(&directory(0)).is_empty());
+    assert!(!world.disk.paths("aside").is_empty());
+}

@@ -1,8 +1,8 @@
 //! The metadata log of a cluster stays short: every so many records the coordinator writes a snapshot of
-//! what it has applied, and what is in front of that goes once every node has the snapshot.
+//! what it has applied, and what is in front of that goes once every voter has the snapshot.
 //!
 //! So only a node that has never seen the log begins with one. Another that would lack something, because
-//! its disk is an old copy, ends and begins with the snapshot at its next start.
+//! it does not vote and was away, ends and begins with the snapshot at its next start.
 
 use highwater_base::{Now, Offset};
 use highwater_port::Outbox;

@@ -97,6 +97,7 @@ impl World {
     fn new(profile: Profile, seed: u64, prints: bool) -> World {
         let mut prng = Prng::new(seed);
         let mut machines = Machines::with_guests(NODES, 1, WAY_NS, prng.next_u64());
+        machines.may_end_for = Some("the next start begins with its snapshot");
         let offsets_partitions = 1 + prng.below(3);
         let nodes = (0..NODES).map(|machine| {
             let disk = machines.disk(machine);
@@ -230,6 +231,9 @@ impl World {
         if self.scene.may_join.take().is_some()
             && let Some(node) = self.without_disk.take()
         {
+            self.start(node);
+        }
+        while let Some(node) = self.machines.ended.pop() {
             self.start(node);
         }
         for arrival in self.machines.take_for_guests() {
