@@ -501,12 +501,9 @@ impl Replicas {
         let (Some(next), Some(epoch)) = (next, replica.leads()) else {
             return false;
         };
-        if next >= store.log_end(log) {
-            return false;
-        }
         let (to, counts) = ((log, follower.node), replica.counts(follower.node));
         let catches_up = next < store.committed_end(log);
-        if catches_up && !self.catch_up.allow(to) {
+        if next >= store.log_end(log) || catches_up && !self.catch_up.allow(to) {
             return false;
         }
         let bytes_max = match counts {
@@ -535,11 +532,8 @@ impl Replicas {
                     committed,
                     pieces: first..out.pieces.len(),
                 };
-                out.to_send.push(ToSend {
-                    to: follower.node,
-                    log,
-                    sent,
-                });
+                let to = follower.node;
+                out.to_send.push(ToSend { to, log, sent });
                 true
             }
             // It goes on when the store has found the place, or what is missing is there again.
