@@ -175,7 +175,9 @@ impl Shard {
                 break;
             }
             for effect in effects {
-                self.heed(now, effect, out);
+                if !self.is_for_dropped_log(&effect) {
+                    self.heed(now, effect, out);
+                }
             }
         }
         self.member_mut().is_heeding = false;
@@ -209,6 +211,20 @@ impl Shard {
             }
             Some(Standing::Joining) | None => {}
         }
+    }
+
+    /// An effect before it may have moved the partition away: who waited for that knows.
+    fn is_for_dropped_log(&self, effect: &Effect) -> bool {
+        let (Effect::Leads(log, _)
+        | Effect::Pauses(log, _)
+        | Effect::Resigns(log, _)
+        | Effect::Confirmed(log)
+        | Effect::Lacks(log)
+        | Effect::Unfit { log, .. }) = *effect
+        else {
+            return false;
+        };
+        self.core.store.key(log).is_none()
     }
 
     fn heed(&mut self, now: Now, effect: Effect, out: &mut Outbox<Message>) {
