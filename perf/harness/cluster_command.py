@@ -35,8 +35,8 @@ Needs root, for network namespaces. perf/README.md has the method and the keys o
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:
-  perf/run cluster                        everything: about four minutes
-  perf/run cluster --kafka                beside Apache Kafka: about six more
+  perf/run cluster                        everything: about ten minutes
+  perf/run cluster --kafka                beside Apache Kafka: a minute or more for each part
   perf/run cluster --only rolling --rounds 20
   perf/run cluster --kafka --only replicas partitions     Kafka does these two only when named
   perf/run cluster --quick                a smoke test
