@@ -57,8 +57,9 @@ impl AwaitedMarks {
         self.log_starts.contains(log) || self.flushing.iter().any(is_it)
     }
 
+    /// Whether no mark is on its way. A log start may still wait for its log.
     pub fn is_idle(&self) -> bool {
-        self.recorded.is_empty() && self.log_starts.is_empty() && self.flushing.is_empty()
+        self.recorded.is_empty() && self.flushing.is_empty()
     }
 
     pub fn retain(&mut self, keeps: impl Fn(&LogId) -> bool) {

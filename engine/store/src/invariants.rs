@@ -29,6 +29,7 @@ impl Store {
 
     /// Whatever a log waits for, somebody goes on with it.
     fn check_waiting(&self, id: LogId, log: &Log) {
+        let is_served = self.shutdown == Shutdown::Serving;
         let has_window = !log.tail.buffers.is_empty() || log.tail.loading.is_some();
         log.require(
             "a log with an append window may lose it",
@@ -39,7 +40,8 @@ impl Store {
             self.group_commit.dirty.contains(id)
                 || !log.has_bytes_to_write()
                 || log.operations > 0
-                || self.full_disk.knows(id),
+                || self.full_disk.knows(id)
+                || (!is_served && log.room.is_short()),
         );
         log.require(
             "a log being cut is looked at again",
@@ -49,7 +51,6 @@ impl Store {
             "a log start on its way is in a flush of the ledger, or in the next one",
             log.ends.pending_start().is_none() || self.awaited_marks.know_log_start(id),
         );
-        let is_served = self.shutdown == Shutdown::Serving;
         log.require(
             "a log that refuses records for want of room tries again",
             !(is_served && log.room.is_short())
@@ -64,8 +65,15 @@ impl Log {
     fn require(&self, rule: &str, holds: bool) {
         assert!(
             holds,
-            "{}-{}: {rule}; {:?}, {:?}",
-            self.topic, self.key.partition.0, self.ends, self.holes
+            "{}-{}: {rule}; {:?}, {:?}, segments {:?}",
+            self.topic,
+            self.key.partition.0,
+            self.ends,
+            self.holes,
+            self.segments
+                .iter()
+                .map(|it| (it.base_offset.0..it.next_offset.0, it.epoch.0, it.stage))
+                .collect::<Vec<_>>()
         );
     }
 

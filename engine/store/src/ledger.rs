@@ -254,13 +254,14 @@ impl MarksLedger {
         }
         self.next_block = blocks.len();
         for index in std::mem::take(&mut self.flawed_blocks) {
-            self.mend_former_block(boot, u64::from(index) * BLOCK_BYTES as u64)?;
+            self.mend_former_block(boot, u64::from(index) * BLOCK_BYTES as u64);
         }
         Ok(())
     }
 
-    /// Gives a block of the former generation to the copy that lacks it.
-    fn mend_former_block(&self, boot: &mut dyn BootDisk, offset: u64) -> Result<(), LedgerError> {
+    /// Gives a block of the former generation to the copy that lacks it, if the disk takes it: no start
+    /// depends on that.
+    fn mend_former_block(&self, boot: &mut dyn BootDisk, offset: u64) {
         let copies = [0, 1].map(|copy| {
             let path = path_of(self.core, copy, self.generation + 1);
             let mut block = vec![0; BLOCK_BYTES];
@@ -270,12 +271,8 @@ impl MarksLedger {
                 (is_read && decode_block(&block).is_some()).then_some(block),
             )
         });
-        match copies {
-            [(path, None), (_, Some(block))] | [(_, Some(block)), (path, None)] => {
-                let written = boot.write(&path, offset, &block);
-                written.map_err(|error| LedgerError { path, error })
-            }
-            _ => Ok(()),
+        if let [(path, None), (_, Some(block))] | [(_, Some(block)), (path, None)] = copies {
+            let _ = boot.write(&path, offset, &block);
         }
     }
 

@@ -214,7 +214,11 @@ impl Store {
             // The log is gone.
             return;
         }
+        let segment = self.logs[log].segments.at_base(repair.place.segment_base);
+        let is_there = segment.map(|it| it.file.file) == repair.place.file;
         let step = match (&repair.phase, result) {
+            // Retention has taken the segment meanwhile.
+            (Phase::Before(_) | Phase::Behind(_), _) if !is_there => Err(DiskError::NotFound),
             (Phase::Before(buffer), _) => {
                 let buffer = Rc::clone(buffer);
                 self.go_on_behind(&mut repair, &buffer, result)

@@ -63,14 +63,10 @@ impl Store {
     fn is_drained(&self) -> bool {
         self.group_commit.is_idle()
             && self.awaited_marks.is_idle()
-            && self.truncating.is_empty()
             && self.zeroing.is_idle()
             && self.outbox.background_is_idle()
             && self.lookups.is_idle()
-            && self
-                .logs
-                .iter()
-                .all(|(_, log)| log.operations == 0 && log.is_quiet())
+            && self.logs.iter().all(|(_, log)| log.is_drained())
     }
 
     fn enter_saving(&mut self) {
@@ -78,8 +74,9 @@ impl Store {
             return;
         }
         self.shutdown = Shutdown::Saving;
+        self.full_disk.give_up();
         for log in self.logs.ids() {
-            if self.logs.is_live(log) {
+            if self.logs.is_live(log) && self.logs[log].is_quiet() {
                 self.save_log(log);
             }
         }
@@ -159,6 +156,16 @@ impl Store {
 }
 
 impl Log {
+    /// Whether nothing more happens to it. What a replica has found no room for is left out: this disk was
+    /// never counted for it.
+    fn is_drained(&self) -> bool {
+        let rests = match self.is_quiet() {
+            true => self.truncation.is_none() && self.ends.pending_start().is_none(),
+            false => self.room.is_short(),
+        };
+        rests && self.operations == 0
+    }
+
     /// Whether the next start may take this log from the checkpoint.
     fn is_clean(&self) -> bool {
         let is_named = |segment: &Segment| segment.file.naming == Naming::Final;

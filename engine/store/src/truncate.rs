@@ -18,7 +18,7 @@ use highwater_base::{Epoch, Offset};
 
 use crate::Mark;
 use crate::awaited_marks::AwaitedMark;
-use crate::log::{BatchEnd, Epochs, Holes, LogEnd, LogId};
+use crate::log::{BatchEnd, Epochs, Holes, Log, LogEnd, LogId};
 use crate::segment::{HEADER_BLOCK_BYTES, Stage, block_ceil, segment_path};
 use crate::store::{Store, StoreEvent};
 
@@ -48,6 +48,28 @@ pub(crate) struct Truncation {
     /// Where the log goes on, emptied, if not where it was cut.
     goes_on_at: Option<Offset>,
     step: Step,
+}
+
+impl Log {
+    /// Where it ends when it is cut at `to`: in the last segment that stays. Beside a hole the nearest end
+    /// of a batch may be known in another one.
+    fn place_of_cut(&self, to: Offset) -> BatchEnd {
+        let mut place = self
+            .ends
+            .batch_end(to)
+            .expect("what is committed is never cut");
+        let last = self.segments.holding(to.plus(-1));
+        if let Some(last) = last.filter(|last| last.base_offset != place.end.segment_base) {
+            (place.end.position, place.max_timestamp) =
+                match last.base_offset < place.end.segment_base {
+                    true => (last.end_position, last.max_timestamp),
+                    false => (HEADER_BLOCK_BYTES, -1),
+                };
+            place.end.segment_base = last.base_offset;
+        }
+        place.end.offset = to;
+        place
+    }
 }
 
 impl Store {
@@ -81,12 +103,15 @@ impl Store {
         goes_on_at: Option<Offset>,
     ) {
         let state = &mut self.logs[log];
-        let last = state.ends.batch_end(to);
-        let mut last = last.expect("what is committed is never cut");
-        let is_end = last.end.offset == to || state.holes.at(Offset(to.0 - 1)).is_some();
-        assert!(is_end, "a log is cut at the end of a batch, or in a hole");
-        last.end.offset = to;
-        let to = last;
+        let is_end = state
+            .ends
+            .batch_end(to)
+            .is_none_or(|last| last.end.offset == to);
+        assert!(
+            is_end || state.holes.at(to.plus(-1)).is_some(),
+            "a log is cut at the end of a batch, or in a hole"
+        );
+        let to = state.place_of_cut(to);
         assert!(state.truncation.is_none(), "one truncation at a time");
         state.truncation = Some(Box::new(Truncation {
             to,
@@ -112,9 +137,17 @@ impl Store {
     fn step_truncation(&mut self, log: LogId) {
         let state = &mut self.logs[log];
         let is_idle = state.is_quiet() && state.operations == 0;
-        let Some(truncation) = state.truncation.as_mut().filter(|_| is_idle) else {
+        let Some(&Truncation { to, step, .. }) = state.truncation.as_deref().filter(|_| is_idle)
+        else {
             return;
         };
+        // A repair that was under way may have filled what lies in front of it.
+        let to = match step == Step::Quieting {
+            true => state.place_of_cut(to.end.offset),
+            false => to,
+        };
+        let truncation = state.truncation.as_mut().expect("it was there just now");
+        truncation.to = to;
         let (to, epoch, key) = (truncation.to.end, truncation.upto_epoch, state.key);
         let position = match truncation.step {
             Step::Quieting => {

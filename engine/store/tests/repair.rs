@@ -58,13 +58,18 @@ fn whole() -> (World, LogId, Peer) {
     commit(&mut world, log, END);
     world.pass_ms(10_000);
     world.settle();
+    let peer = peer_of(&world, log);
+    (world, log, peer)
+}
+
+fn peer_of(world: &World, log: LogId) -> Peer {
     let mut peer = Peer::new();
     let mut keep = |header: &BatchHeader, bytes: &[u8]| {
         peer.insert(header.base_offset, bytes[..header.total_bytes()].to_vec());
     };
     let scanned = world.store.scan(&world.disk, log, Offset(0), &mut keep);
     scanned.expect("it is whole");
-    (world, log, peer)
+    peer
 }
 
 fn segments(world: &World) -> Vec<String> {
@@ -451,4 +456,72 @@ fn any_damage_is_repaired_whenever_the_power_fails() {
         assert_eq!(world.store.holes(log), [], "seed {seed}");
         check_whole(&mut world, log, &peer);
     }
+}
+
+/// The cut took a position of the second segment for one of the first, and emptied that.
+#[test]
+fn a_cut_beside_a_hole_between_two_segments_keeps_what_is_in_front() {
+    for (segment, damaged, to) in [(0, 4..5, 5), (1, 0..2, 6), (0, 3..5, 4)] {
+        let mut world = verification::world();
+        let log = world.create(replica());
+        for at in 0..14 {
+            if at == 5 {
+                world.lead(log, Epoch(3));
+            }
+            world.append(log, &Batch::of(1, 1000)).expect("room");
+            world.settle();
+        }
+        commit(&mut world, log, 2);
+        world.pass_ms(10_000);
+        world.settle();
+        let peer = peer_of(&world, log);
+        let path = segments(&world)[segment].clone();
+        world.disk.damage(&path, |bytes| {
+            damaged.for_each(|at| bytes[BLOCK + at * BATCH_BYTES + 100] ^= 1)
+        });
+        let log = restart(&mut world, Keep::All);
+        world.store.truncate(log, Offset(to), Epoch(3));
+        // Each of its two marks takes a turn.
+        world.settle();
+        world.settle();
+        commit(&mut world, log, to);
+        repair(&mut world, log, &peer, 10);
+        assert_eq!(world.consume(log, 0, 10_000).len() as i64, to);
+        let log = restart(&mut world, Keep::All);
+        assert_eq!(
+            (world.store.holes(log), world.store.log_end(log)),
+            (&[][..], Offset(to))
+        );
+    }
+}
+
+#[test]
+fn a_repair_ends_when_retention_has_taken_its_segment() {
+    let (mut world, _, peer) = whole();
+    let path = segments(&world)[0].clone();
+    world.disk.damage(&path, |bytes| bytes[BLOCK + 100] ^= 1);
+    let log = restart(&mut world, Keep::All);
+    scrub(&mut world);
+    assert_eq!(
+        world
+            .store
+            .repair(log, Offset(0), &batches(&peer, Offset(0), 1)),
+        Ok(())
+    );
+    world.end_turn();
+    let read = std::mem::take(&mut world.pending);
+    world
+        .store
+        .delete_records(log, Offset(END / 2))
+        .expect("it is committed");
+    world.settle();
+    world.pending.extend(read);
+    world.settle();
+    assert!(
+        world
+            .events
+            .iter()
+            .any(|it| matches!(it, StoreEvent::NotRepaired { .. }))
+    );
+    assert_eq!(world.store.holes(log), []);
 }

@@ -265,3 +265,15 @@ fn nothing_takes_the_place_of_a_log_that_a_full_disk_could_not_move_aside() {
     assert!(world.disk.paths(&directory(0)).is_empty());
     assert!(!world.disk.paths("aside").is_empty());
 }
+
+#[test]
+fn a_replica_that_waits_for_room_does_not_keep_its_node_from_stopping() {
+    let (mut world, log) = replica(test_config());
+    world.disk.full = true;
+    world
+        .append(log, &Batch::of(1, 1000))
+        .expect("nobody knows yet");
+    world.settle();
+    world.shutdown();
+    assert_eq!(world.store.durable_end(log), Offset(0));
+}

@@ -182,10 +182,14 @@ impl Ends {
     pub fn cut(&mut self, to: BatchEnd) {
         let batch_ends = self.batch_ends.as_mut();
         let batch_ends = batch_ends.expect("a quorum of one keeps what is durable");
-        batch_ends.retain(|batch| batch.end.offset <= to.end.offset);
-        let last = batch_ends.back().expect("what is committed is never cut");
-        if last.end.offset < to.end.offset {
-            batch_ends.push_back(to);
+        assert!(
+            self.committed.offset <= to.end.offset,
+            "what is committed is never cut"
+        );
+        batch_ends.retain(|batch| batch.end.offset < to.end.offset);
+        batch_ends.push_back(to);
+        if self.committed.offset == to.end.offset {
+            self.committed = to.end;
         }
         (self.durable, self.end) = (to.end, to.end.offset);
     }
