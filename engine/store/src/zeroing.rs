@@ -24,6 +24,11 @@ const MARGIN_BYTES: u64 = 256 << 10;
 /// The same in a segment too small for that.
 const MARGIN_BYTES_SMALL: u64 = 16 << 10;
 
+/// Zeroing is at most so many times as far ahead as the active segment has data, but at least so far. A new
+/// leader begins segments in all of its logs and on all nodes at once, and most of them fill slowly.
+const AHEAD_TO_DATA_MAX: u64 = 8;
+const AHEAD_BYTES_MIN: u64 = 1 << 20;
+
 /// Logs with blocks to zero.
 #[derive(Debug, Default)]
 pub(crate) struct Zeroing {
@@ -44,6 +49,14 @@ impl Zeroing {
     pub fn give_up(&mut self) {
         self.waiting.clear();
     }
+}
+
+/// How far ahead a log is zeroed, of `bytes_max`.
+fn ahead_bytes(segments: &Segments, bytes_max: u64) -> u64 {
+    let data_bytes = segments.active().map_or(0, |active| active.data_bytes());
+    (data_bytes * AHEAD_TO_DATA_MAX)
+        .max(AHEAD_BYTES_MIN)
+        .min(bytes_max)
 }
 
 /// The next range to zero in `file`, whose appends have reached `end_position`.
@@ -88,11 +101,11 @@ fn begin_zeroing(segments: &mut Segments, ahead_bytes: u64) -> Option<(FileId, (
 impl Store {
     /// Puts a log in line for zeroing, when it has something to zero.
     pub(crate) fn queue_zeroing(&mut self, log: LogId) {
-        let ahead_bytes = self.config.zero_ahead_bytes;
+        let state = &self.logs[log];
+        let ahead_bytes = ahead_bytes(&state.segments, self.config.zero_ahead_bytes);
         if self.zeroing.waiting.contains(log) || ahead_bytes == 0 {
             return;
         }
-        let state = &self.logs[log];
         let wants = |file: &SegmentFile, end_position: u64| {
             // In steps of half the distance, so that a small append does not cost a small zeroing.
             let target = (end_position + ahead_bytes / 2).min(file.size_bytes);
@@ -128,7 +141,7 @@ impl Store {
                 // When that ends the log gets in line again.
                 continue;
             }
-            let ahead_bytes = self.config.zero_ahead_bytes;
+            let ahead_bytes = ahead_bytes(&state.segments, self.config.zero_ahead_bytes);
             let Some((file, (from, to))) = begin_zeroing(&mut state.segments, ahead_bytes) else {
                 // Appends were faster.
                 continue;
