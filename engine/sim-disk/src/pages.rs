@@ -122,19 +122,17 @@ impl Pages {
     }
 
     fn write_block(&mut self, number: usize, new: &[u8], mask: &[bool]) {
-        let mut block = match self.block(number) {
-            Some(page) => page.to_vec(),
-            None => vec![0; BLOCK],
-        };
-        for (sector, _) in mask.iter().enumerate().filter(|(_, arrived)| **arrived) {
+        let former = self.block(number).map_or(&[0; BLOCK][..], |page| page);
+        let mut block = Page::from(new);
+        for (sector, _) in mask.iter().enumerate().filter(|(_, arrived)| !**arrived) {
             let part = sector * SECTOR..(sector + 1) * SECTOR;
-            block[part.clone()].copy_from_slice(&new[part]);
+            Rc::make_mut(&mut block)[part.clone()].copy_from_slice(&former[part]);
         }
         let blocks = Rc::make_mut(&mut self.blocks);
         if blocks.len() <= number {
             blocks.resize(number + 1, None);
         }
-        blocks[number] = Some(block.into());
+        blocks[number] = Some(block);
         self.size = self.size.max((number + 1) * BLOCK);
     }
 

@@ -21,6 +21,8 @@ use crate::connection::{Connection, RequestHead, Response};
 use crate::error::ClientError;
 
 const READ_BYTES: usize = 256 * 1024;
+/// The same until a read has filled that: most connections carry only small answers.
+const FIRST_READ_BYTES: usize = 16 * 1024;
 
 /// See the module.
 pub struct Link {
@@ -279,12 +281,17 @@ async fn connect<R: Runtime>(
 }
 
 async fn read(link: Rc<Link>, mut reader: impl Reader) {
-    let mut buffer = vec![0; READ_BYTES];
+    let mut buffer = vec![0; FIRST_READ_BYTES];
     while let Some((result, returned)) = reader.read(buffer, link.ended()).await {
         buffer = returned;
         match result {
             Ok(0) => link.lost("the broker closed it".to_string()),
-            Ok(count) => link.take_in(buffer.get(..count).unwrap_or_default()),
+            Ok(count) => {
+                link.take_in(buffer.get(..count).unwrap_or_default());
+                if count >= FIRST_READ_BYTES {
+                    buffer.resize(READ_BYTES, 0);
+                }
+            }
             Err(error) => link.lost(error.to_string()),
         }
     }
