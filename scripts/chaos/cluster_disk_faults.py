@@ -24,9 +24,9 @@ STARTS_SINCE_IMAGE = (1, 2)
 # What ends is started again by whatever looks after it, and is no better then.
 STARTS_ON_IMAGE = 3
 FILES_AT_ONCE = (1, 4)
-# Damage in these may keep a node from starting. A new disk ends all other repairs: so most of the
-# time they are spared.
-VITAL, VITAL_SHARE = re.compile(r"superblock|vote|cluster\.toml|topics/__cluster_metadata/"), 0.25
+# A start needs these. With one of them and any other file damaged it may be refused.
+VITAL = re.compile(r"superblock|vote|cluster\.toml|spare/|topics/__cluster_metadata/")
+VITAL_SHARE = 0.4
 # Paths that are equal without ids and numbers are of one kind.
 NUMBERS = re.compile(r"/[\w-]{22}/|\d+")
 
@@ -158,7 +158,9 @@ def damage_any(data_dir, is_vital, harm, rng):
 class DamageFaults(DiskFaults):
     """Bits flip and files are cut short, all on one node, while it runs or after it was killed."""
 
-    is_killed = may_be_refused = False
+    is_killed = False
+    # Since the last start: whether each file that was damaged is vital.
+    damaged = ()
 
     def begin(self, rng):
         self.node = self.node or rng.choice(NODE_IDS)
@@ -166,8 +168,8 @@ class DamageFaults(DiskFaults):
             self.kill()
             self.is_killed = True
         harm, is_vital = rng.choice((flip, truncate)), rng.random() < VITAL_SHARE
-        self.may_be_refused |= is_vital
         files = 1 if is_vital else rng.randint(*FILES_AT_ONCE)
+        self.damaged += (is_vital,) * files
         places = [damage_any(self.data_dir, is_vital, harm, rng) for _ in range(files)]
         state = "killed" if self.is_killed else "running"
         return harm.__name__, f"node {self.node}, {state}: {', '.join(places)}"
@@ -178,9 +180,9 @@ class DamageFaults(DiskFaults):
             self.start()
 
     def start(self):
+        may_be_refused, self.damaged = any(self.damaged) and len(self.damaged) > 1, ()
         if refusal := refusal_of_start(self.cluster, self.node):
-            assert self.may_be_refused, f"others have what node {self.node} lacks, yet: {refusal}"
-            self.may_be_refused = False
+            assert may_be_refused, f"others have what node {self.node} lacks, yet: {refusal}"
             self.replace(refusal)
 
     def settle(self):

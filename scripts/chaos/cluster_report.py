@@ -29,8 +29,8 @@ for what a log that keeps its promises never shows. It wrote this page after a l
 * *faults*: how often something was taken away.
 * *new disks*: how often a node was refused at its start, with the reason, and got an empty disk
   under load as [cluster.md](cluster.md) says under "A lost disk". In `replace` that has to follow
-  every fault. In `damage` it may follow damage of superblock, vote, `cluster.toml` or metadata log;
-  every other file has to be repaired.
+  every fault. In `damage` it may follow damage of several files, such as the vote and its spare;
+  any single file has to be repaired.
 * *acknowledged*: records that a producer was told the offset of. *unknown*: those that it gave up;
   they may be there or not. *read*: records that consumers were given, all of them together.
 * *longest lag*: from when a record was known to be there to the beginning of a poll that did not

@@ -154,6 +154,15 @@ class Directory:
         _, at = content.elements(vote["voter_count"], "voter", at)
         content.read("last start", at)
 
+    def read_spare(self, content, parts):
+        _, at = content.read("spare", 0)
+        if parts["file"] == "superblock":
+            content.read("superblock copy", at, at + BLOCK)
+            return
+        content.note(at, len(content.data), "content")
+        is_equal = content.data[at:] == (self.root / parts["file"]).read_bytes()
+        content.check(is_equal or not self.is_clean, at, "its file says something else")
+
     def read_marks_ledger(self, content, parts):
         core = int(parts["core"])
         blocks = self.blocks.setdefault(core, {})

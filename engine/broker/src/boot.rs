@@ -4,6 +4,7 @@
 //! Core 0 recovers the metadata log, passes its records on to the other cores and puts aside what no
 //! topic has; every core recovers its own partitions.
 
+mod metadata_copy;
 pub(crate) mod partitions;
 pub mod restored;
 pub mod set_aside;
@@ -14,22 +15,23 @@ use highwater_base::mutants::mutant;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_base::disk::BootDisk;
+use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::{CoreId, Now, Offset};
 use highwater_groups::OFFSETS_TOPIC;
 use highwater_meta::controller::ControllerConfig;
 use highwater_meta::record::{MetadataRecord, decode_batch};
 use highwater_meta::{Controller, Image, METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
 use highwater_replica::Partition;
+use highwater_store::segment::SegmentHeaderError;
 use highwater_store::{
-    Barrier, LedgerImage, LogId, MarksLedger, PartitionKey, PartitionSpec, Quorum, Store,
-    StoreConfig,
+    Barrier, LedgerImage, LogId, MarksLedger, PartitionKey, PartitionSpec, Quorum, RecoverError,
+    Store, StoreConfig,
 };
 use set_aside::{Moved, Tombstones};
 
 use crate::cluster::Member;
 use crate::cluster::metadata::MetadataReplica;
-use crate::cluster::start::ClusterStart;
+use crate::cluster::start::{ClusterStart, MetadataStart};
 use crate::identity::NodeIdentity;
 use crate::metadata_log::lead;
 use crate::metadata_log::leader::MetadataLeader;
@@ -40,6 +42,44 @@ use crate::shard::{Shard, ShardParts};
 /// What helps when the metadata log is damaged.
 const REMEDY: &str = "restore the data directory from a backup, or move it away to start empty; for a node \
      of a cluster see \"A lost disk\" in docs/cluster.md instead";
+
+/// Why a start cannot use the metadata log, in a sentence.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unusable {
+    #[error("{0}; {REMEDY}")]
+    Damaged(String),
+    /// Another copy of it would be no better.
+    #[error("{0}")]
+    Otherwise(String),
+}
+
+impl Unusable {
+    fn of(what: &str, error: &RecoverError) -> Unusable {
+        let why = format!("the metadata log cannot be {what}: {error}");
+        match error {
+            RecoverError::Header {
+                error: SegmentHeaderError::Version(_),
+                ..
+            }
+            | RecoverError::Disk {
+                error: DiskError::Denied(_) | DiskError::Full,
+                ..
+            } => Unusable::Otherwise(why),
+            error if partitions::is_own_trouble(error) => Unusable::Otherwise(why),
+            RecoverError::Disk { .. }
+            | RecoverError::Foreign { .. }
+            | RecoverError::Header { .. }
+            | RecoverError::Overlap { .. }
+            | RecoverError::Damaged { .. } => Unusable::Damaged(why),
+        }
+    }
+}
+
+/// The metadata log, and all of its records.
+struct Replayed {
+    start: MetadataStart,
+    records: Vec<MetadataRecord>,
+}
 
 /// Says what became of data that no topic has.
 fn report_moved(moved: &Moved) {
@@ -88,7 +128,7 @@ pub(crate) fn read_metadata(
     store: &Store,
     boot: &dyn BootDisk,
     log: LogId,
-) -> Result<Vec<MetadataRecord>, String> {
+) -> Result<Vec<MetadataRecord>, Unusable> {
     let mut records = Vec::new();
     let mut wrong = None;
     let start = store.log_start(log);
@@ -103,9 +143,11 @@ pub(crate) fn read_metadata(
     };
     store
         .scan(boot, log, Offset(start.0), &mut visit)
-        .map_err(|error| format!("the metadata log cannot be read: {error}; {REMEDY}"))?;
+        .map_err(|error| Unusable::of("read", &error))?;
     match wrong {
-        Some(error) => Err(format!("{error}; was it written by a newer version?")),
+        Some(error) => Err(Unusable::Otherwise(format!(
+            "{error}; was it written by a newer version?"
+        ))),
         None => Ok(records),
     }
 }
@@ -146,8 +188,7 @@ pub enum Metadata<'a> {
 /// What core 0 has found of the metadata.
 struct RecoveredMetadata {
     leader: MetadataLeader,
-    /// Its log has all that it ever acknowledged.
-    vouches: bool,
+    start: MetadataStart,
     metadata: LoggedMetadata,
 }
 
@@ -185,8 +226,7 @@ pub fn recover_shard(
     let cores = facts.identity.cores;
     let defaults = config.topic_defaults().map_err(|error| error.to_string())?;
     let mut image = Image::new(config.node_id, defaults);
-    let ledger = MarksLedger::new(core, facts.ledgers);
-    let mut store = Store::new(facts.store_config(core), facts.identity.cluster_id, ledger);
+    let mut store = facts.empty_store(core);
     let (metadata, replica) = match metadata {
         Metadata::Records(metadata) => {
             image.apply_logged(&metadata);
@@ -198,7 +238,7 @@ pub fn recover_shard(
             (replica.metadata.clone(), Some(replica))
         }
     };
-    let vouches = replica.as_ref().is_some_and(|replica| replica.vouches);
+    let start = replica.as_ref().map(|replica| replica.start);
     let leader = replica.map(|replica| replica.leader);
     let known = facts.known_topics(&image, &metadata);
     if let Some(expiration_ms) = image.producer_id_expiration_ms() {
@@ -214,8 +254,7 @@ pub fn recover_shard(
     let begun = store.begin_ledger(boot, owned);
     begun.map_err(|error| error.to_string())?;
     scrubbing::begin(&mut store, boot, config, &image);
-    let log = leader.as_ref().map(|leader| (leader.log_id(), vouches));
-    let member = facts.member(core, &store, log, &metadata, recovered.ahead);
+    let member = facts.member(core, &store, start, &metadata, recovered.ahead);
     let parts = ShardParts {
         core,
         node: facts.identity.clone(),
@@ -255,12 +294,16 @@ impl BootFacts<'_> {
         store: &mut Store,
         boot: &mut dyn BootDisk,
     ) -> Result<RecoveredMetadata, String> {
-        let (log, mut records, vouches) = self.replay_metadata(store, boot)?;
+        let replayed = match &self.cluster {
+            Some(cluster) => self.replay_or_copy(cluster, store, boot),
+            None => self.replay_metadata(store, boot),
+        };
+        let Replayed { start, mut records } = replayed.map_err(|why| why.to_string())?;
         let retention = DeleteRetention::hours(self.identity.config.delete_retention_hours);
-        let mut leader = MetadataLeader::new(self.controller(), log, retention);
+        let mut leader = MetadataLeader::new(self.controller(), start.log, retention);
         if self.cluster.is_some() {
             // Data that no topic has may be of one whose record is still to come.
-            let metadata = logged_metadata(store, log, records);
+            let metadata = logged_metadata(store, start.log, records);
             image.apply_logged(&metadata);
             let images = [&*image, &self.known_topics(image, &metadata)];
             match set_aside::set_moved_aside(boot, images, retention, self.now.wall_ms) {
@@ -270,7 +313,7 @@ impl BootFacts<'_> {
             self.plan_removals(boot, &mut leader);
             return Ok(RecoveredMetadata {
                 leader,
-                vouches,
+                start,
                 metadata,
             });
         }
@@ -306,7 +349,7 @@ impl BootFacts<'_> {
         };
         Ok(RecoveredMetadata {
             leader,
-            vouches,
+            start,
             metadata,
         })
     }
@@ -323,26 +366,33 @@ impl BootFacts<'_> {
         known
     }
 
-    /// This core as a member of its cluster, if it has one. `log` is core 0's.
+    /// This core as a member of its cluster, if it has one. `start` is core 0's.
     fn member(
         &self,
         core: CoreId,
         store: &Store,
-        log: Option<(LogId, bool)>,
+        start: Option<MetadataStart>,
         metadata: &LoggedMetadata,
         ahead: BTreeMap<Partition, (LogId, bool)>,
     ) -> Option<Member> {
         let cluster = self.cluster.as_ref()?;
+        let cluster = match start.is_some_and(|start| start.is_copying) {
+            true => &self.with_followed_term(cluster),
+            false => cluster,
+        };
         let me = (core, &self.identity);
         let seed = self.seeds[0] ^ u64::from(core.0);
-        let replicator = cluster.replicator(self.now, me, store, log, seed);
+        let replicator = cluster.replicator(self.now, me, store, start, seed);
         let applied = Offset((metadata.first + metadata.committed as u64) as i64);
-        let replica = log.map(|(log, _)| {
-            let (cores, records_max) = (self.identity.cores, cluster.metadata_records_max);
-            MetadataReplica::new(log, applied, cores, records_max)
-        });
+        let replica =
+            start.map(|start| MetadataReplica::new(start, applied, self.identity.cores, cluster));
         let ready_line = (core == CoreId(0)).then(|| cluster.ready_line.clone());
         Some(Member::new(replicator, replica, ahead, ready_line))
+    }
+
+    fn empty_store(&self, core: CoreId) -> Store {
+        let ledger = MarksLedger::new(core, self.ledgers);
+        Store::new(self.store_config(core), self.identity.cluster_id, ledger)
     }
 
     fn store_config(&self, core: CoreId) -> StoreConfig {
@@ -382,35 +432,45 @@ impl BootFacts<'_> {
         Controller::new(controller, self.seeds[0])
     }
 
-    /// The metadata log, its records, and whether it has all that it ever acknowledged.
     fn replay_metadata(
         &self,
         store: &mut Store,
         boot: &mut dyn BootDisk,
-    ) -> Result<(LogId, Vec<MetadataRecord>, bool), String> {
+    ) -> Result<Replayed, Unusable> {
         let spec = metadata_spec(self.quorum());
         let (log, report) = store
             .recover(boot, spec, self.ledgers, self.now)
-            .map_err(|error| format!("the metadata log cannot be recovered: {error}; {REMEDY}"))?;
+            .map_err(|error| Unusable::of("recovered", &error))?;
         if !report.holes.is_empty() && !mutant("B10") {
-            return Err(format!(
-                "the metadata log is damaged at offsets {}; {REMEDY}",
+            return Err(Unusable::Damaged(format!(
+                "the metadata log is damaged at offsets {}",
                 partitions::ranges(&report.holes)
-            ));
+            )));
         }
         if self.cluster.is_none() {
             lead(store, log);
         }
         let records = read_metadata(store, boot, log)?;
+        // No checksum covers the offset of a batch.
+        if report.holes.is_empty() && report.log_start.plus(records.len() as i64) != report.end {
+            return Err(Unusable::Damaged(
+                "the metadata log has damaged offsets".to_owned(),
+            ));
+        }
         if self.cluster.is_none() && !report.vouch && records.is_empty() && self.has_served {
-            return Err(
+            return Err(Unusable::Otherwise(
                 "the metadata log is empty and so are the marks that would say how far it \
                         went, but this node has served; restore the directories topics and marks \
                         from a backup, or move the data directory away to start empty"
                     .to_string(),
-            );
+            ));
         }
-        Ok((log, records, report.vouch))
+        let start = MetadataStart {
+            log,
+            vouches: report.vouch,
+            is_copying: false,
+        };
+        Ok(Replayed { start, records })
     }
 
     fn quorum(&self) -> Quorum {

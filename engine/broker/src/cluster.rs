@@ -10,10 +10,12 @@
 //! (`calls`), how its log stays short (`snapshots`), how fast replicas are filled (`throttles`), what is
 //! said of damage that other nodes mend (`repair`), what is known of other nodes (`nodes`), how this one
 //! stops (`leaving`), what an unclean election does (`unclean`), and how clients see the cluster (`view`,
-//! `awaited_leaders`, `hints`).
+//! `awaited_leaders`, `hints`). `vote_file` keeps what it has promised, and `copying` gets back a metadata
+//! log that was damaged.
 
 pub(crate) mod awaited_leaders;
 mod calls;
+pub mod copying;
 pub mod hints;
 mod leading;
 pub(crate) mod leaving;
@@ -27,6 +29,7 @@ pub mod start;
 mod throttles;
 mod unclean;
 pub mod view;
+pub mod vote_file;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,8 +48,8 @@ use crate::cluster::metadata::MetadataReplica;
 use crate::message::Message;
 use crate::metadata_log::changes::PendingChange;
 use crate::metadata_log::partition_spec;
+use crate::shard::Shard;
 use crate::shard::core::Tenant;
-use crate::shard::{Shard, Stop};
 
 /// See the module.
 #[derive(Debug)]
@@ -143,7 +146,7 @@ impl Shard {
         out: &mut Outbox<Message>,
         ask: impl FnOnce(&mut Replicator, &mut Step<'_, Message>) -> R,
     ) -> Option<R> {
-        if !matches!(self.stop, Stop::Serving | Stop::Leaving(..)) {
+        if !self.stop.takes_part() {
             return None;
         }
         let member = self.member.as_mut()?;
@@ -175,7 +178,7 @@ impl Shard {
                 break;
             }
             for effect in effects {
-                if !self.is_for_dropped_log(&effect) {
+                if !self.is_dropped(effect.log()) {
                     self.heed(now, effect, out);
                 }
             }
@@ -211,20 +214,6 @@ impl Shard {
             }
             Some(Standing::Joining) | None => {}
         }
-    }
-
-    /// An effect before it may have moved the partition away: who waited for that knows.
-    fn is_for_dropped_log(&self, effect: &Effect) -> bool {
-        let (Effect::Leads(log, _)
-        | Effect::Pauses(log, _)
-        | Effect::Resigns(log, _)
-        | Effect::Confirmed(log)
-        | Effect::Lacks(log)
-        | Effect::Unfit { log, .. }) = *effect
-        else {
-            return false;
-        };
-        self.core.store.key(log).is_none()
     }
 
     fn heed(&mut self, now: Now, effect: Effect, out: &mut Outbox<Message>) {
@@ -467,6 +456,7 @@ impl Shard {
             self.drive_controller(now, out);
         }
         self.shorten_metadata(now);
+        self.note_copy(now);
         for log in self.groups.begin_to_confirm() {
             self.replicate(now, out, |replicator, step| replicator.confirm(step, log));
         }

@@ -95,7 +95,7 @@ impl Service for Shard {
             let reason = "this node has not joined its cluster yet";
             return FrameVerdict::Close(CloseReason::new(reason));
         }
-        if !matches!(self.stop, Stop::Serving | Stop::Leaving(..)) {
+        if !self.stop.takes_part() {
             // Answers under way still leave; then the sockets are shut.
             return FrameVerdict::Pause;
         }
@@ -247,6 +247,7 @@ impl Service for Shard {
 
     fn next_deadline_ns(&self) -> Option<u64> {
         let leader = self.leader.as_ref();
+        let member = self.member.as_ref().filter(|_| self.stop.takes_part());
         let stop = match self.stop {
             Stop::By(at_ns) | Stop::Leaving(_, at_ns) => Some(at_ns),
             Stop::Serving | Stop::Flushing | Stop::Stopped => None,
@@ -259,7 +260,7 @@ impl Service for Shard {
             leader.and_then(|leader| leader.removals.next_deadline_ns()),
             self.core.unpacking.is_waiting().then_some(0),
             stop,
-            self.member.as_ref().and_then(Member::deadline_ns),
+            member.and_then(Member::deadline_ns),
             self.awaited.deadline_ns(),
         ];
         deadlines.into_iter().flatten().min()
@@ -349,16 +350,14 @@ impl Shard {
         self.heed_event(now, event, out);
     }
 
-    /// Whether an event before this one, in the same turn, had its log dropped: who waited for it knows.
-    fn is_over(&self, event: &StoreEvent) -> bool {
-        event
-            .log()
-            .is_some_and(|log| self.core.store.key(log).is_none())
+    /// Whether something earlier in the same turn had a log dropped: who waited for it knows.
+    pub(crate) fn is_dropped(&self, log: Option<LogId>) -> bool {
+        log.is_some_and(|log| self.core.store.key(log).is_none())
     }
 
     /// What the store says, once replicas know it.
     pub(crate) fn heed_event(&mut self, now: Now, event: StoreEvent, out: &mut Outbox<Message>) {
-        if self.is_over(&event) {
+        if self.is_dropped(event.log()) {
             return;
         }
         match event {
@@ -389,7 +388,9 @@ impl Shard {
                 self.lookup_read(now, lookup, bytes.map_err(|error| *error), out);
             }
             StoreEvent::Located { log } => self.fetches.wake_waiters(log, out),
-            StoreEvent::FileWritten { result, .. } => self.quorum_state_written(now, result, out),
+            StoreEvent::FileWritten { ticket, result } => {
+                self.file_written(now, ticket, result, out)
+            }
             // Replicas know them already.
             StoreEvent::EpochBegun { .. }
             | StoreEvent::Truncated { .. }
@@ -435,7 +436,9 @@ impl Shard {
         let read = core.reads.remove(Key::from_ticket(ticket));
         match read.expect("somebody waits for every read") {
             PendingRead::Time(pending) => self.queries.lookup_read(core, pending, bytes, out),
-            PendingRead::Offsets(at) => self.groups.log_read(core, now, at, bytes, out),
+            PendingRead::Offsets(at, from) => {
+                self.groups.log_read(core, now, (at, from), bytes, out)
+            }
             PendingRead::Metadata => self.metadata_read(now, bytes, out),
         }
     }

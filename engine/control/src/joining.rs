@@ -27,6 +27,8 @@ pub(crate) struct Joining {
     /// The disk is no old copy.
     is_latest: bool,
     write_at_ns: u64,
+    /// See [`Control::only_follow`].
+    only_follows: bool,
 }
 
 impl Joining {
@@ -37,6 +39,18 @@ impl Joining {
 }
 
 impl Control {
+    /// This process has given up its metadata log: it follows, and neither votes nor joins.
+    pub fn only_follow(&mut self) {
+        self.joining.only_follows = true;
+        self.elector.abstain();
+    }
+
+    /// Whether the metadata log has on disk all that its leader had when they met.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        !self.replicas.are_behind()
+    }
+
     /// Goes on as far as it can, when the metadata log is applied up to `applied`.
     pub(crate) fn join(
         &mut self,
@@ -47,7 +61,7 @@ impl Control {
     ) {
         let (joining, starts) = (&mut self.joining, self.me.registration);
         if !joining.is_latest {
-            if self.replicas.are_behind() {
+            if joining.only_follows || self.replicas.are_behind() {
                 return;
             }
             // The end of the log may be cut off since.

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use highwater_base::{CoreId, NodeId};
 use highwater_broker::boot::{BootFacts, LoggedMetadata, Metadata, recover_shard};
-use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX, read_state};
+use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX};
+use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::shard::Shard;
 use highwater_meta::config::{Advertise, IdlePolicy, NodeConfig};
@@ -23,7 +24,7 @@ use highwater_reactor::{
 };
 use highwater_store::{Barrier, LedgerImage, Superblock};
 
-use crate::{barrier, configuration, logging};
+use crate::{barrier, configuration, logging, spares};
 
 /// Connections to other nodes: two between each pair of cores while both have dialled.
 const PEER_CONNECTIONS_MAX: usize = 1024;
@@ -124,7 +125,7 @@ impl ShardFactory {
         ledgers.begin_run(run);
         let cluster = membership.map(|membership| {
             Ok(ClusterStart {
-                state: read_state(boot, &membership.founders).map_err(BootError)?,
+                state: recover_state(boot, &superblock, &membership.founders).map_err(BootError)?,
                 founders: membership.founders,
                 address: membership.address,
                 ready_line: membership.ready_line,
@@ -180,6 +181,9 @@ impl ShardFactory {
         superblock
             .mark_serving(&mut boot, self.run, cores as u16)
             .map_err(|error| error.to_string())?;
+        if self.cluster.is_some() {
+            spares::keep(&mut boot, &superblock);
+        }
         highwater_store::forget_former_process(&mut boot, cores).map_err(|error| {
             format!("what the former process left for recovery cannot be removed: {error}")
         })

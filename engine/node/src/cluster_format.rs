@@ -11,15 +11,14 @@ use highwater_cli::RunningCluster;
 use highwater_cli::arguments::Connect;
 use highwater_reactor::OsBootDisk;
 use highwater_store::Superblock;
+use highwater_store::spare::{CONTENT_BYTES_MAX, Spare};
 use serde::Deserialize;
 
 use crate::boot::BootError;
 use crate::formatting;
 
 /// The file in the data directory.
-const FILE: &str = "cluster.toml";
-/// Longest file that is read.
-const FILE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const FILE: &str = "cluster.toml";
 /// With fewer the loss of one node would stop a cluster, with more each change waits for more disks.
 const VOTERS_ALLOWED: [usize; 2] = [1, 3];
 
@@ -268,6 +267,14 @@ pub fn random_id() -> String {
     }
 }
 
+/// The bytes of the file.
+pub(crate) fn read_text(disk: &dyn BootDisk) -> Result<Vec<u8>, DiskError> {
+    let mut bytes = vec![0; CONTENT_BYTES_MAX];
+    let got = disk.read(FILE, 0, &mut bytes)?;
+    bytes.truncate(got);
+    Ok(bytes)
+}
+
 impl ClusterFile {
     /// The file of a directory; `None` in that of a node alone.
     ///
@@ -282,13 +289,14 @@ impl ClusterFile {
                 path.display()
             ))
         };
-        let mut bytes = vec![0; FILE_BYTES_MAX];
-        let got = match disk.read(FILE, 0, &mut bytes) {
+        // Only the spare has a checksum.
+        let bytes = match Spare::read(disk, FILE)
+            .map_or_else(|| read_text(disk), |spare| Ok(spare.content))
+        {
             Err(DiskError::NotFound) => return Ok(None),
             got => got.map_err(|error| unreadable(error.to_string()))?,
         };
-        let text =
-            std::str::from_utf8(&bytes[..got]).map_err(|error| unreadable(error.to_string()))?;
+        let text = std::str::from_utf8(&bytes).map_err(|error| unreadable(error.to_string()))?;
         let file = toml::from_str(text).map_err(|error| unreadable(error.message().to_owned()))?;
         Ok(Some(file))
     }

@@ -72,6 +72,7 @@ pub fn run(listen: &str, cores: usize) -> Result<(), String> {
             throw_away.0.display()
         ));
     })
+    .map(drop)
     .map_err(|error| error.to_string())
 }
 

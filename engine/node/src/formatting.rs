@@ -47,7 +47,14 @@ fn is_left_by_formatting(name: &str) -> bool {
 }
 
 /// Directories that only a node makes, and only below a superblock.
-const OF_A_NODE: [&str; 5] = ["topics", "marks", "checkpoint", "quarantine", "scrub"];
+const OF_A_NODE: [&str; 6] = [
+    "topics",
+    "marks",
+    "checkpoint",
+    "quarantine",
+    "scrub",
+    "spare",
+];
 
 fn format_directory(
     boot: &mut OsBootDisk,

@@ -19,6 +19,7 @@ mod ops;
 pub mod output;
 mod quarantine_count;
 pub mod serve;
+mod spares;
 pub mod watchdog;
 
 /// The version this build calls itself; one that can lack rules says so.

@@ -2,6 +2,8 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when the reader is gone.
 
+use std::convert::Infallible;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -9,6 +11,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use highwater_meta::config;
 use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
 use highwater_node::{configuration, dev, doctor, log_tool, logging, output, serve, watchdog};
+use highwater_reactor::{Ending, Pulse};
 
 /// Counts heap allocations per thread, so that "the hot path allocates nothing" can be shown on the
 /// binary that ships.
@@ -145,7 +148,23 @@ fn run_serve(args: &ServeArgs) -> Result<(), String> {
     for name in &config.unknown_variables {
         tracing::warn!(%name, "environment variable ignored: it names no configuration key");
     }
-    serve::serve(config, pulse, |_| {}).map_err(|error| error.to_string())
+    match serve::serve(config, pulse, |_| {}).map_err(|error| error.to_string())? {
+        Ending::ForGood => Ok(()),
+        Ending::ToStartAgain => {
+            let Err(error) = start_again(pulse);
+            Err(format!(
+                "this node has to be started again, and cannot do that itself: {error}"
+            ))
+        }
+    }
+}
+
+/// The process keeps its id: whoever looks after it notices nothing.
+fn start_again(pulse: Option<Pulse>) -> std::io::Result<Infallible> {
+    pulse.into_iter().for_each(Pulse::end_watchdog);
+    logging::drain();
+    let mut command = std::process::Command::new(std::env::current_exe()?);
+    Err(command.args(std::env::args_os().skip(1)).exec())
 }
 
 /// Ends a node: what it logged is written before the process goes.

@@ -4,19 +4,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use highwater_base::CoreId;
+use highwater_base::disk::BootDisk;
+use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::memory_budget::{self, MemoryBudget};
 use highwater_meta::config::{Advertise, NodeConfig};
 use highwater_ops::{Endpoint, MemoryPool, NodeFacts};
 use highwater_port::MemoryLimit;
-use highwater_reactor::{DiskProbe, OsBootDisk, Pulse, ReactorConfig};
+use highwater_reactor::{DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig};
 use highwater_store::{Superblock, SuperblockError};
 
 use crate::boot::{self, BootError, Membership, ShardFactory};
 use crate::cluster_format::ClusterFile;
 use crate::ops::{Shards, process_figures};
 use crate::quarantine_count::quarantine_source;
-use crate::{barrier, configuration, formatting, logging};
+use crate::{barrier, configuration, formatting, logging, spares};
 
 /// Runs a node until a signal stops it. `pulse` is what its watchdog looks at, where it has one. `ready` is
 /// called once all cores run: clients can connect then, but not to a node that has yet to join its cluster.
@@ -27,7 +29,7 @@ pub fn serve(
     config: NodeConfig,
     pulse: Option<Pulse>,
     ready: impl FnOnce(SocketAddr) + Send,
-) -> Result<(), BootError> {
+) -> Result<Ending, BootError> {
     // The operations thread starts before the cores; signals are the reactor's all the same.
     highwater_reactor::hold_signals();
     let cores = core_count(&config)?;
@@ -71,7 +73,7 @@ pub fn serve(
         ..boot::reactor_config(&config, &probe, cores, is_cluster)
     };
     let node = endpoint.as_ref().map(Endpoint::node);
-    highwater_reactor::run(
+    let ending = highwater_reactor::run(
         reactor,
         addresses,
         move |core: CoreId| factory.make(core),
@@ -88,15 +90,25 @@ pub fn serve(
     )
     .map_err(BootError::of)?;
     drop(endpoint);
-    // The cores have written to it since.
-    let mut superblock = Superblock::open(&disk).map_err(BootError::of)?;
-    superblock.mark_clean(&mut disk).map_err(BootError::of)?;
-    Ok(())
+    mark_clean(&mut disk)?;
+    Ok(ending)
+}
+
+/// The cores have written to the superblock since it was read.
+fn mark_clean(disk: &mut OsBootDisk) -> Result<(), BootError> {
+    // A process that has only copied the metadata log leaves all other logs as it found them.
+    if disk.read(COPY_PATH, 0, &mut [0]).is_ok() {
+        return Ok(());
+    }
+    spares::restore(disk)?;
+    let mut superblock = Superblock::open(disk).map_err(BootError::of)?;
+    superblock.mark_clean(disk).map_err(BootError::of)
 }
 
 /// What is known of the cluster this directory was formatted for; `None` for a node alone.
 fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError> {
-    let disk = OsBootDisk::new(&config.data_dir, false);
+    let mut disk = OsBootDisk::new(&config.data_dir, false);
+    spares::restore(&mut disk)?;
     let Some(file) = ClusterFile::read(&disk, &config.data_dir)? else {
         return Ok(None);
     };

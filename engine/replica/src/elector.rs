@@ -52,6 +52,8 @@ pub struct Elector {
     pub(crate) last_start: Option<u64>,
     /// The disk did not take them: they are written again.
     pub(crate) has_failed: bool,
+    /// See [`Elector::abstain`].
+    pub(crate) abstains: bool,
     /// Voters other than this node.
     pub(crate) others: Vec<NodeId>,
     timing: Timing,
@@ -100,6 +102,7 @@ impl Elector {
             coming: None,
             last_start,
             has_failed: false,
+            abstains: false,
             timing,
             vote: if vote.term < followed.term {
                 followed
@@ -355,7 +358,7 @@ impl Elector {
 
     /// Whether a candidate can have this node's vote: neither its log nor its voters are behind.
     fn is_eligible(&self, (of, voters): (Position, SetVersion), position: Position) -> bool {
-        is_far(of, position) && (voters >= self.latest_version() || mutant("P26"))
+        !self.abstains && is_far(of, position) && (voters >= self.latest_version() || mutant("P26"))
     }
 
     /// A message of another voter has arrived; `position` is this node's.
@@ -522,6 +525,22 @@ mod tests {
         assert!(elector.deadline_ns() <= now_ns);
         elector.tick(now_ns, mine, &mut out);
         assert!(out.contains(&ask), "{out:?}");
+    }
+
+    #[test]
+    fn who_has_given_up_its_log_neither_stands_nor_votes() {
+        let mut elector = elector(NodeId(1), &[1, 2, 3], Epoch(1));
+        elector.abstain();
+        let (term, voters) = (Epoch(2), elector.voters().version);
+        let (now_ns, position, mut out) = (1 << 40, Position::default(), Vec::new());
+        elector.tick(now_ns, position, &mut out);
+        let stand = Ballot::Stand {
+            term,
+            position,
+            voters,
+        };
+        elector.receive(now_ns, NodeId(2), stand, position, &mut out);
+        assert_eq!(out, []);
     }
 
     /// A voter waits for as long after it has heard its leader, and the answer may have taken that long.

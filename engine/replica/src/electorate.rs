@@ -28,7 +28,13 @@ impl Elector {
     /// Whether this node does.
     #[must_use]
     pub fn votes(&self) -> bool {
-        self.voters.has(self.me, self.disk)
+        self.voters.has(self.me, self.disk) && !self.abstains
+    }
+
+    /// This node lacks what its log has acknowledged. It neither stands nor votes: with its vote somebody
+    /// could win who lacks the same.
+    pub fn abstain(&mut self) {
+        self.abstains = !mutant("P38");
     }
 
     /// Of the latest set that this node knows, on its disk or on the way there.

@@ -140,6 +140,12 @@ impl Replica {
         self.is_behind
     }
 
+    /// Whether it leads, or has heard from the replica that does.
+    #[must_use]
+    pub fn is_led(&self) -> bool {
+        matches!(self.role, Role::Leading(_) | Role::Following(_))
+    }
+
     /// Whether consumers may read it though another replica leads: it follows that one, and is not behind.
     #[must_use]
     pub fn may_be_read(&self) -> bool {

@@ -100,6 +100,12 @@ impl Replicas {
         self.behind > 0
     }
 
+    /// Whether [`Replica::is_led`] holds of all.
+    #[must_use]
+    pub fn are_led(&self) -> bool {
+        self.entries.iter().flatten().all(|it| it.replica.is_led())
+    }
+
     fn entry(&mut self, log: LogId) -> Option<&mut Entry> {
         self.entries.get_mut(log.0 as usize)?.as_mut()
     }

@@ -86,6 +86,36 @@ pub enum Effect {
     Stranger(String),
 }
 
+impl Effect {
+    /// The log that it is about.
+    #[must_use]
+    pub fn log(&self) -> Option<LogId> {
+        match self {
+            Effect::Store(event) => event.log(),
+            Effect::Leads(log, _)
+            | Effect::Pauses(log, _)
+            | Effect::Resigns(log, _)
+            | Effect::Confirmed(log)
+            | Effect::Lacks(log)
+            | Effect::Conflict { log, .. }
+            | Effect::Unfit { log, .. } => Some(*log),
+            Effect::Persist(_)
+            | Effect::VotersAre(_)
+            | Effect::Write(_)
+            | Effect::Reached(_)
+            | Effect::Lost(_)
+            | Effect::Isolated(_)
+            | Effect::InSync(..)
+            | Effect::Down(_)
+            | Effect::Ails(_)
+            | Effect::Answered(..)
+            | Effect::Request { .. }
+            | Effect::Reply { .. }
+            | Effect::Stranger(_) => None,
+        }
+    }
+}
+
 /// Between the cores of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mail {

@@ -40,6 +40,7 @@ struct Core<S: Service> {
     turn_at_ns: Option<u64>,
     /// Turns in a row after which its timer was due again.
     turns_due: u32,
+    has_stopped: bool,
     /// It alone does nothing before this moment.
     stands_still_until_ns: u64,
 }
@@ -47,6 +48,7 @@ struct Core<S: Service> {
 struct Process<S: Service> {
     cores: Vec<Core<S>>,
     queue: Queue,
+    is_stopping: bool,
     /// When the last message from one core to another arrives.
     mail_at_ns: BTreeMap<(CoreId, CoreId), u64>,
 }
@@ -70,7 +72,7 @@ struct Planned<M> {
 enum Event<M> {
     Turn(CoreId),
     Disk(u64),
-    Mail(CoreId, CoreId, M),
+    Mail(CoreId, CoreId, Box<M>),
 }
 
 /// See the crate.
@@ -84,8 +86,7 @@ pub struct Machines<S: Service> {
     next: u64,
     /// What has arrived for guests.
     for_guests: Vec<Arrival>,
-    /// Words of the one reason for which a process may end itself, and the machines on which one has.
-    pub may_end_for: Option<&'static str>,
+    /// The machines whose processes have stopped, and are to be started again.
     pub ended: Vec<usize>,
 }
 
@@ -118,7 +119,6 @@ impl<S: Service> Machines<S> {
             events: BTreeMap::new(),
             next: 0,
             for_guests: Vec::new(),
-            may_end_for: None,
             ended: Vec::new(),
         }
     }
@@ -177,6 +177,7 @@ impl<S: Service> Machines<S> {
             host: MemoryHost::start(self.now_on(machine), service),
             turn_at_ns: None,
             turns_due: 0,
+            has_stopped: false,
             stands_still_until_ns: 0,
         });
         let cores: Vec<Core<S>> = cores.collect();
@@ -184,6 +185,7 @@ impl<S: Service> Machines<S> {
         self.machines[machine].process = Some(Process {
             cores,
             queue: Queue::default(),
+            is_stopping: false,
             mail_at_ns: BTreeMap::new(),
         });
         self.machines[machine].stands_still_until_ns = 0;
@@ -203,6 +205,25 @@ impl<S: Service> Machines<S> {
         let mut queue = process.queue;
         let disk = &mut self.machines[machine].disk;
         disk.die(&queue.take_requests(), &mut self.prng);
+    }
+
+    /// The process of a machine gets SIGTERM.
+    pub fn shut_down(&mut self, machine: usize) {
+        if let Some(process) = &mut self.machines[machine].process {
+            process.is_stopping = true;
+            for core in (0..process.cores.len() as u16).map(CoreId) {
+                self.arrive(Place { machine, core }, Input::Shutdown);
+            }
+        }
+    }
+
+    /// Whether any process has got it, and still runs.
+    #[must_use]
+    pub fn is_any_stopping(&self) -> bool {
+        self.machines
+            .iter()
+            .flat_map(|it| &it.process)
+            .any(|it| it.is_stopping)
     }
 
     /// A machine loses its power, whether a process runs or not.
@@ -347,7 +368,7 @@ impl<S: Service> Machines<S> {
                 }
             }
             Event::Mail(from, core, message) => {
-                self.arrive(Place { machine, core }, Input::Mail(from, message));
+                self.arrive(Place { machine, core }, Input::Mail(from, *message));
             }
         }
         Some(None)
@@ -382,18 +403,14 @@ impl<S: Service> Machines<S> {
         } = self.machines[place.machine];
         let now = self.now;
         let core = self.core(place).expect("turns end with their process");
-        if core.turn_at_ns.is_none_or(|at_ns| at_ns > now.monotonic_ns) {
+        if core.has_stopped || core.turn_at_ns.is_none_or(|at_ns| at_ns > now.monotonic_ns) {
             return false;
         }
         core.turn_at_ns = None;
         core.host.turn(clock.read(now));
         let out = &mut core.host.out;
         if let Some(reason) = out.take_fatal() {
-            let is_expected = self.may_end_for.is_some_and(|words| reason.contains(words));
-            assert!(is_expected, "{place:?} ends its process: {reason}");
-            self.kill(place.machine);
-            self.ended.push(place.machine);
-            return false;
+            panic!("{place:?} ends its process: {reason}");
         }
         let (commands, requests) = (out.take_commands(), std::mem::take(out.disk()));
         for request in requests {
@@ -413,6 +430,11 @@ impl<S: Service> Machines<S> {
         let Machine { disk, process, .. } = &mut self.machines[place.machine];
         let process = process.as_mut().expect("one of its cores runs");
         process.queue.detach(disk);
+        if process.cores.iter().all(|core| core.has_stopped) {
+            self.kill(place.machine);
+            self.ended.push(place.machine);
+            return false;
+        }
         let core = &mut process.cores[usize::from(place.core.0)];
         let deadline_ns = core.host.service.next_deadline_ns();
         let deadline_ns = deadline_ns.map(|shown_ns| clock.true_ns(shown_ns));
@@ -473,7 +495,7 @@ impl<S: Service> Machines<S> {
                 let took_ns = shortest + self.prng.below(longest - shortest);
                 let last_ns = process.mail_at_ns.entry((place.core, to)).or_default();
                 *last_ns = (now_ns + took_ns).max(*last_ns + 1);
-                let (at_ns, event) = (*last_ns, Event::Mail(place.core, to, message));
+                let (at_ns, event) = (*last_ns, Event::Mail(place.core, to, Box::new(message)));
                 self.push(at_ns, place.machine, event);
             }
             // In this world whoever connects is served, or closed.
@@ -481,7 +503,8 @@ impl<S: Service> Machines<S> {
             Command::Datagram(to, bytes) => {
                 self.network.send_datagram(now_ns, place.machine, to, bytes)
             }
-            Command::Stop => unreachable!("services that run here do not stop"),
+            Command::Stop => process.cores[usize::from(place.core.0)].has_stopped = true,
+            Command::StartAgain => self.shut_down(place.machine),
         }
     }
 }

@@ -85,7 +85,10 @@ impl Queue {
                 self.next_file += 1;
                 self.files.insert((core, *file), FileId(self.next_file));
             }
-            *file = self.files[&(core, *file)];
+            let Some(name) = self.files.get(&(core, *file)) else {
+                panic!("{request:x?} is for a file that is not attached");
+            };
+            *file = *name;
         }
         let token = request.token;
         self.next += 1;

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use highwater_base::disk::BootDisk;
+use highwater_base::limits::FRAME_BYTES_MAX;
 use highwater_base::record_batch::HEADER_BYTES;
 use highwater_base::{BatchHeader, Offset};
 use highwater_sim_disk::SimDisk;
@@ -83,7 +84,7 @@ pub fn stretch_of(disk: &SimDisk, path: String, end: Offset) -> Option<Stretch> 
         let follows = offsets
             .as_ref()
             .is_none_or(|it| it.end == header.base_offset);
-        if !follows || header.next_offset() > end {
+        if !follows || header.next_offset() > end || header.total_bytes() > FRAME_BYTES_MAX {
             break;
         }
         // A batch that was torn may have a whole header.

@@ -52,7 +52,7 @@ struct Arguments {
     /// What runs of three nodes have most of.
     #[arg(long, default_value_t, requires = "cluster")]
     profile: Profile,
-    /// Prints every event.
+    /// Prints every event, and what nodes log.
     #[arg(long)]
     trace: bool,
     /// Prints only seeds that fail, and the sum.
@@ -164,6 +164,13 @@ fn run_clusters(arguments: &Arguments) -> ExitCode {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.trace {
+        tracing_subscriber::fmt()
+            .without_time()
+            .with_ansi(false)
+            .with_target(false)
+            .init();
+    }
     if arguments.cluster {
         return run_clusters(&arguments);
     }

@@ -142,7 +142,7 @@ impl World {
             }
             Command::Listen | Command::Report(_) => {}
             Command::Stop => self.core_stopped(),
-            Command::Connect(..) | Command::Datagram(..) => {
+            Command::Connect(..) | Command::Datagram(..) | Command::StartAgain => {
                 unreachable!("a node of its own talks to no other")
             }
         }

@@ -46,6 +46,7 @@ pub mod segment;
 mod shutdown;
 mod sidecar;
 mod slots;
+pub mod spare;
 pub mod store;
 mod stretch;
 pub mod superblock;

@@ -17,6 +17,8 @@ use highwater_base::mutants::mutant;
 use highwater_base::zeros::is_zero;
 use highwater_base::{ClusterId, DiskId, NodeId};
 
+use crate::spare::Spare;
+
 pub(crate) const PATH: &str = "superblock";
 const MAGIC: u32 = 0x4857_5342; // "HWSB"
 /// Format of the data directory that this version reads and writes.
@@ -164,6 +166,31 @@ impl Superblock {
                 damaged,
             }),
         }
+    }
+
+    /// Keeps a spare of it, of a run that serves.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub fn keep_spare(&self, boot: &mut dyn BootDisk) -> Result<(), DiskError> {
+        let (run, content) = (self.served_run, self.encode());
+        Spare { run, content }.write(boot, PATH)
+    }
+
+    /// Puts the spare in the place of a superblock that is damaged or gone; whether it did. The directory
+    /// is then as if that run had crashed. Where a later one has served, the ledgers show it.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub fn restore(boot: &mut dyn BootDisk) -> Result<bool, SuperblockError> {
+        if let Err(SuperblockError::Absent | SuperblockError::Unreadable { .. }) =
+            Superblock::open(boot)
+            && let Some(spare) = Spare::read(boot, PATH)
+        {
+            let written = boot.write_whole(PATH, &spare.content.repeat(COPIES));
+            return written.map(|()| true).map_err(SuperblockError::Disk);
+        }
+        Ok(false)
     }
 
     /// What it says of the runs before this one.

@@ -91,6 +91,7 @@ pub enum Command<M> {
     Listen,
     Report(String),
     Stop,
+    StartAgain,
 }
 
 /// Collects what a service wants done in a turn.
@@ -199,6 +200,11 @@ impl<M> Outbox<M> {
     /// Writes a line for the programs that watch the node, to standard output.
     pub fn report(&mut self, line: String) {
         self.commands.push(Command::Report(line));
+    }
+
+    /// The process stops as at SIGTERM, and another one takes its place.
+    pub fn start_again(&mut self) {
+        self.commands.push(Command::StartAgain);
     }
 
     /// This core is finished.

@@ -1,5 +1,8 @@
 //! The few system calls that would stall a core (creating, renaming, removing, truncating files,
-//! syncing directories), on one helper thread for the whole process.
+//! syncing directories), on helper threads for the whole process.
+//!
+//! Each kind of work has its own: the first records of a new leader wait for a file, and a vote for a small
+//! one, while giving back the blocks of the former segment can take a tenth of a second.
 
 use highwater_base::mutants::mutant;
 use std::ffi::CString;
@@ -9,8 +12,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, RwLock};
 
 use highwater_base::AlignedBuffer;
 use highwater_base::disk::{DiskCompletion, DiskError, DiskToken};
@@ -53,37 +56,67 @@ pub(crate) struct Job {
     pub reply: Arc<Doorbell>,
 }
 
+/// The threads; they end when the last of these is gone.
+#[derive(Clone)]
+pub(crate) struct Helpers {
+    creating: Sender<Job>,
+    small_files: Sender<Job>,
+    tidying: Sender<Job>,
+}
+
 /// Where a core sends jobs.
 #[derive(Clone)]
 pub(crate) struct BlockingHandle {
-    pub sender: Sender<Job>,
+    pub helpers: Helpers,
     pub doorbell: Arc<Doorbell>,
 }
 
 impl BlockingHandle {
     pub fn submit(&self, token: DiskToken, task: Task) {
+        let helper = match task {
+            Task::Create { .. } => &self.helpers.creating,
+            Task::WriteWhole { .. } => &self.helpers.small_files,
+            Task::Truncate { .. } | Task::Rename { .. } | Task::Remove { .. } => {
+                &self.helpers.tidying
+            }
+        };
         let job = Job {
             token,
             task,
             reply: Arc::clone(&self.doorbell),
         };
-        self.sender
+        helper
             .send(job)
             .expect("the helper thread lives as long as the cores");
     }
 }
 
-/// Starts the helper thread; it ends when the last handle is gone.
-pub(crate) fn start(direct: DirectIo) -> io::Result<Sender<Job>> {
-    let (sender, receiver) = channel();
-    std::thread::Builder::new()
-        .name("disk-helper".to_string())
-        .spawn(move || serve(&receiver, direct))?;
-    Ok(sender)
+/// Starts the helper threads.
+pub(crate) fn start(direct: DirectIo) -> io::Result<Helpers> {
+    let tree = Arc::new(RwLock::new(()));
+    let start_one = || {
+        let (tree, (sender, receiver)) = (Arc::clone(&tree), channel());
+        let thread = std::thread::Builder::new().name("disk-helper".to_string());
+        thread
+            .spawn(move || serve(&receiver, &tree, direct))
+            .map(|_| sender)
+    };
+    Ok(Helpers {
+        creating: start_one()?,
+        small_files: start_one()?,
+        tidying: start_one()?,
+    })
 }
 
-fn serve(jobs: &Receiver<Job>, direct: DirectIo) {
+/// `tree` keeps a directory from going away while a file is being made in it.
+fn serve(jobs: &Receiver<Job>, tree: &RwLock<()>, direct: DirectIo) {
     while let Ok(job) = jobs.recv() {
+        let _guards = match &job.task {
+            Task::Rename { from: path, .. } | Task::Remove { path } if path.is_dir() => {
+                (None, Some(tree.write()))
+            }
+            _ => (Some(tree.read()), None),
+        };
         let result = perform(&job.task, direct)
             .map(|()| 0)
             .map_err(|error| disk_error(&error));
@@ -306,11 +339,18 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 
 /// Creates a directory and its parents, each durably entered in its own parent.
 pub(crate) fn create_directories(path: &Path) -> io::Result<()> {
+    // Whoever finds a directory takes it for durable: so nobody looks while another thread makes one.
+    static MAKING: Mutex<()> = Mutex::new(());
+    let _making = MAKING.lock();
+    create_missing_directories(path)
+}
+
+fn create_missing_directories(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
     }
     if let Some(parent) = path.parent() {
-        create_directories(parent)?;
+        create_missing_directories(parent)?;
     }
     match fs::create_dir(path) {
         Ok(()) => sync_parent(path),

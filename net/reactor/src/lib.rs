@@ -92,6 +92,6 @@ pub use probe::{
     check_io_uring, probe_disk,
 };
 pub use process::{ProcessUse, process_use};
-pub use runtime::{ReactorError, hold_signals, run};
+pub use runtime::{Ending, ReactorError, hold_signals, run};
 pub use volume::watch_volume;
 pub use watchdog::{Pulse, Watchdog, start_watchdog};

@@ -36,6 +36,15 @@ pub(crate) const ENVELOPES_IN_A_ROW_MAX: usize = 1024;
 /// How long a stopping core waits for answers to leave.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// Why all cores have stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// A signal has asked for it.
+    ForGood,
+    /// Only a service has, with `Outbox::start_again`. The caller starts the next process.
+    ToStartAgain,
+}
+
 /// Why the reactor could not run.
 #[derive(Debug, thiserror::Error)]
 pub enum ReactorError {
@@ -98,7 +107,7 @@ fn wait_until_made(made: &Receiver<Result<(), String>>, cores: usize) -> Result<
     Ok(())
 }
 
-/// Runs until SIGTERM, SIGINT or SIGHUP has been obeyed by every core.
+/// Runs until SIGTERM, SIGINT or SIGHUP has been obeyed by every core, or a service starts again.
 ///
 /// `make` builds each core's service on that core's thread; it may block. `ready` is called once
 /// every core runs and every address accepts that does not wait for a service, with the addresses in the
@@ -111,12 +120,12 @@ pub fn run<S: Service>(
     addresses: HeldAddresses,
     make: impl Fn(CoreId) -> Result<S, String> + Send + Sync + 'static,
     ready: impl FnOnce(&[SocketAddr], OutsidePost<S::Message>) + Send,
-) -> Result<(), ReactorError> {
+) -> Result<Ending, ReactorError> {
     let config = descriptors::fit(config, descriptors::raise_limit());
     abort_on_panic();
     let signals = SignalFd::new().map_err(system("signalfd"))?;
     let ended = Arc::new(Doorbell::new().map_err(system("eventfd"))?);
-    let helper = blocking::start(config.direct_io).map_err(system("starting the disk helper"))?;
+    let helpers = blocking::start(config.direct_io).map_err(system("starting the disk helper"))?;
     let boxes = mailboxes(config.cores).map_err(system("eventfd"))?;
     let doorbells: Vec<Arc<Doorbell>> = boxes
         .iter()
@@ -136,7 +145,7 @@ pub fn run<S: Service>(
         let (gate, go) = channel();
         gates.push(gate);
         let blocking = BlockingHandle {
-            sender: helper.clone(),
+            helpers: helpers.clone(),
             doorbell: Arc::clone(&inbox.doorbell),
         };
         let seed = Seed {
@@ -161,7 +170,7 @@ pub fn run<S: Service>(
             .map_err(system("starting a core"))?;
         threads.push(thread);
     }
-    drop((made, accepting, helper));
+    drop((made, accepting, helpers));
     wait_until_made(&made_results, config.cores)?;
     let addresses = open_gates(config.cores, addresses, gates)?;
     for _ in 0..config.cores {
@@ -170,11 +179,11 @@ pub fn run<S: Service>(
             .map_err(|_| ReactorError::CoreEnded(0))?;
     }
     ready(&addresses, outside_post);
-    obey_signals(&signals, &ended, &doorbells, config.cores)?;
+    let ending = obey_signals(&signals, &ended, &doorbells, config.cores)?;
     for (index, thread) in threads.into_iter().enumerate() {
         thread.join().map_err(|_| ReactorError::CoreEnded(index))?;
     }
-    Ok(())
+    Ok(ending)
 }
 
 /// Listens, and gives each socket to the core that accepts on it or receives from it.
@@ -396,8 +405,14 @@ pub fn hold_signals() {
     }
 }
 
+/// Has all cores stop, with [`Ending::ToStartAgain`]. The main thread hears of it as of every other stop.
+pub(crate) fn start_again() {
+    // SAFETY: no memory is involved.
+    unsafe { libc::kill(libc::getpid(), libc::SIGRTMIN()) };
+}
+
 fn obeyed_signals() -> libc::sigset_t {
-    let mut signals = vec![libc::SIGTERM, libc::SIGINT, libc::SIGUSR1];
+    let mut signals = vec![libc::SIGTERM, libc::SIGINT, libc::SIGUSR1, libc::SIGRTMIN()];
     // A terminal that closes and some supervisors stop with SIGHUP; `nohup` has it ignored.
     if !is_ignored(libc::SIGHUP) {
         signals.push(libc::SIGHUP);
@@ -462,13 +477,13 @@ fn obey_signals(
     ended: &Doorbell,
     doorbells: &[Arc<Doorbell>],
     cores: usize,
-) -> Result<(), ReactorError> {
+) -> Result<Ending, ReactorError> {
     use std::os::fd::AsRawFd;
     let bell = ended
         .reader()
         .map_err(system("the doorbell of ended cores"))?;
     let mut left = cores;
-    let mut is_stopping = false;
+    let mut ending = None;
     while left > 0 {
         let mut polled = [
             libc::pollfd {
@@ -499,19 +514,22 @@ fn obey_signals(
                     .iter()
                     .for_each(|bell| bell.set_control(CONTROL_COUNTERS));
             }
-            libc::SIGINT if is_stopping => {
+            libc::SIGINT if ending == Some(Ending::ForGood) => {
                 // eprintln! would panic where nobody reads.
                 let _ = io::stderr()
                     .write_all(b"highwater: interrupted again: stopping without a clean end\n");
                 std::process::exit(130);
             }
-            _ => {
-                is_stopping = true;
+            signal => {
+                ending = match signal == libc::SIGRTMIN() {
+                    true => ending.or(Some(Ending::ToStartAgain)),
+                    false => Some(Ending::ForGood),
+                };
                 doorbells
                     .iter()
                     .for_each(|bell| bell.set_control(CONTROL_SHUTDOWN));
             }
         }
     }
-    Ok(())
+    Ok(ending.unwrap_or(Ending::ForGood))
 }

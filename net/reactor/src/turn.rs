@@ -118,6 +118,7 @@ fn carry_out<S: Service>(
         }
         Command::Listen => listener::open_waiting(core),
         Command::Report(line) => (core.config.report)(&line),
+        Command::StartAgain => crate::runtime::start_again(),
         Command::Stop => core.stopped.set(true),
     }
 }

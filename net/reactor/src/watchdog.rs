@@ -43,6 +43,8 @@ struct Shared {
     turns: AtomicU64,
     /// The descriptor on which core 0 accepts clients; 0 when it accepts none.
     listener: AtomicI32,
+    /// The process id of the watchdog.
+    watchdog: AtomicI32,
 }
 
 /// The node's signs of life.
@@ -63,6 +65,18 @@ impl Pulse {
                 return Err(io::Error::last_os_error());
             }
             Ok(Pulse(&*page.cast::<Shared>()))
+        }
+    }
+
+    /// Ends the watchdog, which would outlive an `exec`.
+    pub fn end_watchdog(self) {
+        let watchdog = self.0.watchdog.swap(0, Ordering::Relaxed);
+        if watchdog > 0 {
+            // SAFETY: no memory is involved. The id is that of a child for which nobody has waited.
+            unsafe {
+                libc::kill(watchdog, libc::SIGKILL);
+                libc::waitpid(watchdog, ptr::null_mut(), 0);
+            }
         }
     }
 
@@ -126,6 +140,7 @@ pub fn start_watchdog(watch: impl FnOnce(Watchdog)) -> io::Result<Pulse> {
         }
         child => {
             drop(theirs);
+            pulse.0.watchdog.store(child, Ordering::Relaxed);
             let let_in = let_in(child, ours);
             if let_in.is_err() {
                 // SAFETY: it ends, or has ended; what it ended with is not wanted.
@@ -254,7 +269,9 @@ impl Watchdog {
     }
 
     fn has_moved(&mut self) -> bool {
-        let Shared { turns, listener } = self.pulse.0;
+        let Shared {
+            turns, listener, ..
+        } = self.pulse.0;
         let before = mem::replace(&mut self.turns_seen, turns.load(Ordering::Relaxed));
         let has_moved = before != self.turns_seen || listener.load(Ordering::Relaxed) == 0;
         if has_moved {

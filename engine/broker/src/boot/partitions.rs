@@ -135,7 +135,7 @@ impl BootFacts<'_> {
 }
 
 /// Whether the process lacks something, whatever the partition is like.
-fn is_own_trouble(error: &RecoverError) -> bool {
+pub(super) fn is_own_trouble(error: &RecoverError) -> bool {
     let RecoverError::Disk { error, .. } = error else {
         return false;
     };

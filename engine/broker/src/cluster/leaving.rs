@@ -1,10 +1,11 @@
 //! A node that is to stop lets others lead first (Kafka's controlled shutdown).
 //!
 //! ```text
-//! draining ──all are answered──▶ handing over ──others lead──▶ referring ──a moment──▶ the store stops
+//! draining ─all are answered─▶ handing over ─others are elected─▶ listening ─they lead─▶ referring ─▶ stop
 //! ```
 //! New produce requests stay in their sockets until others lead, and those that were taken are committed
-//! first. So no record is both stored and refused, and every refusal can name the new leader (KIP-951).
+//! first. So no record is both stored and refused, and every refusal can name the new leader (KIP-951). One
+//! that is named before it leads would refuse as well, and the client would back off for 200 ms.
 
 use highwater_base::{NodeId, Now};
 
@@ -13,6 +14,7 @@ use crate::shard::{Shard, Stop};
 /// Each step is given up after so long.
 const DRAIN_MS: u64 = 300;
 const HAND_OVER_MS: u64 = 1_200;
+const LISTEN_MS: u64 = 100;
 /// Clients are told for so long who leads, before they lose their connections.
 const REFER_MS: u64 = 150;
 
@@ -21,15 +23,24 @@ const REFER_MS: u64 = 150;
 pub(crate) enum Leaving {
     Draining,
     HandingOver,
+    Listening,
     Referring,
 }
 
 impl Stop {
+    /// Whether requests are taken, and other nodes heard.
+    pub(crate) fn takes_part(self) -> bool {
+        matches!(self, Stop::Serving | Stop::Leaving(..))
+    }
+
     /// Whether produce requests wait for other leaders.
     pub(crate) fn holds_produces(self) -> bool {
         matches!(
             self,
-            Stop::Leaving(Leaving::Draining | Leaving::HandingOver, _)
+            Stop::Leaving(
+                Leaving::Draining | Leaving::HandingOver | Leaving::Listening,
+                _
+            )
         )
     }
 }
@@ -56,9 +67,17 @@ impl Shard {
                     Stop::Leaving(Leaving::HandingOver, now.plus_ms(HAND_OVER_MS))
                 }
                 Leaving::HandingOver if is_late || is_relieved => {
+                    Stop::Leaving(Leaving::Listening, now.plus_ms(LISTEN_MS))
+                }
+                Leaving::Listening
+                    if is_late || self.member_mut().replicator.replicas().are_led() =>
+                {
                     Stop::Leaving(Leaving::Referring, now.plus_ms(REFER_MS))
                 }
-                Leaving::Draining | Leaving::HandingOver | Leaving::Referring => return is_late,
+                Leaving::Draining
+                | Leaving::HandingOver
+                | Leaving::Listening
+                | Leaving::Referring => return is_late,
             };
         }
         false

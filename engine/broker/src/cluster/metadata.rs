@@ -17,8 +17,10 @@ use highwater_replica::{QuorumState, VoterSet};
 use highwater_store::{AppendError, LogId, Lookup, Store};
 
 use super::calls::Calls;
+use super::copying::{COPY_TICKET, Copying};
 use super::snapshots::Snapshots;
-use super::start::{STATE_PATH, encode_state};
+use super::start::{ClusterStart, MetadataStart};
+use super::vote_file;
 use crate::message::Message;
 use crate::query::pending::PendingRead;
 use crate::shard::Shard;
@@ -29,6 +31,8 @@ const BATCH_RECORDS_MAX: usize = 256;
 const KNOWN_EVERYWHERE_MS: u64 = 250;
 /// What found no memory or no room is tried again after this time.
 const RETRY_MS: u64 = 20;
+/// Of the writes of a vote.
+const VOTE_TICKET: u32 = 0;
 
 /// See the module.
 #[derive(Debug)]
@@ -49,13 +53,17 @@ pub struct MetadataReplica {
     pub(super) answer_at_ns: Option<u64>,
     pub(super) calls: Calls,
     pub(super) snapshots: Snapshots,
+    pub(super) copying: Option<Copying>,
 }
 
 /// What the elector keeps, on its way to the disk, one after the other: a former one must not replace a
 /// later one.
 #[derive(Debug, Default)]
 pub(super) struct States {
+    run: u64,
     under_way: Option<QuorumState>,
+    /// What came of the first of its two files.
+    first: Option<Result<(), DiskError>>,
     next: Option<QuorumState>,
 }
 
@@ -65,11 +73,9 @@ impl States {
             self.next = Some(state);
             return;
         }
-        store.write_file(
-            STATE_PATH.to_owned(),
-            encode_state(&state),
-            state.vote.term.0,
-        );
+        for (path, bytes) in vote_file::files(&state, self.run) {
+            store.write_file(path, bytes, VOTE_TICKET);
+        }
         self.under_way = Some(state);
     }
 }
@@ -77,19 +83,28 @@ impl States {
 impl MetadataReplica {
     /// The log was recovered and applied up to `applied`.
     #[must_use]
-    pub fn new(log: LogId, applied: Offset, cores: usize, records_max: u64) -> MetadataReplica {
+    pub fn new(
+        start: MetadataStart,
+        applied: Offset,
+        cores: usize,
+        cluster: &ClusterStart,
+    ) -> MetadataReplica {
         MetadataReplica {
-            log,
+            log: start.log,
             applied: vec![applied; cores],
             is_reading: false,
             is_applying: false,
             retry_at_ns: None,
             to_write: VecDeque::new(),
-            states: States::default(),
+            states: States {
+                run: cluster.starts,
+                ..States::default()
+            },
             change_end: None,
             answer_at_ns: None,
             calls: Calls::default(),
-            snapshots: Snapshots::new(records_max),
+            snapshots: Snapshots::new(cluster.metadata_records_max),
+            copying: start.is_copying.then(Copying::default),
         }
     }
 
@@ -137,7 +152,10 @@ impl Shard {
 
     /// Applies what is committed, as far as it can be read without waiting.
     pub(crate) fn follow_metadata(&mut self, now: Now, out: &mut Outbox<Message>) {
-        if !self.begin_with_snapshot(out) {
+        let is_copying = self
+            .metadata_replica()
+            .is_some_and(|it| it.copying.is_some());
+        if is_copying || !self.begin_with_snapshot(out) {
             return;
         }
         while let Some(metadata) = self.metadata_replica()
@@ -402,8 +420,22 @@ impl Shard {
         }
     }
 
-    /// What the elector keeps is on disk, or could not be written.
-    pub(crate) fn quorum_state_written(
+    /// A file of core 0 is on disk, or could not be written.
+    pub(crate) fn file_written(
+        &mut self,
+        now: Now,
+        ticket: u32,
+        result: Result<(), DiskError>,
+        out: &mut Outbox<Message>,
+    ) {
+        match ticket {
+            COPY_TICKET => self.copy_noted(now, result, out),
+            _ => self.quorum_state_written(now, result, out),
+        }
+    }
+
+    /// One of the two files with what the elector keeps.
+    fn quorum_state_written(
         &mut self,
         now: Now,
         result: Result<(), DiskError>,
@@ -412,6 +444,11 @@ impl Shard {
         let Shard { member, core, .. } = self;
         let metadata = member.as_mut().and_then(|it| it.metadata.as_mut());
         let states = &mut metadata.expect("core 0 votes").states;
+        let Some(first) = states.first.take() else {
+            states.first = Some(result);
+            return;
+        };
+        let result = first.and(result);
         let state = states.under_way.take().expect("one was written");
         if let Err(error) = result {
             tracing::error!(%error, "a vote or the voters cannot be written: this node takes no part in \

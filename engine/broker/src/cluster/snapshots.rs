@@ -2,7 +2,7 @@
 //! what it has applied, and what is in front of that goes once every voter has the snapshot.
 //!
 //! So only a node that has never seen the log begins with one. Another that would lack something, because
-//! it does not vote and was away, ends and begins with the snapshot at its next start.
+//! it does not vote and was away, starts again and begins with the snapshot then.
 
 use highwater_base::{Now, Offset};
 use highwater_port::Outbox;
@@ -17,6 +17,8 @@ pub(super) struct Snapshots {
     records_max: u64,
     /// Where the last one of this coordinator begins and ends.
     written: Option<(Offset, Offset)>,
+    /// The process has missed one, and starts again.
+    has_missed: bool,
 }
 
 impl Snapshots {
@@ -24,6 +26,7 @@ impl Snapshots {
         Snapshots {
             records_max,
             written: None,
+            has_missed: false,
         }
     }
 }
@@ -112,12 +115,15 @@ impl Shard {
         if start <= applied {
             return true;
         }
+        let metadata = self.metadata_replica().expect("it is there");
         if is_empty {
-            self.metadata_replica().expect("it is there").skip_to(start);
-        } else {
-            let why = "highwater: the metadata log of the cluster goes on behind what this node knows; the \
-                next start begins with its snapshot";
-            out.fatal(why.into());
+            metadata.skip_to(start);
+        } else if !std::mem::replace(&mut metadata.snapshots.has_missed, true) {
+            tracing::warn!(
+                "the metadata log of the cluster goes on behind what this node knows; it starts again, and \
+                 begins with the snapshot"
+            );
+            out.start_again();
         }
         is_empty
     }

@@ -122,7 +122,11 @@ impl GroupHost {
     fn load_on(&mut self, core: &mut Core, now: Now, partition: u32, out: &mut Outbox<Message>) {
         let log = self.logs[&partition].id();
         while let Some(&from) = self.loads.reading.get(&partition) {
-            let key = core.reads.insert(PendingRead::Offsets(partition));
+            // Other replicas may have committed what is still on its way to this disk: it is not lost.
+            if (core.store.durable_end(log)..core.store.committed_end(log)).contains(&from) {
+                return self.stall_load(now, partition);
+            }
+            let key = core.reads.insert(PendingRead::Offsets(partition, from));
             let ticket = key.to_ticket();
             let lookup = core.store.read_batches(log, from, ticket, out.disk());
             if matches!(lookup, Lookup::Pending) {
@@ -141,7 +145,10 @@ impl GroupHost {
     /// Nothing that can be read comes from here on, up to the next segment or the end. False at the
     /// end.
     fn skip_lost(&mut self, core: &Core, log: LogId, partition: u32, from: Offset) -> bool {
-        let end = core.store.committed_end(log);
+        let end = core
+            .store
+            .committed_end(log)
+            .min(core.store.durable_end(log));
         if from >= end {
             return false;
         }
@@ -179,11 +186,11 @@ impl GroupHost {
         &mut self,
         core: &mut Core,
         now: Now,
-        partition: u32,
+        (partition, from): (u32, Offset),
         bytes: Result<&[u8], DiskError>,
         out: &mut Outbox<Message>,
     ) {
-        if !self.loads.reading.contains_key(&partition) {
+        if self.loads.reading.get(&partition) != Some(&from) {
             // Another node has its groups now, or they were read a second time.
             return;
         }

@@ -20,8 +20,8 @@ pub struct PendingLookup {
 pub enum PendingRead {
     /// A look-up by time.
     Time(PendingLookup),
-    /// A partition of the log of offsets that is being loaded.
-    Offsets(u32),
+    /// A partition of the log of offsets that is being loaded, and from where.
+    Offsets(u32, Offset),
     /// The metadata log, where it has replicas.
     Metadata,
 }

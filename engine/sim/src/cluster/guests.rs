@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_base::ErrorCode;
 use highwater_base::prng::Prng;
 use highwater_client::calls::{
     CommittedOffset, CreateTopic, OffsetCommit, OffsetFetch, OffsetSpec, Target,
@@ -84,8 +85,9 @@ async fn patiently<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, Cl
         match attempt().await {
             Ok(done) => return done,
             Err(error) => {
-                // A node that was away may not have heard of the topic yet.
-                let passes = error.kind() == ErrorKind::Retriable
+                // A node that was away may not have heard of the topic yet, and offsets may await a repair.
+                let passes = error.code() == Some(ErrorCode::UnstableOffsetCommit)
+                    || error.kind() == ErrorKind::Retriable
                     || matches!(error, ClientError::UnknownTopic { .. });
                 assert!(passes, "{what}: a client is told {error}");
                 Lan::sleep(Duration::from_millis(50)).await;
@@ -165,8 +167,11 @@ pub async fn produce(scene: Rc<Scene>, (number, rounds): (u64, u64), mut prng: P
                 ..RecordToSend::default()
             };
             let mut token = producer.send(TOPIC, &record).await;
-            while matches!(token, Err(ClientError::UnknownTopic { .. })) {
-                // A node that was cut off has not heard of it yet.
+            while matches!(
+                token,
+                Err(ClientError::UnknownTopic { .. } | ClientError::Connect { .. })
+            ) {
+                // A node that was cut off has not heard of it yet, and no other one may be there.
                 Lan::sleep(Duration::from_millis(20)).await;
                 token = producer.send(TOPIC, &record).await;
             }

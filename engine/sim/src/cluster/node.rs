@@ -7,7 +7,8 @@ use std::sync::Arc;
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_broker::boot::{BootFacts, LoggedMetadata, Metadata, recover_shard};
-use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX, read_state};
+use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX};
+use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::shard::Shard;
 use highwater_meta::config::NodeConfig;
@@ -113,7 +114,8 @@ impl Node {
                 rack: Some(rack_of(self.machine)),
                 disk: superblock.disk_id,
                 starts: superblock.sequence,
-                state: read_state(disk, &self.founders).expect("the file is whole"),
+                state: recover_state(disk, &superblock, &self.founders)
+                    .expect("one of two is whole"),
                 metadata_records_max: self.metadata_records_max,
                 ready_line: String::new(),
             }),

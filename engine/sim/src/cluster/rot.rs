@@ -1,13 +1,17 @@
 //! Bits flip on the disk of a node, in segments that take no more records. It is always the same node: what
-//! it has lost the others have.
+//! it has lost the others have. Now and then its vote or its whole metadata log is gone as well.
 
 use std::collections::BTreeMap;
 
 use highwater_base::Offset;
+use highwater_base::disk::BootDisk;
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::prng::Prng;
+use highwater_meta::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use highwater_sim_disk::SimDisk;
+use highwater_store::LedgerImage;
 use highwater_store::segment::HEADER_BLOCK_BYTES;
+use highwater_store::spare::Spare;
 
 use super::guests;
 use crate::durable::stretch_of;
@@ -18,7 +22,7 @@ const FLIPS_MAX: u64 = 3;
 /// Flips a few bits; how many.
 pub fn flip_bits(disk: &mut SimDisk, prng: &mut Prng) -> u64 {
     let mut partitions: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for topic in [guests::TOPIC, OFFSETS_TOPIC] {
+    for topic in [guests::TOPIC, OFFSETS_TOPIC, METADATA_TOPIC] {
         for path in disk.paths(&format!("topics/{topic}/")) {
             let (directory, name) = path.rsplit_once('/').expect("it is in a directory");
             if name.ends_with(".log") && name.starts_with(|first: char| first.is_ascii_digit()) {
@@ -50,4 +54,20 @@ pub fn flip_bits(disk: &mut SimDisk, prng: &mut Prng) -> u64 {
         }
     }
     flipped
+}
+
+/// Takes away the vote or the metadata log, or nothing. Only what the disk can miss is taken.
+pub fn lose_files(disk: &mut SimDisk, prng: &mut Prng) {
+    let has_marked_records = |disk: &SimDisk| {
+        let ledgers = LedgerImage::read(disk).expect("the disk is well");
+        let key = ledgers.keys().find(|key| key.topic_id == METADATA_TOPIC_ID);
+        let marks = key.and_then(|key| ledgers.get(key));
+        marks.is_some_and(|it| it.persisted_end > it.log_start)
+    };
+    let path = match prng.below(4) {
+        0 if Spare::read(disk, "vote").is_some() => "vote".to_owned(),
+        1 if has_marked_records(disk) => format!("topics/{METADATA_TOPIC}"),
+        _ => return,
+    };
+    disk.remove(&path).expect("it is in memory");
 }

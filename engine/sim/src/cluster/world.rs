@@ -10,8 +10,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
+use highwater_base::disk::BootDisk;
 use highwater_base::prng::Prng;
 use highwater_base::{BatchHeader, CoreId, Offset};
+use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::shard::Shard;
 use highwater_client::driver::Runtime;
 use highwater_replica::Partition;
@@ -97,7 +99,6 @@ impl World {
     fn new(profile: Profile, seed: u64, prints: bool) -> World {
         let mut prng = Prng::new(seed);
         let mut machines = Machines::with_guests(NODES, 1, WAY_NS, prng.next_u64());
-        machines.may_end_for = Some("the next start begins with its snapshot");
         let offsets_partitions = 1 + prng.below(3);
         let nodes = (0..NODES).map(|machine| {
             let disk = machines.disk(machine);
@@ -187,6 +188,9 @@ impl World {
     /// The faults are over: so many clients come to their ends, and all that was promised holds.
     fn end(&mut self, clients: usize) {
         self.heal();
+        self.settle("who stops has started again", |world| {
+            !world.machines.is_any_stopping()
+        });
         let has_topic = |world: &World| *world.scene.done.borrow() > 0;
         self.settle("the topic is made", has_topic);
         self.pass_until(self.now_ns() + 300 * MS, |_| false);
@@ -216,6 +220,12 @@ impl World {
             disk.full = false;
             let shards = self.nodes[node].start(now, disk, &mut self.prng);
             self.note(|| format!("node {node} starts with {} cores", shards.len()));
+            self.counts.metadata_copies += u64::from(
+                self.machines
+                    .disk(node)
+                    .read(COPY_PATH, 0, &mut [0])
+                    .is_ok(),
+            );
             self.machines.start(node, shards);
         }
     }

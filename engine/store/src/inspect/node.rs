@@ -15,6 +15,7 @@ use crate::checkpoint::DIRECTORY as CHECKPOINT_DIRECTORY;
 use crate::ledger::{COPIES, DIRECTORY as MARKS_DIRECTORY, cores_found, path_of, read_what_can_be};
 use crate::marks::{BlockHeader, PartitionKey, SNAPSHOT_ENDS, decode_block};
 use crate::scrub::DIRECTORY as SCRUB_DIRECTORY;
+use crate::spare::DIRECTORY as SPARE_DIRECTORY;
 use crate::superblock::{self, Copy, Superblock, SuperblockError};
 
 /// What is known of a node before its partitions are looked at. Empty for files outside a data
@@ -44,11 +45,15 @@ pub fn verify_node(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> NodeFacts 
                 MARKS_DIRECTORY
                     | CHECKPOINT_DIRECTORY
                     | SCRUB_DIRECTORY
+                    | SPARE_DIRECTORY
                     | "topics"
                     | "quarantine"
                     | "lost+found"
             ),
-            false => matches!(entry.name.as_str(), "superblock" | "lock"),
+            false => matches!(
+                entry.name.as_str(),
+                "superblock" | "lock" | "vote" | "cluster.toml"
+            ),
         };
         if !is_ours {
             report_unknown(&entry.name, &entry, host);

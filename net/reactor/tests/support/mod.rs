@@ -331,6 +331,7 @@ impl Node {
             run(setup.reactor, held, make, move |addresses, post| {
                 let _ = ready.send((addresses.to_vec(), post));
             })
+            .map(drop)
         });
         let (addresses, post) = heard(&addresses);
         let node = Node {

@@ -22,6 +22,11 @@ impl World {
         match (self.profile, self.faults.below(24)) {
             (Profile::Disks, 0..10) | (Profile::Mixed, 0..2) => self.fail_disk(node),
             (Profile::Clocks, 0..10) | (Profile::Mixed, 2) => self.set_clock_wrong(node),
+            (_, 23) if self.machines.is_running(node) => {
+                self.note(|| format!("node {node} is shut down"));
+                self.counts.shutdowns += 1;
+                self.machines.shut_down(node);
+            }
             _ => self.fail_node(node),
         }
     }
@@ -140,6 +145,7 @@ impl World {
         let flipped = rot::flip_bits(self.machines.disk(node), &mut self.luck);
         self.note(|| format!("node {node} is killed, and {flipped} bits flip on its disk"));
         self.counts.flipped_bits += flipped;
+        rot::lose_files(self.machines.disk(node), &mut self.luck);
     }
 
     /// A disk is gone, and another one takes its place.

@@ -1,6 +1,8 @@
 //! Runs with one chosen fault: what gossip may and may not do, and who leads when a node ails.
 
+use highwater_base::disk::DiskError;
 use highwater_base::{Epoch, NodeId};
+use highwater_meta::METADATA_TOPIC;
 
 use super::*;
 use crate::cluster::node::id_of;
@@ -163,4 +165,38 @@ fn a_node_one_of_whose_cores_stands_still_is_relieved() {
         }
     }
     assert!(tried > 0, "some leader has two cores");
+}
+
+#[test]
+fn a_copy_of_the_metadata_log_counts_only_when_it_is_whole() {
+    let is_copying = |world: &mut World| !world.machines.disk(0).paths(COPY_PATH).is_empty();
+    for seed in SEEDS {
+        let mut world = at_work(seed, 300, Datagrams::Arrive);
+        world.pass_until(world.now_ns() + SECOND, |_| false);
+        world.machines.kill(0);
+        let directory = format!("topics/{METADATA_TOPIC}");
+        world
+            .machines
+            .disk(0)
+            .remove(&directory)
+            .expect("it is in memory");
+        // The power fails later each time.
+        for ms in 0.. {
+            assert!(ms < 1_000, "{world}");
+            let noted = world.machines.disk(0).read(COPY_PATH, 0, &mut [0]);
+            world.start(0);
+            if !is_copying(&mut world) {
+                assert_ne!(
+                    (ms, noted),
+                    (0, Err(DiskError::NotFound)),
+                    "the loss is found"
+                );
+                assert_ne!(noted, Ok(0), "seed {seed}: the copy was not whole");
+                break;
+            }
+            world.pass_until(world.now_ns() + ms * MS, |_| false);
+            world.machines.lose_power(0);
+        }
+        world.end(CLIENTS);
+    }
 }

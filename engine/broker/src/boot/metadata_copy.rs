@@ -1,0 +1,130 @@
+//! A start of a cluster's node finds its metadata log damaged, and begins with an empty one. That process
+//! only copies the log from the coordinator (`cluster/copying`).
+//!
+//! The file `metadata-copy` is there from before the log is given up until a start has found the copy
+//! whole. It is empty at first; then it has, as a little-endian i64, the offset up to which the copy is
+//! committed. A start that finds less begins anew, so a crash at any moment does no harm.
+
+use highwater_base::disk::{BootDisk, DiskError};
+use highwater_base::mutants::mutant;
+use highwater_base::{CoreId, NodeId, Offset};
+use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
+use highwater_replica::Vote;
+use highwater_store::segment::partition_directory;
+use highwater_store::{PartitionKey, Quorum, Store};
+
+use super::{BootFacts, Replayed, Unusable, metadata_spec};
+use crate::cluster::copying::COPY_PATH;
+use crate::cluster::start::{ClusterStart, MetadataStart};
+use crate::cluster::vote_file;
+
+/// The last log that was given up is kept here.
+const DAMAGED_PATH: &str = "damaged-metadata";
+const KEY: PartitionKey = PartitionKey {
+    topic_id: METADATA_TOPIC_ID,
+    partition: METADATA_PARTITION,
+};
+
+fn disk_trouble(error: DiskError) -> Unusable {
+    Unusable::Otherwise(format!("the metadata log cannot be copied anew: {error}"))
+}
+
+/// How far the log has to be committed, if a copy was begun.
+fn wanted_end(boot: &dyn BootDisk) -> Result<Option<Offset>, DiskError> {
+    let mut bytes = [0; 8];
+    match boot.read(COPY_PATH, 0, &mut bytes) {
+        Ok(8) => Ok(Some(Offset(i64::from_le_bytes(bytes)))),
+        Ok(_) => Ok(Some(Offset(i64::MAX))),
+        Err(DiskError::NotFound) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+impl BootFacts<'_> {
+    /// The metadata log as it is on disk, or an empty one where that is of no use and others can fill it.
+    pub(super) fn replay_or_copy(
+        &self,
+        cluster: &ClusterStart,
+        store: &mut Store,
+        boot: &mut dyn BootDisk,
+    ) -> Result<Replayed, Unusable> {
+        let wanted = wanted_end(boot).map_err(disk_trouble)?;
+        let may_copy = wanted.is_some() || self.may_copy(cluster);
+        let is_short = |store: &Store, it: &Replayed| {
+            wanted.is_some_and(|end| store.committed_end(it.start.log) < end) && !mutant("B24")
+        };
+        let why = match self.replay_metadata(store, boot) {
+            Ok(it) if is_short(store, &it) => "its last copy was interrupted".to_owned(),
+            // A log that fell behind a snapshot is emptied, and the process may end just then.
+            Ok(it)
+                if may_copy
+                    && it.records.is_empty()
+                    && self.ledgers.keys().any(|key| *key != KEY) =>
+            {
+                "it is empty, and this node has partitions".to_owned()
+            }
+            Ok(it) if wanted.is_some() => {
+                boot.remove(COPY_PATH).map_err(disk_trouble)?;
+                return Ok(it);
+            }
+            Err(Unusable::Damaged(why)) if may_copy => why,
+            replayed => return replayed,
+        };
+        tracing::warn!(
+            why,
+            "this node copies the metadata log from the others, and then starts again; it waits for as \
+             long as they have no coordinator. What it had is kept in {DAMAGED_PATH}"
+        );
+        if wanted.is_none() {
+            boot.remove(DAMAGED_PATH).map_err(disk_trouble)?;
+        }
+        self.give_log_up(cluster, boot).map_err(disk_trouble)?;
+        *store = self.empty_store(CoreId(0));
+        store.forget_marks(self.now, [KEY].into_iter());
+        let start = MetadataStart {
+            log: store.create(metadata_spec(Quorum::OfSeveral)),
+            vouches: false,
+            is_copying: true,
+        };
+        let records = Vec::new();
+        Ok(Replayed { start, records })
+    }
+
+    /// The others elect a coordinator without this node, and the marks say whom it has followed.
+    fn may_copy(&self, cluster: &ClusterStart) -> bool {
+        let (me, voters) = (
+            NodeId(self.identity.config.node_id),
+            cluster.state.voters.nodes(),
+        );
+        let others = voters.iter().filter(|node| **node != me).count();
+        2 * others > voters.len() && self.ledgers.is_readable()
+    }
+
+    fn give_log_up(
+        &self,
+        cluster: &ClusterStart,
+        boot: &mut dyn BootDisk,
+    ) -> Result<(), DiskError> {
+        let state = self.with_followed_term(cluster).state;
+        for (path, bytes) in vote_file::files(&state, cluster.starts) {
+            boot.write_whole(&path, &bytes)?;
+        }
+        boot.write_whole(COPY_PATH, &[])?;
+        let directory = partition_directory(METADATA_TOPIC, KEY.topic_id, KEY.partition);
+        match boot.rename(&directory, DAMAGED_PATH) {
+            Err(DiskError::Exists | DiskError::NotFound) => boot.remove(&directory),
+            renamed => renamed,
+        }
+    }
+
+    /// The last epoch of a log is a promise, too: a former leader may lack what was acknowledged in it.
+    pub(super) fn with_followed_term(&self, cluster: &ClusterStart) -> ClusterStart {
+        let mut cluster = cluster.clone();
+        let last = self.ledgers.get(&KEY).and_then(|marks| marks.epochs.last());
+        if let Some(&(term, _)) = last.filter(|last| last.0 > cluster.state.vote.term) {
+            let candidate = None;
+            cluster.state.vote = Vote { term, candidate };
+        }
+        cluster
+    }
+}
