@@ -41,6 +41,16 @@ pub fn next_voters(
     if voters != present.voters {
         return Some(voters);
     }
+    // A node may have become a voter just while it was removed.
+    let is_removed = |voter: &&Voter| {
+        let registered = cluster.node(voter.node).map(|node| node.registration.disk);
+        voter.node != me && voter.disk.is_some() && voter.disk != registered
+    };
+    let leaving = voters
+        .iter()
+        .find(is_removed)
+        .map(|voter| voter.node)
+        .or(leaving);
     let rack = |node: NodeId| cluster.node(node)?.registration.rack.as_ref();
     let staying = voters.iter().map(|voter| voter.node);
     let staying: Vec<NodeId> = staying.filter(|node| Some(*node) != leaving).collect();
@@ -155,6 +165,13 @@ mod tests {
         assert_eq!(changes(&four, &[1, 3], None, &[]), [vec![1, 3, 2]]);
         // The coordinator has changed in between.
         assert_eq!(changes(&four, &[1, 2, 3, 4], None, &[2]), [vec![1, 3, 4]]);
+    }
+
+    #[test]
+    fn a_node_that_was_removed_loses_the_vote_that_it_got_meanwhile() {
+        let set = VoterSet::founding(cluster(&["a", "b", "c"]).nodes().map(voter_of).collect());
+        let next = next_voters(&set, NodeId(1), &cluster(&["a", "b"]), None, |_| true);
+        assert_eq!(next.as_deref(), Some(&set.voters[..2]));
     }
 
     #[test]
