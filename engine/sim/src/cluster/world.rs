@@ -54,6 +54,8 @@ struct World {
     /// Whether a node is to lose its disk, and which one waits until it may join anew.
     is_unlucky: bool,
     without_disk: Option<usize>,
+    /// The one that has lost it.
+    replaced: Option<usize>,
     /// The node whose disk rots, if all partitions have other replicas and keep them.
     rotting: Option<usize>,
     turns: u64,
@@ -131,6 +133,7 @@ impl World {
             luck: Prng::new(!seed),
             is_unlucky: false,
             without_disk: None,
+            replaced: None,
             prng,
             counts: Counts::default(),
             rotting: None,
@@ -201,6 +204,7 @@ impl World {
         self.pass_until(self.now_ns() + 1_000 * MS, |_| false);
         Lan::spawn(guests::read_all(Rc::clone(&self.scene)));
         self.settle("all is read", |world| world.scene.stored.borrow().is_some());
+        self.replace_again_if_turned_away();
         self.settle("replicas are equal", World::are_replicas_equal);
         self.settle("all are in sync", World::are_in_sync);
         self.scrub();

@@ -7,7 +7,7 @@ use highwater_base::prng::Prng;
 use highwater_client::driver::Runtime;
 use highwater_sim_machines::Place;
 
-use super::{MS, NODES, World};
+use super::{MS, NODES, SETTLE_MS, World};
 use crate::cluster::lan::Lan;
 use crate::cluster::node::id_of;
 use crate::cluster::profile::Profile;
@@ -151,6 +151,26 @@ impl World {
     /// A disk is gone, and another one takes its place.
     pub(super) fn lose_disk(&mut self) {
         let node = self.luck.below(NODES as u64) as usize;
+        self.replace_disk(node);
+    }
+
+    /// The first registration of a lost disk may have been on its way when the operator was told that there
+    /// is none. Then the new disk is turned away, and he does it all once more.
+    pub(super) fn replace_again_if_turned_away(&mut self) {
+        let Some(node) = self.replaced else { return };
+        let has_replicas = |world: &World| {
+            let mut shards = world.machines.services().filter(|it| it.0.machine == node);
+            shards.any(|it| !it.1.replicated_logs().is_empty())
+        };
+        if !self.pass_until(self.now_ns() + SETTLE_MS * MS, has_replicas) {
+            let done = *self.scene.done.borrow();
+            self.replace_disk(node);
+            self.settle("it is replaced", |world| *world.scene.done.borrow() > done);
+        }
+    }
+
+    fn replace_disk(&mut self, node: usize) {
+        self.replaced = Some(node);
         self.note(|| format!("node {node} loses its disk"));
         self.counts.disks_lost += 1;
         self.is_unlucky = false;
