@@ -11,8 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from kit import kafka
+from kit.kafka_cluster import KafkaCluster
 from kit.topic import Topic
-from timing.producers import Producer, during, java, librdkafka, waited_ms
+from timing.producers import RECORDS_PER_S, Producer, during, java, librdkafka, waited_ms
 
 from .bench import Line, at_most, median
 from .machine import say
@@ -21,6 +22,9 @@ LIVE_PARTITIONS = 6
 # By what they are called in keys.
 STOCK_CLIENTS = {"librdkafka": "librdkafka", "java": "Java"}
 QUIET_S = 2
+# Kafka takes the requests of a connection one by one. On two cores librdkafka's pile up for seconds
+# at the usual rate, when nothing happens at all, and every wait would be that pile's.
+KAFKA_RECORDS_PER_S = 50
 
 
 @dataclass
@@ -48,6 +52,10 @@ class Stage:
 
     def topic(self, name, partitions, **options):
         return Topic(self.bench.broker, self.cluster, name, partitions, **options)
+
+    def producer(self, program, *settings):
+        rate = KAFKA_RECORDS_PER_S if isinstance(self.cluster, KafkaCluster) else RECORDS_PER_S
+        return Producer(program, self.live, *settings, records_per_s=rate)
 
     def note(self, key, sample):
         self.samples[key].append(sample)
@@ -86,11 +94,11 @@ class Stage:
     def stock_clients(self):
         """Gives what makes the producers of a round. That of librdkafka is new each time: it avoids
         a node for longer each time that it sees it go, up to 10 s (reconnect.backoff.max.ms)."""
-        with Producer(java, self.live) as lasting:
+        with self.producer(java) as lasting:
 
             @contextlib.contextmanager
             def of_round():
-                with Producer(librdkafka, self.live) as fresh:
+                with self.producer(librdkafka) as fresh:
                     yield {"librdkafka": fresh, "java": lasting}
 
             yield of_round
@@ -99,8 +107,8 @@ class Stage:
     def live_load(self):
         """Two producers of librdkafka: by default it lingers for 5 ms, which hides much."""
         with (
-            Producer(librdkafka, self.live) as usual,
-            Producer(librdkafka, self.live, "linger.ms=0") as eager,
+            self.producer(librdkafka) as usual,
+            self.producer(librdkafka, "linger.ms=0") as eager,
         ):
             yield {"live": usual, "eager": eager}
 

@@ -74,9 +74,9 @@ class Producer(Server):
     CODES = apache_kafka.ApacheKafka.CODES
     LINES_MAX = sys.maxsize
 
-    def __init__(self, program, topic, *settings):
+    def __init__(self, program, topic, *settings, records_per_s=RECORDS_PER_S):
         self.outcomes, self.lines_read = Outcomes(topic.partitions), 0
-        words = (topic.cluster.address, topic.name, topic.partitions, RECORDS_PER_S, RECORD_BYTES)
+        words = (topic.cluster.address, topic.name, topic.partitions, records_per_s, RECORD_BYTES)
         super().__init__([*program(), *words, *settings])
 
     def told(self):
