@@ -1,5 +1,5 @@
 //! A client that deletes records of a topic of its own: once it is told that they are gone they stay so,
-//! whoever leads.
+//! whoever leads. Only where clocks are wrong may a former leader still answer, and tell an older start.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -30,6 +30,10 @@ async fn log_start(client: &Client<Lan>) -> Option<i64> {
     answered(offsets.into_values().next()?)?
 }
 
+fn leader_epoch(client: &Client<Lan>) -> Option<i32> {
+    client.with_metadata(|metadata| Some(metadata.leader(TOPIC, 0).ok()?.1))
+}
+
 /// Sends records and deletes some, for as long as it may.
 pub async fn delete_records(scene: Rc<Scene>, mut prng: Prng) {
     let mut client = connect(&scene).await;
@@ -48,7 +52,7 @@ pub async fn delete_records(scene: Rc<Scene>, mut prng: Prng) {
             known.set(known.get().max(base + delivery.tokens.len() as i64));
         }
     });
-    let mut deleted = 0;
+    let (mut deleted, mut deleted_in) = (0, None);
     while !scene.is_over() {
         for _ in 0..prng.below(5) {
             let record = RecordToSend {
@@ -68,12 +72,14 @@ pub async fn delete_records(scene: Rc<Scene>, mut prng: Prng) {
             if let Some(start) = answered(client.call_leader(TOPIC, 0, &call).await) {
                 assert!(start >= call.before, "{start} for {}", call.before);
                 deleted = deleted.max(start);
+                deleted_in = deleted_in.max(leader_epoch(&client));
                 scene.promises.borrow_mut().deletions += 1;
             }
         }
         if let Some(start) = log_start(&client).await {
+            let is_former = leader_epoch(&client).is_some_and(|epoch| Some(epoch) < deleted_in);
             assert!(
-                start >= deleted,
+                start >= deleted || (is_former && *scene.has_wrong_clocks.borrow()),
                 "records in front of {deleted} were deleted, and the log starts at {start}"
             );
         }

@@ -34,6 +34,8 @@ pub struct Scene {
     pub replication_factor: i16,
     /// How many nodes there are.
     pub nodes: usize,
+    /// The clock of a node has been set wrong.
+    pub has_wrong_clocks: RefCell<bool>,
     pub promises: RefCell<Promises>,
     /// No new record is sent, and no offset committed.
     pub is_over: RefCell<bool>,

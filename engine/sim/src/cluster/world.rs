@@ -123,6 +123,7 @@ impl World {
                     _ => [1, 2, 3, 3, 3, 3][prng.below(6) as usize],
                 },
                 nodes: NODES,
+                has_wrong_clocks: RefCell::default(),
                 promises: RefCell::default(),
                 is_over: RefCell::new(false),
                 done: RefCell::new(0),

@@ -54,6 +54,7 @@ impl World {
         let ahead_ms = self.faults.below(2 * JUMP_MS_MAX) as i64 - JUMP_MS_MAX as i64;
         self.note(|| format!("the clock of node {node} runs at {percent} %, {ahead_ms} ms ahead"));
         self.counts.wrong_clocks += 1;
+        self.scene.has_wrong_clocks.replace(true);
         self.set_clock(node, percent, ahead_ms);
     }
 
