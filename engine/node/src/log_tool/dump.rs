@@ -85,7 +85,12 @@ impl Dump<'_> {
                 self.descend(target, &path, shown)?;
             } else if let Some(kind) = FileKind::of(&path).filter(|_| target.includes(&path)) {
                 *shown += 1;
+                let left = self.left;
                 self.file(&path, kind, entry.size_bytes)?;
+                // Where records are counted, the index in front of them takes none of their places.
+                if self.args.records && !matches!(kind, FileKind::Segment { .. }) {
+                    self.left = left;
+                }
             }
         }
         Ok(())

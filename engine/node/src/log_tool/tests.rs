@@ -566,6 +566,14 @@ fn a_limit_counts_records_of_all_files_together() {
 }
 
 #[test]
+fn files_without_records_do_not_use_up_a_limit_of_records() {
+    let node = Node::new();
+    let (text, _) = run(&["dump", &node.at(""), "--records", "--limit", "2"]);
+    let records = text.lines().filter(|line| line.starts_with("record "));
+    assert_eq!(records.count(), 2, "{text}");
+}
+
+#[test]
 fn a_dump_shows_damage_and_goes_on_behind_it() {
     let node = Node::new();
     let path = Node::segment("orders", ORDERS);
