@@ -14,6 +14,8 @@ from kit.waiting import INTERVAL_S, until
 LIMIT_S = 180
 ELECTION_S = 2
 PARTITIONS_A_REQUEST = 500
+# Kafka refuses a change that has more than 10,000 records.
+CREATED_AT_ONCE_MAX = 5_000
 
 
 class Topic:
@@ -21,11 +23,14 @@ class Topic:
 
     def __init__(self, binary, cluster, name, partitions, replicas=NODES, interval_s=INTERVAL_S):
         self.binary, self.cluster, self.name = binary, cluster, name
-        self.partitions, self.interval_s = partitions, interval_s
-        self.command(
-            "topic", "create", name, "--partitions", partitions, "--replication-factor", replicas
-        )
+        self.partitions, self.interval_s = min(partitions, CREATED_AT_ONCE_MAX), interval_s
+        self.command("topic", "create", name, "--partitions", self.partitions,
+                     "--replication-factor", replicas)
         self.wait_until_in_sync()
+        while self.partitions < partitions:
+            self.partitions = min(partitions, self.partitions + CREATED_AT_ONCE_MAX)
+            self.command("topic", "add-partitions", name, "--total", self.partitions)
+            self.wait_until_in_sync()
 
     def command(self, *words, code=0):
         return commands.output(self.binary, *words, address=self.cluster.address, code=code)
