@@ -31,7 +31,7 @@ pub struct SegmentImage {
     pub first_timestamp: Timestamp,
     pub max_timestamp: Timestamp,
     pub sealed: bool,
-    pub settled: bool,
+    pub finalized: bool,
 }
 
 /// One log.
@@ -112,7 +112,7 @@ impl LogImage {
             first_timestamp: segment.first_timestamp,
             max_timestamp: segment.max_timestamp,
             sealed: segment.is_sealed(),
-            settled: segment.stage == Stage::Settled,
+            finalized: segment.stage == Stage::Finalized,
         });
         LogImage {
             topic_id: log.key.topic_id.0,

@@ -18,7 +18,7 @@ use crate::stretch::Stretch;
 /// Digests that wait, each of up to half a MiB; further ones are skipped.
 const WAITING_MAX: usize = 4096;
 /// A follower has heard within this time that what a digest is of is committed.
-const SETTLE_MS: u64 = 200;
+const DELAY_MS: u64 = 200;
 
 /// What came of the digests of other replicas, since the process began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl Store {
         comparisons.waiting.push_back(Comparison {
             log,
             key: self.logs[log].key,
-            due_ns: now.plus_ms(SETTLE_MS),
+            due_ns: now.plus_ms(DELAY_MS),
             theirs,
             mine: empty_at(theirs.from),
         });

@@ -438,7 +438,7 @@ impl Store {
         let advanced = state.advanced(log);
         self.outbox.event(advanced);
         self.name_for_good(log);
-        self.settle_sealed(log);
+        self.finalize_sealed(log);
     }
 }
 

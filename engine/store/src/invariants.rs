@@ -141,8 +141,8 @@ impl Log {
                 file.state == FileState::Ready || durable <= segment.base_offset,
             );
             self.require(
-                "a segment is settled when it is durable and nothing is zeroed in it",
-                segment.stage != Stage::Settled
+                "a segment is finalized when it is durable and nothing is zeroed in it",
+                segment.stage != Stage::Finalized
                     || (segment.next_offset <= durable && file.zeroing.is_none()),
             );
         }

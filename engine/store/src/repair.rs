@@ -348,7 +348,7 @@ impl Store {
             // Retention has taken the segment meanwhile.
             return Err(DiskError::NotFound);
         }
-        Ok(self.settle_repaired(repair))
+        Ok(self.finalize_repaired(repair))
     }
 
     fn report_repaired(&mut self, repair: &Repair) {

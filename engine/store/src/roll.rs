@@ -42,7 +42,7 @@ impl Store {
         let largest = state.config.segment_bytes.min(SEGMENT_BYTES_LIMIT);
         let largest = (largest - largest % block).max(2 * block);
         let held = state.segments.data_bytes() + bytes as u64;
-        // A settled segment is as small as its data; growth continues from what it had reserved.
+        // A finalized segment is as small as its data; growth continues from what it had reserved.
         let wanted = match state.segments.last() {
             Some(last) => last
                 .data_bytes()
@@ -112,7 +112,7 @@ impl Store {
     pub(crate) fn seal_active(&mut self, log: LogId) {
         if let Some(active) = self.logs[log].segments.active_mut() {
             active.stage = Stage::Sealed;
-            self.settle_sealed(log);
+            self.finalize_sealed(log);
         }
     }
 
@@ -313,22 +313,22 @@ impl Store {
     /// Saves the index of sealed segments whose every byte is durable and gives back the space they
     /// did not need. A log with a hole keeps every byte: what lies behind the end of a segment may be
     /// what is missing.
-    pub(crate) fn settle_sealed(&mut self, log: LogId) {
+    pub(crate) fn finalize_sealed(&mut self, log: LogId) {
         let state = &mut self.logs[log];
         let durable = state.ends.durable().offset;
-        let may_settle = |segment: &Segment| {
+        let may_finalize = |segment: &Segment| {
             let is_written = segment.next_offset <= durable && segment.file.zeroing.is_none();
             segment.stage == Stage::Sealed && is_written
         };
-        if !state.segments.unfinished().iter().any(may_settle) {
+        if !state.segments.unfinished().iter().any(may_finalize) {
             return;
         }
         let directory = state.directory();
         let is_whole = state.holes.is_empty();
         let mut requests = Vec::new();
         let unfinished = state.segments.unfinished().iter_mut();
-        for segment in unfinished.filter(|segment| may_settle(segment)) {
-            segment.stage = Stage::Settled;
+        for segment in unfinished.filter(|segment| may_finalize(segment)) {
+            segment.stage = Stage::Finalized;
             segment.index.seal(&[]);
             let (base, epoch) = (segment.base_offset, segment.epoch);
             requests.push(DiskOperation::WriteWhole {

@@ -59,19 +59,19 @@ impl Store {
     }
 
     /// Where it is, as long as nobody else writes or removes it.
-    fn settled_path(&mut self, sidecar: Sidecar) -> Option<String> {
+    fn finalized_path(&mut self, sidecar: Sidecar) -> Option<String> {
         let (base, epoch) = sidecar.segment;
         let state = self.logs.live(sidecar.log)?;
         let is_last = state.segments.last()?.base_offset == base;
         let segment = state.segments.at_base(base)?;
-        let is_settled = segment.stage == Stage::Settled && segment.epoch == epoch && !is_last;
+        let is_finalized = segment.stage == Stage::Finalized && segment.epoch == epoch && !is_last;
         let is_whole = state.key == sidecar.key && state.holes.is_empty();
-        (is_settled && is_whole && self.shutdown == Shutdown::Serving)
+        (is_finalized && is_whole && self.shutdown == Shutdown::Serving)
             .then(|| segment_path(&state.directory(), base, epoch, sidecar.extension))
     }
 
     fn read_sidecar(&mut self, sidecar: Sidecar, len: usize) {
-        let Some(path) = self.settled_path(sidecar) else {
+        let Some(path) = self.finalized_path(sidecar) else {
             return;
         };
         let file = self.files.attach(path, &mut self.outbox);
@@ -120,7 +120,7 @@ impl Store {
     }
 
     fn replace_sidecar(&mut self, sidecar: Sidecar) {
-        let Some(path) = self.settled_path(sidecar) else {
+        let Some(path) = self.finalized_path(sidecar) else {
             return;
         };
         let event = StoreEvent::DamagedSidecar { path: path.clone() };

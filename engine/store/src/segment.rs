@@ -239,9 +239,9 @@ pub(crate) enum Stage {
     Active,
     /// It took its last one: the next append seals it and begins a new segment.
     Closing,
-    /// Its index is to be saved, and its final size to be settled.
+    /// Its index is to be saved, and its file to be given its final size.
     Sealed,
-    Settled,
+    Finalized,
 }
 
 /// One segment of a log.
@@ -332,14 +332,14 @@ impl Segment {
         }
     }
 
-    /// Whether it is sealed, and settled or about to be.
+    /// Whether it is sealed, and finalized or about to be.
     pub fn is_sealed(&self) -> bool {
-        matches!(self.stage, Stage::Sealed | Stage::Settled)
+        matches!(self.stage, Stage::Sealed | Stage::Finalized)
     }
 
     /// Whether nothing is under way or left to do for its file.
     pub fn is_finished(&self) -> bool {
-        self.stage == Stage::Settled && self.file.naming == Naming::Final
+        self.stage == Stage::Finalized && self.file.naming == Naming::Final
     }
 
     pub fn info(&self) -> SegmentInfo {

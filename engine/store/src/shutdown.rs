@@ -97,7 +97,7 @@ impl Store {
             return;
         };
         let (base, epoch) = (last.base_offset, last.epoch);
-        if last.stage != Stage::Settled {
+        if last.stage != Stage::Finalized {
             let path = segment_path(&directory, base, epoch, "index");
             let bytes = sidecar::encode_index(last);
             self.request_in_background(log, DiskOperation::WriteWhole { path, bytes });

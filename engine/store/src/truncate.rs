@@ -229,7 +229,7 @@ impl Store {
             size_bytes: position,
         };
         self.request_in_background(log, cut);
-        self.settle_sealed(log);
+        self.finalize_sealed(log);
     }
 
     /// The mark that the log was cut is durable.

@@ -176,7 +176,7 @@ impl Store {
         if state.tail.first_unwritten().is_some() {
             self.group_commit.dirty.push(log);
         }
-        self.settle_sealed(log);
+        self.finalize_sealed(log);
         self.queue_zeroing(log);
     }
 }

@@ -70,7 +70,7 @@ impl Known {
     }
 
     /// Whether what lies at `offset` was acknowledged.
-    pub fn is_settled(&self, offset: Offset) -> bool {
+    pub fn was_durable(&self, offset: Offset) -> bool {
         offset < self.durable
     }
 
@@ -89,7 +89,7 @@ impl Known {
     /// Whether a crash may have torn what lies at `offset`: the ledger is there to say so.
     fn is_torn_at(&self, offset: Offset) -> bool {
         let is_known = self.trust.get() != Trust::Unreadable;
-        is_known && self.clean_end.get().is_none() && !self.is_settled(offset)
+        is_known && self.clean_end.get().is_none() && !self.was_durable(offset)
     }
 }
 
@@ -369,7 +369,7 @@ impl Check<'_> {
     /// Offsets are missing before the first of these segments. False when the log ends there.
     fn close_gap(&mut self, files: &[FoundSegment]) -> bool {
         let (base, expected) = (files[0].base, self.expected);
-        if !self.known.is_settled(expected) {
+        if !self.known.was_durable(expected) {
             self.known.distrust_clean_stop();
         }
         let is_first = self.verdict.segments == 0;
@@ -379,7 +379,7 @@ impl Check<'_> {
             // Retention took what came before, and nothing says so.
             self.verdict.log_start = base;
             self.known.marks.log_start = base;
-        } else if has_batches || self.known.is_settled(expected) {
+        } else if has_batches || self.known.was_durable(expected) {
             let detail = format!(
                 "begins at {base}, the log before it ends at {expected}: {} records are missing",
                 base.0 - expected.0

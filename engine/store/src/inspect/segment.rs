@@ -149,7 +149,7 @@ impl<'a> SegmentScan<'a> {
             .map_err(failed)?;
         let at_clean_end = self.known.clean_end.get().is_some()
             && next.is_none()
-            && !self.known.is_settled(*expected)
+            && !self.known.was_durable(*expected)
             && (dirty.is_none() || !self.resume(*expected).map_err(failed)?.is_followed());
         if next == Some(*expected) || (at_clean_end && !matches!(fault, Fault::Offset(_))) {
             if let Some(dirty) = dirty {
@@ -160,14 +160,14 @@ impl<'a> SegmentScan<'a> {
         }
         let Some(_) = dirty else {
             // The caller tells what is missing behind the last batch.
-            let is_end = next.is_none() || !self.known.is_settled(*expected);
+            let is_end = next.is_none() || !self.known.was_durable(*expected);
             return match is_end && self.may_end(true, expected).map_err(failed)? {
                 true => Ok(Some(Ending::LogEnds)),
                 false => Ok(Some(Ending::GoesOn)),
             };
         };
         let (kind, detail) = fault.tell(*expected);
-        let ends = !self.known.is_settled(*expected);
+        let ends = !self.known.was_durable(*expected);
         if ends && self.may_end(false, expected).map_err(failed)? {
             let finding = Finding::of(FindingKind::TornTail, path, detail).at(position);
             host.finding(finding.offset(*expected));
@@ -177,7 +177,7 @@ impl<'a> SegmentScan<'a> {
         let resumed = self.resume(*expected).map_err(failed)?.batch();
         let to = resumed.map(|(_, header)| Offset(header.base_offset));
         // Where nothing says how far the log went, one record at least was there.
-        let least = (!self.known.is_settled(*expected)).then(|| expected.plus(1));
+        let least = (!self.known.was_durable(*expected)).then(|| expected.plus(1));
         let to = to.or(next).or(least).filter(|to| *to > *expected);
         let lost = match to {
             Some(to) => format!("; offsets {} to {} are lost", *expected, to.0 - 1),

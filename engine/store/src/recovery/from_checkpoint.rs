@@ -78,10 +78,10 @@ impl Walk<'_> {
                 index,
                 hole_positions: Vec::new(),
                 unchecked: Unchecked::upto(saved.end_position),
-                stage: match (saved.sealed, saved.settled) {
+                stage: match (saved.sealed, saved.finalized) {
                     (false, _) => Stage::Active,
                     (true, false) => Stage::Sealed,
-                    (true, true) => Stage::Settled,
+                    (true, true) => Stage::Finalized,
                 },
             });
         }
@@ -120,7 +120,7 @@ impl Walk<'_> {
             };
             let is_this = |it: &&SegmentImage| (Offset(it.base_offset), Epoch(it.epoch)) == named;
             let saved = image.segments.iter().find(is_this);
-            // A settled segment may have been shortened after its size was noted.
+            // A finalized segment may have been shortened after its size was noted.
             if saved.is_none_or(|saved| entry.size_bytes < saved.end_position) {
                 return Ok(false);
             }

@@ -43,7 +43,7 @@ impl Walk<'_> {
         let mut segment = self.blank_segment(found);
         let step = self.scan_segment(files, &mut segment)?;
         let nothing = segment.end_position == HEADER_BLOCK_BYTES;
-        if nothing && segment.hole_positions.is_empty() && !self.is_settled(found.base) {
+        if nothing && segment.hole_positions.is_empty() && !self.was_durable(found.base) {
             // Created, and never durably written to.
             if step == Step::GoOn {
                 self.remove(found)?;
@@ -67,7 +67,7 @@ impl Walk<'_> {
     /// Offsets are missing before the first of these segments. False when it goes as well.
     fn close_gap(&mut self, files: &[Found]) -> Result<bool, RecoverError> {
         let base = files[0].base;
-        if !self.is_settled(self.expected) {
+        if !self.was_durable(self.expected) {
             self.distrust_clean_stop();
         }
         let is_first = self.log.segments.is_empty();
@@ -76,7 +76,7 @@ impl Walk<'_> {
         if has_batches && is_first && !is_marked {
             // Retention took what came before; the mark that said so is lost.
             self.log_start = base;
-        } else if has_batches || self.is_settled(self.expected) {
+        } else if has_batches || self.was_durable(self.expected) {
             self.declare_hole(self.expected, base);
         } else {
             return Ok(false);
@@ -106,7 +106,7 @@ impl Walk<'_> {
         blank: bool,
     ) -> Result<bool, RecoverError> {
         let rest = &files[1..];
-        if self.is_settled(self.expected) {
+        if self.was_durable(self.expected) {
             return Ok(false);
         }
         if self.clean_end.is_some() && (!rest.is_empty() || !blank) {
@@ -193,7 +193,7 @@ impl Walk<'_> {
             segment.first_timestamp = image.first_timestamp;
             segment.max_timestamp = image.max_timestamp;
             if block_ceil(image.end_position) == found.size_bytes {
-                segment.stage = Stage::Settled;
+                segment.stage = Stage::Finalized;
             }
             self.name_for_good(found)?;
             self.log.segments.push(segment);
@@ -299,7 +299,7 @@ impl Walk<'_> {
     /// Damage at the end of a log of which nothing says how far it went: one record at least was there.
     /// Whatever more it was, no offset is given out again.
     fn least_lost(&self) -> Option<Offset> {
-        (!self.is_settled(self.expected)).then(|| self.expected.plus(1))
+        (!self.was_durable(self.expected)).then(|| self.expected.plus(1))
     }
 
     pub(super) fn take_batch(

@@ -296,7 +296,7 @@ impl Walk<'_> {
         places.extend(self.epochs_at_start.iter().map(|it| (self.log_start, *it)));
         places.sort_unstable();
         places.dedup();
-        let settled = self.durable.min(self.committed).max(self.log_start);
+        let certain = self.durable.min(self.committed).max(self.log_start);
         self.replay_from = Offset::ZERO;
         for (base, epoch) in places.into_iter().rev() {
             let Some((offset, table)) = self.read_producers(base, epoch) else {
@@ -306,8 +306,8 @@ impl Walk<'_> {
             // durable. The marks may not say so yet, and it has replaced the one that knew what retention
             // took.
             let covered = match offset > base {
-                true => settled.max(self.committed),
-                false => settled,
+                true => certain.max(self.committed),
+                false => certain,
             };
             if (offset <= covered || mutant("S17")) && offset >= base {
                 self.take_producers(table, base);
@@ -359,7 +359,7 @@ impl Walk<'_> {
     }
 
     /// Whether what lies at `offset` was acknowledged.
-    pub(super) fn is_settled(&self, offset: Offset) -> bool {
+    pub(super) fn was_durable(&self, offset: Offset) -> bool {
         offset < self.durable && !mutant("S14")
     }
 

@@ -172,13 +172,13 @@ impl Store {
             place,
             file,
             SparseIndex::default(),
-            Stage::Settled,
+            Stage::Finalized,
         ));
     }
 
     /// What is left to do when all of a segment is there again: its header block is written, as nobody
     /// writes it to a file with holes, and what lies behind its end goes. One that takes appends has time.
-    pub(super) fn settle_repaired(&mut self, repair: &mut Repair) -> Step {
+    pub(super) fn finalize_repaired(&mut self, repair: &mut Repair) -> Step {
         let (log, base) = (repair.log, repair.place.segment_base);
         let before = self.logs[log].segments.holding(base.plus(-1));
         if let Some(before) = before.map(|it| it.base_offset)
