@@ -7,11 +7,20 @@ import statistics
 import sys
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 
-from .machine import interrupt_core, say
+from kit.connection import Connection
+from kit.kafka import produce_errors
+from kit.records import record_batch
+
+from . import kafka
+from .machine import CannotMeasure, interrupt_core, say, written_bytes
 from .processes import Broker, Cores, FloorServer, Holder, Load, ended_ticks, run_tool
 
 STILL_DESCRIPTORS = Path(__file__).with_name("still_descriptors.py")
+KAFKA_TITLE = "      Kafka without sync"
+CREATE_INTERVAL_S = 0.2
+FIRST_RECORDS_S = 120
 
 
 @dataclass
@@ -59,6 +68,7 @@ class Bench:
     idle: str
     noise: object
     cores: Cores = field(default_factory=lambda: Cores(server=0, client=1))
+    with_kafka: bool = False
 
     def serve_where_the_disk_interrupts(self):
         """Puts servers of one core where the disk's interrupts are handled, if that is one of ours.
@@ -95,6 +105,29 @@ class Bench:
         first_core = self.cores.server if cores == 1 else 0
         return Broker(self.broker, data_dir, first_core, cores, [f"idle={self.idle}", *settings])
 
+    def start_kafka(self):
+        """Without sync, on an empty directory and the broker's core."""
+        return kafka.new_node(self.work / "kafka", {self.cores.server}, flushes=False)()
+
+    def brokers(self):
+        """What starts each of those that are measured."""
+        beside = {"kafka": self.start_kafka} if self.with_kafka else {}
+        return {"broker": self.start_broker} | beside
+
+    @contextlib.contextmanager
+    def costs(self, server):
+        """What is spent in the `with`: `cpu_s` by the server, `load_cpu_s` by loads that end, and
+        `written_bytes` on the device, those included that are left in the page cache."""
+        def counted():
+            ticks = server.cpu_ticks(), ended_ticks()
+            os.sync()
+            return *(count / os.sysconf("SC_CLK_TCK") for count in ticks), written_bytes(self.work)
+
+        costs, before = SimpleNamespace(), counted()
+        yield costs
+        spent = (now - then for now, then in zip(counted(), before, strict=True))
+        costs.cpu_s, costs.load_cpu_s, costs.written_bytes = spent
+
     @property
     def data_dir(self):
         return self.work / "broker-data"
@@ -104,6 +137,25 @@ class Bench:
             self.floor, "create-topic", "--connect", broker.address, "--topic", topic,
             "--partitions", partitions,
         )
+
+    def open_topic(self, broker, topic, partitions=1):
+        """Creates one, and waits until each partition has taken a record: Kafka makes its logs
+        after it has answered, and takes seconds for a thousand."""
+        batches = dict.fromkeys(range(partitions), record_batch([b"first"]))
+
+        def create():
+            try:
+                self.create_topic(broker, topic, partitions)
+            except CannotMeasure as failure:
+                raise ValueError(str(failure)) from None
+
+        def produce():
+            with Connection.to(broker.address, FIRST_RECORDS_S) as connection:
+                if errors := set(produce_errors(connection, topic, batches).values()) - {0}:
+                    raise ValueError(f"errors {errors}")
+
+        broker.attempt(create, f"create the topic {topic}", interval_s=CREATE_INTERVAL_S)
+        broker.attempt(produce, f"take records in {topic}", interval_s=CREATE_INTERVAL_S)
 
     def load(self, subcommand, protocol, server, *arguments, yields=False):
         where = (protocol, server.address)
@@ -139,6 +191,14 @@ class Bench:
 
         return self.noise.steady(lambda: ended_ticks() + server.cpu_ticks(), run)
 
+    def costed(self, server, subcommand, protocol, *arguments):
+        """The same, and its `costs`."""
+        def run():
+            with self.costs(server) as costs:
+                return self.load(subcommand, protocol, server, *arguments).result(), costs
+
+        return self.noise.steady(lambda: ended_ticks() + server.cpu_ticks(), run)
+
     def fill(self, broker, topic, total_bytes):
         """Produces `total_bytes` in batches of 1 MiB."""
         return self.load(
@@ -151,10 +211,10 @@ class Bench:
         """Reads in pieces of 1 MiB on a quiet machine; the load's figures."""
         return self.steady(server, "fetch-load", protocol, *arguments, prepare=prepare)
 
-    def device_rates(self):
+    def device_rates(self, *flags):
         """The device's sequential direct write rates on a quiet machine."""
         file = self.work / "sequential"
         return self.noise.steady(
             ended_ticks,
-            lambda: run_tool(self.floor, "sequential-write", "--file", file, "--core", 0),
+            lambda: run_tool(self.floor, "sequential-write", "--file", file, "--core", 0, *flags),
         )

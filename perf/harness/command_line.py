@@ -9,8 +9,8 @@ from pathlib import Path
 from kit.binary import existing, target_dir
 
 from . import (
-    builds, cluster_command, consume, durable, footprint, isolation, omission, peers_command,
-    report,
+    builds, cluster_command, consume, durable, footprint, isolation, kafka, many_partitions,
+    omission, peers_command, report,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -18,6 +18,7 @@ from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors
 MEASURES = {
     "durable": durable.measure_durable,
     "batched": durable.measure_batched,
+    "many": many_partitions.measure_many,
     "hot": consume.measure_hot,
     "cold": consume.measure_cold,
     "allocations": footprint.measure_allocations,
@@ -36,6 +37,7 @@ examples:
   perf/run floor                          everything, three rounds: about ten minutes
   perf/run floor --quick                  everything once or twice, short: about two minutes
   perf/run floor --only durable --rounds 5
+  perf/run floor --kafka                  beside Apache Kafka: twice as long
   perf/run floor --json > floor.json      exactly one JSON object; progress is on stderr
 """
 
@@ -72,6 +74,8 @@ def parse(arguments):
     )
     floor.add_argument("--only", nargs="+", choices=MEASURES, metavar="NAME",
                        help="measure only these: " + ", ".join(MEASURES))
+    floor.add_argument("--kafka", action="store_true",
+                       help="Apache Kafka without sync beside durable, batched, many and hot")
     isolated = commands.add_parser(
         "isolation",
         help="time a producer beside idle connections and cold consumers",
@@ -212,6 +216,9 @@ def judge(bench, options):
         lines, failures = cluster_command.measure(bench, options)
         keys, head = cluster_command.KEYS, cluster_command.HEAD
     else:
+        bench.with_kafka = options.kafka
+        if options.kafka:
+            kafka.fetch()
         lines, failures = measure(bench, options.only or list(MEASURES))
         keys, head = report.KEYS, report.HEAD
     text = report.table(lines, failures, bench.noise.describe(), head)

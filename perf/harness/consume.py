@@ -1,14 +1,17 @@
 """Reading: the hot tail, and cold segments against plain sendfile."""
 
+from collections import defaultdict
 from functools import partial
 
 from kit.machine import drop_page_cache
 
-from .bench import Line, at_least, median
+from .bench import Line, at_least, at_most, median
+from .durable import compared
 from .machine import say
 
 # Small enough for any tail cache, large enough not to be one response.
 HOT_BYTES = 16 << 20
+HOT_WARM_UP_S = 0.5
 # A cold read is over in half a second and depends on what the device (or the host below it) has in
 # its own cache; many short alternating pairs even that out.
 COLD_PAIRS_PER_ROUND = 4
@@ -16,22 +19,29 @@ COLD_PAIRS_PER_ROUND = 4
 
 def measure_hot(bench):
     """Fetches what was just produced, over and over, beside a sendfile of cached pages."""
-    floor, broker_rates = [], []
+    samples = defaultdict(list)
+
+    def fetch(side, protocol, server, *arguments):
+        window = ["--seconds", bench.seconds, "--warm-up-seconds", HOT_WARM_UP_S]
+        figures, costs = bench.costed(server, "fetch-load", protocol, *window, *arguments)
+        gigabytes = figures["gb_per_s"] * (bench.seconds + HOT_WARM_UP_S)
+        samples[side].append(figures | {"cpu_ms": costs.cpu_s * 1000 / gigabytes})
+
     for number in range(1, bench.rounds + 1):
         say(f"hot consume, round {number} of {bench.rounds}")
-        window = ["--seconds", bench.seconds, "--warm-up-seconds", 0.5]
         with bench.sendfile_server() as server:
             # The same amount over and over, so that both sides are equally kind to the caches.
-            figures = bench.fetch("floor", server, *window, "--file-bytes", HOT_BYTES)
-            floor.append(figures["gb_per_s"])
-        with bench.start_broker() as broker:
-            bench.create_topic(broker, "hot")
-            bench.fill(broker, "hot", HOT_BYTES)
-            figures = bench.fetch("kafka", broker, *window, "--topic", "hot")
-            broker_rates.append(figures["gb_per_s"])
-    line = Line("hot_consume_gbps", "hot consume, 1 MiB a fetch", "GB/s", floor, broker_rates)
-    line.note = "absolute; floor column: sendfile, pages cached"
-    return [at_least(line, median(broker_rates), 2.5)]
+            fetch("floor", "floor", server, "--file-bytes", HOT_BYTES)
+        for side, start in bench.brokers().items():
+            with start() as broker:
+                bench.open_topic(broker, "hot")
+                bench.fill(broker, "hot", HOT_BYTES)
+                fetch(side, "kafka", broker, "--topic", "hot")
+    rates = compared("hot_consume_gbps", "hot consume, 1 MiB a fetch", "GB/s", samples, "gb_per_s")
+    rates[0].note = "absolute; floor column: sendfile, pages cached"
+    at_least(rates[0], median(rates[0].broker), 2.5)
+    what = "  the same, CPU for a GB"
+    return rates + compared("consume_cpu_ratio", what, "ms", samples, "cpu_ms", (at_most, 1.25))
 
 
 def measure_cold(bench):

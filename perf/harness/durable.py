@@ -1,69 +1,101 @@
 """Durable appends: one in flight, 64 connections, large batches, and forwarding between cores."""
 
-from .bench import Line, at_least, at_most, median
+from collections import defaultdict
+
+from .bench import KAFKA_TITLE, Line, at_least, at_most, median
 from .machine import CannotMeasure, say
 
 CONNECTIONS = 64
-# What is asked of a produce path, however fast the device is, in GB/s.
-BATCHED_GB_PER_S_MAX = 1.2
+PACED_PER_S = 2000
 FORWARD_ATTEMPTS = 6
 
 
+def appended(bench, protocol, server, *arguments):
+    """The figures of a load, and what each of its records has cost."""
+    timing = ["--seconds", bench.seconds, "--warm-up-seconds", bench.warm_up_s()]
+    figures, costs = bench.costed(server, "durable-load", protocol, *timing, *arguments)
+    return figures | {
+        "cpu_us": costs.cpu_s * 1e6 / figures["acknowledged"],
+        "written_bytes": costs.written_bytes / figures["acknowledged"],
+    }
+
+
 def measure_durable(bench):
-    """Round by round: the yardstick, then the broker, each with 1 and with 64 connections."""
-    single = {"floor": [], "broker": []}
-    many = {"floor": [], "broker": []}
+    """Round by round the yardstick, then each broker: 1 connection, 64, and a fixed rate."""
+    single, many, paced = defaultdict(list), defaultdict(list), defaultdict(list)
     for number in range(1, bench.rounds + 1):
-        say(f"durable appends, round {number} of {bench.rounds}")
-        with bench.durable_server() as server:
-            single["floor"].append(bench.append("floor", server))
-            many["floor"].append(bench.append("floor", server, "--connections", CONNECTIONS))
-        with bench.start_broker() as broker:
-            bench.create_topic(broker, "floor")
-            single["broker"].append(bench.append("kafka", broker))
-            many["broker"].append(bench.append("kafka", broker, "--connections", CONNECTIONS))
-    lines = [
-        at_most(*compare("durable_p50_ratio", "1 KiB, one in flight, p50", "us", single,
-                         "p50_us"), 1.3),
-        at_most(*compare("durable_p99_ratio", "1 KiB, one in flight, p99", "us", single,
-                         "p99_us"), 2.0),
-        at_least(*compare("durable_64_rate_ratio", f"1 KiB, {CONNECTIONS} connections", "/s",
-                          many, "rate_per_s"), 0.70),
+        for side, start in ({"floor": bench.durable_server} | bench.brokers()).items():
+            say(f"durable appends, round {number} of {bench.rounds}: {side}")
+            with start() as server:
+                target = (bench, "floor" if side == "floor" else "kafka", server)
+                if side != "floor":
+                    bench.open_topic(server, "floor")
+                if side == "kafka":
+                    # It compiles as it runs.
+                    appended(*target, "--connections", CONNECTIONS)
+                single[side].append(appended(*target))
+                many[side].append(appended(*target, "--connections", CONNECTIONS))
+                paced[side].append(appended(*target, "--rate", PACED_PER_S, "--in-flight", 64))
+    return [
+        *compared("durable_p50_ratio", "1 KiB, one in flight, p50", "us", single, "p50_us",
+                  (at_most, 1.3)),
+        *compared("durable_p99_ratio", "1 KiB, one in flight, p99", "us", single, "p99_us",
+                  (at_most, 2.0)),
+        *compared("durable_64_rate_ratio", f"1 KiB, {CONNECTIONS} connections", "/s", many,
+                  "rate_per_s", (at_least, 0.85)),
+        *compared("", "  the same, p50", "us", many, "p50_us"),
+        *compared("", "  the same, p99", "us", many, "p99_us"),
+        *compared("produce_cpu_ratio", "  the same, CPU for a record", "us", many, "cpu_us",
+                  (at_most, 1.25)),
+        *compared("written_bytes_ratio", f"1 KiB, {PACED_PER_S:,} a second, written for one", "B",
+                  paced, "written_bytes", (at_most, 1.2)),
     ]
-    for name, what in (("p50_us", "p50"), ("p99_us", "p99")):
-        line, value = compare("", f"  the same, {what}", "us", many, name)
-        line.value = value
-        lines.append(line)
-    return lines
 
 
-def compare(key, what, unit, samples, name):
-    """A line of both sides' samples and the ratio of their medians, broker over floor."""
-    floor = [sample[name] for sample in samples["floor"]]
-    broker = [sample[name] for sample in samples["broker"]]
-    line = Line(key, what, unit, floor, broker)
-    return line, median(broker) / median(floor)
+def compared(key, what, unit, samples, name, target=None):
+    """A line with the ratio of medians, broker over floor; one more where Kafka was measured."""
+    floor, broker, kafka = (
+        [sample[name] for sample in samples.get(side, [])] for side in ("floor", "broker", "kafka")
+    )
+    line = Line(key, what, unit, floor, broker, median(broker) / median(floor))
+    if target:
+        judge, limit = target
+        judge(line, line.value, limit)
+    if not kafka:
+        return [line]
+    return [line, Line("", KAFKA_TITLE, unit, [], kafka, median(kafka) / median(floor))]
 
 
 def measure_batched(bench):
-    """Batches of 1 MiB against the device's own sequential direct write rate."""
-    device, allocated, broker_rates = [], [], []
+    """Batches of 1 MiB against the device's sequential direct writes, eight in flight."""
+    rates = defaultdict(list)
     for number in range(1, bench.rounds + 1):
         say(f"batched produce, round {number} of {bench.rounds}")
-        rates = bench.device_rates()
-        device.append(rates["written_gb_per_s"])
-        allocated.append(rates["fallocated_gb_per_s"])
-        with bench.start_broker() as broker:
-            bench.create_topic(broker, "floor")
-            figures = bench.append(
-                "kafka", broker, "--batch-bytes", 1 << 20, "--in-flight", 4
-            )
-            broker_rates.append(figures["mb_per_s"] / 1000)
-    attainable = min(median(device), BATCHED_GB_PER_S_MAX)
-    line = Line("batched_write_ratio", "1 MiB batches, 4 in flight", "GB/s", device, broker_rates)
-    line.note = f"of min(device, {BATCHED_GB_PER_S_MAX} GB/s)"
-    at_least(line, median(broker_rates) / attainable, 0.70)
-    return [line, Line("", "  device, allocated blocks", "GB/s", allocated)]
+        for kind, flags in (("plain", []), ("durable", ["--dsync"])):
+            found = bench.device_rates(*flags)
+            rates[kind, "allocated"].append(found["fallocated_gb_per_s"])
+            rates[kind, "written"].append(found["written_gb_per_s"])
+        for side, start in bench.brokers().items():
+            with start() as broker:
+                bench.open_topic(broker, "floor")
+                figures = bench.append("kafka", broker, "--batch-bytes", 1 << 20, "--in-flight", 4)
+                rates[side].append(figures["mb_per_s"] / 1000)
+
+    def against(key, what, other, limit=None):
+        line = Line(key, what, "GB/s", rates[other], rates["broker"])
+        line.value = median(line.broker) / median(line.floor)
+        return at_least(line, line.value, limit) if limit else line
+
+    lines = [
+        against("batched_write_ratio", "1 MiB batches, 4 in flight", ("plain", "allocated"), 0.85),
+        against("batched_durable_ratio", "  each write durable", ("durable", "allocated"), 0.85),
+        against("", "  written blocks", ("plain", "written")),
+        against("", "  written blocks, each write durable", ("durable", "written")),
+    ]
+    lines[0].note = "floor column: the device, into allocated blocks as ours, and never flushed"
+    if bench.with_kafka:
+        lines.append(against("batched_over_kafka", "  over Kafka without sync", "kafka", 1.5))
+    return lines
 
 
 def measure_forwarded(bench):

@@ -41,10 +41,23 @@ def check_cores():
         raise CannotMeasure(f"cores 0 and 1 are needed; this process may use {sorted(allowed)}")
 
 
+def device_of(directory):
+    """Where sysfs has a directory's disk."""
+    device = os.stat(directory).st_dev
+    return Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve()
+
+
+def written_bytes(directory):
+    """What anybody has written to a directory's disk (the kernel's block/stat.rst)."""
+    try:
+        return 512 * int((device_of(directory) / "stat").read_text().split()[6])
+    except FileNotFoundError:
+        raise CannotMeasure(f"{directory} is on no block device; give --work-dir") from None
+
+
 def interrupt_core(directory):
     """The core that handles nine tenths of the interrupts of a directory's disk, or None."""
-    device = os.stat(directory).st_dev
-    node = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve()
+    node = device_of(directory)
     lists = [parent / "msi_irqs" for parent in node.parents if (parent / "msi_irqs").is_dir()]
     if not lists:
         return None

@@ -6,24 +6,25 @@ the rate of one measurement, half of its knee, is only known then; all rounds us
 first.
 """
 
+import math
 import os
 import shutil
-import time
 from collections import defaultdict
 from dataclasses import dataclass
 from functools import partial
 
 from . import kafka, peers_rows
-from .first_record import acknowledges, produce_one
+from .first_record import acknowledges
 from .load_generator import (
     END_TO_END, FETCH, PRODUCE, LoadGenerator, ladder_of, produce_arguments, series_of,
 )
 from .machine import CannotMeasure, cpu_times, interrupt_core, say
 from .peers_rows import ALL_CORES, FLOOR, HIGHWATER, KAFKA, KAFKA_SYNC, ONE_CORE
-from .processes import Broker, ended_ticks, run_tool
+from .processes import Broker, ended_ticks
 
 RECORD_BYTES = 1024
 KNEE_P99_MS = 5
+KNEE_PRECISION = 1.05
 # Where later rounds begin to look for it, so that they take a few steps only.
 KNEE_BELOW = 0.8
 LADDER_FLOOR = 0.25
@@ -37,14 +38,8 @@ IN_FLIGHT = 64
 # What keeps a broker as busy as it can be.
 BULK_CONNECTIONS = 16
 BULK_IN_FLIGHT = 16
-MANY_PARTITIONS = 1000
-MANY_PRODUCERS = 100
-SMALL_RECORD_BYTES = 100
-# Kafka uses some descriptors for each partition.
-DESCRIPTORS = 16_000
 TOPICS = ("timed", "bulk")
 ORDER = (KAFKA, KAFKA_SYNC, HIGHWATER)
-CREATE_INTERVAL_S = 0.2
 # What is kept of a latency for the plots.
 CURVE = ("samples", "p50_us", "p90_us", "p99_us", "p99_9_us", "p99_99_us", "max_us")
 
@@ -59,14 +54,13 @@ class Timing:
     half_knee_s: float
     step_s: float
     bulk_s: float
-    many_s: float
     fill_mb: int
     ladder_from: float
     ladder_to: float
 
 
-FULL = Timing(1.5, 5, 6, 5, 2, 3, 2, 512, 1000, 200_000)
-QUICK = Timing(0.5, 2, 2, 2, 1, 2, 2, 128, 1000, 64_000)
+FULL = Timing(1.5, 5, 6, 5, 2, 3, 512, 1000, 200_000)
+QUICK = Timing(0.5, 2, 2, 2, 1, 2, 128, 1000, 64_000)
 
 
 @dataclass
@@ -119,8 +113,7 @@ class Peers:
                     say(f"{peers_rows.PLACEMENTS[placement.key]}, round {number} of "
                         f"{self.bench.rounds}: {peers_rows.LABELS[side]}")
                     self.attempt(placement, side, partial(self.session, placement, side))
-                if placement.key == ONE_CORE:
-                    self.attempt(placement, FLOOR, partial(self.floor, placement))
+                self.attempt(placement, FLOOR, partial(self.floor, placement))
 
     def attempt(self, placement, side, run):
         """Runs a session; one that cannot be measured does not stop the others."""
@@ -151,11 +144,7 @@ class Peers:
         start = self.new_node(placement, side)
         with start() as server:
             for topic in TOPICS:
-                self.create_topic(server, topic, 1)
-                server.attempt(
-                    lambda topic=topic: produce_one(server.address, topic, b"first"),
-                    "take a record", interval_s=CREATE_INTERVAL_S,
-                )
+                self.bench.open_topic(server, topic)
         return start
 
     def new_node(self, placement, side):
@@ -171,32 +160,36 @@ class Peers:
         directory = self.bench.work / "kafka"
         return kafka.new_node(directory, placement.server, side == KAFKA_SYNC)
 
-    def create_topic(self, server, topic, partitions):
-        """Creates a topic; a broker that has just started may not take it at once."""
-
-        def create():
-            try:
-                run_tool(self.bench.floor, "create-topic", "--connect", server.address,
-                         "--topic", topic, "--partitions", partitions)
-            except CannotMeasure as failure:
-                raise ValueError(str(failure)) from None
-
-        server.attempt(create, f"create the topic {topic}", interval_s=CREATE_INTERVAL_S)
-
     def floor(self, placement):
-        """The raw durable server at the same rate; it speaks no Kafka and has its own load."""
-        self.bench.cores = self.bench.cores._replace(
-            server=min(placement.server), client=placement.client
-        )
+        """The raw durable server at the same rates; it speaks no Kafka and has its own load."""
+        core = min(self.placements[0].server)
+        self.bench.cores = self.bench.cores._replace(server=core, client=placement.client)
         with self.bench.durable_server() as server:
-            self.bench.noise.settle()
-            figures = self.bench.load(
-                "durable-load", "floor", server, "--rate", self.rate, "--connections", CONNECTIONS,
-                "--in-flight", IN_FLIGHT, "--seconds", self.timing.rate_s,
-                "--warm-up-seconds", self.timing.warm_up_s,
-            ).result()
-        for metric in ("p50_us", "p99_us", "p99_9_us"):
-            self.note(placement, FLOOR, metric, figures[metric])
+            figures = self.floor_at(server, self.rate, self.timing.rate_s)
+            for metric in (*peers_rows.PERCENTILES, "max_us"):
+                self.note(placement, FLOOR, metric, figures[metric])
+            if rate := self.half_knees.get((placement.key, KAFKA)):
+                figures = self.floor_at(server, rate, self.timing.half_knee_s)
+                self.note(placement, FLOOR, "half_knee_p99_9_us", figures["p99_9_us"])
+            self.note(placement, FLOOR, "knee_per_s", self.floor_knee(server))
+
+    def floor_at(self, server, rate, seconds):
+        self.bench.noise.settle()
+        return self.bench.load(
+            "durable-load", "floor", server, "--rate", rate, "--connections", CONNECTIONS,
+            "--in-flight", IN_FLIGHT, "--seconds", seconds, "--warm-up-seconds", STEP_WARM_UP_S,
+        ).result()
+
+    def floor_knee(self, server):
+        """By bisection. Requests that it leaves unanswered count with their age."""
+        held, missed = self.timing.ladder_from, self.timing.ladder_to
+        while missed / held > KNEE_PRECISION:
+            rate = math.sqrt(held * missed)
+            if self.floor_at(server, rate, self.timing.step_s)["p99_us"] < KNEE_P99_MS * 1000:
+                held = rate
+            else:
+                missed = rate
+        return held
 
 
 class Session:
@@ -218,7 +211,7 @@ class Session:
         """What is measured, in this order; one that fails does not stop the next."""
         found = [self.fixed_rate, self.knee, self.half_knees, self.bulk]
         if self.placement.key == ONE_CORE and self.side != KAFKA_SYNC:
-            found += [self.end_to_end, self.many_partitions]
+            found.append(self.end_to_end)
         return found
 
     def run(self, kind, topic, *arguments, seconds, what):
@@ -267,7 +260,7 @@ class Session:
         report = self.at_rate(PRODUCE, self.peers.rate, self.timing.rate_s, "at a fixed rate")
         series = series_of(report, PRODUCE)
         latency = series["latency"]
-        for metric in ("p50_us", "p99_us", "p99_9_us"):
+        for metric in peers_rows.PERCENTILES:
             self.note(metric, latency[metric])
         self.note("reached_per_s", series["records_per_s"])
         self.peers.curves.append({
@@ -339,20 +332,3 @@ class Session:
         latency = series_of(report, END_TO_END)["latency"]
         self.note("end_to_end_p50_us", latency["p50_us"])
         self.note("end_to_end_p99_us", latency["p99_us"])
-
-    def many_partitions(self):
-        """Throughput of small records from many producers: one partition, then a thousand.
-
-        Once with one record a request, so that both have the same requests, and once with many in
-        flight: to one partition those share batches, spread over a thousand they cannot.
-        """
-        for topic, partitions, name in (("one", 1, "one"), ("many", MANY_PARTITIONS, "many")):
-            self.peers.create_topic(self.server, topic, partitions)
-            # Kafka answers before it has made all logs.
-            time.sleep(1)
-            for in_flight, suffix in ((1, ""), (IN_FLIGHT, "_batched")):
-                series = self.closed_loop(
-                    topic, SMALL_RECORD_BYTES, MANY_PRODUCERS, in_flight, self.timing.many_s, 1,
-                    f"{partitions} partitions, {in_flight} in flight",
-                )
-                self.note(f"{name}_partitions{suffix}_per_s", series["records_per_s"])

@@ -13,7 +13,7 @@ from kit.binary import ROOT, target_dir
 from kit.environments import PLOTS
 
 from . import kafka, peers, peers_report
-from .machine import CannotMeasure, check_descriptors, say
+from .machine import CannotMeasure, say
 
 HELP = """\
 Holds Highwater against Apache Kafka on this machine, under the same load.
@@ -59,7 +59,6 @@ def report_dir(options):
 def measure(bench, options):
     """All figures and what the report says about how they came about."""
     kafka.fetch()
-    check_descriptors(peers.DESCRIPTORS)
     timing = peers.QUICK if options.quick else peers.FULL
     if options.quick:
         bench.rounds = 1

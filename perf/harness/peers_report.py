@@ -8,7 +8,7 @@ from .peers_rows import ALL_CORES, HIGHWATER, KAFKA, KAFKA_SYNC, LABELS, ONE_COR
 from .report import number, spread
 
 HEAD = ["measured", "unit", "Highwater", "against", "other side", "ratio", "target", "met"]
-FLOOR_HEAD = ["measured", "unit", "Highwater", "floor", "ratio"]
+VERDICT = {None: "", True: "met", False: "MISSED"}
 MET = {None: "", True: "yes", False: "**no**"}
 
 METHOD = """\
@@ -41,7 +41,8 @@ METHOD = """\
 * **Start.** From starting the process, with a directory that holds two topics and was left in good
   order, to the first acknowledged record, tried every 2 ms over a plain socket.
 * **Floor.** `highwater-floor durable-server` writes the same bytes durably without being a broker.
-  It speaks no Kafka: `durable-load` drives it, open loop at the same rate.
+  It speaks no Kafka: `durable-load` drives it, open loop at the same rates; its knee is found by
+  bisection. A target against Kafka without sync is only shown where the floor misses it, too.
 """
 
 WHY = """\
@@ -93,7 +94,7 @@ def summary(data):
     for placement in (ONE_CORE, ALL_CORES):
         rows = rows_of(data, placement)
         if placement == ONE_CORE:
-            rows = rows + peers_rows.against_ourselves(data["figures"])
+            rows = rows + own_rows(data)
         met, judged = target_counts(rows)
         if judged == 0:
             continue
@@ -101,6 +102,11 @@ def summary(data):
         text = f"* With the {PLACEMENTS[placement]}, {met} of {judged} targets are met"
         lines.append(text + (f"; missed: {', '.join(missed)}." if missed else "."))
     return "\n".join(lines)
+
+
+def own_rows(data):
+    figures = data["figures"]
+    return peers_rows.against_ourselves(figures) + peers_rows.against_the_floor(figures)
 
 
 def rows_of(data, placement):
@@ -157,12 +163,8 @@ def own_section(data):
     found = []
     if rows:
         found = [
-            "## Many partitions, end to end",
-            "1,000 partitions against one: records of 100 bytes, 100 producers in a closed loop, "
-            "the broker on one core. With one record a request both have the same requests, and "
-            "that is judged; with 64 in flight, those to one partition share batches, and those "
-            "that go to a thousand in turn cannot. End to end, from due to consumed, against "
-            "produce alone at the same rate.",
+            "## End to end",
+            "From due to consumed, against produce alone at the same rate.",
             table(HEAD, [cells(row) for row in rows]),
         ]
     rows = [row for row in peers_rows.against_the_floor(data["figures"]) if row.value is not None]
@@ -171,9 +173,11 @@ def own_section(data):
             "## The floor",
             "The raw durable server at the same rate in the same rounds: what the disk and the "
             "kernel take without a broker. One is the floor.",
-            table(FLOOR_HEAD, [[row.what, row.unit, spread(row.left), spread(row.right),
-                                number(row.value)] for row in rows]),
+            table(HEAD, [cells(row) for row in rows]),
         ]
+    if stall_us := peers_rows.disk_stall_us(data["figures"]):
+        found.append(f"**This disk stalls:** one in a thousand of the floor's own writes took "
+                     f"{stall_us / 1000:.1f} ms or more. Every durable tail here has that in it.")
     return found
 
 
@@ -253,11 +257,11 @@ def plain_summary(data):
             if row.value is not None:
                 lines.append(f"{placement:10} {row.key:24} {row.bound or '':9}"
                              f"{number(row.value):>8}  {row.target:7} "
-                             f"{'met' if row.met else 'MISSED'}")
-    for row in peers_rows.against_ourselves(data["figures"]):
+                             f"{VERDICT[row.met]}")
+    for row in own_rows(data):
         if row.met is not None:
             lines.append(f"{ONE_CORE:10} {row.key:24} {'':9}{number(row.value):>8}"
-                         f"  {row.target:7} {'met' if row.met else 'MISSED'}")
+                         f"  {row.target:7} {VERDICT[row.met]}")
     lines += ["", data["noise"]]
     lines += [f"NOT MEASURED {where}: {reason}" for where, reason in data["failures"]]
     return "\n".join(lines)

@@ -41,10 +41,11 @@ COMPARISONS = [
     Comparison("knee", "highest rate with p99 < 5 ms", "/s", 1, "knee_per_s", KAFKA, LARGER, 3),
     Comparison("knee_sync", "highest rate with p99 < 5 ms", "/s", 1, "knee_per_s", KAFKA_SYNC,
                LARGER, 3),
+    # `perf/run floor` judges these two, against the floor.
     Comparison("produce_bytes_per_cpu", "produced per CPU second of the broker", *MEGABYTES,
-               "produce_bytes_per_cpu_s", KAFKA, LARGER, 4),
+               "produce_bytes_per_cpu_s", KAFKA, LARGER, None),
     Comparison("consume_bytes_per_cpu", "consumed per CPU second of the broker", *MEGABYTES,
-               "consume_bytes_per_cpu_s", KAFKA, LARGER, 3),
+               "consume_bytes_per_cpu_s", KAFKA, LARGER, None),
     Comparison("memory", "resident memory after the load", *MEBIBYTES, "resident_bytes", KAFKA,
                SMALLER, 4),
     Comparison("start", "process start to first acknowledged record", "ms", 1e-3, "start_s", KAFKA,
@@ -69,8 +70,13 @@ CONTEXT = [
 ]
 KEYS = [comparison.key for comparison in COMPARISONS]
 # Highwater against itself.
-PARTITIONS_KEY, PARTITIONS_MIN = "many_partitions", 0.60
 END_TO_END_KEY, END_TO_END_MAX = "end_to_end", 2.0
+# Against the floor: what each is called, and how many times the floor's it may be.
+PERCENTILES = {
+    "p50_us": ("p50", 1.3), "p90_us": ("p90", 1.5), "p99_us": ("p99", 2), "p99_9_us": ("p99.9", 2),
+}
+FLOOR_KNEE_MIN = 0.85
+STALL_OVER_MEDIAN = 10
 
 
 @dataclass
@@ -119,7 +125,12 @@ def compare(comparison, sides, bounded=frozenset()):
         row.bound = "at least"
     if (HIGHWATER, comparison.metric) in bounded:
         row.bound = "at most"
-    if comparison.target is not None:
+    if comparison.target is None:
+        return row
+    of_floor = ratio(sides.get(FLOOR, {}).get(comparison.metric, []), right, comparison.better)
+    if comparison.peer == KAFKA and of_floor is not None and of_floor < comparison.target:
+        row.target = f"none: the floor has {of_floor:.2f}"
+    else:
         row.target = f">= {comparison.target:g}"
         row.met = judged(value, row.bound, comparison.target)
     return row
@@ -146,20 +157,8 @@ def context(figures, placement):
 
 
 def against_ourselves(figures):
-    """Many partitions against one, and end to end against produce, for each side that has it."""
+    """End to end against produce, for each side that has it."""
     rows = []
-    for suffix, how in (("", "one record a request"), ("_batched", "64 in flight")):
-        for side in (HIGHWATER, KAFKA):
-            found = figures.get(ONE_CORE, {}).get(side, {})
-            one = found.get(f"one_partitions{suffix}_per_s", [])
-            many = found.get(f"many_partitions{suffix}_per_s", [])
-            key = PARTITIONS_KEY + suffix if side == HIGHWATER else ""
-            row = Row(key, f"{LABELS[side]}: 1,000 partitions, {how}", "records/s", many, one,
-                      "one partition", ratio(many, one, LARGER))
-            if key == PARTITIONS_KEY:
-                row.target = f">= {PARTITIONS_MIN:g}"
-                row.met = None if row.value is None else row.value >= PARTITIONS_MIN
-            rows.append(row)
     for side in (HIGHWATER, KAFKA):
         found = figures.get(ONE_CORE, {}).get(side, {})
         ends, produce = found.get("end_to_end_p99_us", []), found.get("p99_us", [])
@@ -175,15 +174,30 @@ def against_ourselves(figures):
 
 
 def against_the_floor(figures):
-    """Highwater over the raw server at the same rate; smaller is better here, one is the floor."""
+    """Highwater over the raw server: its times at the same rate, and its knee."""
     sides = figures.get(ONE_CORE, {})
+
+    def row_of(key, what, unit, metric):
+        ours, floor = (sides.get(side, {}).get(metric, []) for side in (HIGHWATER, FLOOR))
+        return Row(key, what, unit, ours, floor, LABELS[FLOOR], ratio(ours, floor, LARGER))
+
     rows = []
-    for metric, name in (("p50_us", "p50"), ("p99_us", "p99"), ("p99_9_us", "p99.9")):
-        ours = sides.get(HIGHWATER, {}).get(metric, [])
-        floor = sides.get(FLOOR, {}).get(metric, [])
-        rows.append(Row(f"floor_{name.replace('.', '')}", f"produce at a fixed rate, {name}", "us",
-                        ours, floor, LABELS[FLOOR], ratio(ours, floor, LARGER)))
-    return rows
+    for metric, (name, limit) in PERCENTILES.items():
+        key = f"floor_{name.replace('.', '')}"
+        row = row_of(key, f"produce at a fixed rate, {name}", "us", metric)
+        row.target, row.met = f"<= {limit:g}", None if row.value is None else row.value <= limit
+        rows.append(row)
+    knee = row_of("floor_knee", "highest rate with p99 < 5 ms", "/s", "knee_per_s")
+    knee.target, knee.met = f">= {FLOOR_KNEE_MIN:g}", judged(knee.value, "", FLOOR_KNEE_MIN)
+    return [*rows, knee]
+
+
+def disk_stall_us(figures):
+    """The floor's p99.9, where that is so far beyond its median that the disk must have stalled."""
+    floor = figures.get(ONE_CORE, {}).get(FLOOR, {})
+    tail = floor.get("p99_9_us", [])
+    stalls = (ratio(tail, floor.get("p50_us", []), LARGER) or 0) >= STALL_OVER_MEDIAN
+    return statistics.median(tail) if stalls else None
 
 
 def as_object(figures, bounded):

@@ -17,7 +17,6 @@ def figures(**changes):
             "half_sync_knee_p99_9_us": [300.0], "knee_per_s": [3000.0],
             "produce_bytes_per_cpu_s": [4e9], "consume_bytes_per_cpu_s": [3e9],
             "resident_bytes": [100 << 20], "start_s": [0.1], "end_to_end_p99_us": [400.0],
-            "one_partitions_per_s": [1000.0], "many_partitions_per_s": [600.0],
         },
         KAFKA: {
             "p99_us": [400.0], "half_knee_p99_9_us": [900.0], "knee_per_s": [1000.0],
@@ -31,7 +30,7 @@ def figures(**changes):
     }
     for path, value in changes.items():
         side, metric = path.split("__")
-        found[side][metric] = value
+        found.setdefault(side, {})[metric] = value
     return {ONE_CORE: found}
 
 
@@ -67,7 +66,8 @@ class RowsTest(unittest.TestCase):
         return {row.key: row for row in peers_rows.comparisons(figures(**changes), ONE_CORE)}
 
     def test_targets_are_inclusive(self):
-        self.assertEqual([row.key for row in self.rows().values() if not row.met], [])
+        missed = [row.key for row in self.rows().values() if row.target and not row.met]
+        self.assertEqual(missed, [])
 
     def test_each_key_is_judged_by_its_own_figures(self):
         for comparison in peers_rows.COMPARISONS:
@@ -87,19 +87,30 @@ class RowsTest(unittest.TestCase):
             row = next(row for row in rows if row.key == "knee")
             self.assertEqual((row.bound, row.met), (bound, met))
 
+    def test_what_the_floor_cannot_reach_of_a_kafka_without_sync_is_only_shown(self):
+        rows = self.rows(highwater__p99_us=[900.0], floor__p99_us=[800.0])
+        self.assertEqual((rows["nosync_p99"].met, rows["sync_p99"].met), (None, False))
+        rows = self.rows(highwater__p99_us=[900.0], floor__p99_us=[200.0])
+        self.assertIs(rows["nosync_p99"].met, False)
+
+    def test_tails_and_knee_are_judged_against_the_floor_and_stalls_are_named(self):
+        found = figures(floor__p50_us=[80.0], floor__p99_us=[99.0], floor__knee_per_s=[3500.0])
+        met = [row.met for row in peers_rows.against_the_floor(found)]
+        self.assertEqual(met, [True, None, False, None, True])
+        for tail_us, stall_us in ((799.0, None), (800.0, 800.0)):
+            found[ONE_CORE]["floor"]["p99_9_us"] = [tail_us]
+            self.assertEqual(peers_rows.disk_stall_us(found), stall_us)
+
     def test_what_was_not_measured_is_not_judged(self):
         row = self.rows(kafka__start_s=[])["start"]
         self.assertIsNone(row.value)
         self.assertIsNone(row.met)
 
-    def test_against_ourselves_smaller_shares_and_longer_ways_are_missed(self):
+    def test_against_ourselves_longer_ways_are_missed(self):
         found = {row.key: row for row in peers_rows.against_ourselves(figures()) if row.key}
-        self.assertTrue(found["many_partitions"].met)
         self.assertTrue(found["end_to_end"].met)
-        slow = figures(highwater__many_partitions_per_s=[599.0],
-                       highwater__end_to_end_p99_us=[401.0])
+        slow = figures(highwater__end_to_end_p99_us=[401.0])
         found = {row.key: row for row in peers_rows.against_ourselves(slow) if row.key}
-        self.assertFalse(found["many_partitions"].met)
         self.assertFalse(found["end_to_end"].met)
 
 

@@ -46,10 +46,11 @@ impl Latencies {
             .map_err(io::Error::other)
     }
 
-    /// `p50_us`, `p99_us`, `p99_9_us`, `p99_99_us`, `max_us`, `count` into `object`.
+    /// `p50_us`, `p90_us`, `p99_us`, `p99_9_us`, `p99_99_us`, `max_us`, `count` into `object`.
     pub fn describe(&self, object: &mut Map<String, Value>) {
         let quantiles = [
             ("p50_us", 0.50),
+            ("p90_us", 0.90),
             ("p99_us", 0.99),
             ("p99_9_us", 0.999),
             ("p99_99_us", 0.9999),
