@@ -83,6 +83,7 @@ class Directory:
         self.superblock = None
         self.blocks = {}  # core -> {(generation, index): (header, marks, bytes)}
         self.marks = {}  # (topic id, partition) -> Marks
+        self.journalled = {}  # (topic id, partition, base offset) -> [(position, bytes)]
         self.segments = {}  # directory of a partition -> [Segment]
         self.topics = {}  # topic id -> its name and how many partitions it has, by the metadata log
         self.checkpoints = []
@@ -127,7 +128,8 @@ class Directory:
         if kind is None:
             raise Difference(f"{path}: the document has no such path")
         self.files[kind] = self.files.get(kind, 0) + 1
-        content = Content(self.document, (self.root / path).read_bytes(), path)
+        data = (self.root / path).read_bytes()
+        content = Content(self.document, self.replayed(data) if kind == "segment" else data, path)
         getattr(self, f"read_{kind.replace(' ', '_')}")(content, parts)
         self.fields[path] = content.finish()
 
@@ -181,6 +183,42 @@ class Directory:
             known = blocks.setdefault(key, (header, marks, content.data[start : start + BLOCK]))
             same = known[2] == content.data[start : start + BLOCK]
             content.check(same, start, "the other copy of this block says something else")
+
+    def read_journal(self, content, parts):
+        """Its name comes before those of the segments."""
+        content.check(not self.is_clean, 0, "a journal after a clean stop")
+        core, run, entries = int(parts["core"]), self.superblock["served_run"], []
+        ledger = [header for header, _, _ in self.blocks[core].values() if header["run"] == run]
+        released = max(header["journal_released"] for header in ledger)
+        for start in range(0, len(content.data), BLOCK):
+            if content.data[start : start + BLOCK] == BLANK:
+                content.note(start, start + BLOCK, "unused")
+                continue
+            header, at = content.read("journal block header", start, start + BLOCK)
+            place = header["core"], header["run"], header["sequence"] * BLOCK % len(content.data)
+            content.check(place == (core, run, start), start, f"a block of {place}")
+            released = max(released, header["released"])
+            while at < start + header["filled"]:
+                entry, begins = content.read("journal entry header", at)
+                at = begins + entry["length"]
+                content.note(begins, at, "batches")
+                entries.append((header["sequence"], entry, content.data[begins:at]))
+            content.zeros(at, start + BLOCK, "unused")
+        for sequence, entry, data in entries:
+            if sequence >= released:
+                segment = entry["topic_id"], entry["partition"], entry["base_offset"]
+                self.journalled.setdefault(segment, []).append((entry["position"], data))
+
+    def replayed(self, data):
+        """A segment with what the journals have for it."""
+        if not self.journalled or not any(data[:BLOCK]):
+            return data
+        header, _ = Content(self.document, data, "a segment").read("segment header", 0, BLOCK)
+        segment = header["topic_id"], header["partition"], header["base_offset"]
+        data = bytearray(data)
+        for position, some in self.journalled.get(segment, []):
+            data[position : position + len(some)] = some
+        return bytes(data)
 
     def read_marks(self):
         """Each core's newest generation with a whole snapshot; of a partition, who is furthest."""

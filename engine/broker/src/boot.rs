@@ -1,5 +1,5 @@
 //! From what lies on a disk to a shard: [`recover_shard`]. Whoever calls it has locked the directory,
-//! read its superblock and the marks ledgers, and knows the time and the run.
+//! read its superblock and the marks ledgers, replayed the journals, and knows the time and the run.
 //!
 //! Core 0 recovers the metadata log, passes its records on to the other cores and puts aside what no
 //! topic has; every core recovers its own partitions.
@@ -276,7 +276,7 @@ fn logged_metadata(store: &Store, log: LogId, records: Vec<MetadataRecord>) -> L
     let first = store.log_start(log);
     let committed = match mutant("B18") {
         true => store.log_end(log),
-        false => store.committed_end(log).min(store.durable_end(log)),
+        false => store.committed_durable_end(log),
     };
     LoggedMetadata {
         first: first.0 as u64,
@@ -404,6 +404,10 @@ impl BootFacts<'_> {
             ledger_lag_ms: config.ledger_lag_ms,
             ledger_lag_bytes: config.ledger_lag_bytes,
             barriers_in_flight_max: config.barriers_in_flight_max,
+            large_write_bytes: config.large_write_bytes,
+            journal_bytes: config.journal_bytes,
+            journal_logs_min: config.journal_logs_min,
+            journal_settle_ms: config.journal_settle_ms,
             zero_ahead_bytes: config.zero_ahead_bytes,
             first_segment_bytes: config.first_segment_bytes,
             producer_id_expiration_ms: config.producer_id_expiration_ms,

@@ -12,6 +12,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use highwater_base::Now;
 use highwater_meta::Topic;
 use highwater_ops::figures::{
     ClientSoftware, ClosedConnections, ConnectionFigures, CoreFigures, PartitionFigures,
@@ -87,9 +88,9 @@ fn closed_connections(counted: &CoreCounts) -> Vec<ClosedConnections> {
 
 impl Shard {
     /// Answers a question of the operations thread.
-    pub(crate) fn answer_ops(&mut self, gauges: &CoreGauges, open: OpenQuestion) {
+    pub(crate) fn answer_ops(&mut self, now: Now, gauges: &CoreGauges, open: OpenQuestion) {
         let answer = match &open.question {
-            Question::Core => Answer::Core(Box::new(self.core_figures(gauges))),
+            Question::Core => Answer::Core(Box::new(self.core_figures(now, gauges))),
             Question::Topics {
                 from,
                 topics_max,
@@ -128,11 +129,13 @@ impl Shard {
         open.answer(answer);
     }
 
-    fn core_figures(&mut self, gauges: &CoreGauges) -> CoreFigures {
+    fn core_figures(&mut self, now: Now, gauges: &CoreGauges) -> CoreFigures {
         let connections = || self.core.connections.iter().map(|(_, one)| one);
         let in_flight = connections().map(Connection::requests_in_flight);
         let sessions = connections().filter(|one| one.session.is_some()).count();
         let total = self.core.meters.total;
+        let journal = self.core.store.journal_figures();
+        let since_ns = journal.unsettled_since_ns.unwrap_or(now.monotonic_ns);
         let space = self.core.node.volume.read();
         let member = self.member.as_ref();
         let repaired = member.map(|member| member.replicator.repaired());
@@ -159,6 +162,9 @@ impl Shard {
             fetch_sessions: sessions as u64,
             allocations: gauges.counted.allocations,
             partitions: self.core.counters.partitions,
+            journalled_bytes: journal.journalled_bytes,
+            unsettled_bytes: journal.unsettled_bytes,
+            oldest_unsettled_ms: now.monotonic_ns.saturating_sub(since_ns) / 1_000_000,
             barriers_in_flight: self.core.store.groups_in_flight() as u64,
             topics_of_node: self.core.image.topic_count() as u64,
             partitions_of_node: self.core.image.partition_count() as u64,

@@ -225,7 +225,7 @@ impl Service for Shard {
         let Message::Ops(question) = message else {
             unreachable!("only questions come from outside, not {message:?}");
         };
-        self.answer_ops(gauges, question);
+        self.answer_ops(now, gauges, question);
     }
 
     fn on_bad_range(&mut self, now: Now, file: FileId, position: u64, out: &mut Outbox<Message>) {

@@ -1,4 +1,5 @@
-//! From a data directory to running shards: lock, superblock, ledgers, then the cores in parallel.
+//! From a data directory to running shards: lock, superblock, ledgers, journals, then the cores in
+//! parallel.
 //!
 //! Order matters. The directory is locked first and the addresses are taken, so that what most
 //! often keeps a node from starting costs nothing; the superblock names the directory's node and
@@ -22,6 +23,7 @@ use highwater_port::ConnectionClass;
 use highwater_reactor::{
     Deal, DirectIo, DiskProbe, HeldAddresses, Idle, ListenerConfig, OsBootDisk, ReactorConfig,
 };
+use highwater_store::journal::{self, Replayed};
 use highwater_store::{Barrier, LedgerImage, Superblock};
 
 use crate::{barrier, configuration, logging, spares};
@@ -116,6 +118,7 @@ impl ShardFactory {
     ) -> Result<ShardFactory, BootError> {
         let mut ledgers = LedgerImage::read_of(boot, superblock.runs()).map_err(BootError::of)?;
         describe_ledgers(&ledgers, &superblock);
+        describe_replay(&journal::replay(boot, &ledgers).map_err(BootError::of)?);
         let clean = superblock.clean_shutdown;
         let has_served = superblock.served_run > 0;
         let newest_run = ledgers.newest_run();
@@ -125,7 +128,8 @@ impl ShardFactory {
         ledgers.begin_run(run);
         let cluster = membership.map(|membership| {
             Ok(ClusterStart {
-                state: recover_state(boot, &superblock, &membership.founders).map_err(BootError)?,
+                state: recover_state(boot, &mut superblock, &membership.founders)
+                    .map_err(BootError)?,
                 founders: membership.founders,
                 address: membership.address,
                 ready_line: membership.ready_line,
@@ -217,6 +221,30 @@ impl ShardFactory {
             "recovered"
         );
         Ok(shard)
+    }
+}
+
+fn describe_replay(replayed: &Replayed) {
+    if replayed.segments > 0 {
+        tracing::info!(
+            segments = replayed.segments,
+            bytes = replayed.bytes,
+            "replayed the journal"
+        );
+    }
+    for path in &replayed.mended {
+        tracing::warn!(
+            path,
+            "a segment was damaged where the journal still had its bytes; it is mended"
+        );
+    }
+    for (path, blocks) in &replayed.damaged {
+        tracing::error!(
+            path,
+            blocks,
+            "blocks of the journal are damaged: what only they had is lost on this disk. Its partitions \
+             tell of holes, but for records of the last ledger_lag_ms, which are cut as a torn tail"
+        );
     }
 }
 

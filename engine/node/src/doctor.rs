@@ -215,6 +215,20 @@ fn check_barrier(probe: &DiskProbe) -> Check {
     }
 }
 
+fn check_journal(data_dir: &Path) -> Check {
+    let files = std::fs::read_dir(data_dir.join(highwater_store::journal::DIRECTORY));
+    match files.map_or(0, Iterator::count) {
+        0 => ok("journal", "none: the segments hold every record"),
+        cores => ok(
+            "journal",
+            format!(
+                "in use by {cores} of the cores: stop the node cleanly before you copy single partitions \
+                 or go back to an older version"
+            ),
+        ),
+    }
+}
+
 fn check_disk(data_dir: &Path) -> Vec<Check> {
     let mut existing = data_dir;
     while !existing.exists() {
@@ -239,6 +253,7 @@ fn check_disk(data_dir: &Path) -> Vec<Check> {
         check_flushes(&probe),
         check_barrier(&probe),
     ];
+    checks.push(check_journal(data_dir));
     if probe.device.rotational {
         checks.push(advice("disk kind", "rotating", "use a solid-state drive"));
     }

@@ -231,6 +231,24 @@ fn times_per_core(
     }
 }
 
+fn expose_journals(cores: &[CoreFigures], text: &mut Exposition) {
+    per_core(cores, text, metric::JOURNALLED, |core| {
+        core.journalled_bytes
+    });
+    per_core(cores, text, metric::SETTLED, |core| {
+        core.journalled_bytes - core.unsettled_bytes
+    });
+    per_core(cores, text, metric::UNSETTLED, |core| core.unsettled_bytes);
+    text.family(metric::UNSETTLED_AGE);
+    for figures in cores {
+        let core = figures.core.to_string();
+        text.sample(
+            &[("core", &core)],
+            figures.oldest_unsettled_ms as f64 / 1000.0,
+        );
+    }
+}
+
 fn expose_times(cores: &[CoreFigures], text: &mut Exposition) {
     per_core(cores, text, metric::IN_FLIGHT, |core| {
         core.requests_in_flight
@@ -286,6 +304,7 @@ fn expose_queues(cores: &[CoreFigures], text: &mut Exposition) {
     per_core(cores, text, metric::BARRIERS, |core| {
         core.barriers_in_flight
     });
+    expose_journals(cores, text);
     per_core(cores, text, metric::RECORDS_IN, |core| core.records_in);
     per_core(cores, text, metric::BYTES_IN, |core| core.bytes_in);
     per_core(cores, text, metric::RECORDS_OUT, |core| core.records_out);

@@ -52,6 +52,7 @@ counts! {
     kills: "kills",
     power_losses: "power losses",
     interrupted_starts: "interrupted starts",
+    replayed_bytes: "bytes replayed",
     clean_stops: "clean stops",
     failed_writes: "failed writes",
     gave_up: "gave up",

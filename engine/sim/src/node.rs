@@ -15,7 +15,7 @@ use highwater_port::VolumeGauge;
 use highwater_sim_disk::fate::Fate;
 use highwater_sim_disk::{Device as Cache, SimDisk};
 use highwater_sim_machines::queue::Queue;
-use highwater_store::{Barrier, LedgerImage, Superblock, forget_former_process};
+use highwater_store::{Barrier, LedgerImage, Superblock, forget_former_process, journal};
 
 use crate::core::Core;
 use crate::durable;
@@ -49,11 +49,13 @@ pub struct Node {
     pub start_steps: usize,
     /// Durable bytes were changed behind its back.
     pub is_damaged: bool,
+    /// What its starts have found in journals.
+    pub replayed_bytes: u64,
 }
 
 /// A configuration with so little memory and such small segments that everything wraps around soon.
-fn config(offsets_topic_partitions: u64) -> NodeConfig {
-    let offsets_topic_partitions = offsets_topic_partitions.to_string();
+fn config(prng: &mut Prng) -> NodeConfig {
+    let offsets_topic_partitions = (1 + prng.below(4)).to_string();
     let sets = [
         ("tail_cache_mb", "16"),
         ("first_segment_bytes", "65536"),
@@ -64,7 +66,19 @@ fn config(offsets_topic_partitions: u64) -> NodeConfig {
         ("group_initial_rebalance_delay_ms", "20"),
     ];
     let sets = sets.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    NodeConfig::load(None, [], &sets).expect("the settings are valid")
+    let config = NodeConfig::load(None, [], &sets).expect("the settings are valid");
+    with_any_write_path(config, prng)
+}
+
+/// No journal, a tiny one or one that lasts; for every append or for those of many logs.
+pub(crate) fn with_any_write_path(config: NodeConfig, prng: &mut Prng) -> NodeConfig {
+    NodeConfig {
+        journal_bytes: [0, 32 << 10, 64 << 10, 256 << 10][prng.below(4) as usize],
+        journal_logs_min: [1, 1, 2, 3][prng.below(4) as usize],
+        journal_settle_ms: [5, 200, 10_000][prng.below(3) as usize],
+        large_write_bytes: 8 << 10,
+        ..config
+    }
 }
 
 impl Node {
@@ -82,7 +96,7 @@ impl Node {
         Node {
             identity: NodeIdentity {
                 cluster_id: CLUSTER,
-                config: Arc::new(config(1 + prng.below(4))),
+                config: Arc::new(config(prng)),
                 advertised: ("broker".to_owned(), 9092),
                 cores: 1,
                 volume: VolumeGauge::default(),
@@ -92,6 +106,7 @@ impl Node {
             process: None,
             start_steps: 0,
             is_damaged: false,
+            replayed_bytes: 0,
         }
     }
 
@@ -132,6 +147,7 @@ impl Node {
         let mut superblock = Superblock::open(disk)?;
         let mut ledgers = LedgerImage::read_of(disk, superblock.runs())?;
         assert!(ledgers.is_readable(), "no ledger was damaged");
+        self.replayed_bytes += journal::replay(disk, &ledgers)?.bytes;
         if !self.is_damaged {
             durable::protect(disk, &ledgers);
         }

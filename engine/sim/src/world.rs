@@ -100,6 +100,7 @@ pub fn run(plan: &Plan) -> Report {
     world.add_client(Some(Client::new(None, reader, prng)));
     world.run_for_settling(|world| world.unfinished().is_empty());
     let totals = world.scene.oracle.records.verify(&promised);
+    world.scene.counts.replayed_bytes = world.node.replayed_bytes;
     world.scene.counts.expired_records += totals.expired as u64;
     world.survive_rot(plan.seed);
     Report {

@@ -1,7 +1,7 @@
 //! Who may keep memory: the buffers of all logs come from one bounded pool, and when it is
 //! exhausted older buffers are taken back, oldest first, then the append windows of logs that rest.
 //!
-//! Only bytes that are durable leave. A reader that still sends from a buffer keeps it: such memory
+//! Only bytes that are settled leave. A reader that still sends from a buffer keeps it: such memory
 //! is borrowed, and borrowed memory is bounded too, so that slow consumers cannot take the cache away from
 //! producers; beyond the bound reads are answered from the file. Other replicas may borrow more than
 //! consumers: what they wait for is not in the file yet.
@@ -166,8 +166,8 @@ impl Buffers {
             if state.tail.buffers.len() < 2 {
                 continue;
             }
-            let durable = state.ends.durable().offset;
-            if let Some(buffer) = state.tail.remove_oldest_free(durable) {
+            let settled = state.ends.settled().offset;
+            if let Some(buffer) = state.tail.remove_oldest_free(settled) {
                 self.pool.give_back(buffer);
                 return true;
             }
@@ -218,6 +218,7 @@ impl Store {
                 || self.buffers.evict_cached(&mut self.logs)
                 || self.buffers.evict_window(&mut self.logs);
             if !freed {
+                self.settle_all_soon();
                 return None;
             }
         }
@@ -231,6 +232,8 @@ impl Store {
     ) -> Result<Rc<AlignedBuffer>, AppendError> {
         let windows = self.buffers.windows.len() + 1;
         let share = self.buffers.bytes_max / (WINDOW_SHARES * windows);
+        // The pool rounds up.
+        let share = 1 << share.max(1).ilog2();
         let wanted = wanted.min(share).max(needed);
         let window = self.take_buffer(wanted);
         window

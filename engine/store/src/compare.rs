@@ -89,6 +89,9 @@ fn extended(digest: Digest, header: BatchHeader) -> Digest {
 impl Store {
     /// Another replica has this. [`StoreEvent::Differs`] follows if this one has something else.
     pub fn compare(&mut self, now: Now, log: LogId, theirs: Digest) {
+        if self.logs[log].ends.settled().offset < theirs.to {
+            self.settle_soon(log);
+        }
         let comparisons = &mut self.comparisons;
         if comparisons.waiting.len() >= WAITING_MAX || theirs.from >= theirs.to {
             comparisons.done.skipped += 1;

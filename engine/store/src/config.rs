@@ -29,6 +29,15 @@ pub struct StoreConfig {
     pub ledger_lag_bytes: u64,
     /// Groups of writes under way at once.
     pub barriers_in_flight_max: usize,
+    /// Writes of this size follow each other without waiting, and nothing is zeroed for them. Two blocks or
+    /// more.
+    pub large_write_bytes: usize,
+    /// Size of the journal; 0 for none.
+    pub journal_bytes: u64,
+    /// With fewer busy logs appends go straight into their segments.
+    pub journal_logs_min: usize,
+    /// How long something stays in the journal before it is settled, at most.
+    pub journal_settle_ms: u64,
     /// How far ahead of the appends blocks are zeroed.
     pub zero_ahead_bytes: u64,
     /// Size of a partition's first segment; each next one is four times as large.
@@ -48,6 +57,10 @@ impl Default for StoreConfig {
             ledger_lag_ms: 10,
             ledger_lag_bytes: 1 << 20,
             barriers_in_flight_max: 2,
+            large_write_bytes: 128 << 10,
+            journal_bytes: 64 << 20,
+            journal_logs_min: 3,
+            journal_settle_ms: 10_000,
             zero_ahead_bytes: 8 << 20,
             first_segment_bytes: 128 << 10,
             producer_id_expiration_ms: 24 * 3600 * 1000,

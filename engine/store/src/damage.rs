@@ -9,13 +9,14 @@
 //! Where the log goes on is decided by the evidence that recovery asks for (`resume`), with the end of
 //! what was read as the landmark: a boundary that the index knows.
 
-use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError, DiskOperation};
+use highwater_base::disk::{DiskError, DiskOperation};
 use highwater_base::mutants::mutant;
 use highwater_base::{Offset, Timestamp};
 
 use crate::batch_scan::BatchScan;
 use crate::index::IndexEntry;
 use crate::log::{Hole, Log, LogId};
+use crate::read_only::{REFUSED, ReadOnly, View};
 use crate::resume::{Damage, Resumption, resume};
 use crate::segment::{HEADER_BLOCK_BYTES, Segment, SegmentHeaderError, segment_path};
 use crate::store::{Store, StoreEvent};
@@ -91,18 +92,20 @@ impl Store {
             let path = segment_path(&directory, stretch.segment_base, stretch.epoch, "index");
             self.request_in_background(log, DiskOperation::Remove { path });
         }
+        // A repair will need that.
+        self.leaves_journal(log);
     }
 
     /// The file holds another segment than its name says: nothing in it is of this log's place.
     pub(crate) fn foreign_segment(&mut self, stretch: &Stretch) {
         let log = stretch.log;
         let state = &mut self.logs[log];
-        let durable = state.ends.durable();
+        let settled = state.ends.settled();
         let segment = state.segments.at_base(stretch.segment_base);
         let segment = segment.expect("the log still has it");
         segment.unchecked = Default::default();
-        let resumes = match segment.base_offset == durable.segment_base {
-            true => (durable.position, durable.offset),
+        let resumes = match segment.base_offset == settled.segment_base {
+            true => (settled.position, settled.offset),
             false => (segment.end_position, segment.next_offset),
         };
         let found = Found {
@@ -175,7 +178,7 @@ impl Log {
             index: Some(&segment.index),
             boundaries: &[],
         };
-        let read = InMemory { bytes, start };
+        let read = ReadOnly(InMemory { bytes, start });
         let mut batches = BatchScan::new("", stretch.to.0);
         let resumed = resume(&mut batches, &read, &damage);
         match resumed.map(Resumption::batch) {
@@ -206,43 +209,13 @@ struct InMemory<'a> {
     start: u64,
 }
 
-const NOT_THERE: DiskError = DiskError::Denied(13);
-
-impl BootDisk for InMemory<'_> {
+impl View for InMemory<'_> {
     fn read(&self, _path: &str, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
-        let from = offset.checked_sub(self.start).ok_or(NOT_THERE)?;
+        let from = offset.checked_sub(self.start).ok_or(REFUSED)?;
         let rest = self.bytes.get(from as usize..).unwrap_or_default();
         let len = rest.len().min(into.len());
         into[..len].copy_from_slice(&rest[..len]);
         Ok(len)
-    }
-
-    fn list(&self, _path: &str) -> Result<Vec<DirectoryEntry>, DiskError> {
-        Err(NOT_THERE)
-    }
-
-    fn write(&mut self, _path: &str, _offset: u64, _bytes: &[u8]) -> Result<(), DiskError> {
-        Err(NOT_THERE)
-    }
-
-    fn create_zeroed(&mut self, _path: &str, _size_bytes: u64) -> Result<(), DiskError> {
-        Err(NOT_THERE)
-    }
-
-    fn write_whole(&mut self, _path: &str, _bytes: &[u8]) -> Result<(), DiskError> {
-        Err(NOT_THERE)
-    }
-
-    fn truncate(&mut self, _path: &str, _size_bytes: u64) -> Result<(), DiskError> {
-        Err(NOT_THERE)
-    }
-
-    fn rename(&mut self, _from: &str, _to: &str) -> Result<(), DiskError> {
-        Err(NOT_THERE)
-    }
-
-    fn remove(&mut self, _path: &str) -> Result<(), DiskError> {
-        Err(NOT_THERE)
     }
 }
 

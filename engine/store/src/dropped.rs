@@ -8,6 +8,8 @@
 //! with the operations under way. Where that fails the host is told, and it is tried again: a full
 //! disk has no room for a directory in quarantine.
 //!
+//! A log that has something in the journal is settled first, so that its directory has all its records.
+//!
 //! A partition of a cluster may come back. Its marks are gone from the disk before its directory is:
 //! otherwise a new log in its place would lack what the former one had.
 
@@ -57,6 +59,8 @@ struct Dropping {
 /// What is left of dropped partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Dropped {
+    /// Logs that have yet to leave the journal, and where their directories go then.
+    leaving: Vec<(LogId, Option<String>)>,
     dropping: Vec<Dropping>,
     /// Ids of dropped logs that queues or disk operations may still name.
     retired: Vec<LogId>,
@@ -102,7 +106,9 @@ impl Store {
     pub fn is_clearing(&self, directory: &str) -> bool {
         let dropping = self.dropped.dropping.iter();
         let mut directories = dropping.map(|dropping| &dropping.directory);
+        let mut leaving = self.dropped.leaving.iter();
         directories.any(|it| it == directory)
+            || leaving.any(|(log, _)| self.logs[*log].directory() == directory)
             || self.dropped.moving.values().any(|it| it.path == directory)
     }
 
@@ -189,6 +195,30 @@ impl Store {
     }
 
     fn drop_log(&mut self, log: LogId, aside: Option<String>) {
+        if self.leaves_journal(log) {
+            return self.forget_log(log, aside);
+        }
+        self.logs[log].is_leaving = true;
+        self.dropped.leaving.push((log, aside));
+    }
+
+    /// Keeps from the host what happens to logs that it has dropped, and forgets those that have left the
+    /// journal.
+    pub(crate) fn step_leaving(&mut self) {
+        if self.dropped.leaving.is_empty() {
+            return;
+        }
+        let logs = &self.logs;
+        let is_leaving = |log: LogId| logs.is_live(log) && logs[log].is_leaving;
+        self.outbox
+            .events
+            .retain(|event| !event.subject().is_some_and(is_leaving));
+        for (log, aside) in std::mem::take(&mut self.dropped.leaving) {
+            self.drop_log(log, aside);
+        }
+    }
+
+    fn forget_log(&mut self, log: LogId, aside: Option<String>) {
         let mut state = self.logs.remove(log);
         self.housekeeping.forget(log, &state);
         self.ledger.record(Mark::Dropped { key: state.key });
@@ -235,6 +265,7 @@ impl Store {
         let logs = &self.logs;
         let is_live = |log: &LogId| logs.is_live(*log);
         self.buffers.retain_logs(is_live);
+        self.journal.retain(is_live);
         self.zeroing.retain(is_live);
         self.full_disk.retain(is_live);
         self.awaited_marks.retain(is_live);
@@ -260,7 +291,8 @@ impl Store {
     /// after that, and its id may be another one's by then.
     #[must_use]
     pub fn key(&self, log: LogId) -> Option<PartitionKey> {
-        self.logs.is_live(log).then(|| self.logs[log].key)
+        let is_there = self.logs.is_live(log) && !self.logs[log].is_leaving;
+        is_there.then(|| self.logs[log].key)
     }
 
     /// Where a failed operation of a log was, for the message.

@@ -75,6 +75,17 @@ pub enum StoreEvent {
 }
 
 impl StoreEvent {
+    /// The log that it names.
+    pub(crate) fn subject(&self) -> Option<LogId> {
+        match self {
+            StoreEvent::EpochBegun { log, .. }
+            | StoreEvent::Truncated { log, .. }
+            | StoreEvent::Quiet { log, .. }
+            | StoreEvent::DamagedHeader { log, .. } => Some(*log),
+            _ => self.log(),
+        }
+    }
+
     /// The log whose records it is about.
     #[must_use]
     pub fn log(&self) -> Option<LogId> {

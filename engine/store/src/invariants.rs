@@ -38,10 +38,18 @@ impl Store {
         log.require(
             "a log with bytes to write is dirty, or waits for something that makes it so",
             self.group_commit.dirty.contains(id)
+                || self.journal.awaits(id)
                 || !log.has_bytes_to_write()
                 || log.operations > 0
                 || self.full_disk.knows(id)
                 || (!is_served && log.room.is_short()),
+        );
+        let (settled, durable) = (log.ends.settled().offset, log.ends.durable().offset);
+        let journalled = log.journalled.end().map_or(settled, |end| end.offset);
+        log.require(
+            "what is durable and not settled is in the journal, and in memory",
+            (settled..=journalled).contains(&durable)
+                && (settled == durable || log.tail.find(settled).is_some()),
         );
         log.require(
             "a log being cut is looked at again",
@@ -79,7 +87,7 @@ impl Log {
 
     fn has_bytes_to_write(&self) -> bool {
         let appended_to_load = self.tail.loading.as_ref().map(|it| it.interim.filled());
-        self.tail.first_unwritten().is_some() || appended_to_load > Some(0)
+        self.has_unissued_appends() || appended_to_load > Some(0)
     }
 
     fn check_ends(&self) {
@@ -133,7 +141,7 @@ impl Log {
     }
 
     fn check_files(&self) {
-        let durable = self.ends.durable().offset;
+        let (durable, settled) = (self.ends.durable().offset, self.ends.settled().offset);
         for segment in self.segments.iter() {
             let file = &segment.file;
             self.require(
@@ -141,9 +149,9 @@ impl Log {
                 file.state == FileState::Ready || durable <= segment.base_offset,
             );
             self.require(
-                "a segment is finalized when it is durable and nothing is zeroed in it",
+                "a segment is finalized when it is settled and nothing is zeroed in it",
                 segment.stage != Stage::Finalized
-                    || (segment.next_offset <= durable && file.zeroing.is_none()),
+                    || (segment.next_offset <= settled && file.zeroing.is_none()),
             );
         }
         self.require(

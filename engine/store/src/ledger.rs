@@ -151,6 +151,8 @@ pub struct MarksLedger {
     buffers: Vec<Rc<AlignedBuffer>>,
     /// Blocks of the generation before the first that are damaged in a copy.
     flawed_blocks: Vec<u32>,
+    /// What every block says of the journal.
+    journal_released: u64,
     attached: bool,
     failed: bool,
 }
@@ -181,6 +183,7 @@ impl MarksLedger {
             flights: VecDeque::new(),
             buffers: Vec::new(),
             flawed_blocks: image.flawed_blocks(core),
+            journal_released: 0,
             attached: false,
             failed: false,
         }
@@ -283,6 +286,7 @@ impl MarksLedger {
             generation: self.generation,
             index: index as u32,
             flags,
+            journal_released: self.journal_released,
             flush: self.next_flush + 1,
             completed_flush: match self.flights.front() {
                 Some(oldest) => oldest.flush.0,
@@ -369,6 +373,11 @@ impl MarksLedger {
             _ => {}
         }
         entry.pending |= kind;
+    }
+
+    /// Blocks of the journal in front of this one are needed no more; the next flush says so.
+    pub(crate) fn release_journal(&mut self, upto: u64) {
+        self.journal_released = upto;
     }
 
     /// Whether anything was recorded since the last flush.

@@ -1,4 +1,4 @@
-//! The log on disk: segments, tail cache, index, marks ledger, superblock, recovery, retention.
+//! The log on disk: segments, journal, tail cache, index, marks ledger, superblock, recovery, retention.
 //!
 //! Sans-io: everything goes through the Disk port of `highwater_base::disk`. The same code runs
 //! over io_uring in production and over a simulated disk in tests.
@@ -22,6 +22,7 @@ mod group_commit;
 pub mod index;
 pub mod inspect;
 mod invariants;
+pub mod journal;
 pub mod ledger;
 mod ledger_lag;
 mod locate;
@@ -33,6 +34,7 @@ pub mod marks;
 mod outbox;
 pub mod producer_state;
 pub mod read;
+mod read_only;
 pub mod recovery;
 mod reload;
 mod removals;
@@ -43,6 +45,7 @@ mod roll;
 pub mod scrub;
 mod scrub_sidecars;
 pub mod segment;
+mod segment_writes;
 mod shutdown;
 mod sidecar;
 mod slots;

@@ -316,11 +316,11 @@ impl Log {
     /// The walk from a batch boundary at or before `offset` to its batch. `None` when it cannot be
     /// read any more.
     fn walk_to(&self, log: LogId, offset: Offset) -> Option<Walk> {
-        let durable = self.ends.durable();
-        self.check_readable(offset, self.first_offset(), durable.offset)
+        let settled = self.ends.settled();
+        self.check_readable(offset, self.first_offset(), settled.offset)
             .ok()?;
         let segment = self.segments.holding(offset)?;
-        let bound = self.segment_bound(segment, offset, durable);
+        let bound = self.segment_bound(segment, offset, settled);
         if offset >= bound.1 {
             return None;
         }

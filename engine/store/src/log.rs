@@ -19,6 +19,7 @@ use highwater_base::{Offset, PartitionIndex, TopicId};
 
 use crate::PartitionKey;
 use crate::full_disk::Room;
+use crate::journal::Journalled;
 use crate::locate::KnownPositions;
 use crate::producer_state::ProducerTable;
 use crate::segment::partition_directory;
@@ -90,6 +91,7 @@ pub(crate) struct Log {
     pub segments: Segments,
     /// What is in memory, and on its way between memory and disk.
     pub tail: Tail,
+    pub journalled: Journalled,
     /// Positions of batches that the index does not have and readers go on at.
     pub positions: KnownPositions,
     /// Idempotent producers, if there are any.
@@ -102,6 +104,8 @@ pub(crate) struct Log {
     pub next_look_ns: u64,
     /// The truncation under way.
     pub truncation: Option<Box<Truncation>>,
+    /// Its host has dropped it, and it stays until it has left the journal.
+    pub is_leaving: bool,
     /// Disk operations under way for it, of every kind.
     pub operations: u32,
 }
@@ -121,12 +125,14 @@ impl Log {
             holes: Holes::default(),
             segments: Segments::default(),
             tail: Tail::default(),
+            journalled: Journalled::default(),
             positions: KnownPositions::default(),
             producers: None,
             room: Room::default(),
             decides_retention: spec.quorum == Quorum::OfOne,
             next_look_ns: 0,
             truncation: None,
+            is_leaving: false,
             operations: 0,
         }
     }
@@ -147,11 +153,23 @@ impl Log {
         }
     }
 
-    /// Whether every appended byte is durable and nothing is being written.
+    /// Whether it has appends that no write has taken, neither into a segment nor into the journal.
+    pub fn has_unissued_appends(&self) -> bool {
+        !self.is_all_journalled() && self.tail.first_unwritten().is_some()
+    }
+
+    /// Whether the journal has taken its last append.
+    pub fn is_all_journalled(&self) -> bool {
+        self.journalled
+            .end()
+            .is_some_and(|end| end.offset == self.ends.end())
+    }
+
+    /// Whether every appended byte is settled and nothing is being written.
     pub fn is_quiet(&self) -> bool {
-        self.tail.in_flight.is_none()
+        self.tail.in_flight.is_empty()
             && self.tail.loading.is_none()
-            && self.ends.durable().offset == self.ends.end()
+            && self.ends.settled().offset == self.ends.end()
     }
 
     /// Whether the append window can be taken away.

@@ -13,7 +13,7 @@ use crate::log::{Log, LogId};
 use crate::segment::Segment;
 use crate::slots::Slots;
 use crate::store::{Store, StoreEvent};
-use crate::stretch::Stretch;
+use crate::stretch::{Boundary, Stretch};
 use crate::tokens::{TokenKind, token};
 use crate::waiting_readers::WaitingReaders;
 
@@ -245,6 +245,22 @@ impl Log {
             .find_map(|segment| self.timestamp_range_in(segment, id, timestamp, from, scan_bytes))
     }
 
+    /// What is not settled is read from memory, a buffer at a time. Of a range that reaches into it: the
+    /// part with `wanted`.
+    fn in_one_place(&self, wanted: Offset, from: Boundary, to: Boundary) -> (Boundary, Boundary) {
+        let settled = self.ends.settled();
+        if to.1 <= settled.offset || to <= from {
+            return (from, to);
+        }
+        match self.tail.find(wanted.max(from.1).min(to.1.plus(-1))) {
+            Some(tail) => (
+                from.max((tail.first_position, tail.first_offset)),
+                to.min((tail.end_position(), tail.end_offset)),
+            ),
+            None => (from, (settled.position, settled.offset)),
+        }
+    }
+
     /// Where the hole ends that `offset` lies in.
     fn hole_end(&self, offset: Offset) -> Option<Offset> {
         self.holes.at(offset).map(|hole| Offset(hole.to))
@@ -284,6 +300,7 @@ impl Log {
             true => segment.boundary(next).min(bound),
             false => bound,
         };
+        let (from, to) = self.in_one_place(wanted, from, to);
         (from < to).then_some(Stretch {
             log: id,
             file: segment.file.file,

@@ -2,7 +2,7 @@
 //!
 //! Block: magic u32, version u16, core u16, generation u64, index u32, record count u16, flags u16,
 //! crc32c u32 (of the block with this field zero), four zero bytes, run u64, flush u64, completed
-//! flush u64, zeros up to byte 64, then records of 48 bytes, all little endian.
+//! flush u64, released journal blocks u64, then records of 48 bytes, all little endian.
 //! Record: kind u8, three zero bytes, partition i32, topic id, epoch u32, position u32, two i64 whose
 //! meaning the kind gives.
 
@@ -18,6 +18,7 @@ const CRC_AT: usize = 24;
 const RUN_AT: usize = 32;
 const FLUSH_AT: usize = 40;
 const COMPLETED_AT: usize = 48;
+const RELEASED_AT: usize = 56;
 
 /// Records one block holds.
 pub const RECORDS_PER_BLOCK: usize = (BLOCK_BYTES - HEADER_BYTES) / RECORD_BYTES;
@@ -167,7 +168,7 @@ impl Mark {
     }
 }
 
-fn take<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+pub(crate) fn take<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(&bytes[at..at + N]);
     out
@@ -186,6 +187,8 @@ pub struct BlockHeader {
     /// from 1 and the snapshot of a start; 0 of versions that did not tell.
     pub flush: u64,
     pub completed_flush: u64,
+    /// Blocks of the core's journal in front of this one are not to be replayed.
+    pub journal_released: u64,
 }
 
 impl BlockHeader {
@@ -211,6 +214,7 @@ pub fn encode_block(header: &BlockHeader, marks: &[Mark], out: &mut [u8]) {
     out[RUN_AT..RUN_AT + 8].copy_from_slice(&header.run.to_le_bytes());
     out[FLUSH_AT..FLUSH_AT + 8].copy_from_slice(&header.flush.to_le_bytes());
     out[COMPLETED_AT..COMPLETED_AT + 8].copy_from_slice(&header.completed_flush.to_le_bytes());
+    out[RELEASED_AT..HEADER_BYTES].copy_from_slice(&header.journal_released.to_le_bytes());
     for (at, mark) in marks.iter().enumerate() {
         let from = HEADER_BYTES + at * RECORD_BYTES;
         out[from..from + RECORD_BYTES].copy_from_slice(&mark.encode());
@@ -246,6 +250,7 @@ pub fn decode_block(block: &[u8]) -> Option<(BlockHeader, Vec<Mark>)> {
         flags: u16::from_le_bytes(take(block, 22)),
         flush: u64::from_le_bytes(take(block, FLUSH_AT)),
         completed_flush: u64::from_le_bytes(take(block, COMPLETED_AT)),
+        journal_released: u64::from_le_bytes(take(block, RELEASED_AT)),
     };
     let marks = (0..count)
         .map(|at| Mark::decode(&take(block, HEADER_BYTES + at * RECORD_BYTES)))
@@ -304,6 +309,7 @@ mod tests {
             },
         ];
         let header = BlockHeader {
+            journal_released: 7,
             core: CoreId(1),
             run: 6,
             generation: 9,

@@ -5,7 +5,7 @@
 //! first batch where they are, and not all of them skip earlier ones. In memory the headers are
 //! walked from the nearest index entry. In a file the position must be known; when it is not,
 //! `locate` finds it and the read is tried again. A memory piece ends at any batch, a file piece at
-//! an index entry. No piece crosses a hole or the end of what may be read, and no file piece the durable
+//! an index entry. No piece crosses a hole or the end of what may be read, and no file piece the settled
 //! end.
 //!
 //! What was taken on trust at the start is checked before it is given out (`check`): until then a
@@ -109,6 +109,8 @@ enum Missing {
     NotLooked,
     /// Nobody has checked what is there.
     Unchecked,
+    /// It is in the journal, and not in the file yet.
+    Unsettled,
     Failed(DiskError),
 }
 
@@ -332,6 +334,11 @@ impl Store {
                 self.check(log, offset);
                 ReadError::Locating
             }
+            Missing::Unsettled => {
+                self.settle_soon(log);
+                self.lookups.readers.push(log);
+                ReadError::Locating
+            }
             Missing::Failed(error) => {
                 self.logs[log].forget_position(offset);
                 ReadError::Unreadable { offset, error }
@@ -414,12 +421,12 @@ impl Log {
         segment.expect("what can be read is in a segment")
     }
 
-    /// What this disk has of a segment in front of `bound`.
+    /// What its file has of a segment in front of `bound`.
     fn on_disk(&self, segment: &Segment, bound: Boundary) -> Boundary {
-        let durable = self.ends.durable();
-        match durable.offset < bound.1 {
-            true if segment.base_offset == durable.segment_base => {
-                (durable.position, durable.offset)
+        let settled = self.ends.settled();
+        match settled.offset < bound.1 {
+            true if segment.base_offset == settled.segment_base => {
+                (settled.position, settled.offset)
             }
             true => (HEADER_BLOCK_BYTES, segment.base_offset),
             false => bound,
@@ -443,6 +450,9 @@ impl Log {
             let start = position.unwrap_or_else(|| position_in(tail, segment, cursor.offset));
             if from_memory {
                 return Ok(memory_piece(segment, tail, cursor, start, bound));
+            }
+            if (self.ends.settled().offset..self.ends.durable().offset).contains(&cursor.offset) {
+                return Err(Missing::Unsettled);
             }
             // Too much memory is borrowed: the file has it as well, as far as it is written.
             let bound = self.on_disk(segment, bound);

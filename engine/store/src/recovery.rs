@@ -53,9 +53,9 @@ use walk::Walk;
 
 /// Bytes of one write: at most a window or one batch.
 const WRITE_BYTES_MAX: u64 = (WINDOW_BYTES_MAX + FRAME_BYTES_MAX + BLOCK_BYTES) as u64;
-/// How far behind the end bytes of unacknowledged writes can lie: one write is under way per log,
-/// and those of other groups may wait for their barrier.
-pub const STALE_REACH_BYTES: u64 = BARRIERS_IN_FLIGHT_MAX as u64 * WRITE_BYTES_MAX;
+/// How far behind the end bytes of unacknowledged writes can lie: a log has one write in each group,
+/// under way or waiting for its barrier; one group settles.
+pub const STALE_REACH_BYTES: u64 = (BARRIERS_IN_FLIGHT_MAX as u64 + 1) * WRITE_BYTES_MAX;
 /// How much may lie behind the first bad byte of a partition without marks for it to be a torn tail:
 /// what a partition gets in its first moments.
 pub(crate) const UNMARKED_REACH_BYTES: u64 = 2 * WINDOW_BYTES_MAX as u64;

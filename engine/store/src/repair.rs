@@ -148,9 +148,10 @@ impl Store {
         let mut places = holes.map(|hole| state.place_of(hole));
         let place = places.find(|place| place.at.1 == from);
         let place = place.ok_or(RepairError::Outdated)?;
-        if !state.is_at_rest(&place) {
+        if !(self.leaves_journal(log) && self.logs[log].is_at_rest(&place)) {
             return Err(RepairError::Busy);
         }
+        let state = &self.logs[log];
         let (headers, len) = state.take_missing(&place, bytes)?;
         let place = state.place_for(place, &headers, len);
         let before = place.before();

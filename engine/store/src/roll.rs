@@ -11,13 +11,14 @@ use std::rc::Rc;
 
 use highwater_base::disk::{DiskError, DiskOperation};
 use highwater_base::limits::BLOCK_BYTES;
-use highwater_base::{AlignedBuffer, Now, Offset};
+use highwater_base::{Now, Offset};
 
 use crate::index::SparseIndex;
 use crate::log::LogId;
 use crate::segment::{
     FileState, HEADER_BLOCK_BYTES, NO_PREVIOUS_EPOCH, Naming, SEGMENT_BYTES_LIMIT, Segment,
-    SegmentFile, SegmentHeader, Stage, block_ceil, prepared_path, segment_path, sidecar_paths,
+    SegmentFile, SegmentHeader, Stage, blank_block, block_ceil, prepared_path, segment_path,
+    sidecar_paths,
 };
 use crate::sidecar;
 use crate::store::{AppendError, Store};
@@ -178,12 +179,10 @@ impl Store {
         prepared.state = FileState::Creating;
         prepared.naming = Naming::Prepared(number);
         self.logs[log].segments.prepared = Some(Box::new(prepared));
-        let blank = AlignedBuffer::with_capacity(BLOCK_BYTES);
-        blank.append_with(BLOCK_BYTES, |block| block.fill(0));
         let create = DiskOperation::Create {
             file,
             size_bytes,
-            first_block: Rc::new(blank),
+            first_block: Rc::new(blank_block()),
             first_len: BLOCK_BYTES,
         };
         self.request(TokenKind::CreatePrepared, log, create);
@@ -262,7 +261,7 @@ impl Store {
     /// After its first durable batch a file made ready ahead gets its final name.
     pub(crate) fn name_for_good(&mut self, log: LogId) {
         let state = &mut self.logs[log];
-        let durable = state.ends.durable().offset;
+        let settled = state.ends.settled().offset;
         let Some(segment) = state.segments.first_unnamed() else {
             return;
         };
@@ -270,7 +269,7 @@ impl Store {
             // One rename at a time: when it ends, the next one begins.
             return;
         };
-        if durable <= segment.base_offset && !mutant("S27") {
+        if settled <= segment.base_offset && !mutant("S27") {
             return;
         }
         segment.file.naming = Naming::Renaming(number);
@@ -315,9 +314,9 @@ impl Store {
     /// what is missing.
     pub(crate) fn finalize_sealed(&mut self, log: LogId) {
         let state = &mut self.logs[log];
-        let durable = state.ends.durable().offset;
+        let settled = state.ends.settled().offset;
         let may_finalize = |segment: &Segment| {
-            let is_written = segment.next_offset <= durable && segment.file.zeroing.is_none();
+            let is_written = segment.next_offset <= settled && segment.file.zeroing.is_none();
             segment.stage == Stage::Sealed && is_written
         };
         if !state.segments.unfinished().iter().any(may_finalize) {

@@ -15,11 +15,13 @@ use highwater_base::crc::crc32c;
 use highwater_base::disk::FileId;
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::zeros::is_zero;
-use highwater_base::{ClusterId, Epoch, Offset, PartitionIndex, Timestamp, TopicId};
+use highwater_base::{AlignedBuffer, ClusterId, Epoch, Offset, PartitionIndex, Timestamp, TopicId};
 
 use crate::index::SparseIndex;
 use crate::unchecked::Unchecked;
 
+/// Where the partitions are in a data directory.
+pub(crate) const TOPICS_DIRECTORY: &str = "topics";
 /// Bytes of the header block; the first batch starts here.
 pub const HEADER_BLOCK_BYTES: u64 = BLOCK_BYTES as u64;
 /// Largest segment file: positions inside it are kept in 32 bits.
@@ -152,7 +154,7 @@ impl FileName {
 /// Directory of a partition, relative to the data directory.
 #[must_use]
 pub fn partition_directory(topic: &str, topic_id: TopicId, partition: PartitionIndex) -> String {
-    format!("topics/{topic}/{topic_id}/{}", partition.0)
+    format!("{TOPICS_DIRECTORY}/{topic}/{topic_id}/{}", partition.0)
 }
 
 /// `{directory}/{base_offset:020}-{epoch}.{extension}`
@@ -214,7 +216,7 @@ pub(crate) struct SegmentFile {
     pub zeroed: Range<u64>,
     /// Blocks a `Zero` under way covers: no append may touch them.
     pub zeroing: Option<Range<u64>>,
-    /// Set when zeroing failed or is pointless.
+    /// Set when zeroing failed.
     pub zeroing_off: bool,
 }
 
@@ -353,6 +355,13 @@ impl Segment {
             file: self.file.file,
         }
     }
+}
+
+/// What a file that is made ahead begins with.
+pub(crate) fn blank_block() -> AlignedBuffer {
+    let blank = AlignedBuffer::with_capacity(BLOCK_BYTES);
+    blank.append_with(BLOCK_BYTES, |block| block.fill(0));
+    blank
 }
 
 /// The start of the block that `position` lies in.

@@ -1,4 +1,4 @@
-//! The clean stop: everything durable, then indexes, producer state and the checkpoint, then CLEAN
+//! The clean stop: everything settled, then indexes, producer state and the checkpoint, then CLEAN
 //! marks. Each step begins when everything of the one before is on disk; a step that fails only
 //! means that the next start scans.
 
@@ -42,6 +42,7 @@ impl Store {
         self.removals.remove_all(&mut self.outbox);
         self.save_scrub();
         self.issue_writes(now);
+        self.step_settling(now);
         self.enter_saving();
         self.outbox.hand_over_requests(disk);
     }
@@ -62,6 +63,7 @@ impl Store {
 
     fn is_drained(&self) -> bool {
         self.group_commit.is_idle()
+            && self.journal.is_idle()
             && self.awaited_marks.is_idle()
             && self.zeroing.is_idle()
             && self.outbox.background_is_idle()
@@ -74,6 +76,7 @@ impl Store {
             return;
         }
         self.shutdown = Shutdown::Saving;
+        self.remove_journal();
         self.full_disk.give_up();
         for log in self.logs.ids() {
             if self.logs.is_live(log) && self.logs[log].is_quiet() {
@@ -163,7 +166,7 @@ impl Log {
             true => self.truncation.is_none() && self.ends.pending_start().is_none(),
             false => self.room.is_short(),
         };
-        rests && self.operations == 0
+        rests && self.operations == 0 && !self.is_leaving
     }
 
     /// Whether the next start may take this log from the checkpoint.

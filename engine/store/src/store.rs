@@ -1,8 +1,9 @@
 //! The store of one core: what it consists of, and the calls that drive it.
 //!
 //! Data path of an append: `append` copies the batch into the log's append window; `end_turn` turns what
-//! is dirty into one write per log and one barrier per group (`group_commit`); `complete` moves the
-//! durable end and reports it to the host. Everything else (rolling, zeroing ahead, retention, sidecars,
+//! is dirty into one write per log and one barrier per group (`group_commit`), or into one write for all of
+//! them (`journal`); `complete` moves the durable end and reports it to the host.
+//! Everything else (rolling, zeroing ahead, retention, sidecars,
 //! retries after a full disk) happens beside that path and never in front of it.
 //!
 //! Each part is in a file of its own, with the steps of the store that are its business.
@@ -22,6 +23,7 @@ pub use crate::event::StoreEvent;
 use crate::files::{FileName, Files};
 use crate::full_disk::FullDisk;
 use crate::group_commit::GroupCommit;
+use crate::journal::{self, Journal};
 use crate::ledger_lag::LedgerLag;
 use crate::log::{Hole, Log, LogConfig, LogId, PartitionSpec, Quorum};
 use crate::log_queue::LogQueue;
@@ -50,6 +52,8 @@ pub struct Store {
 
     /// Appends on their way to the disk.
     pub(crate) group_commit: GroupCommit,
+    /// The short way there for small appends to many logs.
+    pub(crate) journal: Journal,
     /// How far each log is durable, as recovery will read it.
     pub(crate) ledger: MarksLedger,
     /// Marks that are not durable in it yet.
@@ -101,6 +105,7 @@ impl Store {
         Store {
             buffers: Buffers::new(config.tail_cache_bytes),
             group_commit: GroupCommit::new(config.barriers_in_flight_max),
+            journal: Journal::new(&config),
             config,
             cluster_id,
             logs: Logs::default(),
@@ -200,7 +205,10 @@ impl Store {
                     let end = state.ends.end();
                     self.outbox.event(StoreEvent::Quiet { log, end });
                 }
-                Some(_) => self.quieting.push(log),
+                Some(_) => {
+                    self.settle_soon(log);
+                    self.quieting.push(log);
+                }
                 None => {}
             }
         }
@@ -248,8 +256,12 @@ impl Store {
             } else {
                 self.request_done(now, completion);
             }
+        }
+        if self.shutdown != Shutdown::Failed {
             self.step_truncations();
             self.report_quiet_logs();
+            self.step_leaving();
+            self.step_settling(now);
             self.step_shutdown();
         }
         self.outbox.hand_over(disk, events);
@@ -268,6 +280,7 @@ impl Store {
         if self.shutdown != Shutdown::Failed {
             self.issue(now);
             self.report_quiet_logs();
+            self.step_leaving();
             self.step_shutdown();
         }
         self.outbox.hand_over(disk, events);
@@ -288,6 +301,9 @@ impl Store {
             self.full_disk.deadline_ns(),
             self.dropped.deadline_ns(),
             lag_ns,
+            self.journal
+                .settling
+                .deadline_ns(self.config.journal_settle_ms),
             self.removals.deadline_ns(),
             self.scrub_deadline_ns(),
         ];
@@ -298,6 +314,7 @@ impl Store {
     fn issue(&mut self, now: Now) {
         self.issue_writes(now);
         self.step_truncations();
+        self.step_settling(now);
         self.flush_awaited_marks();
         self.flush_ledger_if_due(now);
         self.start_zeroing();
@@ -317,6 +334,7 @@ impl Store {
         {
             let path = match kind {
                 TokenKind::MoveAside => self.path_of_move(id),
+                TokenKind::Journal | TokenKind::JournalFile => journal::DIRECTORY.to_owned(),
                 _ => self.directory_of(LogId(id)),
             };
             return self.fail(path, error);
@@ -329,6 +347,8 @@ impl Store {
             TokenKind::MoveAside => self.move_done(now, id, result),
             TokenKind::Checkpoint => self.checkpoint_written(result),
             TokenKind::Write => self.write_done(now, LogId(id), completion),
+            TokenKind::Journal => self.journal_written(now, id, result),
+            TokenKind::JournalFile => self.journal_prepared(now, result),
             TokenKind::CreatePrepared => self.prepared_done(now, LogId(id), result),
             TokenKind::Zero => self.zero_done(LogId(id), result),
             TokenKind::Load => self.load_done(LogId(id), result),
@@ -388,7 +408,19 @@ impl Store {
         self.logs[log].ends.durable().offset
     }
 
-    /// The same, or the first one that is missing: up to there this replica has everything.
+    /// The first offset that is not durable in its segment.
+    #[must_use]
+    pub fn settled_end(&self, log: LogId) -> Offset {
+        self.logs[log].ends.settled().offset
+    }
+
+    /// The first offset that is not both committed and durable: state machines read their logs up to there.
+    #[must_use]
+    pub fn committed_durable_end(&self, log: LogId) -> Offset {
+        self.committed_end(log).min(self.durable_end(log))
+    }
+
+    /// The durable end, or the first offset that is missing: up to there this replica has everything.
     #[must_use]
     pub fn intact_end(&self, log: LogId) -> Offset {
         let state = &self.logs[log];
@@ -463,7 +495,11 @@ impl Store {
     /// When the oldest write of appends was issued that is not durable yet.
     #[must_use]
     pub fn writing_since_ns(&self) -> Option<u64> {
-        self.group_commit.oldest_issued_ns()
+        let oldest = [
+            self.group_commit.oldest_issued_ns(),
+            self.journal.oldest_issued_ns(),
+        ];
+        oldest.into_iter().flatten().min()
     }
 
     /// Each epoch that the log knows and its first offset, ascending.

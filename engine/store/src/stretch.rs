@@ -66,11 +66,11 @@ impl Log {
     /// What to check so that the batch with `offset` may be sent: about `bytes`. `None` when it
     /// cannot be read any more.
     pub(crate) fn stretch_at(&self, id: LogId, offset: Offset, bytes: u64) -> Option<Stretch> {
-        let durable = self.ends.durable();
-        self.check_readable(offset, self.first_offset(), durable.offset)
+        let settled = self.ends.settled();
+        self.check_readable(offset, self.first_offset(), settled.offset)
             .ok()?;
         let segment = self.segments.holding(offset)?;
-        let bound = self.segment_bound(segment, offset, durable);
+        let bound = self.segment_bound(segment, offset, settled);
         if offset >= bound.1 {
             return None;
         }

@@ -17,12 +17,15 @@ use highwater_base::mutants::mutant;
 use highwater_base::zeros::is_zero;
 use highwater_base::{ClusterId, DiskId, NodeId};
 
+use crate::marks::take;
 use crate::spare::Spare;
 
 pub(crate) const PATH: &str = "superblock";
 const MAGIC: u32 = 0x4857_5342; // "HWSB"
-/// Format of the data directory that this version reads and writes.
-pub const FORMAT_VERSION: u32 = 1;
+/// Format of a data directory that is served, or was when its process ended: it may have journals.
+pub const FORMAT_VERSION: u32 = 2;
+/// Format of one that was stopped cleanly. Versions that know no journal can open it.
+const FORMAT_VERSION_AT_REST: u32 = 1;
 pub(crate) const COPIES: usize = 4;
 const AGREEING_MIN: usize = 2;
 pub(crate) const CONTENT_BYTES: usize = 64;
@@ -38,6 +41,8 @@ pub struct Superblock {
     pub format_version: u32,
     /// The last process stopped cleanly.
     pub clean_shutdown: bool,
+    /// A run has served with a file for its vote: where there is none, it was lost.
+    pub keeps_vote: bool,
     /// Grows with every update.
     pub sequence: u64,
     /// The run that served last; 0 when none did, or a version did that did not count them.
@@ -110,8 +115,9 @@ impl Superblock {
             cluster_id,
             node_id,
             disk_id,
-            format_version: FORMAT_VERSION,
+            format_version: FORMAT_VERSION_AT_REST,
             clean_shutdown: true,
+            keeps_vote: false,
             sequence: FIRST_SEQUENCE,
             served_run: 0,
             served_cores: 0,
@@ -236,6 +242,7 @@ impl Superblock {
     ) -> Result<(), SuperblockError> {
         let next = Superblock {
             sequence: self.sequence + 1,
+            format_version: FORMAT_VERSION,
             served_run: run,
             served_cores: cores,
             ..*self
@@ -249,6 +256,7 @@ impl Superblock {
     /// The disk refuses.
     pub fn mark_clean(&mut self, boot: &mut dyn BootDisk) -> Result<(), SuperblockError> {
         let next = Superblock {
+            format_version: FORMAT_VERSION_AT_REST,
             clean_shutdown: true,
             sequence: self.sequence + 1,
             ..*self
@@ -286,6 +294,7 @@ impl Superblock {
         block[32..48].copy_from_slice(&self.disk_id.0);
         block[48..52].copy_from_slice(&self.node_id.0.to_le_bytes());
         block[52] = u8::from(self.clean_shutdown);
+        block[53] = u8::from(self.keeps_vote);
         block[54..56].copy_from_slice(&self.served_cores.to_le_bytes());
         block[56..64].copy_from_slice(&self.served_run.to_le_bytes());
         let crc = crc32c(&block[..CONTENT_BYTES]);
@@ -313,12 +322,6 @@ fn is_formatting_unfinished(copies: &[Copy]) -> bool {
     written.next().is_none_or(first) && written.next().is_none()
 }
 
-fn take<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    let mut out = [0; N];
-    out.copy_from_slice(&bytes[at..at + N]);
-    out
-}
-
 /// Reads one copy.
 pub(crate) fn decode(block: &[u8]) -> Copy {
     if is_zero(block) {
@@ -329,7 +332,7 @@ pub(crate) fn decode(block: &[u8]) -> Copy {
         return Copy::Damaged;
     }
     let format_version = u32::from_le_bytes(take(block, 4));
-    if format_version != FORMAT_VERSION {
+    if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION).contains(&format_version) {
         return Copy::Foreign(format_version);
     }
     Copy::Good(Superblock {
@@ -338,6 +341,7 @@ pub(crate) fn decode(block: &[u8]) -> Copy {
         disk_id: DiskId(take(block, 32)),
         format_version,
         clean_shutdown: block[52] != 0,
+        keeps_vote: block[53] != 0,
         sequence: u64::from_le_bytes(take(block, 8)),
         served_run: u64::from_le_bytes(take(block, 56)),
         served_cores: u16::from_le_bytes(take(block, 54)),

@@ -3,7 +3,7 @@
 //! Buffers are in log order; the last one is the append window. A batch never straddles two
 //! buffers. A buffer that follows another one of the same segment starts with a copy of that one's
 //! last, partly filled block, because the disk is written in whole blocks. Buffers leave oldest
-//! first, unless someone still reads from them, and only when every byte in them is durable; who
+//! first, unless someone still reads from them, and only when every byte in them is settled; who
 //! may take them is the store's decision.
 
 use std::collections::VecDeque;
@@ -34,7 +34,7 @@ pub(crate) struct TailBuffer {
     pub first_offset: Offset,
     /// Offset after the last batch in it.
     pub end_offset: Offset,
-    /// Bytes from the front that completed writes cover.
+    /// Bytes from the front that writes cover, under way or completed. A `Create` counts at its end.
     pub written: usize,
     /// A reader was given a part of it and may not be done.
     pub borrowed: bool,
@@ -46,7 +46,7 @@ impl TailBuffer {
         self.file_start + self.buffer.filled() as u64
     }
 
-    /// Whether the file holds all of it.
+    /// Whether nothing of it is left to write.
     pub fn is_written(&self) -> bool {
         self.written == self.buffer.filled()
     }
@@ -67,10 +67,10 @@ pub(crate) enum DurableBy {
     /// Its end.
     Itself,
     /// The barrier of its group.
-    Barrier { group: u8 },
+    Barrier,
 }
 
-/// The write under way for a log.
+/// A write under way for a log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InFlight {
     /// Its buffer, and how many bytes of that it covers, from the front.
@@ -79,6 +79,9 @@ pub(crate) struct InFlight {
     pub bytes: usize,
     pub end: LogEnd,
     pub durable_by: DurableBy,
+    pub group: u8,
+    /// It has ended before an earlier one, and counts when that one does.
+    pub is_done: bool,
 }
 
 /// All buffers of one log, oldest first, and what the disk does with them.
@@ -89,7 +92,12 @@ pub(crate) struct Tail {
     pub written_buffers: usize,
     /// The window whose first block is read back from disk; what is in `buffers` follows it.
     pub loading: Option<Box<Loading>>,
-    pub in_flight: Option<InFlight>,
+    /// Oldest first. No two of them have a block in common.
+    pub in_flight: VecDeque<InFlight>,
+    /// Much was appended during the last write: more is likely to follow the next one.
+    pub is_streaming: bool,
+    /// That write was a large one.
+    pub wrote_much: bool,
     /// Appended to or read since the store last looked for a window to take: it keeps its own once more.
     pub was_used: bool,
     next_serial: u64,
@@ -170,6 +178,28 @@ impl Tail {
             .find(|tail| !tail.is_written())
     }
 
+    /// The buffers with batches from `offset` on, which is near the end.
+    pub fn behind(&self, offset: Offset) -> impl ExactSizeIterator<Item = &TailBuffer> {
+        let newest = self.buffers.iter().rev();
+        let count = newest.take_while(|tail| tail.end_offset > offset).count();
+        self.buffers.range(self.buffers.len() - count..)
+    }
+
+    /// A last block that is all that is left to write of a buffer goes with the next one, which has a copy.
+    pub fn pass_on_last_block(&mut self) {
+        while let at = self.written_buffers
+            && let Some(next) = self.buffers.get(at + 1)
+            && let tail = &self.buffers[at]
+            && tail.segment_base == next.segment_base
+            && let Some(written) =
+                (tail.file_start + tail.written as u64).checked_sub(next.file_start)
+        {
+            self.buffers[at].written = tail.buffer.filled();
+            self.buffers[at + 1].written = written as usize;
+            self.count_written();
+        }
+    }
+
     /// Notes that the buffer with this serial is written up to `written`.
     pub fn set_written(&mut self, serial: u64, written: usize) {
         let skip = self.written_buffers;
@@ -237,14 +267,14 @@ impl Tail {
         Some(tail.buffer)
     }
 
-    /// Removes the oldest buffer that is durable, not the append window, and that nobody reads.
+    /// Removes the oldest buffer that is settled, not the append window, and that nobody reads.
     /// What it held is read from the file then, also when older buffers stay.
-    pub fn remove_oldest_free(&mut self, durable: Offset) -> Option<Rc<AlignedBuffer>> {
+    pub fn remove_oldest_free(&mut self, settled: Offset) -> Option<Rc<AlignedBuffer>> {
         let at = self
             .buffers
             .iter()
             .take(self.written_buffers)
-            .position(|tail| tail.end_offset <= durable && Rc::strong_count(&tail.buffer) == 1)?;
+            .position(|tail| tail.end_offset <= settled && Rc::strong_count(&tail.buffer) == 1)?;
         self.written_buffers -= 1;
         self.buffers.remove(at).map(|tail| tail.buffer)
     }

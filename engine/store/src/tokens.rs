@@ -36,9 +36,13 @@ pub(crate) enum TokenKind {
     RepairRead,
     /// The scrubber's read of a file beside a segment.
     Sidecar,
+    /// Blocks of the journal: the sequence of the first one.
+    Journal,
+    /// The journal's file, and its zeros.
+    JournalFile,
 }
 
-const KINDS: [TokenKind; 17] = [
+const KINDS: [TokenKind; 19] = [
     TokenKind::Write,
     TokenKind::CreatePrepared,
     TokenKind::Zero,
@@ -56,6 +60,8 @@ const KINDS: [TokenKind; 17] = [
     TokenKind::Repair,
     TokenKind::RepairRead,
     TokenKind::Sidecar,
+    TokenKind::Journal,
+    TokenKind::JournalFile,
 ];
 /// The top byte of the first kind's tokens. The ledger's is below.
 const FIRST_KIND: u64 = 0x02;
@@ -102,6 +108,8 @@ pub(crate) fn may_have_lost_writes(kind: TokenKind, error: DiskError) -> bool {
         | TokenKind::Producers
         | TokenKind::Checkpoint
         | TokenKind::HostFile
+        | TokenKind::Journal
+        | TokenKind::JournalFile
         | TokenKind::Repair => match error {
             DiskError::Io(errno) => !DESCRIPTORS.contains(&errno),
             DiskError::Full | DiskError::NotFound | DiskError::Exists | DiskError::Denied(_) => {

@@ -1,7 +1,7 @@
 //! Truncation while the log is served: a follower gives up what it appended and the quorum did not commit.
 //!
 //! ```text
-//! quieting ──all is durable──> marking ──mark──> cutting ──files──> confirming ──mark──> truncated
+//! quieting ──all is settled──> marking ──mark──> cutting ──files──> confirming ──mark──> truncated
 //! ```
 //! The first mark says where the log is to end, and in which epoch. From then on it ends there: a recovery
 //! that finds the mark finishes the cut before it looks at a batch. The second mark says that the cut is
@@ -135,6 +135,9 @@ impl Store {
     }
 
     fn step_truncation(&mut self, log: LogId) {
+        if !self.leaves_journal(log) && !mutant("S74") {
+            return;
+        }
         let state = &mut self.logs[log];
         let is_idle = state.is_quiet() && state.operations == 0;
         let Some(&Truncation { to, step, .. }) = state.truncation.as_deref().filter(|_| is_idle)

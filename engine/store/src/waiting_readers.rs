@@ -1,6 +1,6 @@
 //! Readers that were told to wait, and for whom nothing is looked up: the line was full, or what they had
-//! asked for is gone. They get their [`StoreEvent::Located`] all the same, once the lines are empty. A
-//! follower's leader has nothing else that would make it read again.
+//! asked for is gone or not settled. They get their [`StoreEvent::Located`] all the same, once the lines
+//! are empty. A follower's leader has nothing else that would make it read again.
 
 use highwater_base::Now;
 

@@ -3,8 +3,10 @@
 //!
 //! A `Zero` never touches a block an append may be written to while it is under way: it starts
 //! behind the bytes appended so far, and a write that would reach into it waits. When appends
-//! overtake it, the segment is being filled faster than zeroing pays for itself, and it stops:
-//! those appends are durable writes.
+//! overtake it they are durable writes, and it begins anew in front of them.
+//!
+//! Zeros cost the device as much as records do. There are none where they save nobody a wait: for large
+//! writes, while the journal takes the small ones, and for a segment with next to nothing in it.
 
 use highwater_base::disk::{DiskError, DiskOperation, FileId};
 
@@ -28,6 +30,8 @@ const MARGIN_BYTES_SMALL: u64 = 16 << 10;
 /// leader begins segments in all of its logs and on all nodes at once, and most of them fill slowly.
 const AHEAD_TO_DATA_MAX: u64 = 8;
 const AHEAD_BYTES_MIN: u64 = 1 << 20;
+/// Nothing is zeroed for a segment with less.
+const DATA_BYTES_MIN: u64 = 4 << 10;
 
 /// Logs with blocks to zero.
 #[derive(Debug, Default)]
@@ -54,6 +58,9 @@ impl Zeroing {
 /// How far ahead a log is zeroed, of `bytes_max`.
 fn ahead_bytes(segments: &Segments, bytes_max: u64) -> u64 {
     let data_bytes = segments.active().map_or(0, |active| active.data_bytes());
+    if data_bytes < DATA_BYTES_MIN {
+        return 0;
+    }
     (data_bytes * AHEAD_TO_DATA_MAX)
         .max(AHEAD_BYTES_MIN)
         .min(bytes_max)
@@ -65,11 +72,7 @@ fn next_range(file: &mut SegmentFile, end_position: u64, ahead_bytes: u64) -> Op
         return None;
     }
     let reached = block_ceil(end_position);
-    if !file.zeroed.is_empty() && file.zeroed.end <= reached {
-        file.zeroing_off = true;
-        return None;
-    }
-    if file.zeroed.is_empty() {
+    if file.zeroed.is_empty() || file.zeroed.end <= reached {
         let margin = match (reached, file.size_bytes - reached) {
             (0, _) => 0,
             (_, room) if room < 4 * MARGIN_BYTES => MARGIN_BYTES_SMALL,
@@ -103,7 +106,8 @@ impl Store {
     pub(crate) fn queue_zeroing(&mut self, log: LogId) {
         let state = &self.logs[log];
         let ahead_bytes = ahead_bytes(&state.segments, self.config.zero_ahead_bytes);
-        if self.zeroing.waiting.contains(log) || ahead_bytes == 0 {
+        let is_useless = state.tail.is_streaming || state.tail.wrote_much || self.journal_is_busy();
+        if self.zeroing.waiting.contains(log) || ahead_bytes == 0 || is_useless {
             return;
         }
         let wants = |file: &SegmentFile, end_position: u64| {
@@ -173,7 +177,10 @@ impl Store {
                 Err(_) => file.zeroing_off = true,
             }
         }
-        if state.tail.first_unwritten().is_some() {
+        if state.is_to_be_settled() {
+            self.journal.settling.due.push(log);
+        }
+        if state.has_unissued_appends() {
             self.group_commit.dirty.push(log);
         }
         self.finalize_sealed(log);

@@ -101,11 +101,12 @@ impl Turns {
     }
 }
 
-fn allocations_per_thousand_turns(logs: i32) -> u64 {
+fn allocations_per_thousand_turns(logs: i32, journal_bytes: u64) -> u64 {
     let mut world = World::new(StoreConfig {
         tail_cache_bytes: 8 << 20,
         // Large segments: rolling is not steady state.
         first_segment_bytes: 256 << 20,
+        journal_bytes,
         ..test_config()
     });
     let config = LogConfig::default();
@@ -141,10 +142,15 @@ fn allocations_per_thousand_turns(logs: i32) -> u64 {
 
 #[test]
 fn one_log_allocates_nothing() {
-    assert_eq!(allocations_per_thousand_turns(1), 0);
+    assert_eq!(allocations_per_thousand_turns(1, 0), 0);
 }
 
 #[test]
 fn a_group_of_logs_allocates_nothing() {
-    assert_eq!(allocations_per_thousand_turns(16), 0);
+    assert_eq!(allocations_per_thousand_turns(16, 0), 0);
+}
+
+#[test]
+fn the_journal_allocates_nothing() {
+    assert_eq!(allocations_per_thousand_turns(16, 4 << 20), 0);
 }

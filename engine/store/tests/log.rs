@@ -90,7 +90,7 @@ fn what_is_in_memory_can_be_read_as_a_file_range_too() {
 
 #[test]
 fn many_dirty_logs_share_one_barrier() {
-    let mut world = World::new(test_config());
+    let mut world = World::new(support::without_journal());
     let logs: Vec<_> = (0..16)
         .map(|at| world.create(spec(at, LogConfig::default())))
         .collect();
@@ -127,7 +127,7 @@ fn many_dirty_logs_share_one_barrier() {
 /// with. A mark that covers data of its own barrier would then make a torn tail look like rot.
 #[test]
 fn a_mark_is_never_ahead_of_its_data() {
-    let mut world = World::new(test_config());
+    let mut world = World::new(support::without_journal());
     let config = LogConfig::default();
     let logs: Vec<_> = (0..4)
         .map(|at| world.create(spec(at, config.clone())))

@@ -37,7 +37,7 @@ impl Shard {
         {
             let (store, log) = (&mut core.store, control.log());
             let end = store.log_end(log);
-            if store.committed_end(log).min(store.durable_end(log)) == end {
+            if store.committed_durable_end(log) == end {
                 copying.note_at_ns = u64::MAX;
                 store.write_file(
                     COPY_PATH.to_owned(),

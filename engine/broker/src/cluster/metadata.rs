@@ -216,7 +216,7 @@ impl Shard {
             let store = &self.core.store;
             let end = match mutant("B16") {
                 true => store.log_end(log),
-                false => store.committed_end(log).min(store.durable_end(log)),
+                false => store.committed_durable_end(log),
             };
             if header.base_offset != next.0 || header.next_offset() > end {
                 continue;

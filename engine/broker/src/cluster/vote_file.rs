@@ -55,13 +55,13 @@ fn encode_state(state: &QuorumState) -> Vec<u8> {
 }
 
 /// What is on this disk, or of a fresh one: no vote, and the founders as voters. File and spare are
-/// made equal. `superblock` has noted that this run begins.
+/// made equal. `superblock` has noted that this run begins; its next update says that they are there.
 ///
 /// # Errors
 /// Neither can be believed. A node that does not know its vote may vote twice.
 pub fn recover_state(
     boot: &mut dyn BootDisk,
-    superblock: &Superblock,
+    superblock: &mut Superblock,
     founders: &[(NodeId, SocketAddr)],
 ) -> Result<QuorumState, String> {
     let founder = |(node, address): &(NodeId, SocketAddr)| Voter {
@@ -85,10 +85,18 @@ pub fn recover_state(
     };
     let state = match (read.map(decode), Spare::read(boot, STATE_PATH)) {
         (Ok(Some(state)), _) => state,
-        (Err(DiskError::NotFound), None) => return Ok(founding(Vote::default())),
-        (Err(error), None) => return Err(format!("{STATE_PATH}: {error}")),
+        (Err(DiskError::NotFound), None) if !superblock.keeps_vote || mutant("B26") => {
+            let state = founding(Vote::default());
+            let written = boot.write_whole(STATE_PATH, &encode_state(&state));
+            written.map_err(|error| format!("{STATE_PATH}: {error}"))?;
+            state
+        }
+        (Err(error), None) if error != DiskError::NotFound => {
+            return Err(format!("{STATE_PATH}: {error}"));
+        }
         (_, spare) => restore(boot, spare, superblock.served_run)?,
     };
+    superblock.keeps_vote = true;
     let [_, (path, spare)] = files(&state, superblock.sequence);
     if let Err(error) = boot.write_whole(&path, &spare) {
         tracing::warn!(%error, "{path} cannot be written; the next vote tries again");
@@ -104,8 +112,9 @@ fn restore(
     let spare = spare.filter(|spare| spare.run >= served_run || mutant("B25"));
     let state = spare.and_then(|spare| decode_state(&spare.content)).ok_or_else(|| {
         format!(
-            "the file {STATE_PATH} is damaged, and with it what this node has promised in elections, or a \
-             newer version has written it; if not that, see \"A lost disk\" in docs/cluster.md"
+            "the file {STATE_PATH} is damaged or gone, and with it what this node has promised in \
+             elections, or a newer version has written it; if not that, see \"A lost disk\" in \
+             docs/cluster.md"
         )
     })?;
     let written = boot.write_whole(STATE_PATH, &encode_state(&state));
@@ -168,7 +177,7 @@ mod tests {
         let (cluster, id) = (ClusterId([1; 16]), DiskId([2; 16]));
         let mut superblock = Superblock::format(disk, cluster, NodeId(1), id).expect("written");
         (superblock.served_run, superblock.sequence) = (served_run, served_run + 2);
-        recover_state(disk, &superblock, &founders())
+        recover_state(disk, &mut superblock, &founders())
     }
 
     #[test]
@@ -190,6 +199,30 @@ mod tests {
             assert_eq!(recover(&mut disk, 7), Ok(state.clone()));
             disk.remove(STATE_PATH).expect("removed");
             assert_eq!(recover(&mut disk, 9), Ok(state.clone()));
+        }
+    }
+
+    #[test]
+    fn a_vote_that_is_gone_with_its_spare_refuses_the_start() {
+        let (mut disk, cluster, id) = (SimDisk::default(), ClusterId([1; 16]), DiskId([2; 16]));
+        Superblock::format(&mut disk, cluster, NodeId(1), id).expect("written");
+        let start = |disk: &mut SimDisk| {
+            let mut superblock = Superblock::open(disk).expect("it is whole");
+            let run = superblock.mark_running(disk, 0).expect("written");
+            let state = recover_state(disk, &mut superblock, &founders());
+            state.inspect(|_| superblock.mark_serving(disk, run, 1).expect("written"))
+        };
+        start(&mut disk).expect("the disk is new");
+        start(&mut disk).expect("it has not voted, and knows that");
+        for path in [STATE_PATH, "spare/vote"] {
+            disk.remove(path).expect("removed");
+        }
+        for _ in 0..2 {
+            assert!(
+                start(&mut disk)
+                    .expect_err("refused")
+                    .contains("A lost disk")
+            );
         }
     }
 

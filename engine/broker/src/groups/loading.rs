@@ -145,10 +145,7 @@ impl GroupHost {
     /// Nothing that can be read comes from here on, up to the next segment or the end. False at the
     /// end.
     fn skip_lost(&mut self, core: &Core, log: LogId, partition: u32, from: Offset) -> bool {
-        let end = core
-            .store
-            .committed_end(log)
-            .min(core.store.durable_end(log));
+        let end = core.store.committed_durable_end(log);
         if from >= end {
             return false;
         }

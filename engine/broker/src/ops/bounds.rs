@@ -118,6 +118,7 @@ impl Shard {
     fn memory_bounds(&self, gauges: &CoreGauges) -> Vec<BoundFigure> {
         let config = &self.core.node.config;
         let (borrowed, borrowed_max) = self.core.store.borrowed_bytes();
+        let journal = self.core.store.journal_figures();
         let unacknowledged = core(
             "unacknowledged_bytes",
             self.produces.backlog().bytes_max(),
@@ -135,6 +136,16 @@ impl Shard {
                 "tail_cache_bytes",
                 config.tail_cache_mb << 20,
                 self.core.store.buffer_bytes(),
+            ),
+            core(
+                "journal_bytes",
+                config.journal_bytes as usize,
+                journal.used_bytes as usize,
+            ),
+            core(
+                "unsettled_memory_bytes",
+                journal.pinned_bytes_max,
+                journal.pinned_bytes,
             ),
             core("lent_bytes", borrowed_max, borrowed),
             core(

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use highwater_base::NodeId;
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
+use highwater_store::journal;
 use highwater_store::store::BARRIERS_IN_FLIGHT_MAX;
 use highwater_wire::writer::STRING_BYTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -98,6 +99,10 @@ pub struct NodeConfig {
     pub ledger_lag_ms: u64,
     pub ledger_lag_bytes: u64,
     pub barriers_in_flight_max: usize,
+    pub journal_bytes: u64,
+    pub journal_logs_min: usize,
+    pub journal_settle_ms: u64,
+    pub large_write_bytes: usize,
     pub first_segment_bytes: u64,
     pub zero_ahead_bytes: u64,
     pub log_retention_check_interval_ms: usize,
@@ -182,6 +187,10 @@ pub struct ConfigFile {
     pub text: String,
 }
 
+fn wrong(key: &str, value: impl Into<Value>, allowed: &str) -> Result<(), ConfigError> {
+    Err(ConfigError::of(key, &value.into(), allowed))
+}
+
 impl NodeConfig {
     /// Reads all layers. `environment` are variables with their values, `sets` the `--set` pairs and
     /// the flags translated into pairs.
@@ -208,9 +217,6 @@ impl NodeConfig {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
-        fn wrong(key: &str, value: impl Into<Value>, allowed: &str) -> Result<(), ConfigError> {
-            Err(ConfigError::of(key, &value.into(), allowed))
-        }
         if !(0..NodeId::LIMIT).contains(&self.node_id) {
             return wrong("node_id", self.node_id, "0 to 1048575");
         }
@@ -250,6 +256,7 @@ impl NodeConfig {
                 &allowed,
             );
         }
+        self.check_write_path()?;
         self.check_groups()?;
         self.check_bounds()?;
         if log_level::directives(&self.log_level).is_err() {
@@ -269,6 +276,20 @@ impl NodeConfig {
             return wrong("ops_listen", self.ops_listen.as_str(), OPS_LISTEN_ALLOWED);
         }
         self.topic_defaults()?;
+        Ok(())
+    }
+
+    fn check_write_path(&self) -> Result<(), ConfigError> {
+        if (1..journal::BYTES_MIN).contains(&self.journal_bytes) {
+            let allowed = format!("0, or {} and more", journal::BYTES_MIN);
+            return wrong("journal_bytes", self.journal_bytes, &allowed);
+        }
+        if self.journal_logs_min == 0 {
+            return wrong("journal_logs_min", 0, "1 or more");
+        }
+        if self.large_write_bytes < 8192 {
+            return wrong("large_write_bytes", self.large_write_bytes, "8192 or more");
+        }
         Ok(())
     }
 

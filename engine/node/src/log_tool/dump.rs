@@ -29,7 +29,7 @@ pub(super) struct Dump<'a> {
     pub format: Format,
     /// Units that may still be shown, in all files together; see [`DumpArgs::limit`].
     left: usize,
-    disk: &'a dyn BootDisk,
+    pub disk: &'a dyn BootDisk,
     /// The file that is being shown; each JSON object names it.
     file: String,
     pub out: &'a mut dyn Write,
@@ -58,7 +58,7 @@ pub(super) fn run(args: &DumpArgs, out: &mut dyn Write) -> Result<(), LogToolErr
     }
 }
 
-fn disk_error(path: &str) -> impl Fn(DiskError) -> LogToolError + '_ {
+pub(super) fn disk_error(path: &str) -> impl Fn(DiskError) -> LogToolError + '_ {
     move |error| LogToolError::Disk {
         path: path.to_string(),
         error,
@@ -158,6 +158,7 @@ impl Dump<'_> {
         let word = match kind {
             FileKind::Superblock => "superblock",
             FileKind::Ledger => "ledger",
+            FileKind::Journal => "journal",
             FileKind::Checkpoint => "checkpoint",
             FileKind::Segment { .. } => "segment",
             FileKind::Index { .. } => "index",
@@ -172,6 +173,7 @@ impl Dump<'_> {
         match kind {
             FileKind::Superblock => self.superblock(path),
             FileKind::Ledger => self.ledger(path),
+            FileKind::Journal => self.journal(path, size_bytes),
             FileKind::Checkpoint => self.checkpoint(path, size_bytes),
             FileKind::Segment { .. } => self.segment(path, size_bytes),
             FileKind::Index { .. } => self.index(path, size_bytes),
@@ -229,6 +231,7 @@ impl Dump<'_> {
                         .with("core", header.core.0)
                         .with("generation", header.generation)
                         .with("index", header.index)
+                        .with("journal_released", header.journal_released)
                         .with("ends_snapshot", header.flags & 1 != 0)
                         .with("marks", marks.len()),
                 )?;

@@ -6,6 +6,7 @@
 //! formats themselves are the store's (`highwater_store::inspect`).
 
 mod dump;
+mod dump_journal;
 mod dump_segment;
 mod hex;
 mod line;

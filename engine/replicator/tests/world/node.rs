@@ -83,6 +83,7 @@ impl Node {
         let mut superblock = Superblock::open(disk).expect("the disk is well");
         let ledgers = LedgerImage::read_of(disk, superblock.runs());
         let mut ledgers = ledgers.expect("the disk is well");
+        highwater_store::journal::replay(disk, &ledgers).expect("the disk is well");
         let run = superblock.mark_running(disk, ledgers.newest_run());
         let run = run.expect("the disk is well");
         ledgers.begin_run(run);

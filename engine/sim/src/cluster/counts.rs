@@ -19,6 +19,7 @@ crate::counts::counts! {
     all_at_once: "losses of all nodes",
     shortened: "metadata logs begun anew",
     disks_lost: "disks lost",
+    damaged_journals: "damaged journals",
     flipped_bits: "flipped bits",
     metadata_copies: "metadata logs copied",
     full_disks: "full disks",

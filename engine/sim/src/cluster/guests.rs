@@ -36,6 +36,8 @@ pub struct Scene {
     pub nodes: usize,
     /// The clock of a node has been set wrong.
     pub has_wrong_clocks: RefCell<bool>,
+    /// Bits have flipped on a disk.
+    pub has_rot: RefCell<bool>,
     pub promises: RefCell<Promises>,
     /// No new record is sent, and no offset committed.
     pub is_over: RefCell<bool>,
@@ -87,9 +89,8 @@ async fn patiently<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, Cl
         match attempt().await {
             Ok(done) => return done,
             Err(error) => {
-                // A node that was away may not have heard of the topic yet, and offsets may await a repair.
-                let passes = error.code() == Some(ErrorCode::UnstableOffsetCommit)
-                    || error.kind() == ErrorKind::Retriable
+                // A node that was away may not have heard of the topic yet.
+                let passes = error.kind() == ErrorKind::Retriable
                     || matches!(error, ClientError::UnknownTopic { .. });
                 assert!(passes, "{what}: a client is told {error}");
                 Lan::sleep(Duration::from_millis(50)).await;
@@ -290,7 +291,15 @@ async fn look_at_offset(scene: &Scene, client: &Client<Lan>, group: &str) {
     let place = (at.topic.clone(), at.partition);
     let known = scene.promises.borrow().last_committed(group, &place);
     let found = patiently("looking at offsets", async || {
-        client.call_coordinator(group, &call).await
+        loop {
+            let told = client.call_coordinator(group, &call).await;
+            let code = told.as_ref().err().and_then(ClientError::code);
+            // Offsets may await a repair.
+            if code != Some(ErrorCode::UnstableOffsetCommit) || !*scene.has_rot.borrow() {
+                return told;
+            }
+            Lan::sleep(Duration::from_millis(50)).await;
+        }
     })
     .await;
     let found = found.get(&at).map_or(-1, |found| found.offset);

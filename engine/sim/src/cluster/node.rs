@@ -15,14 +15,16 @@ use highwater_meta::config::NodeConfig;
 use highwater_port::VolumeGauge;
 use highwater_sim_disk::SimDisk;
 use highwater_sim_machines::network::Network;
-use highwater_store::{Barrier, LedgerImage, Superblock, forget_former_process};
+use highwater_store::{Barrier, LedgerImage, Superblock, forget_former_process, journal};
+
+use crate::node::with_any_write_path;
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 
 /// See the module.
 pub struct Node {
     machine: usize,
-    config: Arc<NodeConfig>,
+    config: NodeConfig,
     founders: Vec<(NodeId, SocketAddr)>,
     /// Disks that it has had.
     disks: u8,
@@ -66,7 +68,7 @@ impl Node {
         let founders = (0..count).map(|it| (id_of(it), Network::address(it)));
         let mut new = Node {
             machine,
-            config: Arc::new(config(node, offsets_partitions)),
+            config: config(node, offsets_partitions),
             founders: founders.collect(),
             disks: 0,
             metadata_records_max: [3, METADATA_RECORDS_MAX][machine % 2],
@@ -90,6 +92,7 @@ impl Node {
         let mut superblock = Superblock::open(disk).expect("the disk is well");
         let ledgers = LedgerImage::read_of(disk, superblock.runs());
         let mut ledgers = ledgers.expect("the disk is well");
+        journal::replay(disk, &ledgers).expect("the disk is well");
         let has_served = superblock.served_run > 0;
         let run = superblock.mark_running(disk, ledgers.newest_run());
         let run = run.expect("the disk is well");
@@ -98,7 +101,7 @@ impl Node {
         let facts = BootFacts {
             identity: NodeIdentity {
                 cluster_id: CLUSTER,
-                config: Arc::clone(&self.config),
+                config: Arc::new(with_any_write_path(self.config.clone(), prng)),
                 advertised: (address.ip().to_string(), address.port()),
                 cores,
                 volume: VolumeGauge::default(),
@@ -114,7 +117,7 @@ impl Node {
                 rack: Some(rack_of(self.machine)),
                 disk: superblock.disk_id,
                 starts: superblock.sequence,
-                state: recover_state(disk, &superblock, &self.founders)
+                state: recover_state(disk, &mut superblock, &self.founders)
                     .expect("one of two is whole"),
                 metadata_records_max: self.metadata_records_max,
                 ready_line: String::new(),

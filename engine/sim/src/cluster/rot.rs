@@ -1,5 +1,6 @@
-//! Bits flip on the disk of a node, in segments that take no more records. It is always the same node: what
-//! it has lost the others have. Now and then its vote or its whole metadata log is gone as well.
+//! Bits flip on the disk of a node, in segments that take no more records and in its journals. It is always
+//! the same node: what it has lost the others have.
+//! Now and then its vote or its whole metadata log is gone as well.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,8 @@ use highwater_base::prng::Prng;
 use highwater_meta::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use highwater_sim_disk::SimDisk;
 use highwater_store::LedgerImage;
+use highwater_store::journal;
+use highwater_store::journal::block::{Entry, decode};
 use highwater_store::segment::HEADER_BLOCK_BYTES;
 use highwater_store::spare::Spare;
 
@@ -70,4 +73,35 @@ pub fn lose_files(disk: &mut SimDisk, prng: &mut Prng) {
         _ => return,
     };
     disk.remove(&path).expect("it is in memory");
+}
+
+/// Flips a bit in a block of a journal that no process has open; whether there was one. The
+/// marks know of all that is in it: behind them nothing tells damage from a torn write.
+pub fn flip_in_journal(disk: &mut SimDisk, prng: &mut Prng) -> bool {
+    let ledgers = LedgerImage::read(&disk.after_power_loss()).expect("the disk is well");
+    let is_marked = |entry: &Entry<'_>| {
+        ledgers.get(&entry.segment.key).is_some_and(|marks| {
+            marks.persisted_end > entry.segment.base_offset
+                && marks.position >= entry.position + entry.bytes.len() as u32
+        })
+    };
+    let mut found = Vec::new();
+    for path in disk.paths(journal::DIRECTORY) {
+        for number in disk.written_blocks(&path) {
+            let mut block = [0; BLOCK_BYTES];
+            let read = disk.read(&path, number * BLOCK_BYTES as u64, &mut block);
+            if let Some((header, entries)) = decode(&block[..read.expect("the file is there")])
+                && header.sequence >= ledgers.journal_released(header.core, header.run)
+                && entries.iter().all(is_marked)
+            {
+                found.push((path.clone(), number));
+            }
+        }
+    }
+    if found.is_empty() {
+        return false;
+    }
+    let (path, number) = found.swap_remove(prng.below(found.len() as u64) as usize);
+    disk.flip(&path, number, prng.below(8 * BLOCK_BYTES as u64) as usize);
+    true
 }

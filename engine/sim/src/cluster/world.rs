@@ -19,6 +19,7 @@ use highwater_client::driver::Runtime;
 use highwater_replica::Partition;
 use highwater_sim_machines::network::{Datagrams, Network};
 use highwater_sim_machines::{Machines, Place};
+use highwater_store::{LedgerImage, journal};
 
 use super::counts::Counts;
 use super::deleter;
@@ -123,6 +124,7 @@ impl World {
                     _ => [1, 2, 3, 3, 3, 3][prng.below(6) as usize],
                 },
                 nodes: NODES,
+                has_rot: RefCell::default(),
                 has_wrong_clocks: RefCell::default(),
                 promises: RefCell::default(),
                 is_over: RefCell::new(false),
@@ -372,8 +374,14 @@ impl World {
         let starts = shards.filter_map(Shard::metadata_log_start);
         self.counts.shortened = starts.filter(|start| *start > Offset::ZERO).count() as u64;
         let places: Vec<Place> = self.machines.services().map(|it| it.0).collect();
+        let mut disks = BTreeMap::new();
         for place in places {
-            let disk = self.machines.disk(place.machine).clone();
+            let disk = disks.entry(place.machine).or_insert_with(|| {
+                let mut disk = self.machines.disk(place.machine).clone();
+                let ledgers = LedgerImage::read(&disk).expect("the disk is well");
+                journal::replay(&mut disk, &ledgers).expect("the disk is well");
+                disk
+            });
             let shard = self.machines.service(place).expect("it runs");
             let compared = shard.store().compared();
             assert_eq!(compared.different, 0, "no digest differs");
@@ -382,7 +390,7 @@ impl World {
                 let mut batches = Vec::new();
                 let mut visit = |header: &BatchHeader, _: &[u8]| batches.push(*header);
                 let start = shard.store().log_start(log);
-                let scanned = shard.store().scan(&disk, log, start, &mut visit);
+                let scanned = shard.store().scan(disk, log, start, &mut visit);
                 scanned.expect("all of it is on disk");
                 let other = first.entry(partition).or_insert_with(|| batches.clone());
                 assert_eq!(*other, batches, "the replicas of {partition:?} are equal");

@@ -118,6 +118,9 @@ kinds! {
     LedgerUnreadable "ledger-unreadable" Damage
         "marks are lost in both copies: how far logs were durable is not known"
         "cuts nothing that is valid; each log begins with the first segment there is"
+    JournalBlock "journal-block" Damage
+        "a block of the journal is bad that was durable and may still be needed"
+        "replays the other blocks; what only this one had is a hole below the durable mark"
     OldCopy "old-copy" Damage
         "a file is of an earlier run of the node than the superblock, or the superblock itself is: an \
          old copy was put back"
@@ -209,6 +212,10 @@ kinds! {
     UncleanStop "unclean-stop" Note
         "the last process was killed or is not known to have stopped"
         "scans the ends of the logs"
+    JournalUnsettled "journal-unsettled" Note
+        "records are in the journal that may not be in their segments yet; partitions are verified as if \
+         they were"
+        "writes them there and removes the journal; copy no partition elsewhere before that"
     SuperblockUpdate "superblock-update" Note
         "an update of the superblock was interrupted between its two halves"
         "takes the newer one that two copies agree on"

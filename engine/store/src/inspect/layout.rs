@@ -141,7 +141,7 @@ const SUPERBLOCK: Layout = &[
     ("disk_id", Shape::Disk),
     ("node_id", Shape::Little(4)),
     ("clean_shutdown", Shape::Little(1)),
-    ("reserved", Shape::Zeros(1)),
+    ("keeps_vote", Shape::Little(1)),
     ("served_cores", Shape::Little(2)),
     ("served_run", Shape::Little(8)),
     ("crc32c", Shape::LittleHex(4)),
@@ -161,7 +161,7 @@ const LEDGER_BLOCK: Layout = &[
     ("run", Shape::Little(8)),
     ("flush", Shape::Little(8)),
     ("completed_flush", Shape::Little(8)),
-    ("reserved", Shape::ZerosTo(64)),
+    ("journal_released", Shape::Little(8)),
 ];
 
 const LEDGER_MARK: Layout = &[
@@ -173,6 +173,26 @@ const LEDGER_MARK: Layout = &[
     ("position", Shape::Little(4)),
     ("first", Shape::Little(8)),
     ("second", Shape::Little(8)),
+];
+
+const JOURNAL_BLOCK: Layout = &[
+    ("magic", Shape::Text(4)),
+    ("crc32c", Shape::LittleHex(4)),
+    ("run", Shape::Little(8)),
+    ("sequence", Shape::Little(8)),
+    ("released", Shape::Little(8)),
+    ("completed", Shape::Little(8)),
+    ("core", Shape::Little(2)),
+    ("filled", Shape::Little(2)),
+];
+
+const JOURNAL_ENTRY: Layout = &[
+    ("topic_id", Shape::Topic),
+    ("partition", Shape::Little(4)),
+    ("base_offset", Shape::Little(8)),
+    ("epoch", Shape::Little(4)),
+    ("position", Shape::Little(4)),
+    ("length", Shape::Little(2)),
 ];
 
 const FRAME: Layout = &[
@@ -209,6 +229,18 @@ pub fn ledger_block_fields(bytes: &[u8]) -> Vec<Field> {
 #[must_use]
 pub fn ledger_mark_fields(bytes: &[u8]) -> Vec<Field> {
     fields(LEDGER_MARK, bytes)
+}
+
+/// The header of a block of a journal.
+#[must_use]
+pub fn journal_block_fields(bytes: &[u8]) -> Vec<Field> {
+    fields(JOURNAL_BLOCK, bytes)
+}
+
+/// The header of one entry in it.
+#[must_use]
+pub fn journal_entry_fields(bytes: &[u8]) -> Vec<Field> {
+    fields(JOURNAL_ENTRY, bytes)
 }
 
 /// The frame of a sidecar or a checkpoint.
@@ -287,6 +319,7 @@ mod tests {
             high_watermark: Offset(19),
         };
         let header = BlockHeader {
+            journal_released: 7,
             core: CoreId(1),
             run: 5,
             generation: 9,
@@ -317,6 +350,7 @@ mod tests {
             node_id: NodeId(12),
             disk_id: DiskId([3; 16]),
             format_version: 1,
+            keeps_vote: false,
             clean_shutdown: true,
             sequence: 99,
             served_run: 98,

@@ -10,6 +10,7 @@
 
 mod dump;
 mod finding;
+mod journal;
 mod layout;
 mod node;
 mod partition;
@@ -30,7 +31,9 @@ pub use finding::{Finding, FindingKind, Gravity};
 pub use layout::{
     Field, batch_header_fields, frame_fields, ledger_block_fields, ledger_mark_fields,
 };
-pub use layout::{segment_header_fields, superblock_fields};
+pub use layout::{
+    journal_block_fields, journal_entry_fields, segment_header_fields, superblock_fields,
+};
 pub use node::{NodeFacts, verify_node};
 pub use partition::{PartitionVerdict, verify_partition};
 pub use places::{FileKind, PartitionPlace, find_partitions};

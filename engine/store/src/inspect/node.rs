@@ -8,10 +8,12 @@ use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::zeros::is_zero;
 use highwater_base::{ClusterId, CoreId, Position};
 
+use super::journal::verify_journals;
 use super::places::{core_of, is_ledger, list, report_unknown};
 use super::{Finding, FindingKind, LogImage, PartitionVerdict, VerifyHost, read_checkpoint};
 use crate::LedgerImage;
 use crate::checkpoint::DIRECTORY as CHECKPOINT_DIRECTORY;
+use crate::journal::{DIRECTORY as JOURNAL_DIRECTORY, JournalImage};
 use crate::ledger::{COPIES, DIRECTORY as MARKS_DIRECTORY, cores_found, path_of, read_what_can_be};
 use crate::marks::{BlockHeader, PartitionKey, SNAPSHOT_ENDS, decode_block};
 use crate::scrub::DIRECTORY as SCRUB_DIRECTORY;
@@ -25,6 +27,7 @@ pub struct NodeFacts {
     pub superblock: Option<Superblock>,
     pub cluster_id: Option<ClusterId>,
     pub ledgers: Option<LedgerImage>,
+    pub(super) journal: JournalImage,
     checkpoints: BTreeMap<PartitionKey, (String, LogImage)>,
 }
 
@@ -44,6 +47,7 @@ pub fn verify_node(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> NodeFacts 
                 entry.name.as_str(),
                 MARKS_DIRECTORY
                     | CHECKPOINT_DIRECTORY
+                    | JOURNAL_DIRECTORY
                     | SCRUB_DIRECTORY
                     | SPARE_DIRECTORY
                     | "topics"
@@ -59,8 +63,12 @@ pub fn verify_node(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> NodeFacts 
             report_unknown(&entry.name, &entry, host);
         }
     }
+    let journal = ledgers
+        .as_ref()
+        .map(|ledgers| verify_journals(boot, ledgers, host));
     NodeFacts {
         superblock,
+        journal: journal.unwrap_or_default(),
         cluster_id: superblock.map(|it| it.cluster_id),
         ledgers,
         checkpoints,

@@ -9,10 +9,12 @@ use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::{Epoch, Offset};
 
+use super::journal::AfterReplay;
 use super::places::{list, report_unknown};
 use super::segment::{Ending, SegmentScan};
 use super::{FileKind, Finding, FindingKind, NodeFacts, PartitionPlace, VerifyHost};
 use crate::batch_scan::BatchScan;
+use crate::read_only::ReadOnly;
 use crate::recovery::{Trust, UNMARKED_REACH_BYTES};
 use crate::segment::{HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, segment_path};
 use crate::{Hole, PartitionMarks};
@@ -120,8 +122,9 @@ pub fn verify_partition(
 ) -> PartitionVerdict {
     let known = Known::of(facts, place);
     let expected = known.marks.log_start;
+    let journal = &facts.journal;
     let mut check = Check {
-        boot,
+        boot: &ReadOnly(AfterReplay { boot, journal }),
         place,
         facts,
         verdict: PartitionVerdict {

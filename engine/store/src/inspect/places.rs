@@ -5,12 +5,12 @@ use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
 
 use super::{Finding, FindingKind, VerifyHost};
 use crate::checkpoint::DIRECTORY as CHECKPOINT_DIRECTORY;
+use crate::journal::DIRECTORY as JOURNAL_DIRECTORY;
 use crate::ledger::DIRECTORY as MARKS_DIRECTORY;
 use crate::marks::PartitionKey;
-use crate::segment::FileName;
+use crate::segment::{FileName, TOPICS_DIRECTORY};
 use crate::superblock::PATH as SUPERBLOCK;
 
-const TOPICS_DIRECTORY: &str = "topics";
 /// What a small file is called while it is written.
 const UNFINISHED_SUFFIX: &str = ".new";
 
@@ -19,6 +19,7 @@ const UNFINISHED_SUFFIX: &str = ".new";
 pub enum FileKind {
     Superblock,
     Ledger,
+    Journal,
     Checkpoint,
     /// A segment; its name tells where it begins unless it was made ready ahead.
     Segment {
@@ -57,6 +58,7 @@ impl FileKind {
             (_, SUPERBLOCK) => Some(FileKind::Superblock),
             (MARKS_DIRECTORY, _) if is_ledger(name) => Some(FileKind::Ledger),
             (CHECKPOINT_DIRECTORY, _) if core_of(name).is_some() => Some(FileKind::Checkpoint),
+            (JOURNAL_DIRECTORY, _) if core_of(name).is_some() => Some(FileKind::Journal),
             // A copy of one file, taken elsewhere.
             _ if is_ledger(name) => Some(FileKind::Ledger),
             _ => None,
@@ -72,7 +74,7 @@ pub(super) fn is_ledger(name: &str) -> bool {
     })
 }
 
-/// The core a checkpoint is of.
+/// The core a checkpoint or a journal is of.
 pub(super) fn core_of(name: &str) -> Option<u16> {
     name.strip_prefix("core-")?.parse().ok()
 }

@@ -11,10 +11,8 @@ use highwater_base::{CoreId, Offset};
 
 use super::{COPIES, DIRECTORY, FILE_BLOCKS_MIN, LedgerError, PartitionMarks, path_of};
 use crate::marks::{BlockHeader, Mark, PartitionKey, SNAPSHOT_ENDS, decode_block};
+use crate::segment::TOPICS_DIRECTORY;
 use crate::superblock::Runs;
-
-/// Where the partitions are.
-const TOPICS_DIRECTORY: &str = "topics";
 
 /// The ledgers of all cores as they were found at start, merged: the number of cores may have
 /// changed since they were written.
@@ -25,6 +23,8 @@ pub struct LedgerImage {
     /// Durable ends and where they are, as far as the ledgers still tell.
     boundaries: BTreeMap<PartitionKey, Vec<(Offset, u64)>>,
     generations: BTreeMap<CoreId, u64>,
+    /// How far the journal of a core and a run is released.
+    journals_released: BTreeMap<(CoreId, u64), u64>,
     unreadable: bool,
     runs: Runs,
     /// The latest run that any ledger is of.
@@ -93,6 +93,9 @@ impl LedgerImage {
                     // An older generation does not stand in for one that was damaged.
                     image.unreadable |= best.gap || damaged_snapshot > Some(best.number);
                     image.generations.insert(core, best.number);
+                    image
+                        .journals_released
+                        .insert((core, best.run), best.journal_released);
                     let mut partitions = best.partitions();
                     if runs.served > 0 && best.run != runs.served {
                         // A clean stop of another run than the last.
@@ -190,6 +193,15 @@ impl LedgerImage {
         self.run = run;
     }
 
+    /// Blocks in front of this one are void in the journal that a core has written in a run.
+    #[must_use]
+    pub fn journal_released(&self, core: CoreId, run: u64) -> u64 {
+        self.journals_released
+            .get(&(core, run))
+            .copied()
+            .unwrap_or(0)
+    }
+
     pub(super) fn run(&self) -> u64 {
         self.run
     }
@@ -262,6 +274,7 @@ struct Generation {
     /// The run of the process that wrote its last block.
     run: u64,
     marks: Vec<Mark>,
+    journal_released: u64,
     /// A block before the last one is damaged in both copies.
     gap: bool,
 }
@@ -356,10 +369,11 @@ impl Generation {
         let newest = numbers.into_iter().rev().find_map(|number| {
             let mut marks = Vec::new();
             let (mut contiguous, mut complete, mut last) = (0u32, false, 0u32);
-            let mut run = 0;
+            let (mut run, mut journal_released) = (0, 0);
             for ((_, index), (header, found)) in blocks.range((number, 0)..=(number, u32::MAX)) {
                 contiguous += u32::from(*index == contiguous);
-                run = run.max(header.run);
+                (run, journal_released) =
+                    (run, journal_released).max((header.run, header.journal_released));
                 complete |= header.flags & SNAPSHOT_ENDS != 0 && contiguous == *index + 1;
                 last = *index;
                 marks.extend_from_slice(found);
@@ -382,6 +396,7 @@ impl Generation {
                 number,
                 run,
                 marks,
+                journal_released,
                 gap,
             })
         });

@@ -1,8 +1,11 @@
-//! The ends of a log: start, committed end, durable end, end.
+//! The ends of a log: start, committed end, settled end, durable end, end.
 //!
 //! Appends go to the end. What lies in front of the durable end survives a power loss of this replica.
 //! What lies in front of the committed end (Kafka's high-water mark) survives whatever the quorum
 //! survives: consumers read up to there, and it is never taken back.
+//!
+//! What lies in front of the settled end is durable in its segment; from there to the durable end it is so
+//! in the journal, and is read from memory.
 //!
 //! In a quorum of one the durable end is committed. In a quorum of several the host says what is, by
 //! [`crate::Store::commit`]: the committed end may lag behind the durable one, and it may be ahead of it
@@ -57,6 +60,7 @@ pub(crate) struct Ends {
     /// A log start on its way into the marks ledger.
     pending_start: Option<Offset>,
     committed: LogEnd,
+    settled: LogEnd,
     durable: LogEnd,
     end: Offset,
     /// In a quorum of several: the end of each batch from the committed end on, that one included.
@@ -83,6 +87,7 @@ impl Ends {
             start,
             pending_start: None,
             committed: end,
+            settled: end,
             durable: end,
             end: end.offset,
             batch_ends: None,
@@ -114,6 +119,11 @@ impl Ends {
         self.durable
     }
 
+    /// First offset that cannot be read from a file.
+    pub fn settled(&self) -> LogEnd {
+        self.settled
+    }
+
     /// First offset that consumers may not read.
     pub fn committed(&self) -> LogEnd {
         match mutant("S08") {
@@ -122,7 +132,7 @@ impl Ends {
         }
     }
 
-    /// The same, as far as this disk has it: files are read up to there.
+    /// The same, as far as this disk has it.
     pub fn committed_on_disk(&self) -> LogEnd {
         let committed = self.committed();
         match committed.offset <= self.durable.offset || mutant("S08") {
@@ -153,6 +163,19 @@ impl Ends {
             if self.batch_ends.is_none() {
                 self.committed = end;
             }
+        }
+        moves
+    }
+
+    /// A write into a segment became durable; false when a later one was before.
+    pub fn settle(&mut self, end: LogEnd) -> bool {
+        assert!(
+            end.offset <= self.durable.offset,
+            "what is settled is durable"
+        );
+        let moves = end.offset > self.settled.offset;
+        if moves {
+            self.settled = end;
         }
         moves
     }
@@ -191,7 +214,7 @@ impl Ends {
         if self.committed.offset == to.end.offset {
             self.committed = to.end;
         }
-        (self.durable, self.end) = (to.end, to.end.offset);
+        (self.settled, self.durable, self.end) = (to.end, to.end, to.end.offset);
     }
 
     /// The log was emptied and goes on at `to`, which is committed.
@@ -208,7 +231,7 @@ impl Ends {
     pub fn relocate(&mut self, former: LogEnd, now: LogEnd) {
         let batch_ends = self.batch_ends.iter_mut().flatten();
         let ends = batch_ends.map(|batch| &mut batch.end);
-        for end in ends.chain([&mut self.committed, &mut self.durable]) {
+        for end in ends.chain([&mut self.committed, &mut self.settled, &mut self.durable]) {
             let is_there =
                 (end.segment_base, end.position) == (former.segment_base, former.position);
             if end.offset > former.offset && is_there {

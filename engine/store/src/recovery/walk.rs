@@ -209,6 +209,10 @@ impl Walk<'_> {
         let Some(last) = last.filter(|last| last.next_offset < start && !mutant("S43")) else {
             return Ok(());
         };
+        if start < self.durable && self.log.ends.quorum() == Quorum::OfOne {
+            // It has not ended there but is damaged, and is the only copy of what lies behind.
+            return Ok(());
+        }
         let (base, epoch) = (last.base_offset, last.epoch);
         self.log.segments.pop_from(base);
         if self.producers.saved.upto() < start {

@@ -139,7 +139,7 @@ impl Log {
             return true;
         };
         let is_written = match segment.is_sealed() {
-            true => segment.next_offset <= self.ends.durable().offset,
+            true => segment.next_offset <= self.ends.settled().offset,
             false => segment.stage == Stage::Closing && self.is_quiet(),
         };
         let file = &segment.file;

@@ -35,6 +35,11 @@ fn config_of(prng: &mut Prng) -> (StoreConfig, Device) {
     let config = StoreConfig {
         barrier,
         tail_cache_bytes: [512 << 10, 1 << 20][prng.below(2) as usize],
+        journal_bytes: [0, 32 << 10, 256 << 10][prng.below(3) as usize],
+        journal_logs_min: 1 + prng.below(3) as usize,
+        journal_settle_ms: [20, 10_000][prng.below(2) as usize],
+        large_write_bytes: [8 << 10, 128 << 10][prng.below(2) as usize],
+        barriers_in_flight_max: 1 + prng.below(4) as usize,
         ..test_config()
     };
     (config, device)
@@ -132,7 +137,7 @@ impl Life {
     /// the next power loss.
     pub fn crash_and_recover(&mut self) {
         let acknowledged = self.acknowledged();
-        self.protect(&acknowledged);
+        self.protect();
         let seed = self.prng.next_u64();
         let keep = [Keep::All, Keep::Nothing, Keep::Some(seed)][self.prng.below(3) as usize];
         self.world.crash_disk(keep, &mut self.prng);
@@ -153,10 +158,11 @@ impl Life {
         self.take_events();
     }
 
-    /// Nothing below the acknowledged end may be changed by recovery.
-    fn protect(&mut self, acknowledged: &[Offset]) {
+    /// Nothing below the settled end may be changed by recovery.
+    fn protect(&mut self) {
         self.world.disk.unprotect();
-        for (partition, end) in self.partitions.iter().zip(acknowledged) {
+        for partition in &self.partitions {
+            let end = self.world.store.settled_end(partition.log);
             let segments: Vec<_> = self.world.store.segments(partition.log).collect();
             for segment in segments {
                 let start = partition.log_start_asked;
@@ -164,7 +170,7 @@ impl Life {
                     let base = Offset(sent.header.base_offset);
                     segment.base_offset <= base && base < segment.next_offset
                 });
-                let acknowledged = sent.filter(|sent| sent.header.next_offset() <= *end);
+                let acknowledged = sent.filter(|sent| sent.header.next_offset() <= end);
                 let bytes: usize = acknowledged.map(|sent| sent.header.total_bytes()).sum();
                 if bytes > 0 && segment.next_offset > start {
                     self.world.disk.protect(segment.file, 4096, 4096 + bytes);

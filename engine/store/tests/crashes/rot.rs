@@ -81,6 +81,8 @@ impl Life {
         let keep = [Keep::All, Keep::Nothing, Keep::Some(seed)][self.prng.below(3) as usize];
         self.world.crash_disk(keep, &mut self.prng);
         let marks = LedgerImage::read(&self.world.disk).expect("readable");
+        // Or the journal would mend it.
+        highwater_store::journal::replay(&mut self.world.disk, &marks).expect("the disk is well");
         let durable = self.durable_mark(&marks, at);
         let start = self.partitions[at].log_start_asked;
         // Only what recovery scans: whole segments below the mark are for readers to check.

@@ -10,6 +10,7 @@ use highwater_base::disk::DiskRequest;
 use highwater_base::prng::Prng;
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::{BatchHeader, ClusterId, CoreId, Epoch, Now, Offset, PartitionIndex, TopicId};
+use highwater_store::journal::{self, JournalError};
 use highwater_store::{
     AppendError, Appended, Barrier, LedgerError, LedgerImage, LogConfig, LogId, MarksLedger,
     PartitionSpec, Quorum, ReadError, ReadOutcome, ReadPiece, RecoverError, RecoveryReport, Store,
@@ -93,7 +94,15 @@ pub fn test_config() -> StoreConfig {
         tail_cache_bytes: 1 << 20,
         barrier: Barrier::DeviceFlush,
         retention_check_interval_ms: 1000,
+        journal_bytes: 256 << 10,
         ..StoreConfig::default()
+    }
+}
+
+pub fn without_journal() -> StoreConfig {
+    StoreConfig {
+        journal_bytes: 0,
+        ..test_config()
     }
 }
 
@@ -125,6 +134,8 @@ fn open_store(
     disk: &mut SimDisk,
 ) -> Result<(Store, LedgerImage), LedgerError> {
     let mut image = LedgerImage::read(disk)?;
+    journal::replay(disk, &image)
+        .map_err(|JournalError { path, error }| LedgerError { path, error })?;
     // Where a test made a superblock, it counts the runs.
     let run = match Superblock::open(disk) {
         Ok(mut superblock) => superblock.mark_running(disk, image.newest_run()),
@@ -367,7 +378,11 @@ impl World {
                 )
             };
             let at = self.pending.iter().position(is_read).unwrap_or(0);
-            assert!(!self.pending.is_empty(), "nobody looks");
+            if self.pending.is_empty() {
+                // Who waits for something to be settled is woken by the time.
+                self.pass_ms(1);
+                return assert!(self.located() > before, "nobody looks");
+            }
             self.execute(at);
             self.end_turn();
         }

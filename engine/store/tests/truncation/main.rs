@@ -34,6 +34,7 @@ fn replica_spec() -> PartitionSpec {
 fn config_of(core: u16) -> StoreConfig {
     StoreConfig {
         core: CoreId(core),
+        journal_logs_min: 1,
         ..test_config()
     }
 }

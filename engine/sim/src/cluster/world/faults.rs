@@ -146,6 +146,9 @@ impl World {
         let flipped = rot::flip_bits(self.machines.disk(node), &mut self.luck);
         self.note(|| format!("node {node} is killed, and {flipped} bits flip on its disk"));
         self.counts.flipped_bits += flipped;
+        let in_journal = rot::flip_in_journal(self.machines.disk(node), &mut self.luck);
+        self.counts.damaged_journals += u64::from(in_journal);
+        *self.scene.has_rot.borrow_mut() |= flipped > 0 || in_journal;
         rot::lose_files(self.machines.disk(node), &mut self.luck);
     }
 

@@ -1,0 +1,221 @@
+//! The journals as a process that did not stop cleanly has left them: what belongs where in which file.
+//!
+//! A block counts when it is whole, of the last run, and not released. No two entries of those cover the
+//! same byte, so neither their order matters nor which core has written them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use highwater_base::TopicId;
+use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
+use highwater_base::limits::BLOCK_BYTES;
+use highwater_base::mutants::mutant;
+
+use super::DIRECTORY;
+use super::block::{SegmentName, decode};
+use crate::LedgerImage;
+use crate::batch_scan::BatchScan;
+use crate::segment::{
+    FileName, HEADER_BLOCK_BYTES, SegmentHeader, TOPICS_DIRECTORY, block_floor, partition_directory,
+};
+
+/// A journal that cannot be replayed.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the journal cannot be replayed: {path}: {error}; it may hold acknowledged records that are nowhere \
+     else, so mend that and start again"
+)]
+pub struct JournalError {
+    pub path: String,
+    pub error: DiskError,
+}
+
+pub(super) fn at(path: &str) -> impl Fn(DiskError) -> JournalError + '_ {
+    move |error| JournalError {
+        path: path.to_owned(),
+        error,
+    }
+}
+
+/// Bytes of one segment, by their position.
+#[derive(Debug, Default)]
+pub(super) struct Patches(pub BTreeMap<u64, Vec<u8>>);
+
+impl Patches {
+    /// Those within a range of the file, cut to it.
+    pub fn within(&self, range: Range<u64>) -> impl Iterator<Item = (u64, &[u8])> {
+        let near = range.start.saturating_sub(BLOCK_BYTES as u64)..range.end;
+        self.0.range(near).filter_map(move |(&position, bytes)| {
+            let from = position.max(range.start);
+            let to = (position + bytes.len() as u64).min(range.end);
+            (from < to).then(|| {
+                (
+                    from,
+                    &bytes[(from - position) as usize..(to - position) as usize],
+                )
+            })
+        })
+    }
+
+    /// Puts them over what was read at `start`. How many bytes had been written, and were other ones.
+    pub fn put_over(&self, start: u64, read: &mut [u8]) -> u64 {
+        let mut differing = 0;
+        for (position, bytes) in self.within(start..start + read.len() as u64) {
+            let there = &mut read[(position - start) as usize..][..bytes.len()];
+            let pairs = there.iter().zip(bytes);
+            differing += pairs.filter(|(had, is)| **had != 0 && had != is).count() as u64;
+            there.copy_from_slice(bytes);
+        }
+        differing
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct JournalImage {
+    /// By the path of the segment, with its size.
+    pub(super) files: BTreeMap<String, (u64, Patches)>,
+    /// Journals that lack blocks of which later ones say that they were durable, and how many.
+    pub damaged: Vec<(String, u64)>,
+}
+
+fn list(boot: &dyn BootDisk, path: &str) -> Result<Vec<DirectoryEntry>, JournalError> {
+    match boot.list(path) {
+        Err(DiskError::NotFound) => Ok(Vec::new()),
+        listed => listed.map_err(at(path)),
+    }
+}
+
+impl JournalImage {
+    /// Reads every journal there is.
+    ///
+    /// # Errors
+    /// A file or directory cannot be opened. Damage is not an error.
+    pub fn read(boot: &dyn BootDisk, ledgers: &LedgerImage) -> Result<JournalImage, JournalError> {
+        let (mut image, mut segments) = (JournalImage::default(), BTreeMap::new());
+        for entry in list(boot, DIRECTORY)?.iter().filter(|it| !it.is_directory) {
+            let path = format!("{DIRECTORY}/{}", entry.name);
+            let mut file = BatchScan::new(&path, entry.size_bytes);
+            let missing =
+                read_entries(boot, &mut file, ledgers, &mut segments).map_err(at(&path))?;
+            image
+                .damaged
+                .extend((missing > 0).then_some((path, missing)));
+        }
+        if segments.is_empty() {
+            return Ok(image);
+        }
+        let topics = topic_names(boot)?;
+        for (segment, patches) in segments {
+            // What is not there was deleted, or is missed by recovery.
+            if let Some(topic) = topics.get(&segment.key.topic_id)
+                && let Some((path, size_bytes)) = find_file(boot, topic, segment)?
+            {
+                image.files.insert(path, (size_bytes, patches));
+            }
+        }
+        Ok(image)
+    }
+
+    /// How many segments it has something for, and how many bytes.
+    #[must_use]
+    pub fn size(&self) -> (usize, u64) {
+        let all = self
+            .files
+            .values()
+            .flat_map(|(_, patches)| patches.0.values());
+        (self.files.len(), all.map(|bytes| bytes.len() as u64).sum())
+    }
+
+    /// Makes what was read at `start` of a file what it is after the replay.
+    pub(crate) fn put_over(&self, path: &str, start: u64, read: &mut [u8]) {
+        if let Some((_, patches)) = self.files.get(path) {
+            patches.put_over(start, read);
+        }
+    }
+
+    /// The first position of a file from `start` on that it has something for.
+    pub(crate) fn next_position(&self, path: &str, start: u64) -> Option<u64> {
+        Some(self.files.get(path)?.1.within(start..u64::MAX).next()?.0)
+    }
+}
+
+/// Adds the entries of one journal; how many blocks it lacks.
+fn read_entries(
+    boot: &dyn BootDisk,
+    file: &mut BatchScan<'_>,
+    ledgers: &LedgerImage,
+    segments: &mut BTreeMap<SegmentName, Patches>,
+) -> Result<u64, DiskError> {
+    // A run replays before it writes its ledgers.
+    let run = ledgers.newest_run().max(ledgers.checkpoint_run());
+    let (mut blocks, mut released, mut completed) = (BTreeMap::new(), 0, 0);
+    for position in (0..file.end()).step_by(BLOCK_BYTES) {
+        let block = file.raw(boot, position, BLOCK_BYTES)?;
+        if let Some((header, _)) = decode(block).filter(|it| it.0.run >= run || mutant("S76")) {
+            let by_ledger = ledgers.journal_released(header.core, header.run);
+            released = released.max(header.released).max(by_ledger);
+            completed = completed.max(header.completed);
+            blocks.insert(header.sequence, position);
+        }
+    }
+    let blocks = blocks.split_off(if mutant("S73") { &0 } else { &released });
+    for position in blocks.values() {
+        let entries = decode(file.raw(boot, *position, BLOCK_BYTES)?);
+        for entry in entries.into_iter().flat_map(|(_, entries)| entries) {
+            let position = u64::from(entry.position);
+            if position >= HEADER_BLOCK_BYTES {
+                let patches = segments.entry(entry.segment).or_default();
+                patches.0.insert(position, entry.bytes.to_vec());
+            }
+        }
+    }
+    Ok(completed
+        .saturating_sub(released)
+        .saturating_sub(blocks.range(..completed).count() as u64))
+}
+
+fn topic_names(boot: &dyn BootDisk) -> Result<BTreeMap<TopicId, String>, JournalError> {
+    let mut names = BTreeMap::new();
+    for topic in list(boot, TOPICS_DIRECTORY)?
+        .iter()
+        .filter(|it| it.is_directory)
+    {
+        let ids = list(boot, &format!("{TOPICS_DIRECTORY}/{}", topic.name))?;
+        let ids = ids.iter().filter_map(|id| TopicId::parse(&id.name));
+        names.extend(ids.map(|id| (id, topic.name.clone())));
+    }
+    Ok(names)
+}
+
+/// The file of a segment and its size, under its final name or the one it was made ready under. A header
+/// block that can be read has the last word.
+fn find_file(
+    boot: &dyn BootDisk,
+    topic: &str,
+    segment: SegmentName,
+) -> Result<Option<(String, u64)>, JournalError> {
+    let SegmentName {
+        key,
+        base_offset,
+        epoch,
+    } = segment;
+    let directory = partition_directory(topic, key.topic_id, key.partition);
+    for entry in list(boot, &directory)?.iter().filter(|it| !it.is_directory) {
+        let name = FileName::parse(&entry.name);
+        let is_named = name == Some(FileName::Segment { base_offset, epoch });
+        if !is_named && !matches!(name, Some(FileName::Prepared(_))) {
+            continue;
+        }
+        let path = format!("{directory}/{}", entry.name);
+        let mut file = BatchScan::new(&path, HEADER_BLOCK_BYTES);
+        let header = SegmentHeader::decode(file.raw(boot, 0, BLOCK_BYTES).map_err(at(&path))?);
+        let says = header.map(|it| (it.topic_id, it.partition, it.base_offset, it.epoch));
+        if says.map_or(is_named, |it| {
+            it == (key.topic_id, key.partition, base_offset, epoch)
+        }) {
+            return Ok(Some((path, block_floor(entry.size_bytes))));
+        }
+    }
+    Ok(None)
+}

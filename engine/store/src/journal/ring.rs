@@ -1,0 +1,167 @@
+//! The journal's file: block `n` lies at `n` modulo its length.
+//!
+//! It is made when appends first want it, zeroed a little ahead of its first round, and removed by a clean
+//! stop or by the next start. A core that never has many busy logs never has one.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use highwater_base::disk::{DiskError, DiskOperation, FileId};
+use highwater_base::mutants::mutant;
+use highwater_base::{CoreId, Now};
+
+use super::DIRECTORY;
+use crate::segment::blank_block;
+use crate::store::Store;
+use crate::tokens::{TokenKind, token};
+
+const BLOCK_BYTES: u64 = highwater_base::limits::BLOCK_BYTES as u64;
+/// Blocks that one request zeroes, and how far ahead.
+const ZERO_BLOCKS: u64 = 256;
+const AHEAD_BLOCKS: u64 = 2 * ZERO_BLOCKS;
+/// How long a disk is left alone that had no room for the file.
+const RETRY_MS: u64 = 10_000;
+
+pub(super) fn path_of(core: CoreId) -> String {
+    format!("{DIRECTORY}/core-{core}")
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Absent { again_at_ns: u64 },
+    Creating(FileId),
+    Zeroing(FileId),
+    Ready(FileId),
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Ring {
+    state: State,
+    /// Its length; 0 where there is to be no journal.
+    pub blocks: u64,
+    /// Blocks from the front that may be written to.
+    zeroed: u64,
+    /// The blocks that are needed, or under way.
+    pub used: Range<u64>,
+}
+
+impl Ring {
+    pub fn new(bytes: u64) -> Ring {
+        Ring {
+            state: State::Absent { again_at_ns: 0 },
+            blocks: bytes / BLOCK_BYTES,
+            zeroed: 0,
+            used: 0..0,
+        }
+    }
+
+    /// The file, once it is there.
+    pub fn file(&self) -> Option<FileId> {
+        match self.state {
+            State::Absent { .. } | State::Creating(_) => None,
+            State::Zeroing(file) | State::Ready(file) => Some(file),
+        }
+    }
+
+    /// The first block that there is no room for.
+    pub fn limit(&self) -> u64 {
+        match self.zeroed < self.blocks {
+            true => self.zeroed,
+            false if mutant("S75") => self.used.end + self.blocks,
+            false => self.used.start + self.blocks,
+        }
+    }
+
+    /// Where blocks lie in the file: in two places when they go round its end.
+    pub fn places(&self, blocks: Range<u64>) -> impl Iterator<Item = Range<u64>> + use<> {
+        let from = blocks.start % self.blocks;
+        let to = from + (blocks.end - blocks.start);
+        let places = [from..to.min(self.blocks), 0..to.saturating_sub(self.blocks)];
+        let places = places.into_iter().filter(|place| !place.is_empty());
+        places.map(|place| place.start * BLOCK_BYTES..place.end * BLOCK_BYTES)
+    }
+
+    pub fn used_bytes(&self) -> u64 {
+        (self.used.end - self.used.start) * BLOCK_BYTES
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.used.is_empty() && matches!(self.state, State::Absent { .. } | State::Ready(_))
+    }
+
+    fn to_zero(&self) -> u64 {
+        ZERO_BLOCKS.min(self.blocks - self.zeroed)
+    }
+}
+
+impl Store {
+    /// Makes the file, or zeroes on, if that is due.
+    pub(super) fn prepare_journal(&mut self, now: Now) {
+        let ring = &mut self.journal.ring;
+        let operation = match ring.state {
+            State::Absent { again_at_ns } if now.reached(again_at_ns) => {
+                let file = self
+                    .files
+                    .attach(path_of(self.config.core), &mut self.outbox);
+                ring.state = State::Creating(file);
+                DiskOperation::Create {
+                    file,
+                    size_bytes: ring.blocks * BLOCK_BYTES,
+                    first_block: Rc::new(blank_block()),
+                    first_len: BLOCK_BYTES as usize,
+                }
+            }
+            State::Ready(file) if ring.zeroed < ring.blocks.min(ring.used.end + AHEAD_BLOCKS) => {
+                ring.state = State::Zeroing(file);
+                DiskOperation::Zero {
+                    file,
+                    offset: ring.zeroed * BLOCK_BYTES,
+                    len: ring.to_zero() * BLOCK_BYTES,
+                }
+            }
+            State::Absent { .. } | State::Creating(_) | State::Zeroing(_) | State::Ready(_) => {
+                return;
+            }
+        };
+        self.outbox
+            .request(token(TokenKind::JournalFile, 0), operation);
+    }
+
+    /// That has ended.
+    pub(crate) fn journal_prepared(&mut self, now: Now, result: Result<usize, DiskError>) {
+        let ring = &mut self.journal.ring;
+        match (ring.state, result) {
+            (State::Creating(file), Ok(_)) => {
+                ring.state = State::Ready(file);
+                self.prepare_journal(now);
+            }
+            (State::Creating(file), Err(_)) => {
+                self.files.detach(file, &mut self.outbox);
+                let again_at_ns = now.plus_ms(RETRY_MS);
+                ring.state = State::Absent { again_at_ns };
+            }
+            // Without zeros the first round is slower, and as safe: each write is durable itself.
+            (State::Zeroing(file), _) => {
+                ring.zeroed += ring.to_zero();
+                ring.state = State::Ready(file);
+            }
+            (State::Absent { .. } | State::Ready(_), _) => unreachable!("nothing was under way"),
+        }
+    }
+
+    /// For a clean stop.
+    pub(crate) fn remove_journal(&mut self) {
+        assert!(
+            self.journal.is_idle(),
+            "all is settled before a journal goes"
+        );
+        if let Some(file) = self.journal.ring.file() {
+            let path = self.files.detach(file, &mut self.outbox);
+            self.outbox.remove(path);
+            self.journal.ring.state = State::Absent {
+                again_at_ns: u64::MAX,
+            };
+        }
+    }
+}

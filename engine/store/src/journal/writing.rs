@@ -1,0 +1,249 @@
+//! Which appends the journal takes, and the writes that make them durable.
+//!
+//! It takes the small appends of a turn when `journal_logs_min` logs are dirty, or have something in it. An
+//! entry begins where its log is durable or where the log's last entry ends, and writes count in the order
+//! in which they were issued: so no entry rests on a write into a segment that is still under way.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use highwater_base::disk::{DiskError, DiskOperation};
+use highwater_base::limits::BLOCK_BYTES;
+use highwater_base::mutants::mutant;
+use highwater_base::{AlignedBuffer, Now};
+
+use super::block::{Encoder, Entry, Header, SegmentName};
+use super::ring::path_of;
+use crate::config::Barrier;
+use crate::log::{Log, LogEnd, LogId};
+use crate::log_queue::LogQueue;
+use crate::segment::Stage;
+use crate::shutdown::Shutdown;
+use crate::store::Store;
+use crate::tokens::{TokenKind, token};
+
+/// What a log has more of in one turn is not worth writing twice.
+const APPEND_BYTES_MAX: u64 = 32 << 10;
+/// Blocks of one write at most.
+const WRITE_BLOCKS_MAX: u64 = 128;
+
+/// One write.
+#[derive(Debug)]
+pub(super) struct Flight {
+    buffer: Rc<AlignedBuffer>,
+    pub first_block: u64,
+    pub issued_ns: u64,
+    requests_left: usize,
+    written_bytes: usize,
+    /// How far it makes logs durable.
+    ends: Vec<(LogId, LogEnd)>,
+}
+
+/// The writes of a journal.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    /// Logs with appends for the next one.
+    pub waiting: LogQueue,
+    /// Oldest first; `barriers_in_flight_max` at most.
+    under_way: VecDeque<Flight>,
+    /// The memory of those that have ended.
+    ended: Vec<Flight>,
+}
+
+impl Writes {
+    pub fn oldest(&self) -> Option<&Flight> {
+        self.under_way.front()
+    }
+
+    fn begin(&mut self, now: Now, first_block: u64) -> Flight {
+        let former = self.ended.pop().map(|flight| (flight.buffer, flight.ends));
+        let (buffer, ends) = former.unzip();
+        let emptied = buffer.and_then(|mut buffer| {
+            Rc::get_mut(&mut buffer)?.reset();
+            Some(buffer)
+        });
+        let fresh = || AlignedBuffer::with_capacity(WRITE_BLOCKS_MAX as usize * BLOCK_BYTES);
+        Flight {
+            buffer: emptied.unwrap_or_else(|| Rc::new(fresh())),
+            first_block,
+            issued_ns: now.monotonic_ns,
+            requests_left: 0,
+            written_bytes: 0,
+            ends: ends.unwrap_or_default(),
+        }
+    }
+}
+
+impl Log {
+    /// Where the log's next entry would begin, if its appends are fit for one. Their segment has a durable
+    /// batch already: its file is there, with all the room that they need, and says whose it is.
+    fn journal_from(&self) -> Option<LogEnd> {
+        let (active, durable) = (self.segments.last()?, self.ends.durable());
+        let from = self.journalled.end().unwrap_or(durable);
+        let is_fit = self.has_unissued_appends()
+            && active.stage == Stage::Active
+            && (from.segment_base == active.base_offset && from.offset > active.base_offset)
+            && active.end_position - from.position <= APPEND_BYTES_MAX
+            && self.holes.is_empty()
+            && self.tail.loading.is_none();
+        is_fit.then_some(from)
+    }
+
+    /// The entries of all that lies behind `from`.
+    fn entries(&self, from: LogEnd) -> impl Iterator<Item = Entry<'_>> {
+        let active = self.segments.last().expect("the appends are in it");
+        let segment = SegmentName {
+            key: self.key,
+            base_offset: active.base_offset,
+            epoch: active.epoch,
+        };
+        self.tail.behind(from.offset).map(move |tail| {
+            let position = from.position.max(tail.first_position);
+            let at = (position - tail.file_start) as usize;
+            Entry {
+                segment,
+                position: position as u32,
+                bytes: tail.buffer.slice(at, tail.buffer.filled() - at),
+            }
+        })
+    }
+}
+
+impl Store {
+    /// Whether so many logs have something in the journal that it takes what comes.
+    pub(crate) fn journal_is_busy(&self) -> bool {
+        self.journal.settling.logs() >= self.config.journal_logs_min
+    }
+
+    /// Takes from the dirty logs what is for the journal, and writes it. What finds no room is dirty again.
+    pub(crate) fn issue_journal_writes(&mut self, now: Now) {
+        let dirty = self.group_commit.dirty.len();
+        let is_wanted = dirty >= self.config.journal_logs_min || self.journal_is_busy();
+        if is_wanted && self.journal.ring.blocks > 0 && self.shutdown == Shutdown::Serving {
+            for _ in 0..dirty {
+                let log = self.group_commit.dirty.pop().expect("counted just now");
+                match self.logs[log].journal_from() {
+                    Some(_) => self.journal.writes.waiting.push(log),
+                    None => self.group_commit.dirty.push(log),
+                }
+            }
+        }
+        while !self.journal.writes.waiting.is_empty()
+            && self.journal.writes.under_way.len() < self.config.barriers_in_flight_max
+        {
+            self.prepare_journal(now);
+            let mut flight = self.journal.writes.begin(now, self.journal.ring.used.end);
+            self.journal.ring.used.end = self.fill(now, &mut flight);
+            match flight.ends.is_empty() {
+                true => self.journal.writes.ended.push(flight),
+                false => self.issue_flight(flight),
+            }
+        }
+    }
+
+    /// Puts the appends of waiting logs into a write; the sequence behind it.
+    fn fill(&mut self, now: Now, flight: &mut Flight) -> u64 {
+        let (sequence, limit) = (flight.first_block, self.journal.ring.limit());
+        let header = Header {
+            core: self.config.core,
+            run: self.ledger.run(),
+            sequence,
+            released: self.journal.ring.used.start,
+            completed: self
+                .journal
+                .writes
+                .oldest()
+                .map_or(sequence, |it| it.first_block),
+        };
+        let mut encoder = Encoder::new(&flight.buffer, header);
+        while let Some(log) = self.journal.writes.waiting.pop() {
+            let Some(state) = self.logs.live(log) else {
+                continue;
+            };
+            let settling = &mut self.journal.settling;
+            let fitting = state.journal_from().and_then(|from| {
+                let bytes = (state.memory_end().position - from.position) as usize;
+                let end = encoder.end_with(bytes, state.tail.behind(from.offset).len());
+                (end <= limit && settling.has_memory_for(state)).then_some((from, end))
+            });
+            let Some((from, end)) = fitting else {
+                self.group_commit.dirty.push(log);
+                continue;
+            };
+            if end > sequence + WRITE_BLOCKS_MAX {
+                self.journal.writes.waiting.push(log);
+                break;
+            }
+            let first_block = encoder.sequence();
+            state.entries(from).for_each(|entry| encoder.put(entry));
+            flight.ends.push((log, state.memory_end()));
+            settling.note_journalled(now, (log, state), first_block..encoder.sequence() + 1);
+            self.prepare_ahead(now, log);
+        }
+        encoder.finish()
+    }
+
+    fn issue_flight(&mut self, mut flight: Flight) {
+        let ring = &self.journal.ring;
+        let file = ring.file().expect("there was room in it");
+        let token = token(TokenKind::Journal, flight.first_block as u32);
+        let mut start = 0;
+        for place in ring.places(flight.first_block..ring.used.end) {
+            let len = (place.end - place.start) as usize;
+            let write = DiskOperation::Write {
+                file,
+                offset: place.start,
+                buffer: Rc::clone(&flight.buffer),
+                start,
+                len,
+                durable: !mutant("S70"),
+            };
+            self.outbox.request(token, write);
+            flight.requests_left += 1;
+            start += len;
+        }
+        self.journal.writes.under_way.push_back(flight);
+        if self.config.barrier == Barrier::DeviceFlush {
+            self.ledger_lag.note_device_flush();
+        }
+    }
+
+    /// A request of the write that begins with this block has ended.
+    pub(crate) fn journal_written(
+        &mut self,
+        now: Now,
+        block: u32,
+        result: Result<usize, DiskError>,
+    ) {
+        let under_way = &mut self.journal.writes.under_way;
+        let at = under_way
+            .iter()
+            .position(|it| it.first_block as u32 == block);
+        let at = at.expect("a write is under way until it ends");
+        let flight = &mut under_way[at];
+        flight.requests_left -= 1;
+        flight.written_bytes += result.unwrap_or(0);
+        // When the kernel wrote less than asked, what is on disk is unknown.
+        let is_short = flight.requests_left == 0 && flight.written_bytes != flight.buffer.filled();
+        if let Some(error) = result.err().or(is_short.then_some(DiskError::Io(5))) {
+            return self.fail(path_of(self.config.core), error);
+        }
+        if mutant("S71") {
+            under_way.swap(0, at);
+        }
+        while self
+            .journal
+            .writes
+            .oldest()
+            .is_some_and(|it| it.requests_left == 0)
+        {
+            let flight = self.journal.writes.under_way.pop_front();
+            let mut flight = flight.expect("looked at just now");
+            self.group_commit.note_time(now, flight.issued_ns);
+            for (log, end) in flight.ends.drain(..) {
+                self.advance(now, log, end);
+            }
+            self.journal.writes.ended.push(flight);
+        }
+    }
+}
