@@ -36,20 +36,26 @@ impl Producer {
                 return Err(AnswerError::Decode(error));
             }
         };
+        let mut answers = Vec::new();
+        for topic in response.responses.iter() {
+            if let Some(&at) = self.by_name.get(topic.name) {
+                let partitions = topic.partition_responses.iter();
+                answers.extend(partitions.map(|answer| ((at, answer.index as usize), answer)));
+            }
+        }
+        // Brokers answer in any order.
+        answers.sort_by_key(|(key, _)| *key);
         for (key, batch_id) in self.requests.remove(&request).unwrap_or_default() {
             let topic = &self.topics[key.0].name;
-            let answer = response
-                .responses
-                .iter()
-                .filter(|answer| *answer.name == **topic)
-                .flat_map(|answer| answer.partition_responses.iter())
-                .find(|answer| usize::try_from(answer.index) == Ok(key.1));
-            let Some(answer) = answer else {
+            let found = answers.binary_search_by_key(&key, |(key, _)| *key);
+            let Ok((_, answer)) = found.map(|at| &answers[at]) else {
                 self.try_again(now, key, batch_id);
                 continue;
             };
-            let subject = format!("{topic}-{}", key.1);
-            match ClientError::from_code(&subject, answer.error_code, answer.error_message) {
+            let subject = (answer.error_code != 0).then(|| format!("{topic}-{}", key.1));
+            match subject
+                .and_then(|it| ClientError::from_code(&it, answer.error_code, answer.error_message))
+            {
                 None => {
                     let receipt = Receipt {
                         base_offset: Some(answer.base_offset).filter(|offset| *offset >= 0),
