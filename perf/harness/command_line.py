@@ -74,6 +74,7 @@ def parse(arguments):
     )
     floor.add_argument("--only", nargs="+", choices=MEASURES, metavar="NAME",
                        help="measure only these: " + ", ".join(MEASURES))
+    floor.add_argument("--seconds", type=float, help="of each window (default 5)")
     floor.add_argument("--kafka", action="store_true",
                        help="Apache Kafka without sync beside durable, batched, many and hot")
     isolated = commands.add_parser(
@@ -216,6 +217,7 @@ def judge(bench, options):
         lines, failures = cluster_command.measure(bench, options)
         keys, head = cluster_command.KEYS, cluster_command.HEAD
     else:
+        bench.seconds = options.seconds or bench.seconds
         bench.with_kafka = options.kafka
         if options.kafka:
             kafka.fetch()

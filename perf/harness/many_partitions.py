@@ -54,12 +54,16 @@ def measure_side(bench, server, samples):
 def measure_many(bench):
     check_descriptors(DESCRIPTORS)
     sides = {side: defaultdict(list) for side in bench.brokers()}
+    floor = []
     for number in range(1, bench.rounds + 1):
         for side, start in bench.brokers().items():
             say(f"{PARTITIONS} partitions against one, round {number} of {bench.rounds}: {side}")
             with start() as server:
                 measure_side(bench, server, sides[side])
-    return lines_of(sides)
+        with bench.durable_server() as server:
+            pace = ["--rate", RATE_PER_S, "--connections", RATE_CONNECTIONS, "--in-flight", 64]
+            floor.append(bench.append("floor", server, "--size", LONE_BATCH_BYTES, *pace)["p99_us"])
+    return [*lines_of(sides), Line("", "  the raw server at 5,000 a second, p99", "us", floor)]
 
 
 # Key, title, unit, load, metric, how it is judged, and against what.

@@ -29,8 +29,7 @@ pub struct StoreConfig {
     pub ledger_lag_bytes: u64,
     /// Groups of writes under way at once.
     pub barriers_in_flight_max: usize,
-    /// Writes of this size follow each other without waiting, and nothing is zeroed for them. Two blocks or
-    /// more.
+    /// Writes of this size follow each other without waiting. Two blocks or more.
     pub large_write_bytes: usize,
     /// Size of the journal; 0 for none.
     pub journal_bytes: u64,

@@ -232,7 +232,7 @@ impl Store {
         if mutant("S77") {
             in_flight.swap(0, at);
         }
-        state.tail.wrote_much = in_flight[at].bytes >= self.config.large_write_bytes;
+        state.tail.write_bytes = (7 * state.tail.write_bytes + in_flight[at].bytes) / 8;
         while let Some(&write) = self.logs[log]
             .tail
             .in_flight

@@ -96,8 +96,8 @@ pub(crate) struct Tail {
     pub in_flight: VecDeque<InFlight>,
     /// Much was appended during the last write: more is likely to follow the next one.
     pub is_streaming: bool,
-    /// That write was a large one.
-    pub wrote_much: bool,
+    /// The size of its last writes: a moving average.
+    pub write_bytes: usize,
     /// Appended to or read since the store last looked for a window to take: it keeps its own once more.
     pub was_used: bool,
     next_serial: u64,

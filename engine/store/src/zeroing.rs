@@ -32,6 +32,8 @@ const AHEAD_TO_DATA_MAX: u64 = 8;
 const AHEAD_BYTES_MIN: u64 = 1 << 20;
 /// Nothing is zeroed for a segment with less.
 const DATA_BYTES_MIN: u64 = 4 << 10;
+/// Nor for a log whose writes are larger than this on average.
+const WRITE_BYTES_MAX: usize = 16 << 10;
 
 /// Logs with blocks to zero.
 #[derive(Debug, Default)]
@@ -106,7 +108,9 @@ impl Store {
     pub(crate) fn queue_zeroing(&mut self, log: LogId) {
         let state = &self.logs[log];
         let ahead_bytes = ahead_bytes(&state.segments, self.config.zero_ahead_bytes);
-        let is_useless = state.tail.is_streaming || state.tail.wrote_much || self.journal_is_busy();
+        let is_useless = state.tail.is_streaming
+            || state.tail.write_bytes > WRITE_BYTES_MAX
+            || self.journal_is_busy();
         if self.zeroing.waiting.contains(log) || ahead_bytes == 0 || is_useless {
             return;
         }
