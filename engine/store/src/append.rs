@@ -198,6 +198,10 @@ impl Store {
         if !header.is_idempotent() {
             return Ok(None);
         }
+        if !state.holes.unseen().is_empty() {
+            // This batch may be in one of them, or the one before it.
+            return Err(AppendError::Busy);
+        }
         let Some(producers) = &state.producers else {
             return Ok(None);
         };

@@ -12,6 +12,7 @@
 //! What else follows from each batch (open transactions, say) belongs beside this table and has its
 //! shape: noted at each append and by recovery, committed, cut, saved with each segment.
 
+mod repaired;
 mod saved;
 mod undo;
 
@@ -45,6 +46,18 @@ pub struct ProducerBatch {
 }
 
 impl ProducerBatch {
+    /// `None` for a batch without a sequence.
+    fn of(header: &BatchHeader, base_offset: Offset) -> Option<ProducerBatch> {
+        let has_sequence = header.base_sequence >= 0 && header.attributes & ATTRIBUTE_CONTROL == 0;
+        has_sequence.then(|| ProducerBatch {
+            epoch: header.producer_epoch,
+            first_sequence: header.base_sequence,
+            last_sequence: sequence_plus(header.base_sequence, header.last_offset_delta),
+            base_offset: base_offset.0,
+            max_timestamp: header.max_timestamp,
+        })
+    }
+
     /// As many offsets as sequences.
     fn last_offset(&self) -> i64 {
         let wrapped = i64::from(i32::MAX) + 1;
@@ -228,32 +241,15 @@ impl ProducerTable {
         }
         producer.epoch = producer.epoch.max(header.producer_epoch);
         producer.last_used_ms = now_ms;
-        if header.base_sequence < 0 || header.attributes & ATTRIBUTE_CONTROL != 0 {
-            return;
+        if let Some(batch) = ProducerBatch::of(header, base_offset) {
+            producer.push(batch);
         }
-        producer.push(ProducerBatch {
-            epoch: header.producer_epoch,
-            first_sequence: header.base_sequence,
-            last_sequence: sequence_plus(header.base_sequence, header.last_offset_delta),
-            base_offset: base_offset.0,
-            max_timestamp: header.max_timestamp,
-        });
     }
 
     /// Notes a batch that recovery found in the log. When its producer was last used, the batch's own
     /// time has to tell.
     pub fn replay(&mut self, header: &BatchHeader, base_offset: Offset, now_ms: Timestamp) {
         self.note(header, base_offset, header.max_timestamp.min(now_ms));
-    }
-
-    /// Notes a committed batch that recovery did not find, if it is the last one known of its producer.
-    pub fn note_found_again(&mut self, header: &BatchHeader, now_ms: Timestamp) {
-        let producer = self.producers.get(&header.producer_id);
-        let last_offset = producer.map_or(-1, Producer::last_offset);
-        if last_offset < header.base_offset {
-            let base = Offset(header.base_offset);
-            self.note(header, base, now_ms);
-        }
     }
 
     /// Batches in front of an offset are never taken back; those from it on may be.

@@ -175,7 +175,7 @@ impl Store {
             log.producers = Some(Box::new(producers));
             log.note_committed();
         }
-        log.holes.forget_below(log.ends.start());
+        log.forget_deleted_holes();
         report.vouch &= known.unvouched_below <= log.ends.start() || mutant("S68");
         (report.log_start, report.end) = (log.ends.start(), log.ends.end());
         (report.holes, report.segments) = (log.holes.as_slice().to_vec(), log.segments.len());

@@ -143,7 +143,7 @@ impl Store {
             return;
         }
         state.ends.move_start(offset);
-        state.holes.forget_below(offset);
+        state.forget_deleted_holes();
         self.outbox.event(StoreEvent::LogStart { log, offset });
         self.remove_below(log, offset);
     }

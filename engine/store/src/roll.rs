@@ -135,6 +135,10 @@ impl Store {
     /// and finds what producers did in those that retention removed.
     pub(crate) fn snapshot_producers(&mut self, log: LogId) {
         let state = &mut self.logs[log];
+        if !state.holes.unseen().is_empty() {
+            // It would be believed after the repair.
+            return;
+        }
         let (end, epoch) = (state.ends.end(), state.epochs.current());
         let path = segment_path(&state.directory(), end, epoch, "producers");
         match &mut state.producers {

@@ -135,7 +135,7 @@ impl Store {
     }
 
     fn step_truncation(&mut self, log: LogId) {
-        if !self.leaves_journal(log) && !mutant("S74") {
+        if !mutant("S74") && !self.leaves_journal(log) {
             return;
         }
         let state = &mut self.logs[log];

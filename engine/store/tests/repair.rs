@@ -525,3 +525,61 @@ fn a_repair_ends_when_retention_has_taken_its_segment() {
     );
     assert_eq!(world.store.holes(log), []);
 }
+
+fn of_producer(sequence: i32) -> Batch {
+    Batch::of(1, 1000).by_producer(1, 0, sequence)
+}
+
+/// Four batches of a producer, of which a start finds one damaged; those behind it are not committed.
+fn with_unseen_batch(damaged: i32) -> (World, LogId, Peer) {
+    let mut world = verification::world();
+    let log = world.create(replica());
+    for sequence in 0..4 {
+        world.append(log, &of_producer(sequence)).expect("room");
+    }
+    world.settle();
+    commit(&mut world, log, i64::from(damaged) + 1);
+    world.pass_ms(100);
+    world.settle();
+    let (peer, path) = (peer_of(&world, log), &segments(&world)[0]);
+    let at = BLOCK + damaged as usize * BATCH_BYTES + 500;
+    world.disk.damage(path, |bytes| bytes[at] ^= 1);
+    let log = restart(&mut world, Keep::All);
+    (world, log, peer)
+}
+
+#[test]
+fn a_batch_in_a_hole_is_not_stored_twice_when_it_is_sent_again() {
+    for damaged in (0..4).rev() {
+        let (mut world, log, peer) = with_unseen_batch(damaged);
+        assert_eq!(
+            world.append(log, &of_producer(damaged)),
+            Err(AppendError::Busy)
+        );
+        repair(&mut world, log, &peer, 1);
+        for end in [4, damaged + 1] {
+            world.store.truncate(log, Offset(end.into()), Epoch(0));
+            (0..4).for_each(|_| world.settle());
+            for sequence in 0..end {
+                let again = world
+                    .append(log, &of_producer(sequence))
+                    .expect("it is known");
+                assert_eq!(
+                    (again.duplicate, again.base_offset.0),
+                    (true, sequence.into())
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_producer_goes_on_behind_a_hole_that_was_deleted() {
+    let (mut world, log, _) = with_unseen_batch(3);
+    world
+        .store
+        .delete_records(log, Offset(4))
+        .expect("it is committed");
+    world.settle();
+    assert!(world.append(log, &of_producer(4)).is_ok());
+}

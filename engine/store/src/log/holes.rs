@@ -21,6 +21,8 @@ pub(crate) struct Holes {
     appends_go_on: bool,
     /// No other replica has some of what is missing.
     are_lost: bool,
+    /// Holes in front of this offset hide batches that the table of producers has never seen.
+    unseen_upto: Offset,
 }
 
 impl Holes {
@@ -53,6 +55,18 @@ impl Holes {
         std::mem::replace(&mut self.are_lost, are_lost) != are_lost
     }
 
+    /// Recovery has not seen what producers did in the holes up to there, and a repair will tell.
+    pub fn note_unseen(&mut self, upto: Offset) {
+        self.unseen_upto = upto;
+    }
+
+    /// Those holes, as far as they are left.
+    pub fn unseen(&self) -> &[Hole] {
+        &self.declared[..self
+            .declared
+            .partition_point(|hole| hole.from < self.unseen_upto.0)]
+    }
+
     /// The hole that an offset lies in.
     pub fn at(&self, offset: Offset) -> Option<Hole> {
         let inside = |hole: &&Hole| hole.from <= offset.0 && offset.0 < hole.to;
@@ -69,6 +83,9 @@ impl Holes {
     pub fn declare(&mut self, from: Offset, to: Offset) -> bool {
         let (mut from, mut to) = (from.0, to.0);
         assert!(from < to, "a hole has an extent");
+        if self.unseen().is_empty() {
+            self.unseen_upto = Offset::ZERO;
+        }
         let known = |hole: &Hole| hole.from <= from && to <= hole.to;
         if self.declared.iter().any(known) {
             return false;

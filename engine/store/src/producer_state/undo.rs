@@ -64,6 +64,13 @@ impl UndoLog {
         self.forgotten.push_back((base_offset, producers));
     }
 
+    /// Those of one producer.
+    pub fn of(&mut self, producer_id: i64) -> impl DoubleEndedIterator<Item = &mut Noted> {
+        self.noted
+            .iter_mut()
+            .filter(move |it| it.producer_id == producer_id)
+    }
+
     /// Batches in front of an offset stay for good.
     pub fn forget_below(&mut self, offset: i64) {
         while self.noted.front().is_some_and(|it| it.base_offset < offset) {

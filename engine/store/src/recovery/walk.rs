@@ -360,6 +360,9 @@ impl Walk<'_> {
             }
         }
         self.log.holes.declare(from, to);
+        if to > self.replay_from && self.log.ends.quorum() == Quorum::OfSeveral && !mutant("S80") {
+            self.log.holes.note_unseen(to);
+        }
     }
 
     /// Whether what lies at `offset` was acknowledged.

@@ -34,7 +34,6 @@ fn replica_spec() -> PartitionSpec {
 fn config_of(core: u16) -> StoreConfig {
     StoreConfig {
         core: CoreId(core),
-        journal_logs_min: 1,
         ..test_config()
     }
 }
@@ -54,8 +53,8 @@ struct Replica {
 }
 
 impl Replica {
-    fn new() -> Replica {
-        let mut world = World::new(config_of(0));
+    fn new(config: StoreConfig) -> Replica {
+        let mut world = World::new(config);
         let log = world.store.create(replica_spec());
         Replica {
             world,
@@ -312,10 +311,22 @@ fn lose_power(replica: &Replica, keep: Keep, prng: &mut Prng, context: &str) {
 
 #[test]
 fn a_log_that_is_cut_survives_a_power_loss_at_every_disk_request() {
+    lose_power_everywhere(&config_of(0));
+}
+
+#[test]
+fn so_does_one_whose_appends_go_through_the_journal() {
+    lose_power_everywhere(&StoreConfig {
+        journal_logs_min: 1,
+        ..config_of(0)
+    });
+}
+
+fn lose_power_everywhere(config: &StoreConfig) {
     let (mut losses, mut during_cuts, mut cuts) = (0, 0, 0);
     for seed in 0..SEEDS {
         let mut prng = Prng::new(seed);
-        let mut replica = Replica::new();
+        let mut replica = Replica::new(config.clone());
         for step in 0..STEPS {
             replica.step(&mut prng);
             for _ in 0..prng.below(6).min(replica.world.pending.len() as u64) {
@@ -341,7 +352,7 @@ fn a_log_that_is_cut_survives_a_power_loss_at_every_disk_request() {
 /// The ledger of the core that owned the partition before says that the log is longer.
 #[test]
 fn a_restart_after_a_truncation_with_two_and_four_cores_finds_no_hole() {
-    let mut replica = Replica::new();
+    let mut replica = Replica::new(config_of(0));
     replica.begin_epoch(Epoch(1));
     for at in 0..40 {
         assert!(replica.append(&Batch::of(1, 900).at(at)));

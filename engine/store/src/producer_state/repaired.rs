@@ -1,0 +1,54 @@
+//! Batches that recovery did not find: the table learns of them out of their order, or never.
+
+use highwater_base::{BatchHeader, Offset, Timestamp};
+
+use super::undo::Before;
+use super::{Producer, ProducerBatch, ProducerTable};
+
+impl Producer {
+    /// Puts a batch at its place in the window, unless it is there or too old for it.
+    fn insert(&mut self, batch: ProducerBatch) {
+        let mut window = self.window().to_vec();
+        if let Err(at) = window.binary_search_by_key(&batch.base_offset, |it| it.base_offset) {
+            window.insert(at, batch);
+        }
+        self.count = 0;
+        window.into_iter().for_each(|batch| self.push(batch));
+        self.epoch = self.epoch.max(batch.epoch);
+    }
+}
+
+impl ProducerTable {
+    /// Notes a committed batch that a repair has brought. Later ones that are not committed are taken back
+    /// and noted again behind it, so that a truncation leaves it known.
+    pub fn note_found_again(&mut self, header: &BatchHeader, now_ms: Timestamp) {
+        let (id, base) = (header.producer_id, Offset(header.base_offset));
+        let (Some(producer), Some(batch)) =
+            (self.producers.get_mut(&id), ProducerBatch::of(header, base))
+        else {
+            return self.note(header, base, now_ms);
+        };
+        let mut later = Vec::new();
+        for noted in self.undo.of(id).rev() {
+            let last = producer.window().last().copied();
+            let batch = last.filter(|it| it.base_offset == noted.base_offset);
+            later.push((batch, producer.epoch, producer.last_used_ms));
+            match noted.before {
+                Some(before) => before.restore(producer),
+                None => (producer.count, producer.epoch) = (0, header.producer_epoch),
+            }
+        }
+        producer.insert(batch);
+        for (noted, (batch, epoch, last_used_ms)) in self.undo.of(id).zip(later.into_iter().rev()) {
+            noted.before = Some(Before::of(producer));
+            (producer.epoch, producer.last_used_ms) = (epoch, last_used_ms);
+            batch.into_iter().for_each(|batch| producer.push(batch));
+        }
+    }
+
+    /// Forgets producers of which nothing is known from a committed offset on.
+    pub fn forget_silent_since(&mut self, offset: Offset) {
+        self.producers
+            .retain(|_, producer| producer.last_offset() >= offset.0);
+    }
+}
