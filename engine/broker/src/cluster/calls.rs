@@ -53,6 +53,15 @@ pub(super) struct Calls {
 }
 
 impl Calls {
+    /// Of a run of the node. The coordinator may still reply to what an earlier one has asked: no ticket is
+    /// used twice.
+    pub fn of_run(run: u64) -> Calls {
+        Calls {
+            last_ticket: run << 32,
+            ..Calls::default()
+        }
+    }
+
     pub fn deadline_ns(&self) -> Option<u64> {
         (!self.waiting.is_empty()).then_some(self.next_try_ns)
     }

@@ -102,7 +102,7 @@ impl MetadataReplica {
             },
             change_end: None,
             answer_at_ns: None,
-            calls: Calls::default(),
+            calls: Calls::of_run(cluster.starts),
             snapshots: Snapshots::new(cluster.metadata_records_max),
             copying: start.is_copying.then(Copying::default),
         }
