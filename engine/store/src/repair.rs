@@ -152,6 +152,7 @@ impl Store {
             return Err(RepairError::Busy);
         }
         let state = &self.logs[log];
+        let place = state.with_deleted_records(place, bytes);
         let (headers, len) = state.take_missing(&place, bytes)?;
         let place = state.place_for(place, &headers, len);
         let before = place.before();

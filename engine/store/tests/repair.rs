@@ -583,3 +583,33 @@ fn a_producer_goes_on_behind_a_hole_that_was_deleted() {
     world.settle();
     assert!(world.append(log, &of_producer(4)).is_ok());
 }
+
+#[test]
+fn a_torn_segment_behind_a_hole_gives_up_its_name() {
+    let (mut world, _, peer) = with_unseen_batch(1);
+    let torn = format!("{}/{:020}-0.log", directory(0), 4);
+    world
+        .disk
+        .create_zeroed(&torn, 4 * BLOCK as u64)
+        .expect("the name is free");
+    let log = restart(&mut world, Keep::All);
+    repair(&mut world, log, &peer, 1);
+    world.append(log, &of_producer(4)).expect("room");
+    world.settle();
+    assert_eq!(world.store.durable_end(log), Offset(5));
+}
+
+#[test]
+fn a_batch_that_is_half_deleted_is_repaired_when_its_file_is_gone() {
+    let (mut world, log, peer) = whole();
+    world
+        .store
+        .delete_records(log, Offset(3))
+        .expect("it is committed");
+    world.settle();
+    world.disk.remove(&segments(&world)[0]).expect("removed");
+    let log = restart(&mut world, Keep::All);
+    repair(&mut world, log, &peer, 7);
+    let log = restart(&mut world, Keep::All);
+    assert_eq!(world.consume(log, 3, 10_000).len() as i64, BATCHES - 1);
+}

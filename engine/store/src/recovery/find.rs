@@ -199,7 +199,7 @@ impl Walk<'_> {
     }
 
     /// Keeps a file under a name that no segment has.
-    fn supersede(&mut self, path: &str) -> Result<(), RecoverError> {
+    pub(super) fn supersede(&mut self, path: &str) -> Result<(), RecoverError> {
         for aside in (0..).map(|taken| superseded_path(path, taken)) {
             match self.boot.rename(path, &aside) {
                 Err(DiskError::Exists) => continue,

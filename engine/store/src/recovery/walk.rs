@@ -165,14 +165,17 @@ impl Walk<'_> {
 
     /// Takes away what lies behind the end of the log, the last one first: what an interruption
     /// leaves is still the front of a log. That is a second line of defence: the next recovery ends
-    /// the log in the same segment, whatever follows. Where damage was met nothing goes.
+    /// the log in the same segment, whatever follows. Where damage was met nothing goes, and only
+    /// the names are given up: the log will need them.
     fn remove_behind_end(
         &mut self,
         mut found: Vec<Found>,
         kept: usize,
     ) -> Result<(), RecoverError> {
         if !self.log.holes.is_empty() {
-            return Ok(());
+            return found[kept..]
+                .iter()
+                .try_for_each(|it| self.supersede(&it.path));
         }
         self.report.torn |= kept < found.len();
         if !mutant("S28") {

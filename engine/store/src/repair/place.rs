@@ -117,6 +117,32 @@ impl Log {
         }
     }
 
+    /// Where nothing is left of the batch in which the log starts, only its copy tells where it begins.
+    pub(super) fn with_deleted_records(&self, place: Place, batches: &[u8]) -> Place {
+        let start = self.ends.start();
+        let known_upto = self
+            .segments
+            .holding(start)
+            .map_or(Offset::ZERO, |it| it.next_offset);
+        let first = BatchHeader::parse(batches)
+            .ok()
+            .filter(|it| start < it.next_offset());
+        match first.map(|it| Offset(it.base_offset)) {
+            Some(base)
+                if place.file.is_none()
+                    && place.at.1 == start
+                    && (known_upto..start).contains(&base) =>
+            {
+                Place {
+                    segment_base: base,
+                    at: (HEADER_BLOCK_BYTES, base),
+                    ..place
+                }
+            }
+            Some(_) | None => place,
+        }
+    }
+
     /// The place of these batches: a segment of their own, where the one before them has no room or is of
     /// another epoch.
     pub(super) fn place_for(&self, place: Place, headers: &[BatchHeader], len: usize) -> Place {
