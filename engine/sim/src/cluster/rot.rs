@@ -11,6 +11,7 @@ use highwater_base::prng::Prng;
 use highwater_meta::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use highwater_sim_disk::SimDisk;
 use highwater_store::LedgerImage;
+use highwater_store::inspect::PartitionPlace;
 use highwater_store::journal;
 use highwater_store::journal::block::{Entry, decode};
 use highwater_store::segment::HEADER_BLOCK_BYTES;
@@ -52,11 +53,25 @@ pub fn flip_bits(disk: &mut SimDisk, prng: &mut Prng) -> u64 {
             let position = HEADER_BLOCK_BYTES + prng.below(bytes);
             let block_bytes = BLOCK_BYTES as u64;
             let bit = (position % block_bytes * 8 + prng.below(8)) as usize;
-            disk.flip(path, position / block_bytes, bit);
-            flipped += 1;
+            if is_marked(disk, path, position) {
+                disk.flip(path, position / block_bytes, bit);
+                flipped += 1;
+            }
         }
     }
     flipped
+}
+
+/// Whether a byte of a segment lies below the mark of its log. Behind that damage is taken for a torn tail,
+/// which the fault model says.
+fn is_marked(disk: &SimDisk, path: &str, position: u64) -> bool {
+    let ledgers = LedgerImage::read(&disk.after_power_loss()).expect("the disk is well");
+    let place = path
+        .rsplit_once('/')
+        .and_then(|it| PartitionPlace::of(it.0));
+    let marks = place.and_then(|place| ledgers.get(&place.key?));
+    let marked = marks.and_then(|marks| stretch_of(disk, path.to_owned(), marks.persisted_end));
+    marked.is_some_and(|batches| position < batches.end_position)
 }
 
 /// Takes away the vote or the metadata log, or nothing. Only what the disk can miss is taken.
