@@ -243,7 +243,10 @@ impl Search<'_, '_> {
         let mut known: Vec<(u64, Offset)> = indexed
             .chain(marked)
             .filter(|(position, offset)| {
-                *position > self.damage.position && may_begin_at(self.damage, *position, *offset)
+                // What follows the last mark may be acknowledged too.
+                let is_last_mark = self.damage.next.is_none() && self.is_landmark(*offset);
+                *position > self.damage.position
+                    && (is_last_mark || may_begin_at(self.damage, *position, *offset))
             })
             .collect();
         known.sort_unstable();

@@ -245,6 +245,16 @@ fn rot_in_the_journal_is_a_hole() {
 }
 
 #[test]
+fn damage_in_front_of_the_last_mark_took_the_records_behind_it_along() {
+    let (mut world, logs) = journalled(Quorum::OfOne);
+    rounds(&mut world, &logs, 2);
+    world.disk.flip(JOURNAL, 2, 999);
+    let (_, report) = after_power_loss(&mut world, Quorum::OfOne);
+    assert_eq!(report.holes, [Hole { from: 4, to: 5 }]);
+    assert_eq!(report.end, Offset(7));
+}
+
+#[test]
 fn verification_sees_what_a_start_will() {
     let (world, _) = journalled(Quorum::OfOne);
     let (found, verdicts) = verify(&world.disk);

@@ -106,6 +106,11 @@ impl Log {
                 bytes: segment.file.size_bytes,
             },
         };
+        // Holes that touch are one, and a boundary between them may be known: they are filled in turn.
+        let to = match upto {
+            Upto::Batch((_, next)) if next > from => to.min(next),
+            Upto::Batch(_) | Upto::Room { .. } => to,
+        };
         Place {
             segment_base: segment.base_offset,
             file: Some(segment.file.file),
