@@ -4,6 +4,7 @@ One cache directory has it all. A stamp holds the digest of what each part was b
 second run does nothing. A failure ends the program with the output of the failed command.
 """
 
+import fcntl
 import hashlib
 import os
 import shutil
@@ -46,8 +47,11 @@ def apt_install(*packages):
     sudo = [] if os.geteuid() == 0 else ["sudo"]
     apt = [*sudo, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get"]
     apt += ["-o", "DPkg::Lock::Timeout=120"]
-    run([*apt, "update"])
-    run([*apt, "install", "-y", "--no-install-recommends", *packages])
+    # `apt-get update` does not wait for another one, so workers take turns.
+    with open(__file__, "rb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        run([*apt, "update"])
+        run([*apt, "install", "-y", "--no-install-recommends", *packages])
 
 
 def digest_of(*parts):
