@@ -124,9 +124,12 @@ impl Store {
     #[must_use]
     pub fn missing(&self, log: LogId, from: Offset) -> Option<Hole> {
         let state = &self.logs[log];
-        let mut holes = state.holes.as_slice().iter();
-        let hole = holes.find(|hole| hole.from >= from.0)?;
-        let place = state.place_of(hole);
+        let holes = state.holes.as_slice().iter();
+        // A batch of which some records are deleted begins in front of its hole.
+        let place = holes
+            .filter(|hole| hole.from >= from.0)
+            .map(|hole| state.place_of(hole))
+            .find(|place| place.at.1 >= from)?;
         let (from, to) = (place.at.1.0, place.to.min(state.ends.committed().offset).0);
         (from < to).then_some(Hole { from, to })
     }
