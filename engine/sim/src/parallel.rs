@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::{Builder, Scope, scope};
+use std::time::Duration;
+
+/// A run takes about a second. One that takes so long is named, again and again: it may never end.
+const OVERDUE: Duration = Duration::from_secs(60);
 
 /// Runs all plans, `at_once` of them at a time, and hands their reports over in order: none for one that
 /// has failed. Ends early when `take` returns false.
@@ -53,6 +57,13 @@ fn run_named<'scope, P: Sync + Display, R: Send + 'scope>(
     run: &'scope (impl Fn(&P) -> R + Sync),
 ) -> Option<R> {
     let thread = Builder::new().name(plan.to_string());
-    let thread = thread.spawn_scoped(scope, || run(plan));
+    let (running, end) = channel::<()>();
+    let thread = thread.spawn_scoped(scope, move || {
+        let _running = running;
+        run(plan)
+    });
+    while end.recv_timeout(OVERDUE) == Err(RecvTimeoutError::Timeout) {
+        eprintln!("the run {plan} has not ended for another {OVERDUE:?}: does a core hang?");
+    }
     thread.expect("threads start").join().ok()
 }
