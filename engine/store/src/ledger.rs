@@ -32,6 +32,7 @@ use crate::checkpoint;
 use crate::marks::{
     BlockHeader, Mark, PartitionKey, RECORDS_PER_BLOCK, SNAPSHOT_ENDS, decode_block, encode_block,
 };
+use crate::outbox::SHORT_WRITE;
 
 pub use image::LedgerImage;
 pub(crate) use image::{cores_found, read_what_can_be};
@@ -564,9 +565,8 @@ impl MarksLedger {
             .iter_mut()
             .find(|flight| flight.flush == flush)?;
         if completion.result != Ok(flight.len) && !mutant("S32") {
-            // The kernel wrote less than asked: what is on disk is unknown.
             self.failed = true;
-            return Some(Err(DiskError::Io(5)));
+            return Some(Err(SHORT_WRITE));
         }
         flight.writes_left = flight.writes_left.saturating_sub(1);
         let mut done = None;

@@ -3,12 +3,15 @@
 //! Every step puts them here, and each public call that takes lists for them hands over what there is. So
 //! a file is attached before it is used, whichever call either belongs to.
 
-use highwater_base::disk::{DiskOperation, DiskRequest, DiskToken};
+use highwater_base::disk::{DiskError, DiskOperation, DiskRequest, DiskToken};
 
 use crate::event::StoreEvent;
 use crate::log::LogId;
 use crate::store::Store;
 use crate::tokens::{TokenKind, token};
+
+/// EIO, for a write of which the kernel did less than was asked: what is on disk is unknown.
+pub(crate) const SHORT_WRITE: DiskError = DiskError::Io(5);
 
 /// Disk requests and events that were not handed over yet.
 #[derive(Debug, Default)]

@@ -14,6 +14,7 @@ use highwater_base::mutants::mutant;
 
 use crate::group_commit::CREATE_GROUP;
 use crate::log::{Log, LogEnd, LogId, Quorum};
+use crate::outbox::SHORT_WRITE;
 use crate::segment::{FileState, HEADER_BLOCK_BYTES, block_ceil, block_floor};
 use crate::store::{Barrier, Store};
 use crate::tail::{DurableBy, InFlight, TailBuffer};
@@ -215,8 +216,7 @@ impl Store {
         let failed = match result {
             Ok(_) if mutant("S32") => None,
             Ok(bytes) if is_create || bytes == write.bytes => None,
-            // The kernel wrote less than asked: what is on disk is unknown.
-            Ok(_) => Some(DiskError::Io(5)),
+            Ok(_) => Some(SHORT_WRITE),
             Err(DiskError::Full) if is_create => {
                 let base = write.end.segment_base;
                 in_flight.clear();

@@ -17,6 +17,7 @@ use super::ring::path_of;
 use crate::config::Barrier;
 use crate::log::{Log, LogEnd, LogId};
 use crate::log_queue::LogQueue;
+use crate::outbox::SHORT_WRITE;
 use crate::segment::Stage;
 use crate::shutdown::Shutdown;
 use crate::store::Store;
@@ -223,9 +224,8 @@ impl Store {
         let flight = &mut under_way[at];
         flight.requests_left -= 1;
         flight.written_bytes += result.unwrap_or(0);
-        // When the kernel wrote less than asked, what is on disk is unknown.
         let is_short = flight.requests_left == 0 && flight.written_bytes != flight.buffer.filled();
-        if let Some(error) = result.err().or(is_short.then_some(DiskError::Io(5))) {
+        if let Some(error) = result.err().or(is_short.then_some(SHORT_WRITE)) {
             return self.fail(path_of(self.config.core), error);
         }
         if mutant("S71") {
