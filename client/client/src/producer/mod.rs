@@ -76,7 +76,7 @@ pub struct Producer {
     identity_retry_at_ns: u64,
     topics: Vec<Topic>,
     by_name: BTreeMap<Rc<str>, usize>,
-    /// Queues that may have something to send.
+    /// Queues that may have something to send: all that are not empty are among them.
     ready: BTreeSet<Key>,
     /// Memory of `poll_request`, empty between calls.
     candidates: Vec<Key>,
@@ -465,7 +465,7 @@ impl Producer {
     }
 
     fn fail_everything(&mut self, error: &ClientError) {
-        for key in self.keys() {
+        for key in self.ready_keys() {
             self.close(key);
             while let Some(batch) = self.queue(key).batches.pop_front() {
                 self.deliver(key, batch.tokens, batch.budget_bytes, Err(error.clone()));
@@ -473,11 +473,8 @@ impl Producer {
         }
     }
 
-    fn keys(&self) -> Vec<Key> {
-        let topics = self.topics.iter().enumerate();
-        topics
-            .flat_map(|(at, topic)| (0..topic.queues.len()).map(move |one| (at, one)))
-            .collect()
+    fn ready_keys(&self) -> Vec<Key> {
+        self.ready.iter().copied().collect()
     }
 
     /// Gives up batches that wait for too long and are not in flight.
@@ -487,7 +484,7 @@ impl Producer {
             now.reached(created_ns.saturating_add(timeout_ms.saturating_mul(1_000_000)))
         };
         let expired = |batch: &Batch| !batch.in_flight && is_late(batch.created_ns);
-        for key in self.keys() {
+        for key in self.ready_keys() {
             if self
                 .queue(key)
                 .open
@@ -529,7 +526,10 @@ impl Producer {
     #[must_use]
     pub fn next_deadline_ns(&self, now: Now) -> Option<u64> {
         let timeout_ns = self.settings.delivery_timeout_ms.saturating_mul(1_000_000);
-        let queues = self.topics.iter().flat_map(|topic| &topic.queues);
+        let queues = self
+            .ready
+            .iter()
+            .map(|key| &self.topics[key.0].queues[key.1]);
         let deadlines = queues.filter(|queue| !queue.is_empty()).flat_map(|queue| {
             let retry = Some(queue.retry_at_ns).filter(|at| !now.reached(*at));
             let oldest = queue.batches.iter().find(|batch| !batch.in_flight);
