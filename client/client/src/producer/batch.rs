@@ -37,9 +37,9 @@ pub(super) struct Batch {
     pub created_ns: u64,
     /// Sequence of its first record, once it was sent under the current identity.
     pub sequence: Option<i32>,
+    /// How many batches of its partition were given a sequence before it.
+    pub ordinal: u64,
     pub in_flight: bool,
-    /// Whether a broker may have it.
-    pub sent: bool,
 }
 
 impl OpenBatch {
@@ -79,8 +79,8 @@ impl OpenBatch {
                 budget_bytes,
                 created_ns: self.created_ns,
                 sequence: None,
+                ordinal: 0,
                 in_flight: false,
-                sent: false,
             }),
             Err(error) => {
                 let error = ClientError::Usage(format!("the batch cannot be compressed: {error}"));

@@ -8,6 +8,8 @@
 
 use std::collections::VecDeque;
 
+use highwater_base::limits::PRODUCER_BATCHES_MAX;
+
 use super::batch::{Batch, OpenBatch, sequence_after};
 use crate::calls::ProducerIdentity;
 
@@ -29,6 +31,7 @@ pub(super) struct Queue {
     /// A batch failed for good, so the broker will refuse the later sequences of this identity.
     pub gap: bool,
     sequence_next: i32,
+    ordinal_next: u64,
     backoff_ms: u64,
     pub retry_at_ns: u64,
 }
@@ -43,11 +46,19 @@ impl Queue {
         if self.in_flight >= in_flight_max || self.draining || now_ns < self.retry_at_ns {
             return false;
         }
+        let may_assign = may_assign && !self.gap && self.has_room_in_window();
         match self.waiting() {
             Some(at) if self.batches[at].sequence.is_some() => true,
-            Some(_) => may_assign && !self.gap,
-            None => self.open.is_some() && may_assign && !self.gap,
+            Some(_) => may_assign,
+            None => self.open.is_some() && may_assign,
         }
+    }
+
+    /// Whether the broker would still know the oldest batch after one more. That one may have to be sent
+    /// again although those behind it are acknowledged, and no longer in flight.
+    fn has_room_in_window(&self) -> bool {
+        let oldest = self.batches.front().filter(|it| it.sequence.is_some());
+        oldest.is_none_or(|it| self.ordinal_next - it.ordinal < PRODUCER_BATCHES_MAX as u64)
     }
 
     /// How many batches may be in flight. To a broker that knows nothing of an identity any sequence
@@ -75,9 +86,10 @@ impl Queue {
         if let (None, Some(identity)) = (batch.sequence, identity) {
             batch.stamp(identity, self.sequence_next);
             self.sequence_next = sequence_after(self.sequence_next, batch.tokens.len());
+            batch.ordinal = self.ordinal_next;
+            self.ordinal_next += 1;
         }
         batch.in_flight = true;
-        batch.sent = true;
         self.in_flight += 1;
         self.leader = leader;
     }

@@ -230,6 +230,22 @@ fn retries_keep_order_and_sequences() {
 }
 
 #[test]
+fn a_batch_that_is_sent_again_is_not_pushed_out_of_the_brokers_window() {
+    let mut story = Story::acknowledged();
+    let plans = [1, 2, 3, 4, 5].map(|sequence| story.leaves_alone(sequence));
+    story.answer(plans[0], ErrorCode::NotLeaderOrFollower, -1);
+    for (plan, offset) in plans[1..].iter().zip(2..) {
+        story.answer(*plan, ErrorCode::None, offset);
+    }
+    story.later(5000);
+    story.value();
+    let oldest = story.resends(7, 1);
+    assert!(story.poll().is_none(), "the broker remembers five");
+    story.answer(oldest, ErrorCode::None, 1);
+    story.resends(7, 6);
+}
+
+#[test]
 fn a_refusal_is_reported_while_it_lasts() {
     let mut story = Story::acknowledged();
     assert_eq!(story.producer.refusal(), None);
