@@ -192,3 +192,5 @@ class DamageFaults(DiskFaults):
             self.cluster[self.node].stop()
             self.start()
             procedures.scrub(self.cluster, self.node)
+            # The sidecars of a log that has holes are left to the next pass.
+            procedures.scrub(self.cluster, self.node)
