@@ -13,13 +13,13 @@ from kit.connection import Connection
 from kit.kafka import produce_errors
 from kit.records import record_batch
 
-from . import kafka
 from .machine import CannotMeasure, interrupt_core, say, written_bytes
 from .processes import Broker, Cores, FloorServer, Holder, Load, ended_ticks, run_tool
 
 STILL_DESCRIPTORS = Path(__file__).with_name("still_descriptors.py")
 KAFKA_TITLE = "      Kafka without sync"
 CREATE_INTERVAL_S = 0.2
+TOPIC_EXISTS = "error code 36"
 FIRST_RECORDS_S = 120
 
 
@@ -68,7 +68,8 @@ class Bench:
     idle: str
     noise: object
     cores: Cores = field(default_factory=lambda: Cores(server=0, client=1))
-    with_kafka: bool = False
+    # What `warm_kafka` gives, where Kafka is measured too.
+    kafka: object = None
 
     def serve_where_the_disk_interrupts(self):
         """Puts servers of one core where the disk's interrupts are handled, if that is one of ours.
@@ -80,11 +81,12 @@ class Bench:
             self.cores = Cores(server=self.cores.client, client=self.cores.server)
         say(f"the server is on core {self.cores.server}, all else on core {self.cores.client}")
 
-    def durable_server(self):
+    def durable_server(self, *flags):
         """The raw durable server on a fresh file."""
         file = self.work / "durable-floor"
         return FloorServer(
-            self.floor, self.cores.server, "durable-server", "--file", file, "--idle", self.idle
+            self.floor, self.cores.server, "durable-server", "--file", file, "--idle", self.idle,
+            *flags,
         )
 
     def sendfile_server(self):
@@ -105,13 +107,9 @@ class Bench:
         first_core = self.cores.server if cores == 1 else 0
         return Broker(self.broker, data_dir, first_core, cores, [f"idle={self.idle}", *settings])
 
-    def start_kafka(self):
-        """Without sync, on an empty directory and the broker's core."""
-        return kafka.new_node(self.work / "kafka", {self.cores.server}, flushes=False)()
-
     def brokers(self):
         """What starts each of those that are measured."""
-        beside = {"kafka": self.start_kafka} if self.with_kafka else {}
+        beside = {"kafka": self.kafka} if self.kafka else {}
         return {"broker": self.start_broker} | beside
 
     @contextlib.contextmanager
@@ -139,15 +137,16 @@ class Bench:
         )
 
     def open_topic(self, broker, topic, partitions=1):
-        """Creates one, and waits until each partition has taken a record: Kafka makes its logs
-        after it has answered, and takes seconds for a thousand."""
+        """Creates one unless it is there, and waits until each partition has taken a record: Kafka
+        makes its logs after it has answered, and takes seconds for a thousand."""
         batches = dict.fromkeys(range(partitions), record_batch([b"first"]))
 
         def create():
             try:
                 self.create_topic(broker, topic, partitions)
             except CannotMeasure as failure:
-                raise ValueError(str(failure)) from None
+                if TOPIC_EXISTS not in str(failure):
+                    raise ValueError(str(failure)) from None
 
         def produce():
             with Connection.to(broker.address, FIRST_RECORDS_S) as connection:

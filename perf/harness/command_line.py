@@ -1,6 +1,7 @@
 """The commands of `perf/run`."""
 
 import argparse
+import contextlib
 import json
 import shutil
 import sys
@@ -9,11 +10,12 @@ from pathlib import Path
 from kit.binary import existing, target_dir
 
 from . import (
-    builds, cluster_command, consume, durable, footprint, isolation, kafka, many_partitions,
+    builds, cluster_command, consume, durable, footprint, isolation, many_partitions,
     omission, peers_command, report,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
+from .warm_kafka import warm_kafka
 
 MEASURES = {
     "durable": durable.measure_durable,
@@ -218,10 +220,8 @@ def judge(bench, options):
         keys, head = cluster_command.KEYS, cluster_command.HEAD
     else:
         bench.seconds = options.seconds or bench.seconds
-        bench.with_kafka = options.kafka
-        if options.kafka:
-            kafka.fetch()
-        lines, failures = measure(bench, options.only or list(MEASURES))
+        with warm_kafka(bench) if options.kafka else contextlib.nullcontext() as bench.kafka:
+            lines, failures = measure(bench, options.only or list(MEASURES))
         keys, head = report.KEYS, report.HEAD
     text = report.table(lines, failures, bench.noise.describe(), head)
     if options.json:

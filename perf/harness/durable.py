@@ -21,8 +21,9 @@ def appended(bench, protocol, server, *arguments):
 
 
 def measure_durable(bench):
-    """Round by round the yardstick, then each broker: 1 connection, 64, and a fixed rate."""
+    """Round by round the yardstick, then each broker: 1 connection, a fixed rate, and 64."""
     single, many, paced = defaultdict(list), defaultdict(list), defaultdict(list)
+    unzeroed = []
     for number in range(1, bench.rounds + 1):
         for side, start in ({"floor": bench.durable_server} | bench.brokers()).items():
             say(f"durable appends, round {number} of {bench.rounds}: {side}")
@@ -30,12 +31,12 @@ def measure_durable(bench):
                 target = (bench, "floor" if side == "floor" else "kafka", server)
                 if side != "floor":
                     bench.open_topic(server, "floor")
-                if side == "kafka":
-                    # It compiles as it runs.
-                    appended(*target, "--connections", CONNECTIONS)
                 single[side].append(appended(*target))
-                many[side].append(appended(*target, "--connections", CONNECTIONS))
+                # Before the large writes, behind which the zeros have to get ahead again.
                 paced[side].append(appended(*target, "--rate", PACED_PER_S, "--in-flight", 64))
+                many[side].append(appended(*target, "--connections", CONNECTIONS))
+        with bench.durable_server("--fallocated") as server:
+            unzeroed.append(appended(bench, "floor", server, "--connections", CONNECTIONS))
     return [
         *compared("durable_p50_ratio", "1 KiB, one in flight, p50", "us", single, "p50_us",
                   (at_most, 1.3)),
@@ -43,6 +44,8 @@ def measure_durable(bench):
                   (at_most, 2.0)),
         *compared("durable_64_rate_ratio", f"1 KiB, {CONNECTIONS} connections", "/s", many,
                   "rate_per_s", (at_least, 0.85)),
+        *compared("", "  the floor into allocated blocks, as ours", "/s",
+                  {"floor": unzeroed, "broker": many["broker"]}, "rate_per_s"),
         *compared("", "  the same, p50", "us", many, "p50_us"),
         *compared("", "  the same, p99", "us", many, "p99_us"),
         *compared("produce_cpu_ratio", "  the same, CPU for a record", "us", many, "cpu_us",
@@ -93,7 +96,7 @@ def measure_batched(bench):
         against("", "  written blocks, each write durable", ("durable", "written")),
     ]
     lines[0].note = "floor column: the device, into allocated blocks as ours, and never flushed"
-    if bench.with_kafka:
+    if bench.kafka:
         lines.append(against("batched_over_kafka", "  over Kafka without sync", "kafka", 1.5))
     return lines
 

@@ -37,7 +37,8 @@ def allocations_per_request(bench, broker):
         bench.load("fetch-load", "kafka", broker, *timing, "--topic", "hot"),
     ]
     time.sleep(warm_up_s)
-    before = broker.counters()
+    # Telling the counters allocates, too: as much as it has between these two.
+    first, before = broker.counters(), broker.counters()
     time.sleep(window_s)
     after = broker.counters()
     for load in loads:
@@ -45,7 +46,8 @@ def allocations_per_request(bench, broker):
     requests = moved(before, after, "requests")
     if requests == 0:
         raise CannotMeasure("the broker counted no request while it was loaded")
-    return moved(before, after, "allocations") / requests
+    allocations = moved(before, after, "allocations") - moved(first, before, "allocations")
+    return max(allocations, 0) / requests
 
 
 def measure_partitions(bench):

@@ -129,10 +129,10 @@ class KafkaServer(ApacheKafka):
     Failure = CannotMeasure
 
 
-def new_node(directory, cores, flushes):
+def new_node(directory, cores, flushes, more_properties=""):
     """What starts a node on a fresh directory, as often as wanted; it takes `ready`."""
     environment = {"JAVA_HOME": str(java_home()), "KAFKA_OPTS": " ".join(java_options())}
-    properties = properties_of(node_settings(len(cores), flushes))
+    properties = properties_of(node_settings(len(cores), flushes)) + more_properties
     shutil.rmtree(directory, ignore_errors=True)
     # As for our own broker: deleted blocks may be discarded; have that over before measuring.
     os.sync()

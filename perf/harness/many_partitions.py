@@ -6,9 +6,13 @@ batch; over a thousand each is a batch of its own, for the load as for the broke
 
 from collections import defaultdict
 
+from kit import operations
+from kit.waiting import until
+
 from .bench import KAFKA_TITLE, Line, at_least, at_most, median
 from .load_generator import PRODUCE, LoadGenerator, produce_arguments, series_of
 from .machine import check_descriptors, say
+from .processes import Broker
 
 PARTITIONS = 1000
 # Both brokers use some for each partition.
@@ -25,11 +29,19 @@ LOADS = {
 }
 
 
+def unsettled_bytes(broker):
+    values, _ = operations.samples(operations.get(broker, "/metrics"))
+    return operations.total(values, "highwater_journal_unsettled_bytes")
+
+
 def run_load(bench, server, topic, name, seconds):
     connections, pace = LOADS[name]
     arguments = produce_arguments(RECORD_BYTES, connections, [*pace, "--spread", "round-robin"], 0)
     generator = LoadGenerator(bench.broker, bench.cores.client)
     report = generator.run(PRODUCE, server.address, topic, *arguments, seconds=seconds, what=name)
+    if isinstance(server, Broker):
+        # What a load has left in the journal is written once more: at its cost, not the next one's.
+        until(lambda: unsettled_bytes(server) == 0, "the journal is settled", interval_s=1)
     return series_of(report, PRODUCE)
 
 
@@ -69,6 +81,8 @@ def measure_many(bench):
 # Key, title, unit, load, metric, how it is judged, and against what.
 ROWS = [
     ("many_partitions", "1,000 partitions over one", "/s", "single", "per_s", at_least, 0.75),
+    ("", "    CPU of the broker for a record", "us", "single", "cpu_us", None, None),
+    ("", "    CPU of the load for a record", "us", "single", "load_us", None, None),
     ("many_partitions_batched", "  64 in flight", "/s", "batched", "per_s", at_least, 0.5),
     ("", "    CPU of the broker for a record", "us", "batched", "cpu_us", None, None),
     ("", "    CPU of the load for a record", "us", "batched", "load_us", None, None),

@@ -8,6 +8,14 @@ from harness.durable import busiest_core, forwarding_pair
 from harness import machine
 from harness.machine import ATTEMPTS, CannotMeasure, Noise
 from harness.report import KEYS, as_json, number, spread, table
+from harness.warm_kafka import has_levelled
+
+
+class WarmUpTest(unittest.TestCase):
+    def test_it_goes_on_while_the_rate_grows(self):
+        self.assertFalse(has_levelled([3, 3, 3, 3]))
+        self.assertFalse(has_levelled([3, 5, 9, 8, 20, 9]))
+        self.assertTrue(has_levelled([3, 9, 20, 21, 18, 20]))
 
 
 class ReportTest(unittest.TestCase):
