@@ -57,17 +57,6 @@ impl Zeroing {
     }
 }
 
-/// How far ahead a log is zeroed, of `bytes_max`.
-fn ahead_bytes(segments: &Segments, bytes_max: u64) -> u64 {
-    let data_bytes = segments.active().map_or(0, |active| active.data_bytes());
-    if data_bytes < DATA_BYTES_MIN {
-        return 0;
-    }
-    (data_bytes * AHEAD_TO_DATA_MAX)
-        .max(AHEAD_BYTES_MIN)
-        .min(bytes_max)
-}
-
 /// The next range to zero in `file`, whose appends have reached `end_position`.
 fn next_range(file: &mut SegmentFile, end_position: u64, ahead_bytes: u64) -> Option<(u64, u64)> {
     if file.state != FileState::Ready || file.zeroing_off || file.zeroing.is_some() {
@@ -104,14 +93,26 @@ fn begin_zeroing(segments: &mut Segments, ahead_bytes: u64) -> Option<(FileId, (
 }
 
 impl Store {
-    /// Puts a log in line for zeroing, when it has something to zero.
-    pub(crate) fn queue_zeroing(&mut self, log: LogId) {
+    /// How far ahead a log is to be zeroed now: not at all where that saves nobody a wait.
+    fn zero_ahead_bytes(&self, log: LogId) -> u64 {
         let state = &self.logs[log];
-        let ahead_bytes = ahead_bytes(&state.segments, self.config.zero_ahead_bytes);
-        let is_useless = state.tail.is_streaming
+        let data_bytes = state.segments.active().map_or(0, |it| it.data_bytes());
+        let is_useless = data_bytes < DATA_BYTES_MIN
+            || state.tail.is_streaming
             || state.tail.write_bytes > WRITE_BYTES_MAX
             || self.journal_is_busy();
-        if self.zeroing.waiting.contains(log) || ahead_bytes == 0 || is_useless {
+        if is_useless {
+            return 0;
+        }
+        (data_bytes * AHEAD_TO_DATA_MAX)
+            .max(AHEAD_BYTES_MIN)
+            .min(self.config.zero_ahead_bytes)
+    }
+
+    /// Puts a log in line for zeroing, when it has something to zero.
+    pub(crate) fn queue_zeroing(&mut self, log: LogId) {
+        let (state, ahead_bytes) = (&self.logs[log], self.zero_ahead_bytes(log));
+        if self.zeroing.waiting.contains(log) || ahead_bytes == 0 {
             return;
         }
         let wants = |file: &SegmentFile, end_position: u64| {
@@ -142,14 +143,16 @@ impl Store {
             let Some(log) = self.zeroing.waiting.pop() else {
                 return;
             };
-            let Some(state) = self.logs.live(log) else {
-                continue;
-            };
-            if state.segments.zeroing_file().is_some() {
-                // When that ends the log gets in line again.
+            if !self.logs.is_live(log) {
                 continue;
             }
-            let ahead_bytes = ahead_bytes(&state.segments, self.config.zero_ahead_bytes);
+            // What was useful when the log got in line may be so no more.
+            let ahead_bytes = self.zero_ahead_bytes(log);
+            let state = &mut self.logs[log];
+            if ahead_bytes == 0 || state.segments.zeroing_file().is_some() {
+                // When that or its next write ends, the log gets in line again.
+                continue;
+            }
             let Some((file, (from, to))) = begin_zeroing(&mut state.segments, ahead_bytes) else {
                 // Appends were faster.
                 continue;

@@ -2,7 +2,7 @@
 
 mod support;
 
-use highwater_base::disk::{BootDisk, DiskOperation};
+use highwater_base::disk::{BootDisk, DiskOperation, DiskRequest};
 use highwater_base::{BatchHeader, DiskId, Epoch, NodeId, Offset};
 use highwater_store::inspect::FindingKind;
 use highwater_store::{
@@ -97,6 +97,30 @@ fn two_logs_and_large_appends_go_straight_into_their_segments() {
     }
     world.settle();
     assert_eq!(world.store.journal_figures().journalled_bytes, 0);
+}
+
+#[test]
+fn logs_in_line_for_zeros_get_none_once_the_journal_takes_their_appends() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    let is_zero = |it: &DiskRequest| matches!(it.operation, DiskOperation::Zero { .. });
+    let execute_all_but_zeros = |world: &mut World| {
+        while let Some(at) = world.pending.iter().position(|it| !is_zero(it)) {
+            world.execute(at);
+        }
+    };
+    // One by one, so that each is written into its segment and gets in line.
+    for log in &logs {
+        world.append(*log, &Batch::of(1, 5000)).expect("room");
+        world.end_turn();
+        execute_all_but_zeros(&mut world);
+    }
+    assert_eq!(world.pending.len(), 2, "two are zeroed, two wait");
+    append_to_all(&mut world, &logs);
+    execute_all_but_zeros(&mut world);
+    assert!(world.store.journal_figures().unsettled_bytes > 0);
+    (0..2).for_each(|_| world.execute(0));
+    world.end_turn();
+    assert!(!world.pending.iter().any(is_zero));
 }
 
 #[test]
