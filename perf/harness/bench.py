@@ -89,12 +89,12 @@ class Bench:
             *flags,
         )
 
-    def sendfile_server(self):
+    def sendfile_server(self, *flags):
         """The raw sendfile server; its file is written once and kept."""
         file = self.work / "sendfile-floor"
         return FloorServer(
             self.floor, self.cores.server, "sendfile-server", "--file", file,
-            "--file-bytes", self.fill_bytes,
+            "--file-bytes", self.fill_bytes, *flags,
         )
 
     def start_broker(self, cores=1, fresh=True, settings=()):
@@ -181,18 +181,18 @@ class Bench:
         timing = ["--seconds", self.seconds, "--warm-up-seconds", self.warm_up_s()]
         return self.steady(server, "durable-load", protocol, *timing, *arguments)
 
-    def steady(self, server, subcommand, protocol, *arguments, prepare=lambda: None):
-        """A load's figures from a quiet moment; `prepare` runs before each attempt."""
+    def steady(self, server, subcommand, protocol, *arguments):
+        """A load's figures from a quiet moment."""
 
         def run():
-            prepare()
             return self.load(subcommand, protocol, server, *arguments).result()
 
         return self.noise.steady(lambda: ended_ticks() + server.cpu_ticks(), run)
 
-    def costed(self, server, subcommand, protocol, *arguments):
-        """The same, and its `costs`."""
+    def costed(self, server, subcommand, protocol, *arguments, prepare=lambda: None):
+        """The same, and its `costs`; `prepare` runs before each attempt."""
         def run():
+            prepare()
             with self.costs(server) as costs:
                 return self.load(subcommand, protocol, server, *arguments).result(), costs
 
@@ -206,9 +206,9 @@ class Bench:
             "--seconds", 600,
         ).result()
 
-    def fetch(self, protocol, server, *arguments, prepare=lambda: None):
+    def fetch(self, protocol, server, *arguments):
         """Reads in pieces of 1 MiB on a quiet machine; the load's figures."""
-        return self.steady(server, "fetch-load", protocol, *arguments, prepare=prepare)
+        return self.steady(server, "fetch-load", protocol, *arguments)
 
     def device_rates(self, *flags):
         """The device's sequential direct write rates on a quiet machine."""

@@ -29,9 +29,10 @@ def measure_hot(bench):
 
     for number in range(1, bench.rounds + 1):
         say(f"hot consume, round {number} of {bench.rounds}")
-        with bench.sendfile_server() as server:
-            # The same amount over and over, so that both sides are equally kind to the caches.
-            fetch("floor", "floor", server, "--file-bytes", HOT_BYTES)
+        for side, flags in (("floor", []), ("memory", ["--from-memory"])):
+            with bench.sendfile_server(*flags) as server:
+                # The same amount over and over, so that all sides are equally kind to the caches.
+                fetch(side, "floor", server, "--file-bytes", HOT_BYTES)
         for side, start in bench.brokers().items():
             with start() as broker:
                 topic = f"hot-{number}"
@@ -41,14 +42,28 @@ def measure_hot(bench):
     rates = compared("hot_consume_gbps", "hot consume, 1 MiB a fetch", "GB/s", samples, "gb_per_s")
     rates[0].note = "absolute; floor column: sendfile, pages cached"
     at_least(rates[0], median(rates[0].broker), 2.5)
-    what = "  the same, CPU for a GB"
-    return rates + compared("consume_cpu_ratio", what, "ms", samples, "cpu_ms", (at_most, 1.25))
+    copying = {"floor": samples["memory"], "broker": samples["broker"]}
+    return [
+        *rates,
+        *compared("consume_cpu_ratio", "  the same, CPU for a GB", "ms", samples, "cpu_ms",
+                  (at_most, 1.25)),
+        *compared("", "  the floor from memory, as ours", "ms", copying, "cpu_ms"),
+    ]
 
 
 def measure_cold(bench):
     """Reads a log once with nothing cached, against a sendfile of an equally cold file."""
     rates = {"floor": [], "broker": []}
     warm = {"floor": [], "broker": []}
+    busy = {"floor": [], "broker": []}
+
+    def read_twice(side, protocol, server, arguments, files):
+        drop = partial(drop_page_cache, files)
+        figures, costs = bench.costed(server, "fetch-load", protocol, *arguments, prepare=drop)
+        rates[side].append(figures["gb_per_s"])
+        busy[side].append(100 * costs.cpu_s * figures["gb_per_s"] * 1e9 / bench.fill_bytes)
+        warm[side].append(bench.fetch(protocol, server, *arguments)["gb_per_s"])
+
     say("writing the log that is read cold")
     with bench.start_broker() as broker:
         bench.create_topic(broker, "cold")
@@ -57,22 +72,12 @@ def measure_cold(bench):
         say(f"cold consume, pair {number} of {bench.rounds * COLD_PAIRS_PER_ROUND}")
         with bench.sendfile_server() as server:
             arguments = ["--file-bytes", bench.fill_bytes]
-            drop = partial(drop_page_cache, bench.work / "sendfile-floor")
-            rates["floor"].append(read(bench, "floor", server, arguments, drop))
-            warm["floor"].append(read(bench, "floor", server, arguments))
+            read_twice("floor", "floor", server, arguments, bench.work / "sendfile-floor")
         # A restarted broker has an empty tail cache.
         with bench.start_broker(fresh=False) as broker:
-            arguments = ["--topic", "cold"]
-            drop = partial(drop_page_cache, bench.data_dir)
-            rates["broker"].append(read(bench, "kafka", broker, arguments, drop))
-            warm["broker"].append(read(bench, "kafka", broker, arguments))
+            read_twice("broker", "kafka", broker, ["--topic", "cold"], bench.data_dir)
     line = Line("cold_consume_ratio", "cold consume, 1 MiB a fetch", "GB/s", **rates)
     at_least(line, median(rates["broker"]) / median(rates["floor"]), 0.80)
     second = Line("", "  again, pages cached", "GB/s", **warm)
     second.value = median(warm["broker"]) / median(warm["floor"])
-    return [line, second]
-
-
-def read(bench, protocol, server, arguments, prepare=lambda: None):
-    """GB/s of reading everything once."""
-    return bench.fetch(protocol, server, *arguments, prepare=prepare)["gb_per_s"]
+    return [line, Line("", "  the same, how busy the server's core is", "%", **busy), second]

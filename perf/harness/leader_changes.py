@@ -3,7 +3,9 @@
 import functools
 
 from node_losses import loss_of
-from timing.producers import THROUGH_S, during, percentile, wait_until_through, waited_ms
+from timing.producers import (
+    THROUGH_S, during, librdkafka, percentile, wait_until_through, waited_ms,
+)
 from timing.restarts import roll
 
 from .changes import STOCK_CLIENTS, Figure, against_quiet, failed_sends
@@ -12,6 +14,8 @@ from .machine import say
 ROUNDS, PAUSE_ROUNDS, ROLLING_ROUNDS = 5, 20, 3
 PAUSE_MS_MAX = 2000
 ROLLING_RATIO_MAX = 3
+# By default a record that a former leader has refused waits 100 ms, whatever the cluster does.
+NO_BACKOFF = ("retry.backoff.ms=1", "reconnect.backoff.ms=1", "reconnect.backoff.max.ms=10")
 
 
 def measure_kill(stage):
@@ -79,6 +83,12 @@ def measure_rolling(stage):
                 quiet = stage.quiet(producers)
                 busy = during(producers, stage.timed("rolling_s")(roll), stage.live)
             stage.note_against_quiet("rolling", 99.9, quiet, busy)
+    for _ in stage.rounds("rolling, without a backoff", ROLLING_ROUNDS):
+        with stage.producer(librdkafka, *NO_BACKOFF) as producer:
+            producers = {"eager": producer}
+            quiet = stage.quiet(producers)
+            busy = during(producers, roll, stage.live)
+        stage.note_against_quiet("rolling", 99.9, quiet, busy)
 
 
 def longest_waits(key, what, limit=None):
@@ -99,5 +109,6 @@ ROLLING = [
     Figure("rolling_s", "rolling restart of all nodes", "s"),
     *against_quiet("rolling_librdkafka", "  p99.9 of librdkafka meanwhile", ROLLING_RATIO_MAX),
     *against_quiet("rolling_java", "  p99.9 of Java meanwhile", ROLLING_RATIO_MAX),
+    *against_quiet("rolling_eager", "  p99.9 of librdkafka without backoffs"),
     failed_sends("rolling"),
 ]

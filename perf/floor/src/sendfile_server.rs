@@ -25,6 +25,9 @@ pub struct SendfileServerArgs {
     /// Size of the file in bytes.
     #[arg(long, default_value_t = 1 << 30)]
     file_bytes: u64,
+    /// Read the file at the start and send from memory, as a broker sends what it has just written.
+    #[arg(long)]
+    from_memory: bool,
     /// CPU core to pin to.
     #[arg(long)]
     core: Option<usize>,
@@ -40,13 +43,15 @@ pub fn run(args: &SendfileServerArgs) -> io::Result<()> {
         prepared_file::create(&args.file, args.file_bytes, Blocks::Written, 0)?;
     }
     let file = File::open(&args.file)?;
+    let memory = args.from_memory.then(|| std::fs::read(&args.file));
+    let memory = memory.transpose()?;
     let listener = TcpListener::bind(args.listen)?;
     println!("ready {}", listener.local_addr()?);
     io::stdout().flush()?;
     loop {
         let (socket, _) = listener.accept()?;
         socket.set_nodelay(true)?;
-        if let Err(error) = serve(&socket, &file, args)
+        if let Err(error) = serve(&socket, &file, memory.as_deref(), args.file_bytes)
             && error.kind() != io::ErrorKind::UnexpectedEof
         {
             eprintln!("connection closed: {error}");
@@ -54,18 +59,28 @@ pub fn run(args: &SendfileServerArgs) -> io::Result<()> {
     }
 }
 
-fn serve(mut socket: &TcpStream, file: &File, args: &SendfileServerArgs) -> io::Result<()> {
+fn serve(
+    mut socket: &TcpStream,
+    file: &File,
+    memory: Option<&[u8]>,
+    file_bytes: u64,
+) -> io::Result<()> {
     let mut request = [0; READ_BYTES];
     loop {
         socket.read_exact(&mut request)?;
         let (offset, bytes) =
             parse_read(&request).ok_or_else(|| io::Error::other("not a read request"))?;
-        let bytes = u64::from(bytes).min(args.file_bytes.saturating_sub(offset));
-        send_piece(socket, file, offset, bytes as usize)?;
+        let offset = offset.min(file_bytes);
+        let bytes = u64::from(bytes).min(file_bytes - offset) as usize;
+        send_length(socket, bytes)?;
+        match memory {
+            Some(memory) => socket.write_all(&memory[offset as usize..][..bytes])?,
+            None => send_piece(socket, file, offset, bytes)?,
+        }
     }
 }
 
-fn send_piece(socket: &TcpStream, file: &File, offset: u64, bytes: usize) -> io::Result<()> {
+fn send_length(socket: &TcpStream, bytes: usize) -> io::Result<()> {
     let length = (bytes as u32).to_be_bytes();
     let more = if bytes > 0 { libc::MSG_MORE } else { 0 };
     // SAFETY: four bytes that live through the call.
@@ -80,6 +95,10 @@ fn send_piece(socket: &TcpStream, file: &File, offset: u64, bytes: usize) -> io:
     if sent != length.len() as isize {
         return Err(io::Error::last_os_error());
     }
+    Ok(())
+}
+
+fn send_piece(socket: &TcpStream, file: &File, offset: u64, bytes: usize) -> io::Result<()> {
     let mut position = offset as libc::off_t;
     let end = position + bytes as libc::off_t;
     while position < end {
