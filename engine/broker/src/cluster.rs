@@ -34,13 +34,13 @@ pub mod vote_file;
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::mutants::mutant;
-use highwater_base::{Epoch, NodeId, Now, Timestamp};
+use highwater_base::{Now, Timestamp};
 use highwater_cluster::Standing;
 use highwater_meta::Topic;
 use highwater_meta::change::Change;
 use highwater_meta::image::is_internal;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
-use highwater_replica::Partition;
+use highwater_replica::{Assignment, Partition};
 use highwater_replicator::{Ailment, Effect, Mail, Replicator, Step};
 use highwater_store::{LogId, Quorum, Store};
 
@@ -380,18 +380,10 @@ impl Shard {
         self.core.meters.follower_bytes_out
     }
 
-    /// How many replicas a partition has, by the metadata that this core has applied.
+    /// Who has a partition and who leads it, by the metadata that this core has applied.
     #[must_use]
-    pub fn replica_count(&self, partition: Partition) -> Option<usize> {
-        let assignment = self.core.image.cluster.partition(partition);
-        assignment.map(|it| it.replicas().count())
-    }
-
-    /// Who leads a partition and in which epoch, by the same.
-    #[must_use]
-    pub fn leader_of(&self, partition: Partition) -> Option<(NodeId, Epoch)> {
-        let assignment = self.core.image.cluster.partition(partition)?;
-        Some((assignment.leader?.node, assignment.epoch))
+    pub fn assignment(&self, partition: Partition) -> Option<&Assignment> {
+        self.core.image.cluster.partition(partition)
     }
 
     /// The partitions that have a replica on this core.

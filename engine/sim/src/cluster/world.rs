@@ -291,6 +291,7 @@ impl World {
     fn settle(&mut self, what: &str, is_so: impl Fn(&World) -> bool) {
         let is_so = self.pass_until(self.now_ns() + SETTLE_MS * MS, is_so);
         assert!(is_so, "it never happens that {what}:\n{self}");
+        self.note(|| what.to_owned());
     }
 
     fn look(&mut self, place: Place) {
@@ -341,9 +342,14 @@ impl World {
         let shards = self.machines.services().map(|it| it.1);
         let shards: Vec<&Shard> = shards.collect();
         self.logs().iter().all(|(partition, replicas)| {
-            // A node may not have heard of the topic, nor that a partition has moved.
-            let mut counts = shards.iter().map(|shard| shard.replica_count(*partition));
-            let are_there = counts.all(|count| count == Some(replicas.len()));
+            // A node may not have heard of the topic, nor that a partition has moved, and moved back.
+            let known = |shard: &Shard| {
+                let it = shard.assignment(*partition)?;
+                Some((it.epoch, it.version, it.replicas().count()))
+            };
+            let first = known(shards[0]);
+            let are_there = first.is_some_and(|it| it.2 == replicas.len())
+                && shards.iter().all(|shard| known(shard) == first);
             let is_same = |it: &(Place, [Offset; 3])| it.1 == replicas[0].1 && it.1[1] == it.1[2];
             are_there && replicas.iter().all(is_same)
         })
@@ -393,7 +399,7 @@ impl World {
                 let scanned = shard.store().scan(disk, log, start, &mut visit);
                 scanned.expect("all of it is on disk");
                 let other = first.entry(partition).or_insert_with(|| batches.clone());
-                assert_eq!(*other, batches, "the replicas of {partition:?} are equal");
+                assert_eq!(*other, batches, "replicas of {partition:?} differ:\n{self}");
             }
         }
     }

@@ -40,7 +40,8 @@ impl World {
             let known = self
                 .machines
                 .services()
-                .filter_map(|it| it.1.leader_of(partition));
+                .filter_map(|it| it.1.assignment(partition))
+                .filter_map(|it| Some((it.leader?.node, it.epoch)));
             known.max_by_key(|it| it.1)
         };
         self.logs().into_keys().filter_map(latest).collect()
