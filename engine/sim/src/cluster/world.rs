@@ -306,18 +306,26 @@ impl World {
     fn scrub(&mut self) {
         let places: Vec<Place> = self.machines.services().map(|it| it.0).collect();
         let asked_ms = self.machines.now().wall_ms;
-        for place in places {
-            self.machines
-                .step(place, |shard, now, _| shard.scrub(now.wall_ms));
-        }
-        self.settle("all is read and whole", |world| {
+        let ask = |world: &mut World| {
+            for place in &places {
+                let machines = &mut world.machines;
+                machines.step(*place, |shard, _, _| shard.scrub(asked_ms));
+            }
+        };
+        let is_whole = |world: &World| {
             world.machines.services().all(|(_, shard)| {
                 let store = shard.store();
                 let is_read = store.scrub_progress().last_pass_began_ms >= asked_ms;
                 let mut logs = shard.replicated_logs().into_iter();
                 is_read && logs.all(|(_, log)| store.holes(log).is_empty())
             })
-        });
+        };
+        ask(self);
+        // An operator asks through the metadata. A node that was behind in them has just read that nobody has.
+        if !self.pass_until(self.now_ns() + SETTLE_MS * MS, is_whole) {
+            ask(self);
+        }
+        self.settle("all is read and whole", is_whole);
     }
 
     /// The logs of a topic's partitions, by node: where they begin, are committed and end.
