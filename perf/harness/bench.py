@@ -176,18 +176,23 @@ class Bench:
         """How long a load runs before it is measured."""
         return max(0.5, self.seconds / 4)
 
+    def window(self):
+        """The flags of a load for the usual time."""
+        return ["--seconds", self.seconds, "--warm-up-seconds", self.warm_up_s()]
+
     def append(self, protocol, server, *arguments):
         """Appends for the usual time on a quiet machine; the load's figures."""
-        timing = ["--seconds", self.seconds, "--warm-up-seconds", self.warm_up_s()]
-        return self.steady(server, "durable-load", protocol, *timing, *arguments)
+        return self.steady(server, "durable-load", protocol, *self.window(), *arguments)
+
+    def quietly(self, server, run):
+        """What a function returns that loads a server; it is repeated while others use the CPU."""
+        return self.noise.steady(lambda: ended_ticks() + server.cpu_ticks(), run)
 
     def steady(self, server, subcommand, protocol, *arguments):
         """A load's figures from a quiet moment."""
-
-        def run():
-            return self.load(subcommand, protocol, server, *arguments).result()
-
-        return self.noise.steady(lambda: ended_ticks() + server.cpu_ticks(), run)
+        return self.quietly(
+            server, lambda: self.load(subcommand, protocol, server, *arguments).result()
+        )
 
     def costed(self, server, subcommand, protocol, *arguments, prepare=lambda: None):
         """The same, and its `costs`; `prepare` runs before each attempt."""
@@ -196,14 +201,14 @@ class Bench:
             with self.costs(server) as costs:
                 return self.load(subcommand, protocol, server, *arguments).result(), costs
 
-        return self.noise.steady(lambda: ended_ticks() + server.cpu_ticks(), run)
+        return self.quietly(server, run)
 
-    def fill(self, broker, topic, total_bytes):
+    def fill(self, broker, topic, total_bytes, partition=0):
         """Produces `total_bytes` in batches of 1 MiB."""
         return self.load(
             "durable-load", "kafka", broker, "--topic", topic, "--batch-bytes", 1 << 20,
             "--in-flight", 4, "--total-bytes", total_bytes, "--warm-up-seconds", 0,
-            "--seconds", 600,
+            "--seconds", 600, "--partition", partition,
         ).result()
 
     def fetch(self, protocol, server, *arguments):

@@ -1,20 +1,20 @@
 """Durable appends: one in flight, 64 connections, large batches, and forwarding between cores."""
 
 from collections import defaultdict
+from functools import partial
 
 from .bench import KAFKA_TITLE, Line, at_least, at_most, median
 from .machine import CannotMeasure, say
 
 CONNECTIONS = 64
 PACED_PER_S = 2000
-FORWARD_ATTEMPTS = 6
+FORWARD_ATTEMPTS = 12
 TAIL_CACHE_BYTES = 128 << 20
 
 
 def appended(bench, protocol, server, *arguments):
     """The figures of a load, and what each of its records has cost."""
-    timing = ["--seconds", bench.seconds, "--warm-up-seconds", bench.warm_up_s()]
-    figures, costs = bench.costed(server, "durable-load", protocol, *timing, *arguments)
+    figures, costs = bench.costed(server, "durable-load", protocol, *bench.window(), *arguments)
     return figures | {
         "cpu_us": costs.cpu_s * 1e6 / figures["acknowledged"],
         "written_bytes": costs.written_bytes / figures["acknowledged"],
@@ -130,12 +130,16 @@ def forwarding_pair(bench, broker):
 
     The broker deals new connections to its cores in turn, so both kinds turn up after a few runs.
     """
+    def run(partition):
+        # Each repetition for noise is another connection: the counters are those of one.
+        before = broker.counters()
+        flags = [*bench.window(), "--partition", partition]
+        load = bench.load("durable-load", "kafka", broker, *flags)
+        return load.result(), before, broker.counters()
+
     pair = {}
     for attempt in range(FORWARD_ATTEMPTS):
-        partition = attempt // 2 % 2
-        before = broker.counters()
-        figures = bench.append("kafka", broker, "--partition", partition)
-        after = broker.counters()
+        figures, before, after = bench.quietly(broker, partial(run, attempt // 2 % 2))
         forwarded = moved(before, after, "forwarded_bytes") > 0
         if busiest_core(before, after) == 0:
             pair.setdefault(forwarded, figures["p50_us"])

@@ -12,6 +12,8 @@ IDLE_PARTITION_BYTES_MAX = 4096
 # Below this it is background work (preparing a segment, say), not the path of a request.
 ALLOCATIONS_PER_REQUEST_MAX = 0.005
 SETTLE_S = 2
+# A log's first segments are small, and each roll allocates about a hundred times.
+YOUNG_LOG_BYTES = 180 << 20
 
 
 def measure_allocations(bench):
@@ -29,6 +31,7 @@ def allocations_per_request(bench, broker):
     """Both loads run through the whole window, so no connection is opened or closed in it."""
     bench.create_topic(broker, "hot", partitions=2)
     produce = ["--topic", "hot", "--partition", 1, "--connections", 4]
+    bench.fill(broker, "hot", YOUNG_LOG_BYTES, partition=1)
     bench.fill(broker, "hot", 16 << 20)
     warm_up_s, window_s = 2.0, bench.seconds
     timing = ["--seconds", window_s + 2, "--warm-up-seconds", warm_up_s]

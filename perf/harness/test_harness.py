@@ -2,6 +2,7 @@
 
 import json
 import unittest
+from types import SimpleNamespace
 
 from harness.bench import Line, at_least, at_most
 from harness.durable import busiest_core, forwarding_pair
@@ -73,8 +74,16 @@ class FakeBroker:
 
 
 class FakeBench:
-    def append(self, _protocol, broker, _flag, partition):
-        return broker.run(partition)
+    """Its machine is noisy: everything is run three times, and the second counts."""
+
+    def window(self):
+        return []
+
+    def load(self, _subcommand, _protocol, broker, _flag, partition):
+        return SimpleNamespace(result=lambda: broker.run(partition))
+
+    def quietly(self, _broker, run):
+        return [run(), run(), run()][1]
 
 
 class ForwardingTest(unittest.TestCase):
