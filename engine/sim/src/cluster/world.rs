@@ -321,7 +321,8 @@ impl World {
             })
         };
         ask(self);
-        // An operator asks through the metadata. A node that was behind in them has just read that nobody has.
+        // An operator asks through the metadata. A node that was behind may have read there since that
+        // nobody has.
         if !self.pass_until(self.now_ns() + SETTLE_MS * MS, is_whole) {
             ask(self);
         }
