@@ -119,7 +119,7 @@ def timed(bench, broker, options, others):
         return bench.load(
             "durable-load", "kafka", broker, "--topic", "timed", "--rate", options.rate,
             "--connections", CONNECTIONS, "--in-flight", IN_FLIGHT,
-            "--seconds", bench.seconds, "--warm-up-seconds", bench.warm_up_s(),
+            *bench.window(),
         ).result()
 
     return bench.noise.once(own_ticks, run)
