@@ -404,6 +404,8 @@ impl Log {
     pub(crate) fn segment_bound(&self, segment: &Segment, offset: Offset, end: LogEnd) -> Boundary {
         let bound = match segment.base_offset == end.segment_base {
             true => (end.position, end.offset),
+            // `end` is the end of the segment before, and nothing of this one is in front of it.
+            false if segment.base_offset >= end.offset => (HEADER_BLOCK_BYTES, segment.base_offset),
             false => (segment.end_position, segment.next_offset),
         };
         let hole = self.holes.next_from(offset);

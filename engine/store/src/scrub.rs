@@ -149,9 +149,10 @@ impl Store {
         }
     }
 
-    /// Everything is to be read once more, unless a pass began at this time of day or later.
+    /// Everything is to be read once more, unless a pass began at this time of day or later. A request for
+    /// an earlier time does not withdraw it.
     pub fn request_scrub(&mut self, wanted_ms: Timestamp) {
-        self.scrub.wanted_ms = wanted_ms;
+        self.scrub.wanted_ms = self.scrub.wanted_ms.max(wanted_ms);
         self.scrub.next_at_ns = 0;
     }
 

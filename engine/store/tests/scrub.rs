@@ -2,7 +2,7 @@
 
 mod support;
 
-use highwater_base::disk::DiskOperation;
+use highwater_base::disk::{DiskOperation, DiskRequest};
 use highwater_store::{Hole, LogConfig, LogId, ScrubConfig, ScrubProgress, StoreEvent};
 use support::disk::Keep;
 use support::{Batch, World, directory, spec, test_config};
@@ -88,6 +88,8 @@ fn rot_is_found_in_every_segment_though_nobody_reads() {
     let logs = start(&mut world, 1 << 20);
     assert_eq!(scrub(&mut world, 20).bytes, 0, "nobody asked for it");
     world.store.request_scrub(world.now.wall_ms);
+    // As settings do that nobody's request has reached yet.
+    world.store.request_scrub(0);
     let progress = scrub(&mut world, 2000);
     assert_eq!((progress.passes, progress.holes), (1, 3));
     for log in logs {
@@ -152,4 +154,41 @@ fn a_pass_is_due_after_the_interval() {
     world.pass_ms(700_000);
     world.settle();
     assert!(world.store.scrub_progress().bytes > ended.bytes);
+}
+
+/// What is settled ends with one segment, and the next is sealed before any of it is written.
+#[test]
+fn a_segment_that_is_still_to_be_written_is_no_hole() {
+    let mut world = World::new(test_config());
+    let log = world.create(spec(0, config()));
+    let fills_a_segment = Batch::of(1, 40_000);
+    world.append(log, &fills_a_segment).expect("room");
+    world.settle();
+    let execute_all_but_writes = |world: &mut World| {
+        let is_other = |it: &DiskRequest| {
+            !matches!(
+                it.operation,
+                DiskOperation::Write { .. } | DiskOperation::Create { .. }
+            )
+        };
+        while let Some(at) = world.pending.iter().position(is_other) {
+            world.execute(at);
+        }
+    };
+    for _ in 0..2 {
+        world.append(log, &fills_a_segment).expect("room");
+        world.end_turn();
+        execute_all_but_writes(&mut world);
+    }
+    assert_eq!(world.store.settled_end(log).0, 1);
+    world.store.set_scrub(ScrubConfig {
+        bytes_per_second: 1 << 30,
+        interval_ms: 1_000_000,
+    });
+    for _ in 0..100 {
+        world.pass_ms(10);
+        execute_all_but_writes(&mut world);
+    }
+    assert_eq!(world.store.scrub_progress().passes, 1);
+    assert_eq!(world.store.holes(log), []);
 }

@@ -306,12 +306,10 @@ impl World {
     fn scrub(&mut self) {
         let places: Vec<Place> = self.machines.services().map(|it| it.0).collect();
         let asked_ms = self.machines.now().wall_ms;
-        let ask = |world: &mut World| {
-            for place in &places {
-                let machines = &mut world.machines;
-                machines.step(*place, |shard, _, _| shard.scrub(asked_ms));
-            }
-        };
+        for place in places {
+            let machines = &mut self.machines;
+            machines.step(place, |shard, _, _| shard.scrub(asked_ms));
+        }
         let is_whole = |world: &World| {
             world.machines.services().all(|(_, shard)| {
                 let store = shard.store();
@@ -320,12 +318,6 @@ impl World {
                 is_read && logs.all(|(_, log)| store.holes(log).is_empty())
             })
         };
-        ask(self);
-        // An operator asks through the metadata. A node that was behind may have read there since that
-        // nobody has.
-        if !self.pass_until(self.now_ns() + SETTLE_MS * MS, is_whole) {
-            ask(self);
-        }
         self.settle("all is read and whole", is_whole);
     }
 
