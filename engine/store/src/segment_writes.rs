@@ -244,7 +244,13 @@ impl Store {
         }
         self.logs[log].tail.pass_on_last_block();
         let is_streaming = self.has_much_to_write(log) || !self.logs[log].tail.in_flight.is_empty();
-        self.logs[log].tail.is_streaming = is_streaming;
+        let is_direct = !self.journal_is_busy();
+        let tail = &mut self.logs[log].tail;
+        tail.is_streaming = is_streaming;
+        tail.direct_writes = match is_direct {
+            true => tail.direct_writes.saturating_add(1),
+            false => 0,
+        };
         self.queue_zeroing(log);
         if self.logs[log].has_unissued_appends() {
             self.group_commit.dirty.push(log);

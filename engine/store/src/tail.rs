@@ -98,6 +98,8 @@ pub(crate) struct Tail {
     pub is_streaming: bool,
     /// The size of its last writes: a moving average.
     pub write_bytes: usize,
+    /// Writes into its segments since the last one that found the journal busy.
+    pub direct_writes: u8,
     /// Appended to or read since the store last looked for a window to take: it keeps its own once more.
     pub was_used: bool,
     next_serial: u64,

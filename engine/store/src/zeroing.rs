@@ -6,7 +6,8 @@
 //! overtake it they are durable writes, and it begins anew in front of them.
 //!
 //! Zeros cost the device as much as records do. There are none where they save nobody a wait: for large
-//! writes, while the journal takes the small ones, and for a segment with next to nothing in it.
+//! writes, while the journal takes the small ones, for a log that is written into its segment only now and
+//! then, and for a segment with next to nothing in it.
 
 use highwater_base::disk::{DiskError, DiskOperation, FileId};
 
@@ -34,6 +35,9 @@ const AHEAD_BYTES_MIN: u64 = 1 << 20;
 const DATA_BYTES_MIN: u64 = 4 << 10;
 /// Nor for a log whose writes are larger than this on average.
 const WRITE_BYTES_MAX: usize = 16 << 10;
+/// Nor before so many writes have gone into its segment in a row. The first records of a load over many
+/// logs find the journal idle, and those behind them do not.
+const DIRECT_WRITES_MIN: u8 = 4;
 
 /// Logs with blocks to zero.
 #[derive(Debug, Default)]
@@ -98,6 +102,7 @@ impl Store {
         let state = &self.logs[log];
         let data_bytes = state.segments.active().map_or(0, |it| it.data_bytes());
         let is_useless = data_bytes < DATA_BYTES_MIN
+            || state.tail.direct_writes < DIRECT_WRITES_MIN
             || state.tail.is_streaming
             || state.tail.write_bytes > WRITE_BYTES_MAX
             || self.journal_is_busy();

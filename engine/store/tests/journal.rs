@@ -100,7 +100,7 @@ fn two_logs_and_large_appends_go_straight_into_their_segments() {
 }
 
 #[test]
-fn logs_in_line_for_zeros_get_none_once_the_journal_takes_their_appends() {
+fn zeros_follow_several_writes_and_end_once_the_journal_takes_the_appends() {
     let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
     let is_zero = |it: &DiskRequest| matches!(it.operation, DiskOperation::Zero { .. });
     let execute_all_but_zeros = |world: &mut World| {
@@ -108,11 +108,14 @@ fn logs_in_line_for_zeros_get_none_once_the_journal_takes_their_appends() {
             world.execute(at);
         }
     };
-    // One by one, so that each is written into its segment and gets in line.
-    for log in &logs {
-        world.append(*log, &Batch::of(1, 5000)).expect("room");
-        world.end_turn();
-        execute_all_but_zeros(&mut world);
+    // One by one, so that each is written into its segment and gets in line. Each has had two writes.
+    for round in 2..4 {
+        assert!(world.pending.is_empty(), "no zeros for {round} writes");
+        for log in &logs {
+            world.append(*log, &Batch::of(1, 5000)).expect("room");
+            world.end_turn();
+            execute_all_but_zeros(&mut world);
+        }
     }
     assert_eq!(world.pending.len(), 2, "two are zeroed, two wait");
     append_to_all(&mut world, &logs);
