@@ -4,10 +4,14 @@
 //! times are differences of those. A part of a request that begins and ends with one input takes no
 //! time as it is measured here.
 
+mod slowest;
+
 use hdrhistogram::Histogram;
 use highwater_base::Now;
 use highwater_ops::figures::{ApiRequests, Distribution, Times};
 use highwater_wire::ApiKey;
+
+use self::slowest::Slowest;
 
 /// API keys that are counted lie below it.
 const API_KEYS_MAX: usize = 128;
@@ -93,7 +97,9 @@ pub struct Meters {
     pub produce: Timer,
     pub produce_queue: Timer,
     pub produce_disk: Timer,
+    pub produce_replication: Timer,
     pub produce_reply: Timer,
+    pub slowest: Slowest,
     pub fetch: Timer,
     pub fetch_queue: Timer,
     pub fetch_disk: Timer,
@@ -117,7 +123,9 @@ impl Default for Meters {
             produce: Timer::default(),
             produce_queue: Timer::default(),
             produce_disk: Timer::default(),
+            produce_replication: Timer::default(),
             produce_reply: Timer::default(),
+            slowest: Slowest::default(),
             fetch: Timer::default(),
             fetch_queue: Timer::default(),
             fetch_disk: Timer::default(),
@@ -183,6 +191,7 @@ impl Meters {
             produce: self.produce.distribution(),
             produce_queue: self.produce_queue.distribution(),
             produce_disk: self.produce_disk.distribution(),
+            produce_replication: self.produce_replication.distribution(),
             produce_reply: self.produce_reply.distribution(),
             fetch: self.fetch.distribution(),
             fetch_queue: self.fetch_queue.distribution(),

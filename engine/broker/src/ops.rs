@@ -12,17 +12,18 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use highwater_base::Now;
+use highwater_base::{Now, Offset};
 use highwater_meta::Topic;
 use highwater_ops::figures::{
     ClientSoftware, ClosedConnections, ConnectionFigures, CoreFigures, PartitionFigures,
-    SoftwareConnections, TopicFigures,
+    SlowPartition, SoftwareConnections, TopicFigures,
 };
 use highwater_ops::{Answer, OpenQuestion, Question};
-use highwater_port::{CloseKind, ConnectionId, CoreCounts, CoreGauges};
+use highwater_port::{CloseKind, ConnectionId, CoreCounts, CoreGauges, Outbox};
 use highwater_store::LogId;
 
 use crate::connection::Connection;
+use crate::message::Message;
 use crate::shard::{Shard, Stop};
 
 /// Kinds of client software a core reports by name.
@@ -88,7 +89,13 @@ fn closed_connections(counted: &CoreCounts) -> Vec<ClosedConnections> {
 
 impl Shard {
     /// Answers a question of the operations thread.
-    pub(crate) fn answer_ops(&mut self, now: Now, gauges: &CoreGauges, open: OpenQuestion) {
+    pub(crate) fn answer_ops(
+        &mut self,
+        now: Now,
+        gauges: &CoreGauges,
+        open: OpenQuestion,
+        out: &mut Outbox<Message>,
+    ) {
         let answer = match &open.question {
             Question::Core => Answer::Core(Box::new(self.core_figures(now, gauges))),
             Question::Topics {
@@ -122,9 +129,18 @@ impl Shard {
             Question::Marks { partitions } => Answer::Marks(
                 partitions
                     .iter()
-                    .map(|(topic, partition)| self.mark_of(topic, *partition))
+                    .map(|(topic, partition)| self.log_of(topic, *partition))
+                    .map(|log| log.map(|log| self.core.store.committed_end(log).0))
                     .collect(),
             ),
+            Question::Timestamps { records } => {
+                let here = |(topic, partition, offset): &(String, u32, i64)| {
+                    Some((self.log_of(topic, *partition)?, Offset(*offset)))
+                };
+                let records: Vec<_> = records.iter().map(here).collect();
+                let (core, asked) = (&mut self.core, (open, now.wall_ms));
+                return self.queries.look_up_timestamps(core, asked, &records, out);
+            }
         };
         open.answer(answer);
     }
@@ -148,6 +164,7 @@ impl Shard {
             clients: count_software(connections()),
             requests_in_flight: in_flight.map(|count| count as u64).sum(),
             times: self.core.meters.times(),
+            slowest: self.slowest_partitions(now),
             mail_waiting: (gauges.mail_waiting + gauges.mail_overflow) as u64,
             deferred_connections: self.produces.backlog().connections() as u64,
             deferrals: self.core.meters.deferrals,
@@ -181,6 +198,18 @@ impl Shard {
             groups: self.coordinator_figures(),
             cluster: self.cluster_figures(),
         }
+    }
+
+    fn slowest_partitions(&self, now: Now) -> Vec<SlowPartition> {
+        let slowest = self.core.meters.slowest.recent(now.monotonic_ns);
+        let named = slowest.filter_map(|(key, stored_ns)| {
+            Some(SlowPartition {
+                topic: self.core.image.topic(key.topic_id)?.name.to_string(),
+                partition: key.partition.0,
+                stored_ns,
+            })
+        });
+        named.collect()
     }
 
     fn topic_figures(&self, from: &str, topics_max: usize, partitions_max: usize) -> Answer {

@@ -322,6 +322,7 @@ impl Produces {
                 index: place.index,
                 bytes: bytes as u32,
                 appended_ns: core.meters.now_ns,
+                durable_ns: None,
             };
             self.waiters[log].push(pending.acks, waiter);
         }
@@ -377,14 +378,29 @@ impl Produces {
             stored.durable.0 += 1;
             stored.committed.0 += 1;
         }
+        let mut slowest_ns = 0;
         while let Some(waiter) = self.waiters[log].pop_stored(stored) {
             let took_ns = core.meters.since(waiter.appended_ns);
-            core.meters.produce_disk.record(took_ns);
+            let replication_ns = waiter.durable_ns.map_or(0, |at| core.meters.since(at));
+            core.meters.produce_disk.record(took_ns - replication_ns);
+            if core.cluster.is_some() {
+                core.meters.produce_replication.record(replication_ns);
+            }
+            slowest_ns = slowest_ns.max(took_ns);
             self.backlog.remove(waiter.bytes as usize);
             let pending = waiting(&mut self.pending, waiter.key);
             pending.results[waiter.index as usize].is_in = true;
             pending.missing -= 1;
             self.finish(core, waiter.key, out);
+        }
+        let now_ns = core.meters.now_ns;
+        if stored.durable > stored.committed {
+            self.waiters[log].note_durable(stored.durable, now_ns);
+        }
+        if core.meters.slowest.may_take(slowest_ns, now_ns)
+            && let Some(key) = core.store.key(log)
+        {
+            core.meters.slowest.record(key, slowest_ns, now_ns);
         }
     }
 

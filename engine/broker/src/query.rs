@@ -7,6 +7,7 @@ mod look_up;
 pub mod pending;
 #[cfg(test)]
 mod tests;
+mod timestamps;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,9 +26,11 @@ use crate::message::{Message, Query, QueryPart, QueryResult};
 use crate::partition_table::Owner;
 use crate::query::look_up::{Visited, look_up, lookup_failed, visit};
 use crate::query::pending::{PendingLookup, PendingTrim};
+use crate::query::timestamps::{OPERATIONS_THREAD, PendingTimestamps};
 use crate::request::HeldRequest;
 use crate::shard::core::Core;
 use crate::shard::core::Encoder;
+use crate::slab::Slab;
 use crate::timestamp_lookup::{TimeSearch, Wanted};
 use crate::unpacking::line::{Waiting, WaitingSearch};
 
@@ -54,6 +57,7 @@ pub type TopicQuery = (Result<TopicId, ErrorCode>, i32, Query);
 #[derive(Debug, Default)]
 pub struct Queries {
     gathers: Gathers<QueryResult>,
+    timestamps: Slab<PendingTimestamps>,
     /// DeleteRecords that wait for the ledger, by log.
     trims: LogMap<Vec<PendingTrim>>,
     /// In a cluster: records that clients delete, for the metadata.
@@ -388,7 +392,7 @@ impl Queries {
         std::mem::take(&mut self.accepted_losses)
     }
 
-    /// One reply, to a client of this core or to another core.
+    /// One reply, to a client of this core, to another core or to the operations thread.
     pub fn reply(
         &mut self,
         core: &mut Core,
@@ -398,6 +402,8 @@ impl Queries {
     ) {
         if to.core == core.id {
             self.replied(core, to.ticket, [(to.index, reply)], out);
+        } else if to.core == OPERATIONS_THREAD {
+            self.timestamp_found(to, &reply);
         } else {
             self.gathers.leave(to, reply);
         }

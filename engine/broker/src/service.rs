@@ -219,13 +219,13 @@ impl Service for Shard {
         now: Now,
         gauges: &CoreGauges,
         message: Message,
-        _out: &mut Outbox<Message>,
+        out: &mut Outbox<Message>,
     ) {
         self.core.meters.input(now);
         let Message::Ops(question) = message else {
             unreachable!("only questions come from outside, not {message:?}");
         };
-        self.answer_ops(now, gauges, question);
+        self.answer_ops(now, gauges, question, out);
     }
 
     fn on_bad_range(&mut self, now: Now, file: FileId, position: u64, out: &mut Outbox<Message>) {

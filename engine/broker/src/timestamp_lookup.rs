@@ -56,6 +56,8 @@ pub struct TimeSearch {
     wanted: Wanted,
     /// Where the next run begins, or earlier.
     pub from: Offset,
+    /// Records before it do not count.
+    first: Offset,
     found: Option<Found>,
     restarted: bool,
 }
@@ -66,9 +68,26 @@ impl TimeSearch {
         TimeSearch {
             wanted,
             from: Offset::ZERO,
+            first: Offset::ZERO,
             found: None,
             restarted: false,
         }
+    }
+
+    /// A search for the record at an offset, or the first one behind it, whatever its timestamp is.
+    #[must_use]
+    pub fn at_offset(offset: Offset) -> TimeSearch {
+        TimeSearch {
+            from: offset,
+            first: offset,
+            ..TimeSearch::new(Wanted::AtOrAfter(Timestamp::MIN))
+        }
+    }
+
+    /// Whether it is such a search.
+    #[must_use]
+    pub fn is_by_offset(&self) -> bool {
+        self.wanted == Wanted::AtOrAfter(Timestamp::MIN)
     }
 
     /// What a record must have to be of interest.
@@ -95,7 +114,7 @@ impl TimeSearch {
         unpacker: &mut Unpacker,
         bytes_max: usize,
     ) -> Result<Option<Vec<u8>>, SearchError> {
-        let before = self.from;
+        let (before, log_start) = (self.from, log_start.max(self.first));
         let mut bytes_left = bytes_max;
         while self.from < high_watermark
             && !self.is_found()
@@ -142,7 +161,7 @@ impl TimeSearch {
             walk: BatchWalk::new(&header, codec, unpacker),
             wanted: self.wanted,
             least: self.timestamp(),
-            log_start,
+            log_start: log_start.max(self.first),
             found: None,
         })
     }
@@ -187,7 +206,9 @@ impl TimeSearch {
             return None;
         };
         let next = self.found.map_or(end.0, |found| found.offset);
-        let hole = holes.iter().find(|hole| hole.to == next)?;
+        let hole = holes
+            .iter()
+            .find(|hole| hole.to == next && next > self.first.0)?;
         Some(Found {
             offset: hole.from.max(log_start.0),
             timestamp,

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::cluster::lacks;
 use crate::collect::{self, Beyond, Silent};
-use crate::figures::{DamageFigures, GroupFigures, TopicFigures};
+use crate::figures::{DamageFigures, GroupFigures, LADDER_NS, TopicFigures};
 use crate::group_walk::{self, GroupCursor};
 use crate::metrics::{self, GROUPS_MAX, LAGS_MAX, Snapshot};
 use crate::node::{Node, NotReady, readiness};
@@ -176,7 +176,7 @@ async fn node(State(node): State<Arc<Node>>) -> Answered {
 
 async fn cores(State(node): State<Arc<Node>>) -> Answered {
     let cores = collect::core_figures(node.cores()?).await?;
-    Ok(Json(json!({"cores": cores})).into_response())
+    Ok(Json(json!({"cores": cores, "bucket_ends_ns": LADDER_NS})).into_response())
 }
 
 /// A page of a list by name.

@@ -98,6 +98,8 @@ metrics! {
         "Produce: from arrival of a batch to its append."
     PRODUCE_DISK Histogram "highwater_produce_disk_seconds"
         "Produce: from the append of a batch to its being durable."
+    PRODUCE_REPLICATION Histogram "highwater_produce_replication_seconds"
+        "Produce: from a batch being durable here to enough other nodes having it."
     PRODUCE_REPLY Histogram "highwater_produce_reply_seconds"
         "Produce: from the answer being ready to all of it being with the kernel."
     FETCH Histogram "highwater_fetch_seconds"
@@ -210,6 +212,8 @@ metrics! {
     GROUP_COMMITTED Gauge "highwater_group_committed_offset" "The offset a group has committed."
     GROUP_LAG Gauge "highwater_group_lag_records"
         "Records between a group's committed offset and the high-water mark."
+    GROUP_TIME_LAG Gauge "highwater_group_lag_seconds"
+        "How old the first record is that a group has not read."
     GROUP_SERIES_LEFT_OUT Gauge "highwater_group_series_left_out"
         "Groups and committed offsets that are not exported because there are too many."
 }

@@ -3,11 +3,17 @@
 //! Every answer is bounded by its question, so that no question holds a core for long: lists come in
 //! pages, and between two pages the core does its work.
 
-use std::collections::BTreeMap;
+mod groups;
+
 use std::sync::Arc;
 
 use serde::Serialize;
 use tokio::sync::oneshot;
+
+pub use self::groups::{
+    CommittedOffset, GroupFigures, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures,
+    OFFSETS_LISTED_MAX,
+};
 
 /// Upper ends of the buckets of every time, in nanoseconds: 10 microseconds to 30 seconds.
 pub const LADDER_NS: [u64; 20] = [
@@ -93,6 +99,10 @@ pub enum Question {
     },
     /// The high-water marks of those of these partitions that it owns.
     Marks { partitions: Arc<Vec<(String, u32)>> },
+    /// The timestamps of the first records at or behind these offsets, by topic and partition.
+    Timestamps {
+        records: Arc<Vec<(String, u32, i64)>>,
+    },
 }
 
 /// How much an answer has of groups.
@@ -137,6 +147,22 @@ pub enum Answer {
     Group(Option<GroupFigures>),
     /// In the order of the question; `None` where this core does not own the partition.
     Marks(Vec<Option<i64>>),
+    /// In the order of the question, with its time of day.
+    Timestamps {
+        now_ms: i64,
+        timestamps: Vec<NextRecord>,
+    },
+}
+
+/// The first record at or behind an offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextRecord {
+    /// Another core owns the partition, or the record is lost or has no timestamp.
+    Unknown,
+    /// There is none yet: all that were behind the offset are deleted.
+    Absent,
+    /// Its timestamp, in milliseconds since 1970.
+    At(i64),
 }
 
 /// A question on its way, with the way back.
@@ -216,6 +242,7 @@ pub struct Times {
     pub produce: Distribution,
     pub produce_queue: Distribution,
     pub produce_disk: Distribution,
+    pub produce_replication: Distribution,
     pub produce_reply: Distribution,
     pub fetch: Distribution,
     pub fetch_queue: Distribution,
@@ -224,6 +251,15 @@ pub struct Times {
     pub fetch_wait: Distribution,
     pub barrier: Distribution,
     pub turn: Distribution,
+}
+
+/// A partition whose batches waited longest in the last ten seconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SlowPartition {
+    pub topic: String,
+    pub partition: i32,
+    /// The longest time from an append until it could be acknowledged.
+    pub stored_ns: u64,
 }
 
 /// One core.
@@ -238,6 +274,7 @@ pub struct CoreFigures {
     pub clients: Vec<SoftwareConnections>,
     pub requests_in_flight: u64,
     pub times: Times,
+    pub slowest: Vec<SlowPartition>,
     pub mail_waiting: u64,
     pub deferred_connections: u64,
     pub deferrals: u64,
@@ -494,61 +531,6 @@ pub struct ConnectionFigures {
     pub pending_fetches: u64,
     pub session_partitions: u64,
     pub send_queue_bytes: u64,
-}
-
-/// Some of the groups of one core.
-#[derive(Clone, Debug, Default)]
-pub struct GroupsPage {
-    /// Empty when the question was for counts only.
-    pub groups: Vec<GroupFigures>,
-    /// Groups of this page by state.
-    pub states: BTreeMap<&'static str, u64>,
-    /// The last one, if there may be more.
-    pub next: Option<GroupPlace>,
-}
-
-/// One consumer group. The operations thread works out the lag, from the offsets here and the
-/// high-water marks of the cores that own the partitions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct GroupFigures {
-    pub group: String,
-    pub core: u16,
-    /// The state by Kafka's name: `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable`.
-    pub state: String,
-    pub protocol_type: String,
-    pub generation: i32,
-    /// How many there are; at most [`MEMBERS_LISTED_MAX`] of them are in the list.
-    pub member_count: u64,
-    pub members: Vec<MemberFigures>,
-    /// How many there are; at most [`OFFSETS_LISTED_MAX`] of them are in the list.
-    pub committed_count: u64,
-    pub committed: Vec<CommittedOffset>,
-}
-
-/// Members that are listed of one group.
-pub const MEMBERS_LISTED_MAX: usize = 1000;
-/// Committed offsets that are listed of one group.
-pub const OFFSETS_LISTED_MAX: usize = 10_000;
-
-/// One member of a group.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct MemberFigures {
-    pub member: String,
-    pub instance: Option<String>,
-    pub client_id: String,
-    pub client_host: String,
-}
-
-/// An offset a group has committed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct CommittedOffset {
-    pub topic: String,
-    pub partition: u32,
-    pub offset: i64,
-    /// High-water mark minus offset; `None` where the partition is gone.
-    pub lag: Option<i64>,
-    /// A later commit may be lost: clients get an error instead of this one.
-    pub is_uncertain: bool,
 }
 
 /// The operating system's figures of the process.

@@ -10,6 +10,7 @@ use crate::collect::{Cores, Silent, query, query_all};
 use crate::figures::{
     Answer, CommittedOffset, GroupDetail, GroupFigures, GroupPlace, GroupsPage, Question,
 };
+use crate::time_lag;
 
 /// Groups a core looks at for one question.
 const GROUPS_PER_QUESTION_MAX: usize = 1024;
@@ -173,7 +174,7 @@ pub async fn one(cores: &dyn Cores, group: &str) -> Result<Option<GroupFigures>,
     Ok(found.pop())
 }
 
-/// Gives each committed offset its distance to the high-water mark.
+/// Gives each committed offset its distance to the high-water mark, in records and in time.
 async fn add_lags(cores: &dyn Cores, groups: &mut [GroupFigures]) -> Result<(), Silent> {
     let mut marks: BTreeMap<(String, u32), Option<i64>> = BTreeMap::new();
     for committed in groups.iter().flat_map(|group| &group.committed) {
@@ -203,6 +204,7 @@ async fn add_lags(cores: &dyn Cores, groups: &mut [GroupFigures]) -> Result<(), 
         let mark = marks.get(&(topic.clone(), *partition)).copied().flatten();
         committed.lag = mark.map(|mark| (mark - committed.offset).max(0));
     }
+    time_lag::add(cores, groups).await;
     Ok(())
 }
 

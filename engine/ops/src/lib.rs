@@ -20,6 +20,7 @@ pub mod server;
 #[cfg(test)]
 mod shipped;
 pub mod text;
+mod time_lag;
 
 pub use collect::Cores;
 pub use figures::{Answer, OpenQuestion, Question};

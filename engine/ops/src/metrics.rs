@@ -4,8 +4,9 @@ use crate::catalog::{self as metric, Metric};
 use crate::cluster;
 use crate::collect::Topics;
 use crate::figures::{
-    BoundFigure, BoundScope, ClientSoftware, CoordinatorFigures, CoreFigures, DamageFigures,
-    Distribution, GroupFigures, ProcessFigures, QuarantineFigures, Times, TopicFigures,
+    BoundFigure, BoundScope, ClientSoftware, CommittedOffset, CoordinatorFigures, CoreFigures,
+    DamageFigures, Distribution, GroupFigures, ProcessFigures, QuarantineFigures, Times,
+    TopicFigures,
 };
 use crate::group_walk::Groups;
 use crate::node::NodeFacts;
@@ -260,6 +261,9 @@ fn expose_times(cores: &[CoreFigures], text: &mut Exposition) {
     times_per_core(cores, text, metric::PRODUCE_DISK, |times| {
         &times.produce_disk
     });
+    times_per_core(cores, text, metric::PRODUCE_REPLICATION, |times| {
+        &times.produce_replication
+    });
     times_per_core(cores, text, metric::PRODUCE_REPLY, |times| {
         &times.produce_reply
     });
@@ -422,10 +426,13 @@ fn expose_groups(snapshot: &Snapshot<'_>, text: &mut Exposition) {
     for group in groups {
         text.sample(&[("group", &group.group)], f64::from(group.generation));
     }
-    let exported = expose_offsets(groups, text, metric::GROUP_COMMITTED, |offset, _| {
-        Some(offset)
+    let exported = expose_offsets(groups, text, metric::GROUP_COMMITTED, |it| {
+        Some(it.offset as f64)
     });
-    expose_offsets(groups, text, metric::GROUP_LAG, |_, lag| lag);
+    expose_offsets(groups, text, metric::GROUP_LAG, |it| Some(it.lag? as f64));
+    expose_offsets(groups, text, metric::GROUP_TIME_LAG, |it| {
+        Some(it.lag_ms? as f64 / 1000.0)
+    });
     let known: u64 = snapshot.groups.states.values().sum();
     let offsets: u64 = groups.iter().map(|group| group.committed_count).sum();
     let left_out = known.saturating_sub(groups.len() as u64) + offsets.saturating_sub(exported);
@@ -437,7 +444,7 @@ fn expose_offsets(
     groups: &[GroupFigures],
     text: &mut Exposition,
     metric: Metric,
-    value: impl Fn(i64, Option<i64>) -> Option<i64>,
+    value: impl Fn(&CommittedOffset) -> Option<f64>,
 ) -> u64 {
     text.family(metric);
     let committed = groups
@@ -446,7 +453,7 @@ fn expose_offsets(
     let mut exported = 0;
     for (group, committed) in committed.take(LAGS_MAX) {
         exported += 1;
-        let Some(value) = value(committed.offset, committed.lag) else {
+        let Some(value) = value(committed) else {
             continue;
         };
         let partition = committed.partition.to_string();
@@ -455,7 +462,7 @@ fn expose_offsets(
             ("topic", committed.topic.as_str()),
             ("partition", partition.as_str()),
         ];
-        text.sample(&labels, value as f64);
+        text.sample(&labels, value);
     }
     exported
 }

@@ -78,12 +78,33 @@ impl Store {
         disk: &mut Vec<DiskRequest>,
     ) -> Lookup {
         let scan_bytes = SCAN_BYTES.min((self.config.tail_cache_bytes / SCAN_SHARES) as u64);
-        let state = &self.logs[log];
-        let range = state.timestamp_range(log, timestamp, from, scan_bytes);
+        let range = self.logs[log].timestamp_range(log, timestamp, from, scan_bytes);
+        self.look_up_range(range, lookup, disk)
+    }
+
+    /// The bytes from one entry of the index to the next, among which the batch with `offset` lies; for one
+    /// in a hole or before the log start, the first batch behind that.
+    pub fn find_offset(
+        &mut self,
+        log: LogId,
+        offset: Offset,
+        lookup: u64,
+        disk: &mut Vec<DiskRequest>,
+    ) -> Lookup {
+        let range = self.logs[log].timestamp_range(log, Timestamp::MIN, offset, 0);
+        self.look_up_range(range, lookup, disk)
+    }
+
+    fn look_up_range(
+        &mut self,
+        range: Option<Stretch>,
+        lookup: u64,
+        disk: &mut Vec<DiskRequest>,
+    ) -> Lookup {
         let Some(range) = range else {
             return Lookup::Empty;
         };
-        let found = self.fetch_range(log, range, lookup);
+        let found = self.fetch_range(range.log, range, lookup);
         self.outbox.hand_over_requests(disk);
         found
     }

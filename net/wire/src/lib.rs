@@ -58,3 +58,5 @@ pub use reader::Reader;
 
 /// A configuration key of brokers that is no key of Kafka's: `highwater log scrub` sets it.
 pub const SCRUB_REQUESTED: &str = "log.scrub.requested.ms";
+/// Another one: where a broker serves its metrics. `highwater top` reads it.
+pub const OPS_LISTENER: &str = "ops.listener";

@@ -5,6 +5,7 @@ use highwater_ops::figures::{
     BoundFigure, BoundScope, CommittedOffset, CoordinatorFigures, GroupDetail, GroupFigures,
     GroupPlace, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures, OFFSETS_LISTED_MAX,
 };
+use highwater_store::LogId;
 
 use crate::partition_table::Owner;
 use crate::shard::Shard;
@@ -111,8 +112,8 @@ impl Shard {
             topic: entry.topic.to_owned(),
             partition: entry.partition.unsigned_abs(),
             offset: entry.offset,
-            lag: None,
             is_uncertain: entry.is_uncertain,
+            ..CommittedOffset::default()
         });
         GroupFigures {
             group: summary.group.to_owned(),
@@ -127,11 +128,11 @@ impl Shard {
         }
     }
 
-    /// The high-water mark of a partition of this core.
-    pub(super) fn mark_of(&self, topic: &str, partition: u32) -> Option<i64> {
+    /// The log of a partition of this core.
+    pub(super) fn log_of(&self, topic: &str, partition: u32) -> Option<LogId> {
         let entry = self.core.table.by_name(topic)?;
         match entry.owner(i32::try_from(partition).ok()?, self.core.cores)? {
-            Owner::Here(log) => Some(self.core.store.committed_end(log).0),
+            Owner::Here(log) => Some(log),
             Owner::Offline | Owner::Elsewhere(_) | Owner::OtherNode => None,
         }
     }

@@ -1,7 +1,7 @@
 //! What a node in memory tells the operations thread.
 
 use highwater_groups::{OFFSETS_TOPIC, offsets_partition};
-use highwater_ops::figures::{CoreFigures, GroupDetail, GroupPlace, GroupsPage};
+use highwater_ops::figures::{CoreFigures, GroupDetail, GroupPlace, GroupsPage, NextRecord};
 use highwater_ops::{Answer, OpenQuestion, Question};
 use highwater_port::{CoreGauges, Outbox, Service};
 use highwater_wire::offset_commit::{
@@ -153,4 +153,29 @@ fn marks_come_from_the_core_that_owns_the_partition() {
     };
     assert_eq!(marks(0), [Some(0), None, None]);
     assert_eq!(marks(1), [None, Some(1), None]);
+}
+
+#[test]
+fn the_timestamp_of_an_offset_is_that_of_its_record_and_not_of_its_batch() {
+    let mut node = node();
+    for timestamps in [[30, 10, 20], [5, 50, 40]] {
+        let mut builder = RecordBatchBuilder::new();
+        for timestamp in timestamps {
+            builder.append(timestamp, None, Some(b"value"), &[]);
+        }
+        node.append("orders", 1, &builder.finish());
+    }
+    node.settle();
+    let records = (0..7).map(|offset| ("orders".to_owned(), 1, offset));
+    let records = std::sync::Arc::new(records.collect::<Vec<_>>());
+    let mut timestamps = |core| {
+        let records = std::sync::Arc::clone(&records);
+        match ask(&mut node, core, Question::Timestamps { records }) {
+            Answer::Timestamps { timestamps, .. } => timestamps,
+            other => panic!("not timestamps: {other:?}"),
+        }
+    };
+    assert_eq!(timestamps(0), [NextRecord::Unknown; 7]);
+    let known = [30, 10, 20, 5, 50, 40].map(NextRecord::At);
+    assert_eq!(timestamps(1), [&known[..], &[NextRecord::Absent]].concat());
 }

@@ -36,6 +36,8 @@ pub struct ProduceWaiter {
     pub index: u32,
     pub bytes: u32,
     pub appended_ns: u64,
+    /// When this node's disk had it, if it had to wait for other nodes then.
+    pub durable_ns: Option<u64>,
 }
 
 /// The results that wait for one log, in the order in which they came: a batch that is sent again waits
@@ -65,6 +67,16 @@ impl Waiters {
             queue.front().filter(|waiter| waiter.end <= upto)?;
             queue.pop_front()
         })
+    }
+
+    /// Notes the moment for those that are durable here and wait for other nodes only.
+    pub fn note_durable(&mut self, durable: Offset, now_ns: u64) {
+        let queue = &mut self.for_committed;
+        let noted = queue.partition_point(|waiter| waiter.durable_ns.is_some());
+        let fresh = queue.range_mut(noted..);
+        for waiter in fresh.take_while(|waiter| waiter.end <= durable) {
+            waiter.durable_ns = Some(now_ns);
+        }
     }
 
     /// Takes out all that wait for offsets beyond `from`.
@@ -101,6 +113,7 @@ mod tests {
             index: 0,
             bytes: 10,
             appended_ns: 0,
+            durable_ns: None,
         };
         let mut waiters = Waiters::default();
         for end in [1, 2, 3] {
@@ -121,5 +134,14 @@ mod tests {
         assert_eq!(waiters.bytes(), 10);
         assert_eq!(waiters.take_behind(Offset(2)).len(), 1);
         assert_eq!(waiters.bytes(), 0);
+
+        for end in [4, 5, 6] {
+            waiters.push(Acks::All, waiter(end));
+        }
+        waiters.note_durable(Offset(4), 70);
+        waiters.note_durable(Offset(5), 80);
+        let noted = waiters.take_behind(Offset(0)).into_iter();
+        let noted: Vec<_> = noted.map(|waiter| waiter.durable_ns).collect();
+        assert_eq!(noted, [Some(70), Some(80), None]);
     }
 }

@@ -63,9 +63,11 @@ fn read_on(
     };
     let key = core.reads.insert(PendingRead::Time(pending));
     let (timestamp, from, ticket) = (search.timestamp(), search.from, key.to_ticket());
-    let lookup = core
-        .store
-        .find_timestamp(log, timestamp, from, ticket, out.disk());
+    let (store, disk) = (&mut core.store, out.disk());
+    let lookup = match search.is_by_offset() {
+        true => store.find_offset(log, from, ticket, disk),
+        false => store.find_timestamp(log, timestamp, from, ticket, disk),
+    };
     if !matches!(lookup, Lookup::Pending) {
         core.reads.remove(key);
     }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use highwater_wire::SCRUB_REQUESTED;
+use highwater_wire::{OPS_LISTENER, SCRUB_REQUESTED};
 
 use super::node::NodeConfig;
 use super::replica_selector::{self, ReplicaSelector};
@@ -104,7 +104,7 @@ type FixedRow = (
     fn(&NodeConfig) -> String,
 );
 
-const FIXED: [FixedRow; 20] = [
+const FIXED: [FixedRow; 21] = [
     (
         "auto.create.topics.enable",
         ConfigType::Boolean,
@@ -219,6 +219,12 @@ const FIXED: [FixedRow; 20] = [
         ConfigType::Int,
         "Largest request.",
         |node| node.frame_bytes_max.to_string(),
+    ),
+    (
+        OPS_LISTENER,
+        ConfigType::String,
+        "Where the node serves metrics and health over HTTP; empty where it does not.",
+        |node| node.ops_listen.clone(),
     ),
 ];
 

@@ -16,7 +16,7 @@ use super::node::{ConfigError, ConfigFile, DEFAULTS_TOML, NodeConfig};
 use super::topic;
 
 /// Variables that the command line tools read.
-const CLIENT_VARIABLES: [&str; 1] = ["HIGHWATER_BOOTSTRAP_SERVER"];
+const CLIENT_VARIABLES: [&str; 2] = ["HIGHWATER_BOOTSTRAP_SERVER", "HIGHWATER_PROFILE"];
 
 /// Names less alike than this are not offered as what was meant.
 const LIKENESS_MIN: f64 = 0.8;
@@ -60,7 +60,7 @@ impl fmt::Display for Origin {
 pub type Origins = BTreeMap<String, Origin>;
 
 /// Keys whose names here are not Kafka's with other punctuation.
-const KAFKA_NAMES: [(&str, &str); 14] = [
+const KAFKA_NAMES: [(&str, &str); 15] = [
     ("advertised.listeners", "advertised"),
     ("auto.create.topics.enable", "auto_create_topics"),
     ("broker.id", "node_id"),
@@ -83,6 +83,7 @@ const KAFKA_NAMES: [(&str, &str); 14] = [
     ),
     ("offset.metadata.max.bytes", "offset_metadata_bytes_max"),
     ("offsets.topic.num.partitions", "offsets_topic_partitions"),
+    (highwater_wire::OPS_LISTENER, "ops_listen"),
     ("socket.request.max.bytes", "frame_bytes_max"),
 ];
 

@@ -58,6 +58,8 @@ fn exposed() -> String {
         partition: 1,
         offset: 4,
         lag: Some(5),
+        next_timestamp: Some(1000),
+        lag_ms: Some(2500),
         is_uncertain: false,
     };
     let group = GroupFigures {
@@ -169,5 +171,8 @@ fn bounds_of_the_process_are_exported_once_and_those_of_cores_by_core() {
     assert!(text.contains("highwater_group_series_left_out 2\n"));
     assert!(text.contains(
         r#"highwater_group_lag_records{group="billing",topic="orders",partition="1"} 5"#
+    ));
+    assert!(text.contains(
+        r#"highwater_group_lag_seconds{group="billing",topic="orders",partition="1"} 2.5"#
     ));
 }

@@ -131,8 +131,7 @@ fn group(name: &str) -> GroupFigures {
         topic: topic.to_owned(),
         partition,
         offset: 60,
-        lag: None,
-        is_uncertain: false,
+        ..CommittedOffset::default()
     };
     GroupFigures {
         group: name.to_owned(),
@@ -190,6 +189,18 @@ impl Cores for TestCores {
                     (topic == "a" && *partition == u32::from(core)).then_some(100)
                 };
                 Answer::Marks(partitions.iter().map(owned).collect())
+            }
+            Question::Timestamps { records } => {
+                let owned = |(_, partition, offset): &(String, u32, i64)| match *partition
+                    == u32::from(core)
+                {
+                    true => crate::figures::NextRecord::At(10 * offset),
+                    false => crate::figures::NextRecord::Unknown,
+                };
+                Answer::Timestamps {
+                    now_ms: 1000,
+                    timestamps: records.iter().map(owned).collect(),
+                }
             }
         };
         open.answer(answer);
@@ -361,6 +372,8 @@ fn groups_come_in_pages_and_one_by_one_with_their_lag() {
     let group = json(&endpoint, "/v1/groups/billing%2Feu");
     let committed = &group["committed"];
     assert_eq!(committed[0]["lag"], 40);
+    assert_eq!(committed[0]["next_timestamp"], 600);
+    assert_eq!(committed[0]["lag_ms"], 400);
     assert!(committed[1]["lag"].is_null(), "its topic is gone");
     assert_eq!(get(&endpoint, "/v1/groups/missing").0, 404);
 }
