@@ -75,7 +75,7 @@ class Changes(Disturbance):
             self.change("cluster", "drain", FOURTH)
         # Until it was stopped, new topics were given replicas there.
         command(self.cluster, "cluster", "drain", FOURTH)
-        self.change("cluster", "remove", FOURTH)
+        self.change("cluster", "remove", FOURTH, "--yes")
         procedures.wait_until_whole(self.cluster)
 
     def change(self, *words):

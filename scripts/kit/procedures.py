@@ -48,7 +48,7 @@ def fourth_node(cluster, **options):
 def replace_disk(cluster, node):
     """Of one of three nodes, which has ended and whose data directory is gone."""
     command(cluster, "cluster", "drain", node, "--fewer-replicas")
-    command(cluster, "cluster", "remove", node)
+    command(cluster, "cluster", "remove", node, "--yes")
     cluster.format_node(cluster[node].data_dir, node)
     cluster.start_again([node])
     command(cluster, "partition", "balance", "--replication-factor", NODES)

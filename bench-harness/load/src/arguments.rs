@@ -322,7 +322,7 @@ impl BenchCommand {
             },
         };
         Ok(Plan {
-            bootstrap: flags.connect.bootstrap_server.clone(),
+            bootstrap: flags.connect.address().map_err(|error| error.to_string())?,
             topic: topic.to_string(),
             partitions: flags.partitions.unwrap_or(preset.partitions),
             record_bytes: flags.record_bytes as usize,

@@ -88,7 +88,7 @@ impl Alarm {
                 tv_nsec: 0,
             },
             it_value: libc::timespec {
-                tv_sec: (moment_ns / 1_000_000_000) as libc::time_t,
+                tv_sec: (moment_ns / 1_000_000_000) as _,
                 tv_nsec: (moment_ns % 1_000_000_000) as libc::c_long,
             },
         };

@@ -1,5 +1,7 @@
 //! Arguments that every command takes.
 
+use std::time::Duration;
+
 use clap::{Args, ValueEnum};
 use highwater_client::ClientError;
 use highwater_client::driver::ClientSettings;
@@ -7,29 +9,61 @@ use highwater_client::driver::on_tokio::Client;
 use highwater_client::producer::Acks;
 use highwater_wire::compression::Codec;
 
+use crate::profile::Profiles;
+
+/// Where commands go when nothing names a broker.
+const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
+/// What the milliseconds of the protocol can hold.
+const DURATION_MAX: Duration = Duration::from_millis(i32::MAX as u64);
+
 /// How to reach the cluster.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct Connect {
-    /// A broker to begin with, or several separated by commas; the others are learned from it.
-    #[arg(
-        short,
-        long,
-        value_name = "HOST:PORT",
-        env = "HIGHWATER_BOOTSTRAP_SERVER",
-        default_value = "127.0.0.1:9092"
-    )]
-    pub bootstrap_server: String,
+    /// A broker to begin with, or several separated by commas; the others are learned from it. Without it:
+    /// that of --profile, $HIGHWATER_BOOTSTRAP_SERVER, that of $HIGHWATER_PROFILE, that of the profile in
+    /// use, 127.0.0.1:9092.
+    #[arg(short, long, alias = "brokers", value_name = "HOST:PORT")]
+    pub bootstrap_server: Option<String>,
+    /// The profile whose broker is meant; `highwater profile list` shows them.
+    #[arg(long, value_name = "PROFILE")]
+    pub profile: Option<String>,
 }
 
 impl Connect {
+    /// The brokers to begin with: flags win over the environment, and that over the profile in use.
+    ///
+    /// # Errors
+    /// The file of profiles cannot be read, or lacks the one that is named.
+    pub fn address(&self) -> Result<String, ClientError> {
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let from_environment = || match self.profile {
+            Some(_) => None,
+            None => variable("HIGHWATER_BOOTSTRAP_SERVER"),
+        };
+        if let Some(address) = self.bootstrap_server.clone().or_else(from_environment) {
+            return Ok(address);
+        }
+        let named = self
+            .profile
+            .clone()
+            .or_else(|| variable("HIGHWATER_PROFILE"));
+        let address = Profiles::read().and_then(|profiles| profiles.address_of(named));
+        let address = address.map_err(ClientError::Usage)?;
+        Ok(address.unwrap_or_else(|| DEFAULT_ADDRESS.to_string()))
+    }
+
     /// # Errors
     /// No broker answers.
     pub async fn connect(&self) -> Result<Client, ClientError> {
-        let settings = ClientSettings {
-            client_id: "highwater-cli".to_string(),
-            ..Default::default()
-        };
-        Client::connect(&self.bootstrap_server, settings).await
+        Client::connect(&self.address()?, client_settings()).await
+    }
+}
+
+/// How commands behave as a client, unless they are told otherwise.
+pub(crate) fn client_settings() -> ClientSettings {
+    ClientSettings {
+        client_id: "highwater-cli".to_string(),
+        ..Default::default()
     }
 }
 
@@ -38,7 +72,7 @@ impl Connect {
 pub struct Common {
     #[command(flatten)]
     pub connect: Connect,
-    /// Print one JSON document instead of a table.
+    /// Print JSON instead of a table.
     #[arg(long)]
     pub json: bool,
 }
@@ -88,6 +122,13 @@ impl AcksArgument {
             AcksArgument::All => Acks::All,
         }
     }
+}
+
+/// A length of time as an argument.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let parsed = humantime::parse_duration(text).ok();
+    let parsed = parsed.filter(|length| *length <= DURATION_MAX);
+    parsed.ok_or_else(|| "no length of time of up to 24 days; write 500ms, 30s or 5m".to_string())
 }
 
 /// `KEY=VALUE` as an argument.

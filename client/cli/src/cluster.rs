@@ -1,5 +1,6 @@
 //! `highwater cluster`, as far as it asks a broker.
 
+mod log_dirs;
 mod status;
 mod upgrade;
 
@@ -10,8 +11,10 @@ use serde_json::json;
 
 use crate::CommandError;
 use crate::arguments::{Common, Connect};
+use crate::confirmation::Confirmation;
 use crate::output::{Lean, Table, print_either};
 use crate::partition::{self, Patience, plan};
+use crate::watch::Watched;
 
 /// Closes the help of all commands about clusters.
 pub const HELP_CLUSTER: &str = "Examples:
@@ -34,10 +37,12 @@ pub enum ClusterCommand {
     /// Show how the cluster is: which nodes are gone, who leads how much, which partitions lack replicas
     /// or a leader, and what to do. Exit code 1 when something is missing.
     #[command(after_help = "Example:\n  highwater cluster status -b broker1:9092 --json")]
-    Status {
-        #[command(flatten)]
-        common: Common,
-    },
+    Status(Watched),
+    /// Show the data directory of each node: what it holds, and how much room is left.
+    #[command(after_help = "Examples:
+  highwater cluster log-dirs
+  highwater cluster log-dirs 'orders*'     and what these topics take on each node")]
+    LogDirs(log_dirs::LogDirsArguments),
     /// Move everything that a node has to the others, so that it can be taken away.
     #[command(after_help = "Examples:
   highwater cluster drain 4 --dry-run              what would move, and where to
@@ -79,6 +84,8 @@ pub enum ClusterCommand {
         common: Common,
         /// The node that has left.
         node: i32,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
@@ -86,15 +93,13 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
     match command {
         ClusterCommand::Describe { common } => describe(common).await,
         ClusterCommand::Upgrade { common, dry_run } => upgrade::run(common, dry_run).await,
-        ClusterCommand::Status { common } => status::run(common).await,
-        ClusterCommand::Remove { common, node } => {
-            let client = common.connect.connect().await?;
-            let call = UnregisterBroker { broker: node };
-            client.call(Target::Controller, &call).await?;
-            let text = format!("Node {node} does not belong to the cluster any more\n");
-            let document = json!({ "removed": node });
-            Ok(print_either(common.json, &document, &text)?)
-        }
+        ClusterCommand::Status(watched) => watched.show(status::look).await,
+        ClusterCommand::LogDirs(arguments) => log_dirs::run(&arguments).await,
+        ClusterCommand::Remove {
+            common,
+            node,
+            confirmation,
+        } => remove(common, node, confirmation).await,
         ClusterCommand::Drain {
             common,
             node,
@@ -109,6 +114,23 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
             partition::carry_out(&client, &common, moves, patience, dry_run).await
         }
     }
+}
+
+async fn remove(common: Common, node: i32, confirmation: Confirmation) -> Result<(), CommandError> {
+    let client = common.connect.connect().await?;
+    let executes = confirmation.allows(&format!("take node {node} off the cluster's list"))?;
+    let text = if executes {
+        client
+            .call(Target::Controller, &UnregisterBroker { broker: node })
+            .await?;
+        format!("Node {node} does not belong to the cluster any more\n")
+    } else {
+        format!(
+            "Would remove node {node}; the cluster refuses that while it runs or has replicas\n"
+        )
+    };
+    let document = json!({"removed": node, "executed": executes});
+    Ok(print_either(common.json, &document, &text)?)
 }
 
 /// What a node has to know of a cluster to join it.

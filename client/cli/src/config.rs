@@ -1,15 +1,18 @@
-//! `highwater config`.
+//! `highwater config`. A command that is given several topics prints a JSON document for each.
 
 use clap::{Args, Subcommand};
 use highwater_client::calls::{
     AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, ConfigSource, DescribeConfigs,
     Target,
 };
-use serde_json::json;
+use highwater_client::driver::on_tokio::Client;
+use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::{Common, key_value};
+use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, print_either};
+use crate::watch::{Report, Watched};
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
@@ -21,9 +24,11 @@ pub enum ConfigCommand {
   highwater config describe --all-brokers   what was changed for all of them while they run")]
     Describe {
         #[command(flatten)]
-        common: Common,
+        watched: Watched,
         #[command(flatten)]
         resource: Resource,
+        #[command(flatten)]
+        syntax: Syntax,
         /// Show defaults too.
         #[arg(long)]
         all: bool,
@@ -31,7 +36,7 @@ pub enum ConfigCommand {
     /// Set configuration of a topic or of running brokers; the other keys stay as they are.
     #[command(after_help = "Examples:
   highwater config set orders retention.ms=86400000       records are kept for a day
-  highwater config set orders retention.bytes=1073741824 compression.type=zstd
+  highwater config set orders 'clicks-*' retention.bytes=1073741824 compression.type=zstd
   highwater config set --broker 1 log.retention.ms=86400000   of topics that say nothing else
   highwater config set --all-brokers message.max.bytes=2097152 --validate-only")]
     Set {
@@ -39,7 +44,7 @@ pub enum ConfigCommand {
         common: Common,
         #[command(flatten)]
         change: Change,
-        /// Name of the topic, unless brokers are meant, and what to set.
+        /// Names or patterns of topics, unless brokers are meant, and what to set.
         #[arg(required = true, value_name = "TOPIC | KEY=VALUE")]
         words: Vec<String>,
     },
@@ -52,7 +57,8 @@ pub enum ConfigCommand {
         common: Common,
         #[command(flatten)]
         change: Change,
-        /// Name of the topic, unless brokers are meant, and what to unset.
+        /// Names or patterns of topics in one word with commas between, unless brokers are meant, and
+        /// what to unset.
         #[arg(required = true, value_name = "TOPIC | KEY")]
         words: Vec<String>,
     },
@@ -68,37 +74,43 @@ pub struct Change {
     #[arg(long)]
     all_brokers: bool,
     /// Only ask whether the change would be taken; change nothing.
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     validate_only: bool,
+    #[command(flatten)]
+    syntax: Syntax,
 }
 
 impl Change {
-    /// Whose configuration changes, and the words that name the keys.
-    fn resource(&self, words: Vec<String>) -> Result<(ConfigResource, Vec<String>), CommandError> {
-        if let Some(id) = self.broker {
-            return Ok((ConfigResource::Broker(id), words));
-        }
-        if self.all_brokers {
-            return Ok((ConfigResource::AllBrokers, words));
-        }
-        let mut words = words.into_iter();
-        let topic = words.next().filter(|word| !word.contains('='));
-        let rest: Vec<String> = words.collect();
-        match topic {
-            Some(topic) if !rest.is_empty() => Ok((ConfigResource::Topic(topic), rest)),
-            _ => {
-                let usage = "name a topic, --broker ID or --all-brokers, and what to change";
-                Err(CommandError::Usage(usage.to_string()))
-            }
-        }
+    /// The brokers that are meant instead of topics.
+    fn brokers(&self) -> Option<ConfigResource> {
+        brokers_of(self.broker, self.all_brokers)
     }
+}
+
+fn brokers_of(broker: Option<i32>, all_brokers: bool) -> Option<ConfigResource> {
+    let all = all_brokers.then_some(ConfigResource::AllBrokers);
+    broker.map(ConfigResource::Broker).or(all)
+}
+
+/// The brokers, or else each topic that the words select.
+async fn resources(
+    client: &Client,
+    brokers: Option<ConfigResource>,
+    (topics, syntax): (&[String], Syntax),
+) -> Result<Vec<ConfigResource>, CommandError> {
+    if let Some(brokers) = brokers {
+        return Ok(vec![brokers]);
+    }
+    let topics = Names::parse(topics, syntax)?.topics(client).await?;
+    Ok(topics.into_iter().map(ConfigResource::Topic).collect())
 }
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct Resource {
-    /// Name of the topic.
-    topic: Option<String>,
+    /// Names or patterns of topics.
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
     /// Id of the broker; `highwater cluster describe` lists them.
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
@@ -108,56 +120,86 @@ pub struct Resource {
 }
 
 pub(crate) async fn run(command: ConfigCommand) -> Result<(), CommandError> {
-    match command {
+    let (common, change, topics, changes) = match command {
         ConfigCommand::Describe {
-            common,
+            watched,
             resource,
+            syntax,
             all,
-        } => describe(common, resource, all).await,
+        } => {
+            return watched
+                .show(async |client| describe(client, (&resource, syntax), all).await)
+                .await;
+        }
         ConfigCommand::Set {
             common,
             change,
             words,
         } => {
-            let (resource, words) = change.resource(words)?;
-            let changes: Result<Vec<AlterConfig>, CommandError> = words
-                .iter()
-                .map(|word| {
-                    let (name, value) = key_value(word).map_err(CommandError::Usage)?;
-                    let operation = ConfigOperation::Set(value);
-                    Ok(AlterConfig { name, operation })
-                })
-                .collect();
-            alter(&common, resource, changes?, change.validate_only).await
+            let is_topic = |word: &String| change.brokers().is_none() && !word.contains('=');
+            let (topics, pairs) =
+                words.split_at(words.iter().take_while(|it| is_topic(it)).count());
+            let mut changes = Vec::new();
+            for pair in pairs {
+                let (name, value) = key_value(pair).map_err(CommandError::Usage)?;
+                changes.push(AlterConfig {
+                    name,
+                    operation: ConfigOperation::Set(value),
+                });
+            }
+            (common, change, topics.to_vec(), changes)
         }
         ConfigCommand::Unset {
             common,
             change,
             words,
         } => {
-            let (resource, words) = change.resource(words)?;
-            let changes = words.into_iter().map(|name| AlterConfig {
+            let mut words = words.into_iter();
+            let topics = if change.brokers().is_none() {
+                words.next()
+            } else {
+                None
+            };
+            let topics = topics
+                .iter()
+                .flat_map(|word| word.split(','))
+                .map(String::from);
+            let changes = words.map(|name| AlterConfig {
                 name,
                 operation: ConfigOperation::Unset,
             });
-            alter(&common, resource, changes.collect(), change.validate_only).await
+            (common, change, topics.collect(), changes.collect())
         }
+    };
+    if changes.is_empty() || (topics.is_empty() && change.brokers().is_none()) {
+        let usage = "name a topic, --broker ID or --all-brokers, and what to change";
+        return Err(CommandError::Usage(usage.to_string()));
     }
+    let client = common.connect.connect().await?;
+    for resource in resources(&client, change.brokers(), (&topics, change.syntax)).await? {
+        alter(
+            &client,
+            &common,
+            resource,
+            changes.clone(),
+            change.validate_only,
+        )
+        .await?;
+    }
+    Ok(())
 }
 
 async fn alter(
+    client: &Client,
     common: &Common,
     resource: ConfigResource,
     changes: Vec<AlterConfig>,
     validate_only: bool,
 ) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
-    let mut target = Target::Controller;
-    match &resource {
-        ConfigResource::Topic(topic) => drop(client.topic_partitions(topic).await?),
-        ConfigResource::Broker(id) => target = Target::Broker(*id),
-        ConfigResource::AllBrokers => {}
-    }
+    let target = match &resource {
+        ConfigResource::Broker(id) => Target::Broker(*id),
+        ConfigResource::Topic(_) | ConfigResource::AllBrokers => Target::Controller,
+    };
     let names: Vec<String> = changes.iter().map(|change| change.name.clone()).collect();
     let call = AlterConfigs {
         resource,
@@ -183,16 +225,38 @@ async fn alter(
     Ok(print_either(common.json, &document, &text)?)
 }
 
-async fn describe(common: Common, resource: Resource, all: bool) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
-    let (resource, target) = match (resource.topic, resource.broker) {
-        _ if resource.all_brokers => (ConfigResource::AllBrokers, Target::Any),
-        (_, Some(id)) => (ConfigResource::Broker(id), Target::Broker(id)),
-        (Some(name), None) => {
-            client.topic_partitions(&name).await?;
-            (ConfigResource::Topic(name), Target::Any)
-        }
-        (None, None) => return Err(CommandError::Usage("name a topic or a broker".to_string())),
+async fn describe(
+    client: &Client,
+    (resource, syntax): (&Resource, Syntax),
+    all: bool,
+) -> Result<Report, CommandError> {
+    let brokers = brokers_of(resource.broker, resource.all_brokers);
+    let resources = resources(client, brokers, (&resource.topics, syntax)).await?;
+    let (mut texts, mut documents) = (Vec::new(), Vec::new());
+    for resource in &resources {
+        let (text, document) = entries_of(client, resource.clone(), all).await?;
+        texts.push(match resource {
+            ConfigResource::Topic(name) if resources.len() > 1 => format!("Topic {name}\n{text}"),
+            _ => text,
+        });
+        documents.push(document);
+    }
+    Ok(Report {
+        text: texts.join("\n"),
+        documents,
+        failure: None,
+    })
+}
+
+async fn entries_of(
+    client: &Client,
+    resource: ConfigResource,
+    all: bool,
+) -> Result<(String, Value), CommandError> {
+    let (target, topic) = match &resource {
+        ConfigResource::Broker(id) => (Target::Broker(*id), None),
+        ConfigResource::Topic(name) => (Target::Any, Some(name.clone())),
+        ConfigResource::AllBrokers => (Target::Any, None),
     };
     let entries = client.call(target, &DescribeConfigs { resource }).await?;
     let mut table = Table::new(&[
@@ -214,6 +278,7 @@ async fn describe(common: Common, resource: Resource, all: bool) -> Result<(), C
             entry.source.name().to_string(),
         ]);
         document.push(json!({
+            "topic": topic,
             "key": entry.name,
             "value": entry.value,
             "source": entry.source.name(),
@@ -225,5 +290,5 @@ async fn describe(common: Common, resource: Resource, all: bool) -> Result<(), C
         true => "Everything has its default; --all shows it\n".to_string(),
         false => table.render(),
     };
-    Ok(print_either(common.json, &json!(document), &text)?)
+    Ok((text, json!(document)))
 }

@@ -1,30 +1,40 @@
-//! The client commands of the `highwater` binary: topics, configuration, cluster, groups,
-//! produce, consume.
+//! The client commands of the `highwater` binary: topics, configuration, cluster, groups, produce,
+//! consume, top, profiles. `docs/cli.md` is their guide, `docs/cli.schema.json` describes their JSON.
 //!
-//! Every command connects, does one thing and ends. People get aligned tables, programs get JSON
-//! with `--json`; errors are one sentence on stderr with what to do about it. Exit codes: 0 done,
-//! 1 failed, 2 wrong usage. A reader that closes our output early (`| head`) is not an error. Commands
-//! run on tokio, so that they also work where the kernel refuses an io_uring, as containers often do.
+//! People get aligned tables, programs get JSON with `--json`; errors are one sentence on stderr with
+//! what to do about it. Exit codes: 0 done, 1 failed, 2 wrong usage, 3 nothing there, 130 interrupted. A
+//! reader that closes our output early (`| head`) is not an error. Commands run on tokio, so that they
+//! also work where the kernel refuses an io_uring, as containers often do.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when the reader is gone.
 
 pub mod arguments;
 mod cluster;
+pub mod completion;
 mod config;
+mod confirmation;
 mod consume;
-mod consume_group;
+mod escapes;
 mod group;
-mod input;
+mod interrupt;
 mod moment;
+mod names;
+mod offsets;
 mod output;
 mod partition;
 mod produce;
+mod profile;
+mod progress;
+mod raw;
 mod record_json;
 mod scrub;
+mod settings;
+mod top;
 mod topic;
+mod watch;
 
-use std::io::{self, Write};
+use std::io;
 use std::process::ExitCode;
 
 use clap::Subcommand;
@@ -32,6 +42,7 @@ use highwater_client::ClientError;
 use highwater_client::driver::on_tokio;
 
 pub use cluster::{ClusterCommand, HELP_CLUSTER, RunningCluster};
+pub use output::{has_color, set_color};
 pub use scrub::ScrubArguments;
 
 /// Closes the help of the whole program: the first steps, and what holds for every command.
@@ -40,9 +51,10 @@ pub const HELP_EXAMPLES: &str = "First steps:
   highwater topic create greetings --partitions 3
   echo hello | highwater produce greetings
   highwater consume greetings --from-beginning --exit-at-end
+  highwater top                                            what the broker is doing
 
-Commands find the broker by --bootstrap-server or $HIGHWATER_BOOTSTRAP_SERVER. Exit codes: 0 done,
-1 failed, 2 wrong usage.";
+Commands find the broker by --bootstrap-server, $HIGHWATER_BOOTSTRAP_SERVER or `highwater profile`.
+Exit codes: 0 done, 1 failed, 2 wrong usage, 3 nothing there, 130 interrupted.";
 
 const HELP_TOPIC: &str = "Examples:
   highwater topic create orders --partitions 6
@@ -78,10 +90,15 @@ pub enum ClientCommand {
     /// Show consumer groups and their lag, move their offsets, delete them.
     #[command(subcommand, after_help = HELP_GROUP)]
     Group(group::GroupCommand),
-    /// Write one record per line of standard input: values, keys and values, or JSON.
-    Produce(produce::ProduceArguments),
-    /// Read records and print them: values, keys and values, or JSON.
-    Consume(consume::ConsumeArguments),
+    /// Write records: lines, whole files, JSON, or the batches of another topic.
+    Produce(Box<produce::ProduceArguments>),
+    /// Read records and print them: values, any format, JSON, or their batches.
+    Consume(Box<consume::ConsumeArguments>),
+    /// Watch a node or a cluster: rates, where the time of a produce goes, lag, clients.
+    Top(top::TopArguments),
+    /// Keep the addresses of clusters under names, and choose the one that commands talk to.
+    #[command(subcommand, after_help = profile::HELP)]
+    Profile(profile::ProfileCommand),
 }
 
 /// Why a command failed.
@@ -97,8 +114,12 @@ enum CommandError {
     /// What is wrong was the output.
     #[error("something is missing")]
     Shown,
-    #[error("cannot read standard input: {0}")]
-    Input(io::Error),
+    /// Nothing went wrong, but no record or name was found.
+    #[error("{0}")]
+    Nothing(String),
+    /// Ctrl-C came before the work was done.
+    #[error("{0}")]
+    Interrupted(String),
     #[error("cannot write the output: {0}")]
     Output(#[from] io::Error),
 }
@@ -112,8 +133,10 @@ pub fn run(command: ClientCommand) -> ExitCode {
             ClientCommand::Config(command) => config::run(command).await,
             ClientCommand::Partition(command) => partition::run(command).await,
             ClientCommand::Group(command) => group::run(command).await,
-            ClientCommand::Produce(arguments) => produce::run(arguments).await,
-            ClientCommand::Consume(arguments) => consume::run(arguments).await,
+            ClientCommand::Produce(arguments) => produce::run(&arguments).await,
+            ClientCommand::Consume(arguments) => consume::run(&arguments).await,
+            ClientCommand::Top(arguments) => top::run(arguments).await,
+            ClientCommand::Profile(command) => profile::run(command),
         }
     }))
 }
@@ -143,14 +166,14 @@ fn end(ended: io::Result<Result<(), CommandError>>) -> ExitCode {
             "the system refuses what a connection needs: {error}"
         )),
     };
-    // A closed stream is no reason for another exit code.
-    let _ = writeln!(io::stderr(), "highwater: {error}");
+    output::complain(&error);
     match error {
         CommandError::Usage(_) | CommandError::Client(ClientError::Usage(_)) => ExitCode::from(2),
+        CommandError::Nothing(_) => ExitCode::from(3),
+        CommandError::Interrupted(_) => ExitCode::from(130),
         CommandError::Client(_)
         | CommandError::Failed(_)
         | CommandError::Shown
-        | CommandError::Input(_)
         | CommandError::Output(_) => ExitCode::FAILURE,
     }
 }
@@ -209,7 +232,7 @@ mod tests {
                 let words = example.split("  ").next().unwrap_or_default();
                 let words = words.split(" |").next().unwrap_or_default();
                 let words = words.split(" <").next().unwrap_or_default();
-                let parsed = Program::try_parse_from(words.split_whitespace());
+                let parsed = Program::try_parse_from(shlex::split(words).expect(words));
                 assert!(parsed.is_ok(), "{words}: {parsed:?}");
                 count += 1;
             }
@@ -218,12 +241,16 @@ mod tests {
     }
 
     #[test]
-    fn every_command_speaks_json() {
+    fn every_command_speaks_json_that_the_schema_describes() {
+        let schema = include_str!("../../../docs/cli.schema.json");
+        let schema: serde_json::Value = serde_json::from_str(schema).expect("JSON");
         let mut found = Vec::new();
         leaves(&Program::command(), "highwater", &mut found);
         for (path, command) in found {
             let has_json = command.get_arguments().any(|one| one.get_id() == "json");
             assert!(has_json, "{path} has no --json");
+            let name = path.trim_start_matches("highwater ").replace(' ', "-");
+            assert!(schema["$defs"][&name].is_object(), "no schema of {name}");
         }
     }
 }

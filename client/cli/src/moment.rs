@@ -50,13 +50,15 @@ impl FromStr for Moment {
     }
 }
 
-/// `YYYY-MM-DD`, perhaps with `THH:MM` or `THH:MM:SS` and `Z`: RFC 3339 in UTC.
+/// `YYYY-MM-DD`, perhaps with `THH:MM`, `THH:MM:SS` or `THH:MM:SS.mmm` and `Z`: RFC 3339 in UTC.
 fn date_time_ms(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T').unwrap_or((text, "00:00"));
     let [year, month, day] = fields(date, '-', &[4, 2, 2])?[..] else {
         return None;
     };
     let time = time.strip_suffix('Z').unwrap_or(time);
+    let (time, millisecond) = time.split_once('.').unwrap_or((time, "000"));
+    let millisecond = fields(millisecond, '.', &[3])?[0];
     let time = fields(time, ':', &[2, 2, 2]).or_else(|| fields(time, ':', &[2, 2]))?;
     let (hour, minute) = (time[0], time[1]);
     let second = time.get(2).copied().unwrap_or(0);
@@ -67,7 +69,7 @@ fn date_time_ms(text: &str) -> Option<i64> {
         && minute < 60
         && second < 60;
     let seconds = days_since_1970(year, month, day) * 86_400 + hour * 3_600 + minute * 60 + second;
-    valid.then_some(seconds * 1_000)
+    valid.then_some(seconds * 1_000 + millisecond)
 }
 
 /// Numbers of exactly these widths with `separator` between.
@@ -115,6 +117,7 @@ mod tests {
             ("1970-01-01", 0),
             ("2026-01-01", 1_767_225_600_000),
             ("2026-01-01T00:00:01Z", 1_767_225_601_000),
+            ("2026-01-01T00:00:01.007Z", 1_767_225_601_007),
             ("2024-02-29T12:30", 1_709_209_800_000),
             ("2000-03-01", 951_868_800_000),
         ] {

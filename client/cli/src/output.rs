@@ -1,9 +1,51 @@
 //! Tables for people, JSON for programs.
+//!
+//! Text is always made with its colours; [`print`] takes them out where they are not wanted.
 
+use std::fmt::Display;
 use std::io::{self, Write};
+use std::time::{Duration, UNIX_EPOCH};
 
+use anstream::adapter::strip_str;
+use clap::ColorChoice;
+use clap::builder::styling::{AnsiColor, Style};
 use highwater_client::ClientError;
 use serde_json::Value;
+
+const HEADING: Style = Style::new().bold();
+pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
+pub(crate) const WARNING: Style = AnsiColor::Yellow.on_default();
+pub(crate) const BAD: Style = AnsiColor::Red.on_default().bold();
+/// The last moment that RFC 3339 can write, in the year 9999.
+const WALL_MS_MAX: i64 = 253_402_300_799_999;
+
+/// Decides on colours for the whole process. `Auto` has them on a terminal, unless `NO_COLOR` is set.
+pub fn set_color(choice: ColorChoice) {
+    let choice = match choice {
+        ColorChoice::Auto => anstream::ColorChoice::Auto,
+        ColorChoice::Always => anstream::ColorChoice::Always,
+        ColorChoice::Never => anstream::ColorChoice::Never,
+    };
+    choice.write_global();
+}
+
+/// Whether standard output or standard error gets colours.
+pub fn has_color(stream: &impl anstream::stream::RawStream) -> bool {
+    anstream::AutoStream::choice(stream) != anstream::ColorChoice::Never
+}
+
+pub(crate) fn styled(style: Style, text: &str) -> String {
+    format!("{style}{text}{style:#}")
+}
+
+/// The same text without colours, or anything else that commands a terminal.
+pub(crate) fn plain(text: &str) -> String {
+    strip_str(text).to_string()
+}
+
+fn width_of(cell: &str) -> usize {
+    strip_str(cell).map(|part| part.chars().count()).sum()
+}
 
 /// Which way a column leans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +79,7 @@ impl Table {
     pub fn render(&self) -> String {
         let width = |at: usize| {
             let cells = self.rows.iter().filter_map(|row| row.get(at));
-            let widest = cells.map(|cell| cell.chars().count()).max().unwrap_or(0);
+            let widest = cells.map(|cell| width_of(cell)).max().unwrap_or(0);
             widest.max(self.columns[at].0.len())
         };
         let widths: Vec<usize> = (0..self.columns.len()).map(width).collect();
@@ -47,19 +89,19 @@ impl Table {
                 if !text.is_empty() {
                     text.push_str("  ");
                 }
-                let gap = " ".repeat(width.saturating_sub(cell.chars().count()));
+                let gap = " ".repeat(width.saturating_sub(width_of(cell)));
                 match lean {
                     Lean::Left => text.extend([cell, &gap]),
                     Lean::Right => text.extend([&gap, cell]),
                 }
             }
             text.truncate(text.trim_end().len());
-            text.push('\n');
             text
         };
-        let mut text = line(&mut self.columns.iter().map(|(name, _)| *name));
+        let headings = line(&mut self.columns.iter().map(|(name, _)| *name));
+        let mut text = styled(HEADING, &headings) + "\n";
         for row in &self.rows {
-            text.push_str(&line(&mut row.iter().map(String::as_str)));
+            text.extend([&line(&mut row.iter().map(String::as_str)), "\n"]);
         }
         text
     }
@@ -67,9 +109,14 @@ impl Table {
 
 /// Prints text.
 pub(crate) fn print(text: &str) -> io::Result<()> {
-    let mut out = io::stdout().lock();
+    let mut out = anstream::stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()
+}
+
+/// Prints an error on standard error. A closed stream is ignored: there is no other place for it.
+pub(crate) fn complain(error: &dyn Display) {
+    let _ = writeln!(anstream::stderr(), "{} {error}", styled(BAD, "highwater:"));
 }
 
 /// Prints one JSON document.
@@ -93,6 +140,56 @@ pub(crate) fn grouped(number: u64) -> String {
         text.push(digit);
     }
     text
+}
+
+/// A number with its noun, which has a plural in s.
+pub(crate) fn counted(number: u64, noun: &str) -> String {
+    format!(
+        "{} {noun}{}",
+        grouped(number),
+        if number == 1 { "" } else { "s" }
+    )
+}
+
+/// Bytes in powers of 1,000, with three digits.
+pub(crate) fn size(bytes: u64) -> String {
+    let (mut value, mut unit) = (bytes as f64, "B");
+    for larger in ["kB", "MB", "GB", "TB", "PB"] {
+        if value >= 999.5 {
+            (value, unit) = (value / 1000.0, larger);
+        }
+    }
+    let decimals = usize::from(unit != "B" && value < 99.95);
+    format!("{value:.decimals$} {unit}")
+}
+
+/// A length of time in its two largest units.
+pub(crate) fn age(ms: i64) -> String {
+    let seconds = ms.max(0) / 1000;
+    match seconds {
+        0 => format!("{}ms", ms.max(0)),
+        1..60 => format!("{seconds}.{}s", ms % 1000 / 100),
+        60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{}d{:02}h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+/// Milliseconds since 1970 as RFC 3339 in UTC; as the number where that has no such moment.
+pub(crate) fn time_of_day(wall_ms: i64) -> String {
+    if !(0..=WALL_MS_MAX).contains(&wall_ms) {
+        return wall_ms.to_string();
+    }
+    let moment = UNIX_EPOCH + Duration::from_millis(wall_ms.unsigned_abs());
+    humantime::format_rfc3339_millis(moment).to_string()
+}
+
+/// A cell whose value may be unknown.
+pub(crate) fn or_dash(value: Option<impl Display>) -> String {
+    let text = value
+        .map(|value| value.to_string())
+        .filter(|text| !text.is_empty());
+    text.unwrap_or_else(|| "-".to_string())
 }
 
 /// Ids in a cell.
@@ -136,14 +233,14 @@ mod tests {
     #[test]
     fn columns_are_aligned_and_lines_end_with_their_last_cell() {
         let mut table = Table::new(&[("NAME", Lean::Left), ("N", Lean::Right), ("X", Lean::Left)]);
-        table.row(vec!["grün".to_string(), "7".to_string(), "a".to_string()]);
+        table.row(vec![styled(GOOD, "grün"), "7".to_string(), "a".to_string()]);
         table.row(vec![
             "longer".to_string(),
             "1234".to_string(),
             String::new(),
         ]);
         let expected = "NAME       N  X\ngrün       7  a\nlonger  1234\n";
-        assert_eq!(table.render(), expected);
+        assert_eq!(plain(&table.render()), expected);
     }
 
     #[test]
@@ -151,6 +248,16 @@ mod tests {
         assert_eq!(grouped(7), "7");
         assert_eq!(grouped(1234), "1,234");
         assert_eq!(grouped(123_456_789), "123,456,789");
+    }
+
+    #[test]
+    fn sizes_ages_and_times_are_short_and_take_any_value() {
+        let sizes = [999, 1000, 999_499, 999_500, 12_340_000_000].map(size);
+        assert_eq!(sizes, ["999 B", "1.0 kB", "999 kB", "1.0 MB", "12.3 GB"]);
+        let ages = [-5, 999, 59_999, 61_000, 3_660_000, 90_000_000].map(age);
+        assert_eq!(ages, ["0ms", "999ms", "59.9s", "1m01s", "1h01m", "1d01h"]);
+        assert_eq!(time_of_day(1_767_225_600_007), "2026-01-01T00:00:00.007Z");
+        assert_eq!(time_of_day(i64::MAX), i64::MAX.to_string());
     }
 
     #[test]

@@ -21,7 +21,9 @@ use self::plan::{Place, Racks};
 use self::throttle::Throttle;
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::output::{Lean, Table, print_either};
+use crate::names::{Names, Syntax};
+use crate::output::{Lean, Table, listed, print_either};
+use crate::watch::{Report, Watched};
 
 /// How often it is asked whether all have moved.
 const LOOK_AGAIN: Duration = Duration::from_millis(300);
@@ -36,6 +38,7 @@ pub enum PartitionCommand {
     Move {
         #[command(flatten)]
         common: Common,
+        #[arg(value_name = "TOPIC")]
         topic: String,
         partition: i32,
         /// Brokers that are to have it, the preferred leader first.
@@ -43,21 +46,22 @@ pub enum PartitionCommand {
         to: Vec<i32>,
         #[command(flatten)]
         patience: Patience,
+        /// Only print what would move.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// End a move: the partition stays where it was.
     #[command(after_help = "Example:\n  highwater partition cancel orders 0")]
     Cancel {
         #[command(flatten)]
         common: Common,
+        #[arg(value_name = "TOPIC")]
         topic: String,
         partition: i32,
     },
     /// List the partitions that are being moved.
     #[command(after_help = "Example:\n  highwater partition moves --json")]
-    Moves {
-        #[command(flatten)]
-        common: Common,
-    },
+    Moves(Watched),
     /// Let the preferred replica of every partition lead it, as after nodes were restarted.
     #[command(after_help = "Example:\n  highwater partition elect-leaders")]
     ElectLeaders {
@@ -80,7 +84,10 @@ pub enum PartitionCommand {
         #[command(flatten)]
         common: Common,
         /// Only partitions of these topics; without any, all.
+        #[arg(value_name = "TOPIC")]
         topics: Vec<String>,
+        #[command(flatten)]
+        syntax: Syntax,
         /// Give every partition so many replicas as well.
         #[arg(long, value_name = "N")]
         replication_factor: Option<usize>,
@@ -113,6 +120,7 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             partition,
             to,
             patience,
+            dry_run,
         } => {
             let client = common.connect.connect().await?;
             let moves = vec![Place {
@@ -120,7 +128,7 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
                 partition,
                 brokers: to,
             }];
-            carry_out(&client, &common, moves, patience, false).await
+            carry_out(&client, &common, moves, patience, dry_run).await
         }
         PartitionCommand::Cancel {
             common,
@@ -128,24 +136,22 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             partition,
         } => cancel(common, topic, partition).await,
         PartitionCommand::Recover(arguments) => recover::run(arguments).await,
-        PartitionCommand::Moves { common } => list(common).await,
+        PartitionCommand::Moves(watched) => watched.show(list).await,
         PartitionCommand::ElectLeaders { common } => elect_leaders(common).await,
         PartitionCommand::Balance {
             common,
             topics,
+            syntax,
             replication_factor,
             patience,
             dry_run,
         } => {
             let client = common.connect.connect().await?;
             let (mut places, racks) = places(&client).await?;
-            if let Some(missing) = topics
-                .iter()
-                .find(|topic| places.iter().all(|place| place.topic != **topic))
-            {
-                return Err(CommandError::Failed(format!("there is no topic {missing}")));
+            if !topics.is_empty() {
+                let topics = Names::parse(&topics, syntax)?.topics(&client).await?;
+                places.retain(|place| topics.binary_search(&place.topic).is_ok());
             }
-            places.retain(|place| topics.is_empty() || topics.contains(&place.topic));
             let wanted = match replication_factor {
                 Some(replicas) => {
                     plan::resize(&places, &racks, replicas).map_err(CommandError::Failed)?
@@ -188,7 +194,7 @@ fn table_of(moves: &[Place]) -> (String, Vec<Value>) {
         table.row(vec![
             wanted.topic.clone(),
             wanted.partition.to_string(),
-            ids(&wanted.brokers),
+            listed(&wanted.brokers),
         ]);
         rows.push(json!({
             "topic": wanted.topic,
@@ -197,11 +203,6 @@ fn table_of(moves: &[Place]) -> (String, Vec<Value>) {
         }));
     }
     (table.render(), rows)
-}
-
-fn ids(brokers: &[i32]) -> String {
-    let ids: Vec<String> = brokers.iter().map(ToString::to_string).collect();
-    ids.join(",")
 }
 
 /// Asks for moves, and waits for their end.
@@ -327,8 +328,7 @@ async fn elect_leaders(common: Common) -> Result<(), CommandError> {
     )?)
 }
 
-async fn list(common: Common) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
+async fn list(client: &Client) -> Result<Report, CommandError> {
     let moving = client.call(Target::Any, &ListReassignments).await?;
     let mut table = Table::new(&[
         ("TOPIC", Lean::Left),
@@ -342,9 +342,9 @@ async fn list(common: Common) -> Result<(), CommandError> {
         table.row(vec![
             one.topic.clone(),
             one.partition.to_string(),
-            ids(&one.brokers),
-            ids(&one.adding),
-            ids(&one.removing),
+            listed(&one.brokers),
+            listed(&one.adding),
+            listed(&one.removing),
         ]);
         rows.push(json!({
             "topic": one.topic,
@@ -358,5 +358,5 @@ async fn list(common: Common) -> Result<(), CommandError> {
         true => "No partition is being moved.\n".to_owned(),
         false => table.render(),
     };
-    Ok(print_either(common.json, &json!(rows), &text)?)
+    Ok(Report::new(json!(rows), text))
 }

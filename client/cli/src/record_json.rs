@@ -1,12 +1,19 @@
 //! Records as JSON, one object per line: what `consume --json` prints and `produce --json` takes.
 //!
-//! Text stands as `NAME`, bytes that are no text as `NAME_base64`, so that nothing is lost.
+//! Text stands as `NAME`, bytes that are no text as `NAME_base64`, so that nothing is lost. A key or value
+//! that is an object, a list, a number or a boolean is stored as it was written.
 
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use highwater_client::FetchedRecord;
 use highwater_client::consumer::Fetched;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+/// The members of an object, each as it was written.
+type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 /// A record read from JSON, to be produced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,10 +22,11 @@ pub(crate) struct JsonRecord {
     pub value: Option<Vec<u8>>,
     pub headers: Vec<(String, Option<Vec<u8>>)>,
     pub timestamp: Option<i64>,
+    pub partition: Option<i32>,
 }
 
-/// The line of a fetched record, without its end.
-pub(crate) fn line_of(fetched: &Fetched, record: &FetchedRecord) -> String {
+/// The object of a fetched record.
+pub(crate) fn object_of(fetched: &Fetched, record: &FetchedRecord) -> Value {
     let mut object = Map::new();
     object.insert("topic".to_string(), json!(*fetched.topic));
     object.insert("partition".to_string(), json!(fetched.partition));
@@ -33,7 +41,7 @@ pub(crate) fn line_of(fetched: &Fetched, record: &FetchedRecord) -> String {
         Value::Object(header)
     });
     object.insert("headers".to_string(), headers.collect());
-    Value::Object(object).to_string()
+    Value::Object(object)
 }
 
 fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
@@ -42,126 +50,86 @@ fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) 
         Some(Ok(text)) => object.insert(name.to_string(), json!(text)),
         Some(Err(_)) => object.insert(
             format!("{name}_base64"),
-            json!(base64(bytes.unwrap_or_default())),
+            json!(STANDARD.encode(bytes.unwrap_or_default())),
         ),
     };
 }
 
-/// Reads a line. Topic, partition and offset are where a record was, not where it goes.
+/// Reads a line. Topic and offset are where a record was, not where it goes.
 pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, String> {
-    let value: Value = serde_json::from_slice(line)
-        .map_err(|error| format!("no JSON ({error}); each line is one object"))?;
-    let Value::Object(mut object) = value else {
-        return Err("no JSON object, for example {\"key\": \"k\", \"value\": \"v\"}".to_string());
-    };
-    for place in ["topic", "partition", "offset"] {
+    let mut object: Members<'_> = serde_json::from_slice(line).map_err(|error| {
+        format!(
+            "no JSON object ({error}); each line is one, like {{\"key\": \"k\", \"value\": \"v\"}}"
+        )
+    })?;
+    for place in ["topic", "offset"] {
         object.remove(place);
     }
     let key = take_bytes(&mut object, "key")?.flatten();
     let value = take_bytes(&mut object, "value")?;
-    let timestamp = match object.remove("timestamp") {
-        None | Some(Value::Null) => None,
-        Some(number) => Some(number.as_i64().ok_or("\"timestamp\" is no whole number")?),
-    };
-    let headers = match object.remove("headers") {
-        None | Some(Value::Null) => Vec::new(),
-        Some(Value::Array(list)) => list
-            .into_iter()
-            .map(parse_header)
-            .collect::<Result<_, String>>()?,
-        Some(_) => return Err("\"headers\" is no list".to_string()),
-    };
+    let timestamp: Option<i64> = take(&mut object, "timestamp", "whole number")?;
+    let partition = take(&mut object, "partition", "whole number")?;
+    let headers: Option<Vec<Members<'_>>> = take(&mut object, "headers", "list of objects")?;
+    let headers = headers.into_iter().flatten().map(parse_header);
+    let headers = headers.collect::<Result<_, String>>()?;
     nothing_left(&object)?;
-    let value = value.ok_or("no \"value\"; a record without one has \"value\": null")?;
     Ok(JsonRecord {
         key,
-        value,
+        value: value.ok_or("no \"value\"; a record without one has \"value\": null")?,
         headers,
         // -1 is how a record without a time is printed.
         timestamp: timestamp.filter(|timestamp| *timestamp >= 0),
+        partition,
     })
 }
 
-fn parse_header(header: Value) -> Result<(String, Option<Vec<u8>>), String> {
-    let Value::Object(mut object) = header else {
-        return Err("a header that is no {\"name\": ..., \"value\": ...}".to_string());
-    };
-    let Some(Value::String(name)) = object.remove("name") else {
-        return Err("a header without a \"name\"".to_string());
-    };
+fn parse_header(mut object: Members<'_>) -> Result<(String, Option<Vec<u8>>), String> {
+    let name = take(&mut object, "name", "text")?.ok_or("a header without a \"name\"")?;
     let value = take_bytes(&mut object, "value")?.flatten();
     nothing_left(&object)?;
     Ok((name, value))
 }
 
-/// `None` when neither `NAME` nor `NAME_base64` is there, `Some(None)` for null.
-fn take_bytes(
-    object: &mut Map<String, Value>,
+/// A member that has to be a `kind`; `None` when it is absent or null.
+fn take<'a, T: serde::Deserialize<'a>>(
+    object: &mut Members<'a>,
     name: &str,
-) -> Result<Option<Option<Vec<u8>>>, String> {
+    kind: &str,
+) -> Result<Option<T>, String> {
+    let text = object.remove(name).map_or("null", RawValue::get);
+    serde_json::from_str(text).map_err(|_| format!("{name:?} is no {kind}"))
+}
+
+/// `None` when neither `NAME` nor `NAME_base64` is there, `Some(None)` for null.
+fn take_bytes(object: &mut Members<'_>, name: &str) -> Result<Option<Option<Vec<u8>>>, String> {
     let encoded_name = format!("{name}_base64");
-    match (object.remove(name), object.remove(&encoded_name)) {
-        (None, None) => Ok(None),
-        (Some(Value::Null), None) => Ok(Some(None)),
-        (Some(Value::String(text)), None) => Ok(Some(Some(text.into_bytes()))),
-        (None, Some(Value::String(text))) => match from_base64(&text) {
-            Some(bytes) => Ok(Some(Some(bytes))),
-            None => Err(format!("{encoded_name:?} is no base64 with padding")),
-        },
-        (Some(_), Some(_)) => Err(format!("both {name:?} and {encoded_name:?}")),
-        (Some(_), None) => Err(format!("{name:?} is neither text nor null; quote it")),
-        (None, Some(_)) => Err(format!("{encoded_name:?} is no text")),
-    }
+    let encoded: Option<String> = take(object, &encoded_name, "text")?;
+    let bytes = match (object.remove(name).map(RawValue::get), encoded) {
+        (None, None) => return Ok(None),
+        (Some("null"), None) => return Ok(Some(None)),
+        (Some(_), Some(_)) => return Err(format!("both {name:?} and {encoded_name:?}")),
+        (None, Some(text)) => {
+            let decoded = STANDARD.decode(text);
+            decoded.map_err(|_| format!("{encoded_name:?} is no base64 with padding"))?
+        }
+        (Some(quoted), None) if quoted.starts_with('"') => {
+            let text = serde_json::from_str::<String>(quoted);
+            text.map_err(|error| format!("{name:?} is no text: {error}"))?
+                .into_bytes()
+        }
+        (Some(written), None) => written.as_bytes().to_vec(),
+    };
+    Ok(Some(Some(bytes)))
 }
 
 /// A misspelt name must not lose what it stands for.
-fn nothing_left(object: &Map<String, Value>) -> Result<(), String> {
+fn nothing_left(object: &Members<'_>) -> Result<(), String> {
     match object.keys().next() {
         None => Ok(()),
         Some(name) => Err(format!(
-            "the unknown name {name:?}; known are key, value, headers, timestamp"
+            "the unknown name {name:?}; known are key, value, headers, timestamp, partition"
         )),
     }
-}
-
-/// Base64 of RFC 4648 with padding.
-fn base64(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let bits = chunk
-            .iter()
-            .fold(0u32, |bits, byte| bits << 8 | u32::from(*byte));
-        let bits = bits << (8 * (3 - chunk.len()));
-        for digit in 0..4 {
-            match digit <= chunk.len() {
-                true => text.push(ALPHABET[(bits >> (18 - 6 * digit)) as usize & 63] as char),
-                false => text.push('='),
-            }
-        }
-    }
-    text
-}
-
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
-    if !text.len().is_multiple_of(4) {
-        return None;
-    }
-    let groups = text.len() / 4;
-    for (at, group) in text.as_bytes().chunks_exact(4).enumerate() {
-        let padding = group.iter().rev().take_while(|byte| **byte == b'=').count();
-        if padding > 2 || (padding > 0 && at + 1 < groups) {
-            return None;
-        }
-        let mut bits = 0u32;
-        for byte in group.get(..4 - padding)? {
-            let digit = ALPHABET.iter().position(|one| one == byte)?;
-            bits = bits << 6 | digit as u32;
-        }
-        let [_, decoded @ ..] = (bits << (6 * padding)).to_be_bytes();
-        bytes.extend_from_slice(decoded.get(..3 - padding)?);
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]
@@ -171,21 +139,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_agrees_with_the_rfc_both_ways() {
-        let known = [
-            ("", ""),
-            ("f", "Zg=="),
-            ("fo", "Zm8="),
-            ("foo", "Zm9v"),
-            ("foob", "Zm9vYg=="),
-        ];
-        for (bytes, text) in known {
-            assert_eq!(base64(bytes.as_bytes()), text);
-            assert_eq!(from_base64(text).as_deref(), Some(bytes.as_bytes()));
-        }
-        for wrong in ["Zg", "Zg=", "Z===", "====", "Zg==Zg==", "Zm9*", "Zäö"] {
-            assert_eq!(from_base64(wrong), None, "{wrong}");
-        }
+    fn any_other_value_is_stored_as_it_was_written() {
+        let line = br#"{"key": 7, "value": {"b": 1.10, "a": [12345678901234567890123]}}"#;
+        let parsed = parse(line).expect("a record");
+        assert_eq!(parsed.key.as_deref(), Some(&b"7"[..]));
+        let written = br#"{"b": 1.10, "a": [12345678901234567890123]}"#;
+        assert_eq!(parsed.value.as_deref(), Some(&written[..]));
     }
 
     #[test]
@@ -205,8 +164,9 @@ mod tests {
             topic: Rc::from("t"),
             partition: 1,
             records: Vec::new(),
+            batch: Vec::new(),
         };
-        let line = line_of(&fetched, &record);
+        let line = object_of(&fetched, &record).to_string();
         assert!(!line.contains('\n'));
         let parsed = parse(line.as_bytes()).expect("a record");
         let expected = JsonRecord {
@@ -214,6 +174,7 @@ mod tests {
             value: record.value,
             headers: record.headers,
             timestamp: Some(9),
+            partition: Some(1),
         };
         assert_eq!(parsed, expected);
     }
@@ -229,7 +190,7 @@ mod tests {
             ("hello", "no JSON"),
             ("[1]", "no JSON object"),
             (r#"{"key": "k"}"#, "\"value\": null"),
-            (r#"{"value": 7}"#, "quote it"),
+            (r#"{"value": 7, "partition": "1"}"#, "whole number"),
             (r#"{"value": "v", "kye": "k"}"#, "unknown name \"kye\""),
             (r#"{"valu": "v"}"#, "unknown name \"valu\""),
             (r#"{"value": "v", "value_base64": "Zg=="}"#, "both"),

@@ -73,7 +73,9 @@ pub enum ClientError {
     #[error("{subject}: the broker answered with the unknown error code {code}")]
     UnknownCode { subject: String, code: i16 },
     /// A record that can never be sent.
-    #[error("the record has {bytes} bytes, batch_bytes_max is {max}; raise it or send less")]
+    #[error(
+        "the record needs a batch of {bytes} bytes, allowed are {max}; raise that or send less"
+    )]
     RecordTooLarge { bytes: usize, max: usize },
     /// The producer's memory is full.
     #[error("{max} bytes of records wait to be sent; wait for deliveries before sending more")]

@@ -1,12 +1,68 @@
-//! `highwater dev`: a node for trying things out, in a directory that goes when it ends. What a killed
-//! one left behind goes with the next start.
+//! `highwater dev`: a node for trying things out and for test suites, in a directory that goes when it
+//! ends. What a killed one left behind goes with the next start.
+//!
+//! It is the broker that `serve` runs. With `--memory` its directory is on a file system in memory, where a
+//! flush does nothing; no other code runs for that.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use clap::Args;
+use highwater_cli::arguments::key_value;
 use highwater_meta::config::NodeConfig;
 
-use crate::{logging, serve};
+use crate::{logging, output, serve};
+
+/// Where Linux has a file system in memory for everybody.
+const MEMORY_DIRECTORY: &str = "/dev/shm";
+const MEMORY_NOTICE: &str = "records are kept in memory only: an acknowledgement does not mean that one \
+    is on disk, nothing bounds them but retention, and times measured here say nothing about a real node";
+
+/// Many may run at once, beside whatever they are tested with.
+const SETTINGS: [(&str, &str); 7] = [
+    ("ops_listen", "127.0.0.1:0"),
+    ("pin_cores", "false"),
+    ("idle", "sleep"),
+    ("tail_cache_mb", "64"),
+    ("log_level", "warn"),
+    ("group_initial_rebalance_delay_ms", "0"),
+    ("delete_retention_hours", "0"),
+];
+/// What saves a disk time only costs memory, and the warnings about the disk are known.
+const MEMORY_SETTINGS: [(&str, &str); 5] = [
+    ("allow_no_barrier", "true"),
+    ("journal_bytes", "0"),
+    ("zero_ahead_bytes", "0"),
+    ("topic.segment.bytes", "16777216"),
+    ("log_level", "error"),
+];
+
+/// Flags of `highwater dev`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater dev
+  highwater dev --port 0 --print-address --memory     for a test suite: read one line, SIGTERM at the end")]
+pub struct DevArgs {
+    /// Address clients connect to.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
+    listen: String,
+    /// Port on 127.0.0.1 instead; 0 picks a free one.
+    #[arg(long, conflicts_with = "listen")]
+    port: Option<u16>,
+    /// Print nothing on standard output but HOST:PORT, as soon as clients can connect.
+    #[arg(long)]
+    print_address: bool,
+    /// Keep everything in memory (/dev/shm). An acknowledged record is then not on disk.
+    #[arg(long)]
+    memory: bool,
+    /// CPU cores to use; 0 = all.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    cores: usize,
+    /// Any configuration key, as for `serve`. May be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
+    sets: Vec<(String, String)>,
+}
 
 /// Removes the directory when the node has ended.
 #[derive(Debug)]
@@ -34,46 +90,86 @@ fn remove_left_behind(parent: &Path) {
     }
 }
 
-fn pairs(data_dir: &Path, listen: &str, cores: usize) -> Vec<(String, String)> {
-    let pair = |key: &str, value: String| (key.to_string(), value);
-    vec![
-        pair("data_dir", data_dir.display().to_string()),
-        pair("listen", listen.to_string()),
-        // Any free port: a node for trying things out starts beside whatever else is running.
-        pair("ops_listen", "127.0.0.1:0".to_string()),
-        pair("cores", cores.to_string()),
-        pair("tail_cache_mb", "64".to_string()),
-        pair("log_level", "warn".to_string()),
-        pair("group_initial_rebalance_delay_ms", "0".to_string()),
-        pair("delete_retention_hours", "0".to_string()),
-    ]
+impl DevArgs {
+    /// Later ones win.
+    fn pairs(&self, data_dir: &Path) -> Vec<(String, String)> {
+        let in_memory = MEMORY_SETTINGS.iter().filter(|_| self.memory);
+        let fixed = SETTINGS
+            .iter()
+            .chain(in_memory)
+            .map(|(key, value)| (*key, value.to_string()));
+        let listen = self
+            .port
+            .map_or(self.listen.clone(), |port| format!("127.0.0.1:{port}"));
+        let flags = [
+            ("data_dir", data_dir.display().to_string()),
+            ("listen", listen),
+            ("cores", self.cores.to_string()),
+        ];
+        let pairs = fixed
+            .chain(flags)
+            .map(|(key, value)| (key.to_string(), value));
+        pairs.chain(self.sets.iter().cloned()).collect()
+    }
+}
+
+/// The directory above the node's own.
+fn parent_of(args: &DevArgs) -> Result<PathBuf, String> {
+    if !args.memory {
+        return Ok(std::env::temp_dir());
+    }
+    let path = PathBuf::from(MEMORY_DIRECTORY);
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let resolved = fs::canonicalize(&path).unwrap_or_default();
+    match mounts.contains(&format!(" {} tmpfs ", resolved.display())) {
+        true => Ok(path),
+        false => Err(format!(
+            "{MEMORY_DIRECTORY} is no tmpfs here; mount one there, or do without --memory"
+        )),
+    }
+}
+
+fn greeting(address: SocketAddr, data_dir: &Path) -> String {
+    format!(
+        "\nTry, in another terminal:\n\n  \
+         highwater topic create greetings --partitions 2 --bootstrap-server {address}\n  \
+         echo 'hello' | highwater produce greetings --bootstrap-server {address}\n  \
+         highwater consume greetings --from-beginning --bootstrap-server {address}\n\n\
+         Any Kafka client works too: bootstrap.servers={address}\n\
+         Ctrl-C ends it and removes {}.\n",
+        data_dir.display()
+    )
 }
 
 /// Runs until SIGTERM or Ctrl-C.
 ///
 /// # Errors
 /// A start that failed, in a sentence with the remedy.
-pub fn run(listen: &str, cores: usize) -> Result<(), String> {
-    let parent = std::env::temp_dir();
+pub fn run(args: &DevArgs) -> Result<(), String> {
+    let parent = parent_of(args)?;
     remove_left_behind(&parent);
     let name = format!("{DIRECTORY_PREFIX}{}", std::process::id());
     let throw_away = ThrowAway(parent.join(name));
-    let config = NodeConfig::load(None, [], &pairs(&throw_away.0, listen, cores))
+    let config = NodeConfig::load(None, [], &args.pairs(&throw_away.0))
         .map_err(|error| error.to_string())?;
+    if config.data_dir != throw_away.0 {
+        return Err(
+            "dev has a data_dir of its own; `highwater serve` runs a node on yours".to_string(),
+        );
+    }
+    if args.memory {
+        output::complain(MEMORY_NOTICE);
+    }
     logging::install(&config.log_level, config.log_format)?;
-    serve::serve(config, None, |address| {
-        logging::print(&format!(
-            "\nTry, in another terminal:\n\n  \
-             highwater topic create greetings --partitions 2 --bootstrap-server {address}\n  \
-             echo 'hello' | highwater produce greetings --bootstrap-server {address}\n  \
-             highwater consume greetings --bootstrap-server {address}\n\n\
-             Any Kafka client works too: bootstrap.servers={address}\n\
-             Ctrl-C ends it and removes {}.\n",
-            throw_away.0.display()
-        ));
-    })
-    .map(drop)
-    .map_err(|error| error.to_string())
+    let ready = |address: SocketAddr, line: Option<&str>| match args.print_address {
+        true => logging::print(&format!("{address}\n")),
+        false => {
+            logging::print(&[line.unwrap_or_default(), &greeting(address, &throw_away.0)].concat())
+        }
+    };
+    serve::serve(config, None, ready)
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ pub mod output;
 mod quarantine_count;
 pub mod serve;
 mod spares;
+mod systemd;
 pub mod watchdog;
 
 /// The version this build calls itself; one that can lack rules says so.

@@ -80,7 +80,7 @@ pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
         LogFormat::Human => false,
         LogFormat::Auto => !is_terminal,
     };
-    let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    let has_color = highwater_cli::has_color(&io::stderr());
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_target(false)
@@ -88,7 +88,7 @@ pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
         .with_writer(move || Line(queue));
     let installed = match json {
         true => builder.json().flatten_event(true).try_init(),
-        false => builder.with_ansi(is_terminal && !plain).try_init(),
+        false => builder.with_ansi(has_color).try_init(),
     };
     installed.map_err(|error| error.to_string())?;
     std::panic::set_hook(Box::new(|info| {

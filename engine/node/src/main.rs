@@ -4,14 +4,19 @@
 
 use std::convert::Infallible;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, ColorChoice, CommandFactory, Parser, Subcommand};
+use clap_complete::CompleteEnv;
+use clap_complete::env::Shells;
 use highwater_meta::config;
 use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
 use highwater_node::{configuration, dev, doctor, log_tool, logging, output, serve, watchdog};
 use highwater_reactor::{Ending, Pulse};
+
+/// Set by a shell that wants the completions of a line instead of running it.
+const COMPLETE_VARIABLE: &str = "HIGHWATER_COMPLETE";
 
 /// Counts heap allocations per thread, so that "the hot path allocates nothing" can be shown on the
 /// binary that ships.
@@ -33,14 +38,23 @@ static ALLOCATOR: highwater_reactor::CountingAllocator = highwater_reactor::Coun
 struct Cli {
     #[command(subcommand)]
     command: Command,
+    /// When tables and errors have colours; `auto` means on a terminal, unless $NO_COLOR is set.
+    #[arg(
+        long,
+        global = true,
+        value_name = "WHEN",
+        default_value = "auto",
+        display_order = 900
+    )]
+    color: ColorChoice,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a node until SIGTERM, SIGHUP or Ctrl-C.
     Serve(ServeArgs),
-    /// Run a throw-away node for trying things out; everything is gone when it ends.
-    Dev(DevArgs),
+    /// Run a throw-away node for trying things out or for tests; everything is gone when it ends.
+    Dev(dev::DevArgs),
     /// Check kernel, filesystem, limits, CPU and clock, and say what to change.
     Doctor(doctor::DoctorArgs),
     /// Look into the files of a stopped node: print them explained, or check them for damage.
@@ -48,10 +62,20 @@ enum Command {
     Log(log_tool::LogCommand),
     /// Print the configuration file with every key, its default and what it does.
     ConfigTemplate,
-    /// Print a completion script for a shell.
+    /// Print a script that lets a shell complete commands, and the names of topics and groups.
+    #[command(after_help = "Examples:
+  source <(highwater completions bash)       in ~/.bashrc; the same for zsh, behind compinit
+  highwater completions fish | source        in ~/.config/fish/config.fish")]
     Completions {
-        /// bash, zsh, fish, elvish or powershell.
-        shell: clap_complete::Shell,
+        #[arg(value_parser = ["bash", "zsh", "fish", "elvish", "powershell"])]
+        shell: String,
+    },
+    /// Write the manual pages, one for each command, into a directory.
+    #[command(after_help = "Example:\n  highwater man ~/.local/share/man/man1")]
+    Man {
+        /// It is created when absent.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
     },
     /// Form a cluster of several nodes, and show who is in it and how it is.
     #[command(subcommand, after_help = highwater_cli::HELP_CLUSTER)]
@@ -99,16 +123,6 @@ struct ServeArgs {
     sets: Vec<(String, String)>,
 }
 
-#[derive(Debug, Args)]
-struct DevArgs {
-    /// Address clients connect to.
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
-    listen: String,
-    /// CPU cores to use; 0 = all.
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    cores: usize,
-}
-
 fn parse_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => {
@@ -148,7 +162,8 @@ fn run_serve(args: &ServeArgs) -> Result<(), String> {
     for name in &config.unknown_variables {
         tracing::warn!(%name, "environment variable ignored: it names no configuration key");
     }
-    match serve::serve(config, pulse, |_| {}).map_err(|error| error.to_string())? {
+    let ready = |_, line: Option<&str>| line.into_iter().for_each(logging::print);
+    match serve::serve(config, pulse, ready).map_err(|error| error.to_string())? {
         Ending::ForGood => Ok(()),
         Ending::ToStartAgain => {
             let Err(error) = start_again(pulse);
@@ -181,18 +196,41 @@ fn report(result: Result<(), String>) -> ExitCode {
     }
 }
 
+fn completions(shell: &str) -> Result<String, String> {
+    let (shells, name) = (Shells::builtins(), "highwater");
+    let completer = shells
+        .completer(shell)
+        .ok_or(format!("{shell} has no completion"))?;
+    let mut script = Vec::new();
+    let written = completer.write_registration(COMPLETE_VARIABLE, name, name, name, &mut script);
+    written.map_err(|error| error.to_string())?;
+    Ok(String::from_utf8_lossy(&script).into_owned())
+}
+
+fn write_manual(directory: &Path) -> Result<(), String> {
+    let written = std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(Cli::command(), directory));
+    written.map_err(|error| format!("cannot write into {}: {error}", directory.display()))
+}
+
 fn main() -> ExitCode {
-    match Cli::parse().command {
+    let completed = || highwater_cli::completion::with_live_names(Cli::command());
+    CompleteEnv::with_factory(completed)
+        .var(COMPLETE_VARIABLE)
+        .complete();
+    let cli = Cli::parse();
+    highwater_cli::set_color(cli.color);
+    match cli.command {
         Command::Serve(args) => report(run_serve(&args)),
-        Command::Dev(args) => report(dev::run(&args.listen, args.cores)),
+        Command::Dev(args) => report(dev::run(&args)),
         Command::Doctor(args) => doctor::run(&args),
         Command::Log(command) => log_tool::run(&command),
         Command::ConfigTemplate => output::print(config::node::DEFAULTS_TOML),
-        Command::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "highwater", &mut script);
-            output::print(&String::from_utf8_lossy(&script))
-        }
+        Command::Completions { shell } => match completions(&shell) {
+            Ok(script) => output::print(&script),
+            Err(error) => report(Err(error)),
+        },
+        Command::Man { directory } => report(write_manual(&directory)),
         Command::Cluster(ClusterCommand::Format(args)) => match cluster_format::format(&args) {
             Ok(done) => output::print(&done),
             Err(error) => report(Err(error.to_string())),
@@ -211,7 +249,6 @@ fn main() -> ExitCode {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::path::Path;
 
     use super::*;
 
@@ -234,6 +271,11 @@ mod tests {
                 false => found.push(entry.path()),
             }
         }
+    }
+
+    #[test]
+    fn the_parser_is_consistent() {
+        Cli::command().debug_assert();
     }
 
     /// What an error or a help text advises has to work.

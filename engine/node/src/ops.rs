@@ -10,7 +10,7 @@ use highwater_reactor::OutsidePost;
 use crate::logging;
 
 /// The way from the operations thread to the shards.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Shards {
     pub post: OutsidePost<Message>,
     pub cores: u16,

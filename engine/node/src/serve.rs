@@ -18,26 +18,24 @@ use crate::boot::{self, BootError, Membership, ShardFactory};
 use crate::cluster_format::ClusterFile;
 use crate::ops::{Shards, process_figures};
 use crate::quarantine_count::quarantine_source;
-use crate::{barrier, configuration, formatting, logging, spares};
+use crate::systemd::Supervisor;
+use crate::{barrier, configuration, formatting, spares};
 
 /// Runs a node until a signal stops it. `pulse` is what its watchdog looks at, where it has one. `ready` is
 /// called once all cores run: clients can connect then, but not to a node that has yet to join its cluster.
+/// It gets the address, and the line that scripts wait for unless the node prints that when it has joined.
 ///
 /// # Errors
 /// A start or a stop that failed, in a sentence with the remedy.
 pub fn serve(
     config: NodeConfig,
     pulse: Option<Pulse>,
-    ready: impl FnOnce(SocketAddr) + Send,
+    ready: impl FnOnce(SocketAddr, Option<&str>) + Send,
 ) -> Result<Ending, BootError> {
     // The operations thread starts before the cores; signals are the reactor's all the same.
     highwater_reactor::hold_signals();
-    let cores = core_count(&config)?;
-    highwater_reactor::require_descriptors(cores).map_err(BootError::of)?;
-    highwater_reactor::check_io_uring().map_err(BootError::of)?;
-    let mut config = fit_memory(&config, cores)?;
-    // Clients see this path, and do not know where this process was started.
-    config.data_dir = std::path::absolute(&config.data_dir).map_err(BootError::of)?;
+    let supervisor = &Supervisor::start().map_err(BootError::of)?;
+    let (config, cores) = fit_machine(&config)?;
     let _lock = highwater_reactor::lock_data_dir(&config.data_dir).map_err(BootError::of)?;
     let file = cluster_file_of(&config)?;
     let places = file.map(|file| file.places(config.node_id)).transpose()?;
@@ -51,14 +49,14 @@ pub fn serve(
     let superblock = formatting::open_superblock(&mut disk, &config.data_dir, config.node_id)?;
     let config = Arc::new(config);
     let volume = highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?;
-    let identity = NodeIdentity {
+    let mut identity = NodeIdentity {
         cluster_id: superblock.cluster_id,
         advertised: config.advertised_address(listen, &configuration::machine_name()),
         config: Arc::clone(&config),
         cores,
         volume,
     };
-    let endpoint = start_endpoint(&identity)?;
+    let endpoint = start_endpoint(&mut identity)?;
     let metrics = endpoint.as_ref().map(Endpoint::address);
     let ready_line = ready_line(&config, cores, listen, metrics);
     let membership = places.map(|(address, founders)| Membership {
@@ -78,20 +76,32 @@ pub fn serve(
         addresses,
         move |core: CoreId| factory.make(core),
         move |_, post| {
+            let shards = Shards {
+                post,
+                cores: cores as u16,
+            };
             if let Some(node) = node {
-                let cores = cores as u16;
-                node.serves(Box::new(Shards { post, cores }));
+                node.serves(Box::new(shards.clone()));
             }
-            if !is_cluster {
-                logging::print(&ready_line);
-            }
-            ready(listen);
+            supervisor.serves(shards, &format!("running on {listen}"));
+            ready(listen, (!is_cluster).then_some(&ready_line));
         },
     )
     .map_err(BootError::of)?;
     drop(endpoint);
     mark_clean(&mut disk)?;
     Ok(ending)
+}
+
+/// The configuration as this machine can run it, and the number of shards.
+fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, usize), BootError> {
+    let cores = core_count(config)?;
+    highwater_reactor::require_descriptors(cores).map_err(BootError::of)?;
+    highwater_reactor::check_io_uring().map_err(BootError::of)?;
+    let mut config = fit_memory(config, cores)?;
+    // Clients see this path, and do not know where this process was started.
+    config.data_dir = std::path::absolute(&config.data_dir).map_err(BootError::of)?;
+    Ok((config, cores))
 }
 
 /// The cores have written to the superblock since it was read.
@@ -127,8 +137,9 @@ fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError
     Ok(Some(file))
 }
 
-/// Metrics and health over HTTP, if they are wanted. Recovery can take a while: `/ready` shows it.
-fn start_endpoint(identity: &NodeIdentity) -> Result<Option<Endpoint>, BootError> {
+/// Metrics and health over HTTP, if they are wanted. Recovery can take a while: `/ready` shows it. The
+/// cores get the address as it is bound, which they tell `highwater top`.
+fn start_endpoint(identity: &mut NodeIdentity) -> Result<Option<Endpoint>, BootError> {
     let config = &identity.config;
     let Some(address) = configuration::ops_address(config).map_err(BootError::of)? else {
         return Ok(None);
@@ -146,7 +157,9 @@ fn start_endpoint(identity: &NodeIdentity) -> Result<Option<Endpoint>, BootError
     };
     let quarantine = quarantine_source(config.data_dir.clone());
     let endpoint = Endpoint::start(address, facts, process_figures, quarantine);
-    endpoint.map(Some).map_err(BootError::of)
+    let endpoint = endpoint.map_err(BootError::of)?;
+    Arc::make_mut(&mut identity.config).ops_listen = endpoint.address().to_string();
+    Ok(Some(endpoint))
 }
 
 fn memory_pools(budget: &MemoryBudget) -> Vec<MemoryPool> {

@@ -115,6 +115,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-bench",
             "highwater-broker",
             "highwater-cli",
+            "highwater-client",
             "highwater-cluster",
             "highwater-groups",
             "highwater-meta",

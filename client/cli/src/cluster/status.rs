@@ -7,15 +7,15 @@ use highwater_client::calls::{
     ClusterDescription, DescribeCluster, FetchMetadata, ListReassignments, OngoingReassignment,
     Target,
 };
+use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{MetadataAnswer, PartitionMetadata};
 use serde_json::{Value, json};
 
 use crate::CommandError;
-use crate::arguments::Common;
-use crate::output::{Lean, Table, print_either};
-
-/// Partitions that are named; there may be thousands.
-const NAMED_MAX: usize = 10;
+use crate::confirmation::some_of;
+use crate::output::{BAD, GOOD, Lean, Table, WARNING, styled};
+use crate::topic;
+use crate::watch::Report;
 
 /// What a node has of the partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,12 +65,10 @@ impl Health {
         if let Some(leader) = partition.leader {
             self.shares.entry(leader).or_default().leads += 1;
         }
-        let (there, all) = (partition.in_sync.len(), partition.replicas.len());
-        // Of two one is enough, unless the topic wants both.
-        if partition.leader.is_none() || there * 2 < all {
-            self.unavailable.push(name());
-        } else if there < all {
-            self.under_replicated.push(name());
+        match topic::Health::of(partition) {
+            topic::Health::Unavailable => self.unavailable.push(name()),
+            topic::Health::UnderReplicated => self.under_replicated.push(name()),
+            topic::Health::Ok | topic::Health::Damaged => {}
         }
         for node in &partition.replicas {
             let share = self.shares.entry(*node).or_default();
@@ -89,14 +87,6 @@ impl Health {
 fn since(ms: i64) -> String {
     let moment = UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs());
     format!(" since {}", humantime::format_rfc3339_seconds(moment))
-}
-
-fn listed(names: &[String]) -> String {
-    let shown = names[..names.len().min(NAMED_MAX)].join(", ");
-    match names.len().saturating_sub(NAMED_MAX) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
 }
 
 /// What is wrong, each with what to do.
@@ -123,7 +113,7 @@ fn findings(cluster: &ClusterDescription, health: &Health) -> Vec<String> {
             "Partitions that take no records: {} ({}). They go on with a majority of their replicas; if \
              those are lost, see `highwater partition recover`.",
             health.unavailable.len(),
-            listed(&health.unavailable)
+            some_of(&health.unavailable)
         ));
     }
     for node in cluster.brokers.iter().filter(|node| !node.fenced) {
@@ -139,14 +129,13 @@ fn findings(cluster: &ClusterDescription, health: &Health) -> Vec<String> {
         findings.push(format!(
             "Partitions that are served with fewer replicas: {} ({}).",
             health.under_replicated.len(),
-            listed(&health.under_replicated)
+            some_of(&health.under_replicated)
         ));
     }
     findings
 }
 
-pub(super) async fn run(common: Common) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
+pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
     let cluster = client.call(Target::Any, &DescribeCluster).await?;
     let metadata = client
         .call(Target::Any, &FetchMetadata { topics: None })
@@ -191,11 +180,9 @@ pub(super) async fn run(common: Common) -> Result<(), CommandError> {
         cluster.cluster_id,
         table.render()
     );
-    print_either(common.json, &document, &text)?;
-    match findings.is_empty() {
-        true => Ok(()),
-        false => Err(CommandError::Shown),
-    }
+    let mut report = Report::new(document, text);
+    report.failure = (!findings.is_empty()).then_some(CommandError::Shown);
+    Ok(report)
 }
 
 /// A row for each node, and the same as JSON.
@@ -212,17 +199,17 @@ fn nodes(cluster: &ClusterDescription, health: &Health) -> (Table, Vec<Value>) {
     let mut nodes: Vec<Value> = Vec::new();
     for node in &cluster.brokers {
         let share = health.shares.get(&node.id).copied().unwrap_or_default();
-        let state = match node.fenced {
-            true => "gone",
-            false if health.misses_replicas_of(node.id) => "catching up",
-            false if cluster.controller_id == Some(node.id) => "coordinator",
-            false => "there",
+        let (state, style) = match node.fenced {
+            true => ("gone", BAD),
+            false if health.misses_replicas_of(node.id) => ("catching up", WARNING),
+            false if cluster.controller_id == Some(node.id) => ("coordinator", GOOD),
+            false => ("there", GOOD),
         };
         table.row(vec![
             node.id.to_string(),
             format!("{}:{}", node.host, node.port),
             node.rack.clone().unwrap_or_else(|| "-".to_owned()),
-            state.to_owned(),
+            styled(style, state),
             share.leads.to_string(),
             share.replicas.to_string(),
             share.missing.to_string(),

@@ -12,21 +12,24 @@ use highwater_client::group::TopicPartition;
 use serde_json::{Value, json};
 
 use super::NO_GROUPS;
+use super::lag::{Lag, Lags};
 use crate::CommandError;
-use crate::arguments::Common;
-use crate::output::{Lean, Table, print_either};
+use crate::names::{Names, Syntax};
+use crate::output::{Lean, Table, age, or_dash};
+use crate::watch::{Report, Watched};
 
 #[derive(Debug, Args)]
 pub struct DescribeArguments {
-    #[command(flatten)]
-    common: Common,
-    /// Names of the groups.
+    /// Names or patterns of groups.
     #[arg(required_unless_present = "all", value_name = "GROUP")]
     groups: Vec<String>,
+    #[command(flatten)]
+    syntax: Syntax,
     /// All groups there are.
     #[arg(long, conflicts_with = "groups")]
     all: bool,
-    /// Current offset, log end and lag of each partition: the default.
+    /// Current offset, log end and lag of each partition: the default. TIME-LAG is the age of the first
+    /// record that is not read.
     #[arg(long, group = "what")]
     offsets: bool,
     /// Who is in the group.
@@ -35,18 +38,21 @@ pub struct DescribeArguments {
     /// The group's state and assignor.
     #[arg(long, group = "what")]
     state: bool,
+    #[command(flatten)]
+    watched: Watched,
 }
 
 /// In the place of an offset that may be older than what was committed last.
 const UNCERTAIN: &str = "uncertain";
 
-const OFFSET_COLUMNS: [(&str, Lean); 9] = [
+const OFFSET_COLUMNS: [(&str, Lean); 10] = [
     ("GROUP", Lean::Left),
     ("TOPIC", Lean::Left),
     ("PARTITION", Lean::Right),
     ("CURRENT-OFFSET", Lean::Right),
     ("LOG-END-OFFSET", Lean::Right),
     ("LAG", Lean::Right),
+    ("TIME-LAG", Lean::Right),
     ("CONSUMER-ID", Lean::Left),
     ("HOST", Lean::Left),
     ("CLIENT-ID", Lean::Left),
@@ -66,11 +72,21 @@ const STATE_COLUMNS: [(&str, Lean); 4] = [
     ("MEMBERS", Lean::Right),
 ];
 
-pub(crate) async fn run(arguments: DescribeArguments) -> Result<(), CommandError> {
-    let client = arguments.common.connect.connect().await?;
+pub(super) async fn run(arguments: &DescribeArguments) -> Result<(), CommandError> {
+    arguments
+        .watched
+        .show(async |client| describe(client, arguments).await)
+        .await
+}
+
+async fn describe(client: &Client, arguments: &DescribeArguments) -> Result<Report, CommandError> {
     let names = match arguments.all {
         true => client.list_known_groups(&[]).await?.0.into_keys().collect(),
-        false => arguments.groups.clone(),
+        false => {
+            Names::parse(&arguments.groups, arguments.syntax)?
+                .groups(client)
+                .await?
+        }
     };
     let mut damaged = Vec::new();
     let mut table = match (arguments.members, arguments.state) {
@@ -80,12 +96,12 @@ pub(crate) async fn run(arguments: DescribeArguments) -> Result<(), CommandError
     };
     let mut rows = Vec::new();
     for name in &names {
-        let group = described(&client, name).await?;
+        let group = described(client, name).await?;
         match (arguments.members, arguments.state) {
             (true, _) => member_rows(name, &group, &mut table, &mut rows),
             (false, true) => state_row(name, &group, &mut table, &mut rows),
             (false, false) => {
-                if offset_rows(&client, name, &group, &mut table, &mut rows).await? {
+                if offset_rows(client, name, &group, &mut table, &mut rows).await? {
                     damaged.push(name.as_str());
                 }
             }
@@ -97,15 +113,15 @@ pub(crate) async fn run(arguments: DescribeArguments) -> Result<(), CommandError
         (true, true) => "There are no members\n".to_string(),
         (true, false) => "There are no members and no committed offsets\n".to_string(),
     };
-    print_either(arguments.common.json, &json!(rows), &text)?;
-    match damaged.is_empty() {
-        true => Ok(()),
-        false => Err(CommandError::Failed(format!(
+    let mut report = Report::new(json!(rows), text);
+    report.failure = (!damaged.is_empty()).then(|| {
+        CommandError::Failed(format!(
             "part of the log of offsets is lost, and with it perhaps the last commits of {}; \
              `highwater group accept-loss` shows what is known and goes on from there",
             damaged.join(", ")
-        ))),
-    }
+        ))
+    });
+    Ok(report)
 }
 
 /// The group, which exists.
@@ -120,15 +136,6 @@ pub(crate) async fn described(client: &Client, name: &str) -> Result<DescribedGr
             "there is no group {name:?}; `highwater group list` shows what exists"
         ))),
     }
-}
-
-fn or_dash(text: Option<&str>) -> String {
-    let text = text.filter(|text| !text.is_empty());
-    text.unwrap_or("-").to_string()
-}
-
-fn number_or_dash(number: Option<i64>) -> String {
-    number.map_or("-".to_string(), |number| number.to_string())
 }
 
 fn state_row(name: &str, group: &DescribedGroup, table: &mut Table, rows: &mut Vec<Value>) {
@@ -226,8 +233,8 @@ async fn offset_rows(
     }
     let mut shown: BTreeSet<&TopicPartition> = committed.keys().collect();
     shown.extend(readers.keys());
-    let topics: BTreeSet<String> = shown.iter().map(|at| at.topic.clone()).collect();
-    let ends = ends_of(client, &topics, OffsetSpec::End).await?;
+    // Ends are asked for behind the commits, so that none is older than those.
+    let mut lags = Lags::default();
     for at in shown {
         let known = committed.get(at);
         let current = match known {
@@ -235,10 +242,11 @@ async fn offset_rows(
             Some(Standing::Uncertain(_)) | None => None,
         };
         let is_uncertain = matches!(known, Some(Standing::Uncertain(_)));
-        let end = ends.get(at).copied();
-        let lag = current
-            .zip(end)
-            .map(|(current, end)| (end - current).max(0));
+        let end = lags.end(client, at).await?;
+        let lag = match current {
+            Some(current) => lags.at(client, at, current).await?,
+            None => Lag::default(),
+        };
         let reader = readers.get(at);
         table.row(vec![
             name.to_string(),
@@ -246,10 +254,11 @@ async fn offset_rows(
             at.partition.to_string(),
             match is_uncertain {
                 true => UNCERTAIN.to_string(),
-                false => number_or_dash(current),
+                false => or_dash(current),
             },
-            number_or_dash(end),
-            number_or_dash(lag),
+            or_dash(end),
+            or_dash(lag.records),
+            or_dash(lag.ms.map(age)),
             or_dash(reader.map(|one| one.member_id.as_str())),
             or_dash(reader.map(|one| one.client_host.as_str())),
             or_dash(reader.map(|one| one.client_id.as_str())),
@@ -261,7 +270,9 @@ async fn offset_rows(
             "current_offset": current,
             "is_uncertain": is_uncertain,
             "log_end_offset": end,
-            "lag": lag,
+            "lag": lag.records,
+            "lag_ms": lag.ms,
+            "next_timestamp": lag.next_timestamp,
             "consumer_id": reader.map(|one| &one.member_id),
             "host": reader.map(|one| &one.client_host),
             "client_id": reader.map(|one| &one.client_id),

@@ -2,6 +2,8 @@
 
 mod accept_loss;
 mod describe;
+mod lag;
+mod list;
 mod reset;
 
 use clap::{Args, Subcommand};
@@ -9,29 +11,31 @@ use highwater_client::calls::{DeleteGroup, OffsetDelete};
 use highwater_client::group::TopicPartition;
 use serde_json::json;
 
+pub(crate) use self::lag::Lags;
+pub(crate) use self::list::Summary;
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::output::{Lean, Table, print_either};
+use crate::confirmation::{Confirmation, deleted, some_of};
+use crate::names::{Names, Syntax};
+use crate::offsets::chosen_partitions;
+use crate::output::{counted, print_either};
 
-/// The error behind a list that may lack groups.
-const LACKS_GROUPS: &str = "there may be other groups: part of the log of offsets is lost; \
-    `highwater group accept-loss` shows what is known of those above";
 /// What is printed instead of an empty table.
 const NO_GROUPS: &str = "There are no groups; `highwater consume TOPIC --group NAME` makes one\n";
 
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// List all groups.
-    #[command(after_help = "Examples:
+    /// List groups with their state, their members and their lag, in records and in time.
+    #[command(
+        visible_alias = "ls",
+        after_help = "Examples:
   highwater group list
-  highwater group list --state Stable --state Empty")]
-    List {
-        #[command(flatten)]
-        common: Common,
-        /// Only groups in this state: Stable, Empty, PreparingRebalance, CompletingRebalance, Dead.
-        #[arg(long, value_name = "STATE")]
-        state: Vec<String>,
-    },
+  highwater group list 'billing-*' --lagging --watch
+  highwater group list --state Stable --state Empty
+
+TIME-LAG is the age of the oldest record that a group has not read."
+    )]
+    List(list::ListArguments),
     /// Show how far groups are in each partition and who reads it.
     #[command(after_help = "Examples:
   highwater group describe billing              offsets, lag and members
@@ -61,13 +65,22 @@ Until then consumers wait whose last commit may be lost. A group for which the o
 will not do is moved first, with `highwater group reset-offsets`.")]
     AcceptLoss(accept_loss::AcceptLossArguments),
     /// Delete groups that have no members, with all their committed offsets.
-    #[command(after_help = "Example:\n  highwater group delete billing reports")]
+    #[command(
+        visible_alias = "rm",
+        after_help = "Examples:
+  highwater group delete billing reports         asks first
+  highwater group delete 'console-*' --dry-run"
+    )]
     Delete {
-        #[command(flatten)]
-        common: Common,
-        /// Names of the groups.
+        /// Names or patterns of groups.
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
+        #[command(flatten)]
+        syntax: Syntax,
+        #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
+        common: Common,
     },
     /// Delete a group's committed offsets of topics that no member is subscribed to.
     #[command(after_help = "Examples:
@@ -77,16 +90,19 @@ will not do is moved first, with `highwater group reset-offsets`.")]
         #[command(flatten)]
         common: Common,
         /// Name of the group.
+        #[arg(value_name = "GROUP")]
         group: String,
         #[command(flatten)]
         topics: TopicArguments,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
 /// Topics, each perhaps with some of its partitions only.
 #[derive(Debug, Args)]
 pub struct TopicArguments {
-    /// A topic, or some of its partitions like orders:0,1; may be repeated.
+    /// A topic or a pattern, or some of its partitions like orders:0,1; may be repeated.
     #[arg(long = "topic", required = true, value_name = "TOPIC[:P,P]", value_parser = topic_part)]
     pub topics: Vec<TopicPart>,
 }
@@ -126,19 +142,15 @@ pub(crate) async fn partitions_of(
 ) -> Result<Vec<TopicPartition>, CommandError> {
     let mut named = Vec::new();
     for part in parts {
-        let count = client.topic_partitions(&part.topic).await?;
-        let all = part.partitions.clone().unwrap_or((0..count).collect());
-        for partition in all {
-            if partition >= count {
-                let (topic, last) = (part.topic.clone(), count - 1);
-                return Err(highwater_client::ClientError::UnknownPartition {
-                    topic,
-                    partition,
-                    last,
-                }
-                .into());
-            }
-            named.push(TopicPartition::new(&part.topic, partition));
+        let names = Names::parse(std::slice::from_ref(&part.topic), Syntax::default())?;
+        for topic in names.topics(client).await? {
+            let wanted = part.partitions.as_deref().unwrap_or_default();
+            let partitions = chosen_partitions(client, &topic, wanted).await?;
+            named.extend(
+                partitions
+                    .into_iter()
+                    .map(|it| TopicPartition::new(&topic, it)),
+            );
         }
     }
     Ok(named)
@@ -146,90 +158,87 @@ pub(crate) async fn partitions_of(
 
 pub(crate) async fn run(command: GroupCommand) -> Result<(), CommandError> {
     match command {
-        GroupCommand::List { common, state } => list(common, state).await,
-        GroupCommand::Describe(arguments) => describe::run(arguments).await,
+        GroupCommand::List(arguments) => list::run(&arguments).await,
+        GroupCommand::Describe(arguments) => describe::run(&arguments).await,
         GroupCommand::ResetOffsets(arguments) => reset::run(arguments).await,
         GroupCommand::AcceptLoss(arguments) => accept_loss::run(arguments).await,
-        GroupCommand::Delete { common, groups } => delete(common, groups).await,
+        GroupCommand::Delete {
+            groups,
+            syntax,
+            confirmation,
+            common,
+        } => delete(common, Names::parse(&groups, syntax)?, confirmation).await,
         GroupCommand::DeleteOffsets {
             common,
             group,
             topics,
-        } => delete_offsets(common, group, topics).await,
+            confirmation,
+        } => delete_offsets(common, group, topics, confirmation).await,
     }
 }
 
-async fn list(common: Common, states: Vec<String>) -> Result<(), CommandError> {
+async fn delete(
+    common: Common,
+    names: Names,
+    confirmation: Confirmation,
+) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
-    let (groups, is_complete) = client.list_known_groups(&states).await?;
-    let mut table = Table::new(&[
-        ("GROUP", Lean::Left),
-        ("STATE", Lean::Left),
-        ("TYPE", Lean::Left),
-        ("PROTOCOL", Lean::Left),
-    ]);
-    let mut rows = Vec::new();
-    for group in groups.values() {
-        table.row(vec![
-            group.group.clone(),
-            group.state.clone(),
-            group.kind.clone(),
-            group.protocol_type.clone(),
-        ]);
-        rows.push(json!({
-            "group": group.group,
-            "state": group.state,
-            "type": group.kind,
-            "protocol_type": group.protocol_type,
-        }));
+    let groups = names.groups(&client).await?;
+    for group in &groups {
+        describe::described(&client, group).await?;
     }
-    let text = match rows.is_empty() {
-        true => NO_GROUPS.to_string(),
-        false => table.render(),
-    };
-    print_either(common.json, &json!(rows), &text)?;
-    match is_complete {
-        true => Ok(()),
-        false => Err(CommandError::Failed(LACKS_GROUPS.to_string())),
-    }
-}
-
-async fn delete(common: Common, groups: Vec<String>) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
+    let executes = confirmation.allows(&format!("delete {} with all offsets", some_of(&groups)))?;
     let mut text = String::new();
+    let mut outcome = Ok(());
+    let mut done = Vec::new();
     for group in &groups {
         let call = DeleteGroup {
             group: group.clone(),
         };
-        client.call_coordinator(group, &call).await?;
-        text.push_str(&format!("Deleted group {group}\n"));
+        if executes && let Err(error) = client.call_coordinator(group, &call).await {
+            outcome = Err(error.into());
+            break;
+        }
+        text += &format!("{} group {group}\n", deleted(executes));
+        done.push(group);
     }
-    Ok(print_either(
+    // Also after a refusal: those before it are gone.
+    print_either(
         common.json,
-        &json!({"deleted": groups}),
+        &json!({"deleted": done, "executed": executes}),
         &text,
-    )?)
+    )?;
+    outcome
 }
 
 async fn delete_offsets(
     common: Common,
     group: String,
     topics: TopicArguments,
+    confirmation: Confirmation,
 ) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
     let partitions = partitions_of(&client, &topics.topics).await?;
+    let count = counted(partitions.len() as u64, "partition");
+    let executes =
+        confirmation.allows(&format!("delete the offsets of group {group} in {count}"))?;
     let call = OffsetDelete {
         group: group.clone(),
         partitions,
     };
-    let results = client.call_coordinator(&group, &call).await?;
-    let mut text = String::new();
-    let mut deleted = Vec::new();
-    for (at, result) in results {
-        result?;
-        text.push_str(&format!("Deleted the offset of group {group} in {at}\n"));
-        deleted.push(json!({"topic": at.topic, "partition": at.partition}));
+    if executes {
+        for (_, result) in client.call_coordinator(&group, &call).await? {
+            result?;
+        }
     }
-    let document = json!({"group": group, "deleted": deleted});
+    let (mut text, mut rows) = (String::new(), Vec::new());
+    for at in &call.partitions {
+        text += &format!(
+            "{} the offset of group {group} in {at}\n",
+            deleted(executes)
+        );
+        rows.push(json!({"topic": at.topic, "partition": at.partition}));
+    }
+    let document = json!({"group": group, "deleted": rows, "executed": executes});
     Ok(print_either(common.json, &document, &text)?)
 }

@@ -26,16 +26,20 @@ pub struct ResetArguments {
     #[command(flatten)]
     common: Common,
     /// Name of the group; it need not exist yet.
+    #[arg(value_name = "GROUP")]
     group: String,
-    /// A topic, or some of its partitions like orders:0,1; may be repeated.
+    /// A topic or a pattern, or some of its partitions like orders:0,1; may be repeated.
     #[arg(
         long = "topic",
-        required_unless_present = "from_file",
+        required_unless_present_any = ["from_file", "all_topics"],
         conflicts_with = "from_file",
         value_name = "TOPIC[:P,P]",
         value_parser = topic_part
     )]
     topics: Vec<TopicPart>,
+    /// Every partition in which the group has committed an offset.
+    #[arg(long, conflicts_with_all = ["topics", "from_file"])]
+    all_topics: bool,
     #[command(flatten)]
     target: TargetArguments,
     /// Commit the new offsets; without it they are only shown.
@@ -86,11 +90,12 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
     };
     let client = arguments.common.connect.connect().await?;
     refuse_with_members(&client, &arguments.group).await?;
+    let before = committed(&client, &arguments.group).await?;
     let partitions = match &listed {
+        None if arguments.all_topics => before.keys().cloned().collect(),
         Some(listed) => partitions_of(&client, &parts_of(listed)).await?,
         None => partitions_of(&client, &arguments.topics).await?,
     };
-    let before = committed(&client, &arguments.group).await?;
     let wanted = wanted(&client, &arguments.target, &partitions, &before, listed).await?;
     if arguments.execute {
         commit(&client, &arguments.group, &wanted).await?;

@@ -5,10 +5,10 @@ use highwater_client::calls::{ElectUncleanLeaders, FetchMetadata, Target};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
-use super::{LOOK_AGAIN, ids};
+use super::LOOK_AGAIN;
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::output::{Lean, Table, print_either};
+use crate::output::{Lean, Table, listed, print_either};
 
 /// An election takes a second; it is given half a minute.
 const LOOKS_MAX: usize = 100;
@@ -63,7 +63,7 @@ pub(super) async fn run(arguments: RecoverArguments) -> Result<(), CommandError>
             table.row(vec![
                 topic.name.clone(),
                 it.index.to_string(),
-                ids(&it.replicas),
+                listed(&it.replicas),
             ]);
             rows.push(
                 json!({ "topic": topic.name, "partition": it.index, "replicas": it.replicas }),

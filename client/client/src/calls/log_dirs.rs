@@ -1,4 +1,4 @@
-//! DescribeLogDirs: what the partitions of a topic take on the disks of one broker.
+//! DescribeLogDirs: what partitions take on the disks of one broker, and how much room is left there.
 
 use std::collections::BTreeMap;
 
@@ -69,6 +69,56 @@ impl Call for DescribeLogDirs {
                     found.insert(row.partition_index, on_disk);
                 }
             }
+        }
+        Ok(found)
+    }
+}
+
+/// Requests all log directories of one broker with everything in them.
+#[derive(Clone, Copy, Debug)]
+pub struct DescribeDisks;
+
+/// One log directory of a broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogDirectory {
+    pub path: String,
+    /// The size of its volume, and what the broker may still use of that (KIP-827).
+    pub total_bytes: Option<u64>,
+    pub usable_bytes: Option<u64>,
+    /// How many partitions of each topic it has, and their bytes.
+    pub topics: BTreeMap<String, (usize, u64)>,
+}
+
+impl Call for DescribeDisks {
+    const API: ApiKey = ApiKey::DescribeLogDirs;
+    type Answer = Vec<LogDirectory>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        DescribeLogDirsRequest { topics: None }.encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
+        let response = DescribeLogDirsResponse::parse(version, body)?;
+        ClientError::check("log directories", response.error_code, None)?;
+        let mut found = Vec::new();
+        for directory in response.results.iter() {
+            ClientError::check(directory.log_dir, directory.error_code, None)?;
+            let topics = directory.topics.iter().map(|topic| {
+                let sizes = topic
+                    .partitions
+                    .iter()
+                    .map(|it| it.partition_size.max(0) as u64);
+                let sum = sizes.fold((0, 0), |(count, bytes), size| {
+                    (count + 1, size.saturating_add(bytes))
+                });
+                (topic.name.to_string(), sum)
+            });
+            found.push(LogDirectory {
+                path: directory.log_dir.to_string(),
+                total_bytes: u64::try_from(directory.total_bytes).ok(),
+                usable_bytes: u64::try_from(directory.usable_bytes).ok(),
+                topics: topics.collect(),
+            });
         }
         Ok(found)
     }

@@ -1,6 +1,6 @@
 //! Requests with one owned answer each: what to encode, how to read the answer.
 //!
-//! A [`Call`] hides versions and wire types from its caller. Produce and Fetch are not calls: their
+//! A [`Call`] hides versions and wire types from its caller. Producing and consuming are no calls: their
 //! bytes belong to the producer's and the consumer's state machines.
 
 mod attempts;
@@ -16,6 +16,7 @@ mod metadata;
 mod offsets;
 mod producer_id;
 mod reassignments;
+mod record_time;
 mod topics;
 mod versions;
 
@@ -39,7 +40,7 @@ pub use group_offsets::{
     CommittedOffset, GENERATION_NONE, OffsetCommit, OffsetDelete, OffsetFetch, PartitionResults,
 };
 pub use group_standing::{FetchStanding, GroupStanding, Standing};
-pub use log_dirs::{DescribeLogDirs, PartitionOnDisk};
+pub use log_dirs::{DescribeDisks, DescribeLogDirs, LogDirectory, PartitionOnDisk};
 pub use metadata::FetchMetadata;
 pub use offsets::{DeleteRecords, ListOffsets, OffsetAt, OffsetSpec};
 pub use producer_id::{InitProducerId, ProducerIdentity};
@@ -47,6 +48,7 @@ pub use reassignments::{
     ElectPreferredLeaders, ElectUncleanLeaders, ListReassignments, OngoingReassignment,
     ReassignPartitions, Reassignment,
 };
+pub use record_time::{FetchRecordTime, RecordTime};
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
 pub use versions::{ApiVersions, BrokerVersions};
 

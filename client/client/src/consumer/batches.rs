@@ -10,7 +10,7 @@ use highwater_wire::records::RecordIterator;
 use crate::record::FetchedRecord;
 
 /// Bytes and the offset behind the whole batches at the front of `bytes`; what follows is cut off.
-pub(super) fn whole_batches(bytes: &[u8]) -> Result<(usize, Option<i64>), String> {
+pub(crate) fn whole_batches(bytes: &[u8]) -> Result<(usize, Option<i64>), String> {
     let (mut end, mut next_offset) = (0, None);
     while let Some(rest) = bytes.get(end..) {
         let header = match BatchHeader::parse(rest) {
@@ -25,7 +25,7 @@ pub(super) fn whole_batches(bytes: &[u8]) -> Result<(usize, Option<i64>), String
 }
 
 /// The records from `from` on of the batch at the front of `bytes`, and the batch's header.
-pub(super) fn unpack(
+pub(crate) fn unpack(
     bytes: &[u8],
     from: i64,
     unpacked_bytes_max: usize,

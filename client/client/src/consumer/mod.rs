@@ -14,7 +14,7 @@
 //! The driver calls: `assign`; `poll_request` until it is `None`; `handle_offsets`,
 //! `handle_fetch` or `handle_failure` for each; `take_metadata_wanted`; `poll`.
 
-mod batches;
+pub(crate) mod batches;
 mod nearest;
 mod partition;
 #[cfg(test)]
@@ -65,6 +65,8 @@ pub struct ConsumerSettings {
     pub rack: Option<String>,
     /// Where a partition goes on whose next record is not there any more; `None` fails it.
     pub out_of_range: Option<OffsetSpec>,
+    /// Records come with the bytes of their batch.
+    pub keeps_batches: bool,
 }
 
 impl Default for ConsumerSettings {
@@ -77,6 +79,7 @@ impl Default for ConsumerSettings {
             unpacked_bytes_max: 256 * 1024 * 1024,
             rack: None,
             out_of_range: None,
+            keeps_batches: false,
         }
     }
 }
@@ -87,6 +90,8 @@ pub struct Fetched {
     pub topic: Rc<str>,
     pub partition: i32,
     pub records: Vec<FetchedRecord>,
+    /// Their batch as the broker sent it, perhaps with earlier records; empty without `keeps_batches`.
+    pub batch: Vec<u8>,
 }
 
 /// A request that is to be sent to `broker`.
@@ -171,6 +176,13 @@ impl Consumer {
     #[must_use]
     pub fn reached_end(&self) -> bool {
         self.partitions.iter().all(Partition::reached_end)
+    }
+
+    /// Records between where the caller is and the high-water marks as last received.
+    #[must_use]
+    pub fn lag(&self) -> u64 {
+        let lag = |it: &Partition| u64::try_from(it.high_water_mark? - it.position()?).ok();
+        self.partitions.iter().filter_map(lag).sum()
     }
 
     /// The next request to send. `may_use` returns whether a broker can take one now.
@@ -485,14 +497,9 @@ impl Consumer {
         for step in 0..self.partitions.len() {
             let at = (self.turn + step) % self.partitions.len();
             let partition = &mut self.partitions[at];
-            if let Some(records) = partition.next_records(self.settings.unpacked_bytes_max)? {
+            if let Some(fetched) = partition.next_records(&self.settings)? {
                 self.turn = at + 1;
-                let (topic, partition) = (Rc::clone(&partition.topic), partition.index);
-                return Ok(Some(Fetched {
-                    topic,
-                    partition,
-                    records,
-                }));
+                return Ok(Some(fetched));
             }
         }
         Ok(None)

@@ -5,12 +5,11 @@ use std::rc::Rc;
 
 use highwater_base::Now;
 
-use super::Start;
 use super::batches::{unpack, whole_batches};
 use super::nearest::{Nearest, Source};
+use super::{ConsumerSettings, Fetched, Start};
 use crate::calls::OffsetSpec;
 use crate::error::ClientError;
-use crate::record::FetchedRecord;
 
 /// Answers kept per partition: the one the caller works on and the next.
 const CHUNKS_MAX: usize = 2;
@@ -237,11 +236,11 @@ impl Partition {
     /// no more.
     pub fn next_records(
         &mut self,
-        unpacked_bytes_max: usize,
-    ) -> Result<Option<Vec<FetchedRecord>>, ClientError> {
-        match self.unpack_next(unpacked_bytes_max) {
+        settings: &ConsumerSettings,
+    ) -> Result<Option<Fetched>, ClientError> {
+        match self.unpack_next(settings) {
             Ok(None) => {}
-            Ok(Some(records)) => return Ok(Some(records)),
+            Ok(Some(fetched)) => return Ok(Some(fetched)),
             // What follows the damage is not shown: it would hide the hole.
             Err(error) => self.failure = Some(error),
         }
@@ -253,10 +252,7 @@ impl Partition {
         Err(error)
     }
 
-    fn unpack_next(
-        &mut self,
-        unpacked_bytes_max: usize,
-    ) -> Result<Option<Vec<FetchedRecord>>, ClientError> {
+    fn unpack_next(&mut self, settings: &ConsumerSettings) -> Result<Option<Fetched>, ClientError> {
         let Stage::Fetching {
             position,
             fetch_offset,
@@ -270,12 +266,16 @@ impl Partition {
                 self.chunks.pop_front();
                 continue;
             }
-            let unpacked = unpack(rest, *position, unpacked_bytes_max);
+            let unpacked = unpack(rest, *position, settings.unpacked_bytes_max);
             let (header, records) = unpacked.map_err(|reason| ClientError::CorruptBatch {
                 subject: format!("{}-{}", self.topic, self.index),
                 offset: *position,
                 reason,
             })?;
+            let kept = rest
+                .get(..header.total_bytes())
+                .filter(|_| settings.keeps_batches);
+            let batch = kept.unwrap_or_default().to_vec();
             chunk.read += header.total_bytes();
             *position = header.next_offset().0.max(*position);
             *fetch_offset = (*fetch_offset).max(*position);
@@ -283,7 +283,12 @@ impl Partition {
                 self.chunks.pop_front();
             }
             if !records.is_empty() {
-                return Ok(Some(records));
+                return Ok(Some(Fetched {
+                    topic: Rc::clone(&self.topic),
+                    partition: self.index,
+                    records,
+                    batch,
+                }));
             }
         }
         Ok(None)

@@ -75,7 +75,10 @@ pub(super) enum Source {
 }
 
 /// The addresses of a comma-separated list, each `HOST:PORT`.
-fn addresses_of(list: &str) -> Result<Vec<String>, ClientError> {
+///
+/// # Errors
+/// There is none, or one has no port.
+pub fn addresses_of(list: &str) -> Result<Vec<String>, ClientError> {
     let addresses = list.split(',').map(str::trim);
     let addresses: Vec<String> = addresses
         .filter(|address| !address.is_empty())

@@ -111,6 +111,12 @@ impl<R: Runtime> ConsumerHandle<R> {
         self.shared.core.borrow().reached_end()
     }
 
+    /// Records between where the caller is and the high-water marks as last received.
+    #[must_use]
+    pub fn lag(&self) -> u64 {
+        self.shared.core.borrow().lag()
+    }
+
     pub(super) fn arrived(&self) -> &Signal {
         &self.shared.arrived
     }

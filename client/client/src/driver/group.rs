@@ -260,6 +260,12 @@ impl<R: Runtime> GroupConsumer<R> {
         self.shared.membership.borrow().is_stable() && self.fetcher.reached_end()
     }
 
+    /// Records of its partitions that the caller has not seen, as far as they are known.
+    #[must_use]
+    pub fn lag(&self) -> u64 {
+        self.fetcher.lag()
+    }
+
     /// What is in the way at the moment; it passes, or becomes an error of `poll`.
     #[must_use]
     pub fn trouble(&self) -> Option<ClientError> {

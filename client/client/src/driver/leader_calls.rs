@@ -7,7 +7,7 @@ use highwater_base::ErrorCode;
 
 use super::client::{Client, RETRY_BACKOFF};
 use super::runtime::Runtime;
-use crate::calls::{Call, ListOffsets, OffsetSpec, Target};
+use crate::calls::{Call, FetchRecordTime, ListOffsets, OffsetSpec, RecordTime, Target};
 use crate::error::ClientError;
 
 impl<R: Runtime> Client<R> {
@@ -59,6 +59,31 @@ impl<R: Runtime> Client<R> {
                     let topics = vec![topic.to_string()];
                     self.outlive(error, topics, deadline_ns).await?;
                 }
+            }
+        }
+    }
+
+    /// The timestamp of the first record at or behind an offset, in milliseconds since 1970; `None` where
+    /// there is none, or it is lost or has no timestamp.
+    ///
+    /// # Errors
+    /// The partition does not exist, or its leader cannot be reached.
+    pub async fn record_timestamp(
+        &self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+    ) -> Result<Option<i64>, ClientError> {
+        let mut call = FetchRecordTime {
+            topic: topic.to_string(),
+            partition,
+            offset,
+        };
+        loop {
+            match self.call_leader(topic, partition, &call).await? {
+                RecordTime::At(timestamp) => return Ok(Some(timestamp)),
+                RecordTime::Behind(next) => call.offset = next,
+                RecordTime::Unknown => return Ok(None),
             }
         }
     }

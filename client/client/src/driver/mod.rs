@@ -27,7 +27,7 @@ mod signal;
 #[cfg(test)]
 mod tests;
 
-pub use client::ClientSettings;
+pub use client::{ClientSettings, addresses_of};
 pub use clock::Clock;
 #[cfg(feature = "tokio")]
 pub(crate) use delivery::outcome_of;

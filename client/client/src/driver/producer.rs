@@ -1,6 +1,7 @@
 //! The producer on its sockets.
 
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -89,9 +90,42 @@ impl<R: Runtime> ProducerHandle<R> {
     /// # Errors
     /// The topic or partition does not exist, or the record is too large.
     pub async fn send(&self, topic: &str, record: &RecordToSend<'_>) -> Result<u64, ClientError> {
+        self.when_ready(topic, || self.try_send(topic, record))
+            .await
+    }
+
+    /// The same for a whole batch; returns the tokens of its records.
+    ///
+    /// # Errors
+    /// See [`Producer::send_batch`].
+    pub async fn send_batch(
+        &self,
+        topic: &str,
+        partition: i32,
+        batch: &[u8],
+    ) -> Result<Range<u64>, ClientError> {
+        let shared = &self.shared;
+        let attempt = || {
+            let (now, first) = (shared.client.now(), shared.token_next.get());
+            let metadata = shared.client.inner.metadata.borrow();
+            let mut core = shared.core.borrow_mut();
+            let tokens = core.send_batch(now, &metadata, (topic, partition), batch, first)?;
+            shared.token_next.set(tokens.end);
+            shared.work.notify();
+            Ok(tokens)
+        };
+        self.when_ready(topic, attempt).await
+    }
+
+    /// Repeats an attempt to queue something until the topic is known and the buffer has room.
+    async fn when_ready<T>(
+        &self,
+        topic: &str,
+        attempt: impl Fn() -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         loop {
             let seen = self.shared.delivered.seen();
-            match self.try_send(topic, record) {
+            match attempt() {
                 Err(ClientError::UnknownTopic { .. }) => {
                     self.shared.client.topic_partitions(topic).await?;
                 }
@@ -149,6 +183,11 @@ impl<R: Runtime> ProducerHandle<R> {
 
     /// Waits until everything sent so far is delivered or failed.
     pub async fn flush(&self) {
+        self.shared
+            .core
+            .borrow_mut()
+            .flush(self.shared.client.now());
+        self.shared.work.notify();
         loop {
             let seen = self.shared.delivered.seen();
             if self.outstanding_records() == 0 {

@@ -1,8 +1,10 @@
 //! A batch on its way: open while it takes records, closed from then on.
 
-use highwater_base::Timestamp;
+use std::fmt::Display;
+
 use highwater_base::crc::crc32c;
-use highwater_base::record_batch::{CRC_COVERED_FROM, HEADER_BYTES};
+use highwater_base::record_batch::{ATTRIBUTE_CODEC_MASK, CRC_COVERED_FROM, HEADER_BYTES};
+use highwater_base::{BatchHeader, Timestamp};
 use highwater_wire::compression::Codec;
 use highwater_wire::records::RecordBatchBuilder;
 
@@ -15,6 +17,8 @@ const PRODUCER_ID_AT: usize = 43;
 const PRODUCER_EPOCH_AT: usize = 51;
 const BASE_SEQUENCE_AT: usize = 53;
 const CRC_AT: usize = CRC_COVERED_FROM - 4;
+/// Records of a batch that is taken whole: each costs a token, whatever the batch's size is.
+const COPIED_RECORDS_MAX: i32 = 1 << 22;
 
 /// A batch that still takes records.
 #[derive(Debug, Default)]
@@ -91,6 +95,43 @@ impl OpenBatch {
 }
 
 impl Batch {
+    /// A batch that was read elsewhere, without what belongs to its former log and producer.
+    pub fn copy_of(
+        bytes: &[u8],
+        id: u64,
+        first_token: u64,
+        now_ns: u64,
+    ) -> Result<Batch, ClientError> {
+        let wrong =
+            |why: &dyn Display| ClientError::Usage(format!("this is no record batch: {why}"));
+        let header = BatchHeader::parse(bytes).map_err(|error| wrong(&error))?;
+        header.verify_crc(bytes).map_err(|error| wrong(&error))?;
+        let count = header.record_count;
+        if header.total_bytes() != bytes.len() || !(1..=COPIED_RECORDS_MAX).contains(&count) {
+            return Err(wrong(&format!(
+                "it claims {count} records in {} of {} bytes; allowed are 1 to {COPIED_RECORDS_MAX} in all",
+                header.total_bytes(),
+                bytes.len()
+            )));
+        }
+        let mut copy = bytes.to_vec();
+        copy[..8].fill(0);
+        copy[PRODUCER_ID_AT..BASE_SEQUENCE_AT + 4].fill(0xff);
+        let attributes = header.attributes & ATTRIBUTE_CODEC_MASK;
+        copy[CRC_COVERED_FROM..CRC_COVERED_FROM + 2].copy_from_slice(&attributes.to_be_bytes());
+        renew_crc(&mut copy);
+        Ok(Batch {
+            id,
+            budget_bytes: copy.len(),
+            bytes: copy,
+            tokens: (first_token..first_token + count as u64).collect(),
+            created_ns: now_ns,
+            sequence: None,
+            ordinal: 0,
+            in_flight: false,
+        })
+    }
+
     /// Writes identity and sequence into the header and renews the CRC.
     pub fn stamp(&mut self, identity: ProducerIdentity, sequence: i32) {
         assert!(self.bytes.len() >= HEADER_BYTES, "a batch has a header");
@@ -100,10 +141,14 @@ impl Batch {
         bytes[PRODUCER_EPOCH_AT..PRODUCER_EPOCH_AT + 2]
             .copy_from_slice(&identity.epoch.to_be_bytes());
         bytes[BASE_SEQUENCE_AT..BASE_SEQUENCE_AT + 4].copy_from_slice(&sequence.to_be_bytes());
-        let crc = crc32c(&bytes[CRC_COVERED_FROM..]);
-        bytes[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
+        renew_crc(bytes);
         self.sequence = Some(sequence);
     }
+}
+
+fn renew_crc(bytes: &mut [u8]) {
+    let crc = crc32c(&bytes[CRC_COVERED_FROM..]);
+    bytes[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
 }
 
 /// The sequence `count` records after `sequence`; Kafka wraps from 2^31-1 to 0.
@@ -114,7 +159,6 @@ pub(super) fn sequence_after(sequence: i32, count: usize) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_base::BatchHeader;
 
     #[test]
     fn a_stamped_batch_is_valid_and_carries_its_identity() {

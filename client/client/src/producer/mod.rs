@@ -2,7 +2,8 @@
 //!
 //! Batching without a timer: records gather in their partition's open batch until a slot is free
 //! (at most `in_flight_per_partition_max` batches are in flight); whatever has gathered then leaves
-//! as one batch. So a lone record leaves at once and a flood leaves in full batches.
+//! as one batch. So a lone record leaves at once and a flood leaves in full batches. Only with `linger_ms`
+//! does a batch wait for more.
 //!
 //! With acks=all the producer is idempotent (KIP-98): batches carry a producer id and sequences, a
 //! retry repeats both, and the broker drops what it already has. When a batch fails for good the
@@ -17,6 +18,7 @@
 //! `take_metadata_wanted`; `poll_delivery`; `handle_timeouts` at `next_deadline_ns`.
 
 mod batch;
+mod intake;
 mod queue;
 mod response;
 mod settings;
@@ -39,7 +41,6 @@ use crate::calls::ProducerIdentity;
 use crate::error::{ClientError, ErrorKind};
 use crate::metadata::MetadataCache;
 use crate::partitioner::StickyPartition;
-use crate::record::RecordToSend;
 
 /// Highest version of Produce that names topics instead of giving their ids.
 pub const PRODUCE_VERSION_MAX: i16 = 12;
@@ -84,6 +85,8 @@ pub struct Producer {
     request_next: u64,
     batch_next: u64,
     timeouts_due_ns: u64,
+    /// Batches that were begun until then do not linger.
+    flushed_ns: Option<u64>,
     queued_bytes: usize,
     queued_records: usize,
     deliveries: VecDeque<Delivery>,
@@ -112,6 +115,7 @@ impl Producer {
             request_next: 0,
             batch_next: 0,
             timeouts_due_ns: 0,
+            flushed_ns: None,
             queued_bytes: 0,
             queued_records: 0,
             deliveries: VecDeque::new(),
@@ -136,89 +140,6 @@ impl Producer {
     #[must_use]
     pub fn settings(&self) -> &ProducerSettings {
         &self.settings
-    }
-
-    /// Queues a record; `token` comes back in its delivery. Returns the partition it goes to.
-    ///
-    /// # Errors
-    /// The topic or partition is unknown to `metadata`, the record is too large, or the buffer is
-    /// full: then nothing was queued.
-    pub fn send(
-        &mut self,
-        now: Now,
-        metadata: &MetadataCache,
-        topic: &str,
-        record: &RecordToSend<'_>,
-        token: u64,
-    ) -> Result<i32, ClientError> {
-        let partitions = metadata.partition_count(topic)?;
-        let bytes = record.bytes_max();
-        let max = self.settings.batch_bytes_max;
-        if !OpenBatch::default().has_room(bytes, max) {
-            return Err(ClientError::RecordTooLarge { bytes, max });
-        }
-        if self.queued_bytes + bytes > self.settings.buffer_bytes_max {
-            return Err(ClientError::BufferFull {
-                max: self.settings.buffer_bytes_max,
-            });
-        }
-        let at = self.topic_at(topic);
-        let partition = match record.partition {
-            Some(partition) if !(0..partitions).contains(&partition) => {
-                let topic = topic.to_string();
-                return Err(ClientError::UnknownPartition {
-                    topic,
-                    partition,
-                    last: partitions - 1,
-                });
-            }
-            Some(partition) => partition,
-            None => {
-                let by_key = self.settings.partitioner;
-                by_key
-                    .partition_of(record.key, partitions)
-                    .unwrap_or_else(|| self.topics[at].sticky.current(partitions))
-            }
-        };
-        let key = (at, partition as usize);
-        let queues = &mut self.topics[at].queues;
-        if queues.len() <= key.1 {
-            queues.resize_with(key.1 + 1, Queue::default);
-        }
-        if queues[key.1]
-            .open
-            .as_ref()
-            .is_some_and(|open| !open.has_room(bytes, max))
-        {
-            self.close(key);
-        }
-        let open = self.topics[at].queues[key.1].open.get_or_insert_default();
-        let before = if open.is_empty() { 0 } else { open.bytes() };
-        open.append(
-            now.monotonic_ns,
-            record.timestamp.unwrap_or(now.wall_ms),
-            record,
-            token,
-        );
-        self.queued_bytes += open.bytes() - before;
-        self.queued_records += 1;
-        self.ready.insert(key);
-        Ok(partition)
-    }
-
-    fn topic_at(&mut self, name: &str) -> usize {
-        if let Some(at) = self.by_name.get(name) {
-            return *at;
-        }
-        let name: Rc<str> = Rc::from(name);
-        let sticky = StickyPartition::starting_at(self.settings.sticky_start);
-        self.topics.push(Topic {
-            name: Rc::clone(&name),
-            sticky,
-            queues: Vec::new(),
-        });
-        self.by_name.insert(name, self.topics.len() - 1);
-        self.topics.len() - 1
     }
 
     fn queue(&mut self, key: Key) -> &mut Queue {
@@ -276,6 +197,12 @@ impl Producer {
         let mut candidates = std::mem::take(&mut self.candidates);
         candidates.extend(self.ready.iter().copied());
         for key in candidates.drain(..) {
+            if self
+                .lingers_until_ns(key)
+                .is_some_and(|at| !now.reached(at))
+            {
+                continue;
+            }
             let queue = self.queue(key);
             let allowed = queue.in_flight_allowed(identity, in_flight_max);
             if !queue.sendable(now.monotonic_ns, allowed, may_assign) {
@@ -316,6 +243,20 @@ impl Producer {
             broker,
             answered: self.settings.acks != Acks::None,
         })
+    }
+
+    /// What was sent so far leaves without lingering.
+    pub fn flush(&mut self, now: Now) {
+        self.flushed_ns = Some(now.monotonic_ns);
+    }
+
+    /// Until when a partition waits for more records, where its open batch is all it has to send.
+    fn lingers_until_ns(&self, key: Key) -> Option<u64> {
+        let linger_ms = Some(self.settings.linger_ms).filter(|ms| *ms > 0)?;
+        let queue = &self.topics[key.0].queues[key.1];
+        let created_ns = queue.open.as_ref()?.created_ns();
+        let lingers = queue.waiting().is_none() && self.flushed_ns < Some(created_ns);
+        lingers.then(|| created_ns.saturating_add(linger_ms.saturating_mul(1_000_000)))
     }
 
     /// The leader to send to; none while it is unknown or another one still owes answers.
@@ -522,7 +463,7 @@ impl Producer {
         self.deliver(key, batch.tokens, batch.budget_bytes, Err(error));
     }
 
-    /// The next moment at which waiting ends: a backoff or a delivery timeout.
+    /// The next moment at which waiting ends: a backoff, a linger or a delivery timeout.
     #[must_use]
     pub fn next_deadline_ns(&self, now: Now) -> Option<u64> {
         let timeout_ns = self.settings.delivery_timeout_ms.saturating_mul(1_000_000);
@@ -541,7 +482,12 @@ impl Producer {
         let identity = (self.identity == Identity::Wanted
             && !now.reached(self.identity_retry_at_ns))
         .then_some(self.identity_retry_at_ns);
-        deadlines.chain(identity).min()
+        let lingering = self
+            .ready
+            .iter()
+            .filter_map(|key| self.lingers_until_ns(*key));
+        let lingering = lingering.filter(|at| !now.reached(*at));
+        deadlines.chain(identity).chain(lingering).min()
     }
 
     /// Topics whose metadata turned out to be old.

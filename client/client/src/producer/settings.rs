@@ -16,6 +16,10 @@ pub struct ProducerSettings {
     pub codec: Codec,
     /// Largest batch before compression; the topic's `max.message.bytes` bounds it on the broker.
     pub batch_bytes_max: usize,
+    /// A record that fits no batch is sent alone up to this size; `None` refuses it.
+    pub record_bytes_max: Option<usize>,
+    /// How long a batch that is not full waits for more records although it could leave.
+    pub linger_ms: u64,
     /// Largest sum of batches in one request.
     pub request_bytes_max: usize,
     /// Records that may wait, in bytes; beyond it `send` refuses.
@@ -41,6 +45,8 @@ impl Default for ProducerSettings {
             codec: Codec::None,
             // Just below the default of max.message.bytes.
             batch_bytes_max: 1_000_000,
+            record_bytes_max: None,
+            linger_ms: 0,
             request_bytes_max: 8 * 1024 * 1024,
             buffer_bytes_max: 64 * 1024 * 1024,
             in_flight_per_partition_max: 5,

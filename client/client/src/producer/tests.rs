@@ -8,6 +8,7 @@ use highwater_wire::produce::{
 
 use super::*;
 use crate::metadata::tests::answer;
+use crate::record::RecordToSend;
 
 const VERSION: i16 = 9;
 
@@ -461,4 +462,47 @@ fn without_acks_sending_is_all() {
     assert_eq!((sent[0].producer_id, plan.answered), (-1, false));
     story.producer.handle_sent(plan.request);
     assert_eq!(story.delivered(), [(vec![1], Ok(None))]);
+}
+
+#[test]
+fn a_batch_lingers_until_its_time_is_over_or_it_is_flushed() {
+    let settings = ProducerSettings {
+        acks: Acks::Leader,
+        linger_ms: 5,
+        ..ProducerSettings::default()
+    };
+    let mut story = Story::new(settings, &[(1, 0)]);
+    story.value();
+    story.later(4);
+    story.value();
+    assert!(story.poll().is_none());
+    assert_eq!(story.producer.next_deadline_ns(story.now), Some(5_000_001));
+    story.later(1);
+    assert_eq!(story.poll().expect("its time is over").1[0].records, 2);
+    story.value();
+    assert!(story.poll().is_none());
+    story.producer.flush(story.now);
+    assert_eq!(story.poll().expect("flushed").1[0].records, 1);
+}
+
+#[test]
+fn a_whole_batch_takes_its_place_in_the_order_and_the_next_sequence() {
+    let mut builder = highwater_wire::records::RecordBatchBuilder::new();
+    builder.set_producer(99, 3, 500);
+    (0..3).for_each(|_| builder.append(1, None, Some(b"v"), &[]));
+    let mut bytes = builder.finish();
+    let mut story = Story::acknowledged();
+    story.value();
+    let mut send = |bytes: &[u8]| {
+        let (producer, metadata) = (&mut story.producer, &story.metadata);
+        producer.send_batch(story.now, metadata, ("t", 0), bytes, 10)
+    };
+    assert_eq!(send(&bytes), Ok(10..13));
+    *bytes.last_mut().expect("not empty") ^= 1;
+    assert!(matches!(send(&bytes), Err(ClientError::Usage(_))));
+    let sent = std::iter::from_fn(|| story.poll()).flat_map(|(_, sent)| sent);
+    let sent: Vec<_> = sent
+        .map(|it| (it.producer_id, it.sequence, it.records))
+        .collect();
+    assert_eq!(sent, [(7, 1, 1), (7, 2, 3)]);
 }

@@ -1,10 +1,10 @@
-//! Standard input as pieces, without holding up what else the command does.
+//! Standard input or a file as pieces, without holding up what else the command does.
 //!
 //! A thread of its own reads, because a terminal or a pipe may bring nothing for hours and the
 //! kernel offers no other way for all of them. The thread is not joined: a command that ends does
 //! not wait for another line.
 
-use std::io::{self, Read, stdin};
+use std::io::{self, Read};
 
 use tokio::sync::mpsc;
 
@@ -19,17 +19,13 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// Begins to read standard input.
+    /// Begins to read.
     ///
     /// # Errors
     /// The system has no thread to give.
-    pub fn start() -> io::Result<Input> {
-        Input::read_from(stdin())
-    }
-
-    fn read_from(source: impl Read + Send + 'static) -> io::Result<Input> {
+    pub fn read_from(source: impl Read + Send + 'static) -> io::Result<Input> {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
-        let named = std::thread::Builder::new().name("standard-input".to_string());
+        let named = std::thread::Builder::new().name("input".to_string());
         named.spawn(move || read_all(source, &sender))?;
         Ok(Input { pieces })
     }

@@ -1,0 +1,59 @@
+//! What cannot be undone is shown by a dry run, asked about on a terminal, and confirmed by scripts.
+
+use std::io::{self, IsTerminal, Write};
+
+use clap::Args;
+
+use crate::CommandError;
+
+/// Names that a question lists; it counts the others.
+const NAMED_MAX: usize = 10;
+
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Confirmation {
+    /// Do not ask; scripts have to give it.
+    #[arg(short, long, alias = "no-confirm")]
+    yes: bool,
+    /// Only show what would be done.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Confirmation {
+    /// Whether to go ahead with `action`, a phrase like "delete topic x". False only for a dry run.
+    ///
+    /// # Errors
+    /// There is nobody to ask, or the answer is no.
+    pub(crate) fn allows(self, action: &str) -> Result<bool, CommandError> {
+        if self.dry_run || self.yes {
+            return Ok(!self.dry_run);
+        }
+        if !io::stdin().is_terminal() {
+            return Err(CommandError::Usage(format!(
+                "this would {action}; confirm with --yes, or see it with --dry-run"
+            )));
+        }
+        write!(io::stderr(), "Really {action}? [y/N] ")?;
+        let mut answer = String::new();
+        // An answer that cannot be read is no yes.
+        let _ = io::stdin().read_line(&mut answer);
+        match answer.trim().to_lowercase().as_str() {
+            "y" | "yes" => Ok(true),
+            _ => Err(CommandError::Failed("nothing was changed".to_string())),
+        }
+    }
+}
+
+/// The first of some names, and how many more there are.
+pub(crate) fn some_of(names: &[String]) -> String {
+    let shown = names[..names.len().min(NAMED_MAX)].join(", ");
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+/// How a sentence about a deletion begins.
+pub(crate) fn deleted(is_done: bool) -> &'static str {
+    if is_done { "Deleted" } else { "Would delete" }
+}

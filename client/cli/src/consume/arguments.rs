@@ -1,0 +1,186 @@
+//! The arguments of `highwater consume`.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use regex::bytes::Regex;
+
+use super::format::Format;
+use super::position::{Position, Span};
+use crate::arguments::duration;
+use crate::escapes::Delimiter;
+use crate::moment::Moment;
+use crate::names::Syntax;
+use crate::settings::SettingArguments;
+
+#[derive(Debug, Args)]
+#[command(after_help = r"Examples:
+  highwater consume orders                                 what comes in from now on
+  highwater consume orders --from-beginning --exit-at-end  everything that is there
+  highwater consume orders --tail 5 --follow               the last five of each partition, and on
+  highwater consume orders -o @15m:@5m                     ten minutes that ended five minutes ago
+  highwater consume 'orders.*' -f '%t %p %o %k: %s\n'      several topics, in a format
+  highwater consume orders --partition 0 --offset 42 --max-records 1 --pretty
+  highwater consume orders -o :end --raw | highwater produce copy --raw
+  highwater consume orders --group billing                 shares the topic with other members
+
+With --group every member gets some of the partitions. What was printed is committed, and the next
+start goes on there; --from-beginning counts where nothing is committed yet.
+
+Exit code 3: it came to its end or its timeout without a record to print.")]
+pub struct ConsumeArguments {
+    /// Names or patterns of topics. Outside a group, topics and partitions that come later are read too.
+    #[arg(required_unless_present = "properties", value_name = "TOPIC")]
+    pub(super) topics: Vec<String>,
+    #[command(flatten)]
+    pub(super) syntax: Syntax,
+    /// Read these partitions only, like 0,2.
+    #[arg(short, long = "partition", alias = "partitions", value_name = "P", value_delimiter = ',',
+        value_parser = clap::value_parser!(i32).range(0..))]
+    pub(super) partitions: Vec<i32>,
+    /// Where this consumer stands, as the nodes' `rack` has it: where the cluster allows it, it reads a
+    /// replica there instead of the leader.
+    #[arg(long, value_name = "RACK")]
+    pub(super) rack: Option<String>,
+    #[command(flatten)]
+    pub(super) settings: SettingArguments,
+    #[command(flatten)]
+    pub(super) range: RangeArguments,
+    #[command(flatten)]
+    pub(super) output: OutputArguments,
+    #[command(flatten)]
+    pub(super) membership: MembershipArguments,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Start and end")]
+pub(super) struct RangeArguments {
+    /// Where to start in each partition: beginning, end, an offset, -N (the last N), +N (behind the first
+    /// N), or @WHEN. FROM:TO also ends there, without TO; either may be left out. kcat's s@MS and e@MS
+    /// count too.
+    #[arg(
+        short,
+        long,
+        group = "start",
+        value_name = "POSITION",
+        allow_hyphen_values = true
+    )]
+    pub offset: Vec<Span>,
+    /// Start at the oldest record instead of the end.
+    #[arg(long, group = "start")]
+    pub from_beginning: bool,
+    /// Start at the first record of this time or later: milliseconds since 1970, a date and time in UTC
+    /// like 2026-01-01T12:30:00Z, or how long ago like 15m (s, m, h, d).
+    #[arg(
+        long,
+        visible_alias = "timestamp",
+        group = "start",
+        value_name = "WHEN"
+    )]
+    pub from_timestamp: Option<Moment>,
+    /// The last N records of each partition; then it ends, unless --follow is given.
+    #[arg(long, group = "start", value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
+    pub tail: Option<i64>,
+    /// End in front of this position. Without a start it reads from the beginning.
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
+    pub until: Option<Position>,
+    /// Wait for new records at the end: what it does anyway, except with --tail.
+    #[arg(long, conflicts_with_all = ["exit_at_end", "until"])]
+    pub follow: bool,
+    /// End when every partition was read up to its high-water mark.
+    #[arg(short, long)]
+    pub exit_at_end: bool,
+    /// End after this many records are printed.
+    #[arg(short = 'n', short_alias = 'c', long, aliases = ["max-messages", "num", "count"],
+        value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub max_records: Option<u64>,
+    /// End when no record has come for this long, like 5s.
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub timeout: Option<Duration>,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Output")]
+pub(super) struct OutputArguments {
+    /// value, key-value, json, pretty, or a text with escapes like \n and \x00 and these fields: %t topic,
+    /// %p partition, %o offset, %k key, %s or %v value, %K %S %V their lengths, %R that of the value in
+    /// four bytes, %h headers, %H their number, %T or %d timestamp, %i count, %% itself. %k{hex},
+    /// %v{base64} and %T{iso} change how. On a terminal, bytes that are no printable text are shown as
+    /// \xNN.
+    #[arg(short, long, group = "shape", value_name = "FORMAT")]
+    pub format: Option<Format>,
+    /// A JSON object in each line; bytes that are no text are in base64.
+    #[arg(short = 'J', long, group = "shape")]
+    pub json: bool,
+    /// The same, indented.
+    #[arg(long, group = "shape")]
+    pub pretty: bool,
+    /// The batches as they are stored, for `highwater produce --raw`.
+    #[arg(long, group = "shape")]
+    pub raw: bool,
+    /// Print the key and this in front of the value.
+    #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "shape")]
+    pub key_separator: Option<Delimiter>,
+    /// Print this behind each record instead of a line end.
+    #[arg(short = 'D', long, value_name = "TEXT", conflicts_with = "shape")]
+    pub delimiter: Option<Delimiter>,
+    /// Print a NUL behind each record, as for `xargs -0`.
+    #[arg(short = '0', long, conflicts_with_all = ["shape", "delimiter"])]
+    pub null: bool,
+    /// Print NULL for a key or value that is null, instead of nothing.
+    #[arg(short = 'Z', long)]
+    pub show_null: bool,
+    /// Print only records whose key has a match of this regular expression. The filter runs here: the
+    /// broker sends all records, and a group commits those that are left out too.
+    #[arg(long, value_name = "REGEX")]
+    pub key_filter: Option<Regex>,
+    /// The same for the value, and here as well.
+    #[arg(long, value_name = "REGEX")]
+    pub value_filter: Option<Regex>,
+    /// Show count, rate and lag on the terminal also when records go into a pipe, and not only into a file.
+    #[arg(long)]
+    pub progress: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Group")]
+pub(super) struct MembershipArguments {
+    /// Read as a member of this group: its members share the partitions and commit what they read.
+    #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
+    pub group: Option<String>,
+    /// A name that stays the same over restarts: the member gets its partitions back without a
+    /// rebalance if it returns within its session timeout.
+    #[arg(long, value_name = "ID", requires = "group")]
+    pub instance_id: Option<String>,
+    /// How partitions are shared; all members need one in common. Repeat it for several, best
+    /// first. Without it: range and cooperative-sticky, as Java's consumers have it.
+    #[arg(long, value_enum, requires = "group", value_name = "NAME")]
+    pub assignor: Vec<AssignorName>,
+}
+
+/// The assignors by the names they have in every Kafka client.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum AssignorName {
+    Range,
+    #[value(name = "roundrobin")]
+    RoundRobin,
+    CooperativeSticky,
+}
+
+impl RangeArguments {
+    /// What all of them say together.
+    pub fn span(&self) -> Span {
+        let from = self.offset.iter().rev().find_map(|span| span.from);
+        let from = from
+            .or(self.from_beginning.then_some(Position::AfterFirst(0)))
+            .or(self.from_timestamp.map(Position::Time))
+            .or(self.tail.map(Position::Last));
+        let to = self.offset.iter().rev().find_map(|span| span.to);
+        let tail_ends = self.tail.is_some() && !self.follow;
+        let to = self.until.or(to).or(tail_ends.then_some(Position::Last(0)));
+        Span {
+            from: from.or(to.map(|_| Position::AfterFirst(0))),
+            to,
+        }
+    }
+}

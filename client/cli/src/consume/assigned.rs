@@ -1,0 +1,219 @@
+//! Reading without a group: every partition from its start to its end, if it has one.
+//!
+//! A partition ends in front of an offset, or of its first record of a time. A time that has passed also
+//! ends it at the high-water mark: no record has to come for that. Where nothing ends, topics that come
+//! to match and partitions that are added are read from their beginning.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_client::ClientError;
+use highwater_client::calls::OffsetSpec;
+use highwater_client::consumer::{ConsumerSettings, Fetched, Start};
+use highwater_client::driver::on_tokio::{Client, ConsumerHandle};
+use highwater_client::group::TopicPartition;
+
+use super::arguments::ConsumeArguments;
+use super::position::Position;
+use super::{Polled, Reader};
+use crate::CommandError;
+use crate::interrupt::LOOK_EVERY;
+use crate::names::Names;
+use crate::offsets::{all_offsets, chosen_partitions};
+
+/// How often new topics and partitions are looked for.
+const DISCOVER_EVERY_MS: u64 = 2_000;
+const DISCOVER_WITHIN: Duration = Duration::from_secs(1);
+
+pub(super) struct Assigned<'a> {
+    client: &'a Client,
+    consumer: ConsumerHandle,
+    arguments: &'a ConsumeArguments,
+    names: Names,
+    /// The partitions that are read, each with its end offset where that is known.
+    reading: BTreeMap<TopicPartition, Option<i64>>,
+    end_ms: Option<i64>,
+    is_end_time_over: bool,
+    is_bounded: bool,
+    discover_at_ns: u64,
+}
+
+/// The offset of a position in each partition of a topic; `None` for a time, which is no matter of offsets.
+async fn offsets_of(
+    client: &Client,
+    topic: &str,
+    partitions: &[i32],
+    position: Position,
+) -> Result<Option<Vec<i64>>, ClientError> {
+    let (count, from_end) = match position {
+        Position::Time(_) => return Ok(None),
+        Position::Offset(offset) => return Ok(Some(vec![offset; partitions.len()])),
+        Position::AfterFirst(count) => (count, false),
+        Position::Last(count) => (count, true),
+    };
+    let starts = all_offsets(client, topic, partitions, OffsetSpec::Beginning).await?;
+    let ends = all_offsets(client, topic, partitions, OffsetSpec::End).await?;
+    let offsets = starts
+        .into_iter()
+        .zip(ends)
+        .map(|(start, end)| match from_end {
+            true => end.saturating_sub(count).max(start),
+            false => start.saturating_add(count).min(end),
+        });
+    Ok(Some(offsets.collect()))
+}
+
+impl<'a> Assigned<'a> {
+    pub async fn start(
+        client: &'a Client,
+        arguments: &'a ConsumeArguments,
+        settings: ConsumerSettings,
+        (from, to): (Position, Option<Position>),
+    ) -> Result<Assigned<'a>, CommandError> {
+        let mut assigned = Assigned {
+            client,
+            consumer: ConsumerHandle::idle(client, settings),
+            arguments,
+            names: Names::parse(&arguments.topics, arguments.syntax)?,
+            reading: BTreeMap::new(),
+            end_ms: match to {
+                Some(Position::Time(moment)) => Some(moment.wall_ms(client.now().wall_ms)),
+                _ => None,
+            },
+            is_end_time_over: false,
+            is_bounded: to.is_some(),
+            discover_at_ns: client.now().plus_ms(DISCOVER_EVERY_MS),
+        };
+        for topic in assigned.names.topics(client).await? {
+            assigned.assign(&topic, from, to).await?;
+        }
+        Ok(assigned)
+    }
+
+    /// Begins to read those partitions of a topic that are wanted and not read yet.
+    async fn assign(
+        &mut self,
+        topic: &str,
+        from: Position,
+        to: Option<Position>,
+    ) -> Result<(), ClientError> {
+        let client = self.client;
+        let mut partitions = chosen_partitions(client, topic, &self.arguments.partitions).await?;
+        partitions.retain(|it| !self.reading.contains_key(&TopicPartition::new(topic, *it)));
+        let starts: Vec<Start> = match from {
+            Position::AfterFirst(0) => vec![Start::At(OffsetSpec::Beginning); partitions.len()],
+            Position::Last(0) => vec![Start::At(OffsetSpec::End); partitions.len()],
+            Position::Time(moment) => {
+                let spec = OffsetSpec::Timestamp(moment.wall_ms(client.now().wall_ms));
+                vec![Start::At(spec); partitions.len()]
+            }
+            Position::Offset(_) | Position::AfterFirst(_) | Position::Last(_) => {
+                let offsets = offsets_of(client, topic, &partitions, from).await?;
+                offsets.into_iter().flatten().map(Start::Offset).collect()
+            }
+        };
+        let ends = match to {
+            Some(to) => offsets_of(client, topic, &partitions, to).await?,
+            None => None,
+        };
+        for (at, (partition, start)) in partitions.into_iter().zip(starts).enumerate() {
+            self.consumer.assign(topic, partition, start);
+            let end = ends.as_ref().map(|ends| ends[at]);
+            self.reading
+                .insert(TopicPartition::new(topic, partition), end);
+        }
+        Ok(())
+    }
+
+    async fn discover(&mut self) -> Result<(), CommandError> {
+        for topic in self.names.topics(self.client).await? {
+            self.assign(&topic, Position::AfterFirst(0), None).await?;
+        }
+        Ok(())
+    }
+
+    /// Once the time of the end has passed, what the partitions have is all that can count.
+    async fn end_at_high_water_marks(&mut self) -> Result<(), ClientError> {
+        let mut open: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        for at in self.reading.keys() {
+            open.entry(at.topic.clone()).or_default().push(at.partition);
+        }
+        for (topic, partitions) in open {
+            let ends = all_offsets(self.client, &topic, &partitions, OffsetSpec::End).await?;
+            for (partition, end) in partitions.into_iter().zip(ends) {
+                self.reading
+                    .insert(TopicPartition::new(&topic, partition), Some(end));
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the records behind the end, and their partition when it has come to that.
+    fn cut(&mut self, fetched: &mut Fetched) {
+        let at = TopicPartition::new(&fetched.topic, fetched.partition);
+        let end = self.reading.get(&at).copied().flatten().unwrap_or(i64::MAX);
+        let is_late = |timestamp| self.end_ms.is_some_and(|end_ms| timestamp >= end_ms);
+        let records = &mut fetched.records;
+        let behind = records
+            .iter()
+            .position(|it| it.offset >= end || is_late(it.timestamp));
+        if behind.is_some() || records.last().is_some_and(|last| last.offset + 1 >= end) {
+            self.consumer.unassign(&at.topic, at.partition);
+            self.reading.remove(&at);
+        }
+        records.truncate(behind.unwrap_or(usize::MAX));
+    }
+
+    /// Drops the partitions that stand at their end without a record having shown it.
+    fn drop_ended(&mut self) {
+        let consumer = &self.consumer;
+        self.reading.retain(|at, end| {
+            let position = || consumer.position(&at.topic, at.partition);
+            let has_ended = end.is_some_and(|end| position().is_some_and(|it| it >= end));
+            if has_ended {
+                consumer.unassign(&at.topic, at.partition);
+            }
+            !has_ended
+        });
+    }
+}
+
+impl Reader for Assigned<'_> {
+    async fn poll(&mut self) -> Result<Polled, CommandError> {
+        let (now, exit_at_end) = (self.client.now(), self.arguments.range.exit_at_end);
+        if !self.is_end_time_over && self.end_ms.is_some_and(|end_ms| now.wall_ms >= end_ms) {
+            self.is_end_time_over = true;
+            self.end_at_high_water_marks().await?;
+        }
+        if !self.is_bounded && !exit_at_end && now.reached(self.discover_at_ns) {
+            // A broker that is away is waited for by the consumer, which says so.
+            let _ = tokio::time::timeout(DISCOVER_WITHIN, self.discover()).await;
+            self.discover_at_ns = self.client.now().plus_ms(DISCOVER_EVERY_MS);
+        }
+        if self.reading.is_empty() {
+            return Ok(Polled::End);
+        }
+        let next = async {
+            match exit_at_end {
+                true => self.consumer.next_before_end().await,
+                false => self.consumer.next().await.map(Some),
+            }
+        };
+        let Ok(next) = tokio::time::timeout(LOOK_EVERY, next).await else {
+            self.drop_ended();
+            return Ok(Polled::Nothing);
+        };
+        Ok(next?.map_or(Polled::End, |mut fetched| {
+            self.cut(&mut fetched);
+            Polled::Records(fetched)
+        }))
+    }
+
+    fn trouble(&self) -> Option<ClientError> {
+        self.consumer.trouble()
+    }
+
+    fn lag(&self) -> u64 {
+        self.consumer.lag()
+    }
+}

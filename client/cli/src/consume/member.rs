@@ -1,0 +1,103 @@
+//! Reading as a member of a group.
+//!
+//! A record counts as done when it is printed or left out by a filter: only that is committed, also where
+//! the command ends in the middle of a batch.
+
+use highwater_client::ClientError;
+use highwater_client::calls::OffsetSpec;
+use highwater_client::consumer::Fetched;
+use highwater_client::driver::GroupConsumerSettings;
+use highwater_client::driver::on_tokio::{Client, GroupConsumer};
+use highwater_client::group::{Assignor, TopicPartition};
+
+use super::arguments::{AssignorName, ConsumeArguments};
+use super::position::Position;
+use super::{Polled, Reader};
+use crate::CommandError;
+use crate::interrupt::LOOK_EVERY;
+use crate::names::Names;
+use crate::settings::Settings;
+
+const COMMIT_INTERVAL_MS: u64 = 1_000;
+
+pub(super) struct Member {
+    consumer: GroupConsumer,
+    exit_at_end: bool,
+}
+
+fn assignor_of(name: &AssignorName) -> Assignor {
+    match name {
+        AssignorName::Range => Assignor::Range,
+        AssignorName::RoundRobin => Assignor::RoundRobin,
+        AssignorName::CooperativeSticky => Assignor::CooperativeSticky,
+    }
+}
+
+impl Member {
+    pub async fn join(
+        client: &Client,
+        arguments: &ConsumeArguments,
+        settings: Settings,
+        span: (Position, Option<Position>),
+    ) -> Result<Member, CommandError> {
+        let start = match (span, arguments.partitions.is_empty()) {
+            ((Position::AfterFirst(0), None), true) => OffsetSpec::Beginning,
+            ((Position::Last(0), None), true) => OffsetSpec::End,
+            _ => {
+                return Err(CommandError::Usage(
+                    "a member reads the partitions that its group gives it, from where the group has \
+                     committed; `highwater group reset-offsets` moves that"
+                        .to_string(),
+                ));
+            }
+        };
+        let (membership, mut group) = (&arguments.membership, settings.group);
+        group.instance_id = membership.instance_id.clone().or(group.instance_id);
+        if !membership.assignor.is_empty() {
+            group.assignors = membership.assignor.iter().map(assignor_of).collect();
+        }
+        let settings = GroupConsumerSettings {
+            group,
+            consumer: settings.consumer,
+            start,
+            commit_interval_ms: Some(COMMIT_INTERVAL_MS),
+        };
+        let topics = Names::parse(&arguments.topics, arguments.syntax)?
+            .topics(client)
+            .await?;
+        Ok(Member {
+            consumer: GroupConsumer::subscribe(client, settings, &topics),
+            exit_at_end: arguments.range.exit_at_end,
+        })
+    }
+
+    /// Commits and leaves, so that the others need not wait for a session timeout.
+    pub async fn leave(self) -> Result<(), ClientError> {
+        self.consumer.close().await
+    }
+}
+
+impl Reader for Member {
+    async fn poll(&mut self) -> Result<Polled, CommandError> {
+        Ok(match self.consumer.poll(LOOK_EVERY).await? {
+            Some(fetched) => Polled::Records(fetched),
+            None if self.exit_at_end && self.consumer.reached_end() => Polled::End,
+            None => Polled::Nothing,
+        })
+    }
+
+    fn give_back(&self, fetched: &Fetched, done: usize) {
+        if let Some(next) = fetched.records.get(done) {
+            let at = TopicPartition::new(&fetched.topic, fetched.partition);
+            self.consumer.seek(&at, next.offset);
+        }
+    }
+
+    fn trouble(&self) -> Option<ClientError> {
+        self.consumer.trouble()
+    }
+
+    fn lag(&self) -> u64 {
+        self.consumer.lag()
+    }
+}

@@ -1,0 +1,148 @@
+//! `highwater consume`: records to standard output.
+//!
+//! One loop takes records from a [`Reader`], which is `assigned` or a `member` of a group, and hands them
+//! to the `printer`, until either has had enough, the reader of the output is gone, or Ctrl-C comes.
+
+mod arguments;
+mod assigned;
+mod format;
+mod member;
+mod position;
+mod printer;
+
+use std::io::{IsTerminal, Write, stderr, stdout};
+
+use highwater_client::ClientError;
+use highwater_client::calls::OffsetSpec;
+use highwater_client::consumer::Fetched;
+use highwater_client::driver::on_tokio::Client;
+
+pub use self::arguments::ConsumeArguments;
+use self::assigned::Assigned;
+use self::member::Member;
+use self::position::Position;
+use self::printer::Printer;
+use crate::CommandError;
+use crate::interrupt::Interrupt;
+use crate::output::{Waiting, counted, grouped, print};
+use crate::progress::Progress;
+
+/// How long a broker may wait for records when we only want what is there.
+const WAIT_AT_END_MS: i32 = 20;
+/// After so long without a record, people are told why.
+const EXPLAIN_AFTER_NS: u64 = 1_000_000_000;
+const HINT: &str =
+    "Waiting for new records; --from-beginning shows those that are there. Ctrl-C ends.\n";
+
+/// What a reader has after a short wait.
+enum Polled {
+    Records(Fetched),
+    Nothing,
+    End,
+}
+
+/// Where records come from.
+trait Reader {
+    async fn poll(&mut self) -> Result<Polled, CommandError>;
+
+    /// Only so many of these records are done with.
+    fn give_back(&self, _fetched: &Fetched, _done: usize) {}
+
+    /// Why no records come, while that lasts.
+    fn trouble(&self) -> Option<ClientError>;
+
+    /// Records that are known to be left.
+    fn lag(&self) -> u64;
+}
+
+pub(crate) async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
+    if let Some(listing) = arguments.settings.listing() {
+        return Ok(print(&listing)?);
+    }
+    if arguments.topics.is_empty() {
+        return Err(CommandError::Usage("name a topic to read".to_string()));
+    }
+    let mut settings = arguments.settings.read()?;
+    let span = arguments.range.span();
+    let from = span.from.unwrap_or(match settings.start {
+        OffsetSpec::Beginning => Position::AfterFirst(0),
+        OffsetSpec::End | OffsetSpec::Timestamp(_) => Position::Last(0),
+    });
+    let consumer = &mut settings.consumer;
+    consumer.rack = arguments.rack.clone().or(consumer.rack.take());
+    consumer.keeps_batches = arguments.output.raw;
+    if arguments.range.exit_at_end {
+        consumer.max_wait_ms = WAIT_AT_END_MS;
+    }
+    if let Some(group) = &arguments.membership.group {
+        settings.group.group.clone_from(group);
+    }
+    let printer = Printer::new(&arguments.output, arguments.range.max_records)?;
+    let client = settings.connect().await?;
+    if settings.group.group.is_empty() {
+        let mut assigned =
+            Assigned::start(&client, arguments, settings.consumer, (from, span.to)).await?;
+        return print_records(&client, &mut assigned, printer, arguments).await;
+    }
+    let mut member = Member::join(&client, arguments, settings, (from, span.to)).await?;
+    let printed = print_records(&client, &mut member, printer, arguments).await;
+    let left = member.leave().await;
+    printed?;
+    Ok(left?)
+}
+
+async fn print_records(
+    client: &Client,
+    reader: &mut impl Reader,
+    mut printer: Printer<'_>,
+    arguments: &ConsumeArguments,
+) -> Result<(), CommandError> {
+    let interrupt = Interrupt::catch()?;
+    let is_watched = stderr().is_terminal();
+    let shows_progress = arguments.output.progress || (is_watched && printer.prints_to_file());
+    let mut progress = shows_progress.then(|| Progress::start(client.now()));
+    // On a terminal, no output at all would look like a program that hangs.
+    let mut hints = is_watched && stdout().is_terminal() && arguments.range.span().from.is_none();
+    let (mut waiting, mut read_at_ns) = (Waiting::default(), client.now().monotonic_ns);
+    while !printer.is_done() && !interrupt.has_come() {
+        match reader.poll().await? {
+            Polled::End => break,
+            Polled::Records(fetched) => {
+                let done = printer.print(&fetched);
+                reader.give_back(&fetched, *done.as_ref().unwrap_or(&0));
+                done?;
+                (read_at_ns, hints) = (client.now().monotonic_ns, false);
+                waiting.report(None);
+            }
+            Polled::Nothing if printer.is_reader_gone() => return Ok(()),
+            Polled::Nothing => {
+                let idle_ns = client.now().monotonic_ns - read_at_ns;
+                let timeout = arguments.range.timeout;
+                if timeout.is_some_and(|timeout| u128::from(idle_ns) >= timeout.as_nanos()) {
+                    // With a broker that is away, nobody knows whether nothing is there.
+                    reader.trouble().map_or(Ok(()), Err)?;
+                    break;
+                }
+                if idle_ns >= EXPLAIN_AFTER_NS {
+                    if std::mem::take(&mut hints) && reader.trouble().is_none() {
+                        let _ = stderr().write_all(HINT.as_bytes());
+                    }
+                    waiting.report(reader.trouble());
+                }
+            }
+        }
+        if let Some(progress) = &mut progress {
+            let lag = || format!("lag {}", grouped(reader.lag()));
+            progress.show(client.now(), printer.printed, lag);
+        }
+    }
+    if printer.printed == 0 && !interrupt.has_come() {
+        return Err(CommandError::Nothing(
+            "there was no record to print".to_string(),
+        ));
+    }
+    if progress.take().is_some() {
+        let _ = writeln!(stderr(), "{}", counted(printer.printed, "record"));
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Which of the records that were read are printed, and standard output, which takes them.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Write, stdout};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
+
+use highwater_client::FetchedRecord;
+use highwater_client::consumer::Fetched;
+use regex::bytes::Regex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use super::arguments::OutputArguments;
+use super::format::{Format, Showing};
+use crate::{CommandError, raw};
+
+#[derive(Debug)]
+pub(super) struct Printer<'a> {
+    arguments: &'a OutputArguments,
+    format: Format,
+    showing: Showing,
+    /// Not `Stdout`, which looks for line ends in everything.
+    out: File,
+    text: Vec<u8>,
+    pub printed: u64,
+    printed_max: u64,
+}
+
+fn format_of(arguments: &OutputArguments) -> Format {
+    let end = match &arguments.delimiter {
+        Some(delimiter) => &delimiter.0[..],
+        None if arguments.null => b"\0",
+        None => b"\n",
+    };
+    let key_separator = arguments.key_separator.as_ref().map(|it| &it.0[..]);
+    match &arguments.format {
+        Some(format) => format.clone(),
+        None if arguments.json => Format::Json,
+        None if arguments.pretty => Format::PrettyJson,
+        None => Format::delimited(key_separator, end),
+    }
+}
+
+impl<'a> Printer<'a> {
+    pub fn new(
+        arguments: &'a OutputArguments,
+        printed_max: Option<u64>,
+    ) -> Result<Self, CommandError> {
+        let is_terminal = stdout().is_terminal();
+        if arguments.raw && is_terminal {
+            let usage = "--raw prints batches, which are no text; send them into a file or a pipe";
+            return Err(CommandError::Usage(usage.to_string()));
+        }
+        Ok(Printer {
+            arguments,
+            format: format_of(arguments),
+            showing: Showing {
+                is_terminal,
+                shows_null: arguments.show_null,
+            },
+            out: stdout().as_fd().try_clone_to_owned()?.into(),
+            text: Vec::new(),
+            printed: 0,
+            printed_max: printed_max.unwrap_or(u64::MAX),
+        })
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.printed >= self.printed_max
+    }
+
+    /// Whether records go elsewhere than to a terminal or a program, which may print as well.
+    pub fn prints_to_file(&self) -> bool {
+        let is_file = self
+            .out
+            .metadata()
+            .is_ok_and(|it| !it.file_type().is_fifo());
+        is_file && !self.showing.is_terminal
+    }
+
+    /// Whether the output is a pipe that nobody reads any more. A write would tell, but there may be none
+    /// for hours, and `| head` would not end.
+    pub fn is_reader_gone(&self) -> bool {
+        let mut polled = [PollFd::new(&self.out, PollFlags::empty())];
+        poll(&mut polled, Some(&Timespec::default())).is_ok()
+            && polled[0].revents().contains(PollFlags::ERR)
+    }
+
+    fn passes(&self, record: &FetchedRecord) -> bool {
+        let passes = |filter: &Option<Regex>, bytes: &Option<Vec<u8>>| match filter {
+            Some(filter) => bytes.as_ref().is_some_and(|bytes| filter.is_match(bytes)),
+            None => true,
+        };
+        passes(&self.arguments.key_filter, &record.key)
+            && passes(&self.arguments.value_filter, &record.value)
+    }
+
+    /// Prints what passes the filters. Returns how many of the records are done with: all, unless enough
+    /// are printed.
+    pub fn print(&mut self, fetched: &Fetched) -> io::Result<usize> {
+        let left = usize::try_from(self.printed_max - self.printed).unwrap_or(usize::MAX);
+        let (mut chosen, mut done) = (Vec::new(), 0);
+        for record in &fetched.records {
+            if chosen.len() == left {
+                break;
+            }
+            done += 1;
+            chosen.extend(self.passes(record).then_some(record));
+        }
+        self.text.clear();
+        if self.arguments.raw {
+            raw::push(fetched, &chosen, &mut self.text)?;
+        } else {
+            for (record, count) in chosen.iter().zip(self.printed + 1..) {
+                self.format
+                    .push((fetched, record), count, self.showing, &mut self.text)?;
+            }
+        }
+        self.out.write_all(&self.text)?;
+        self.printed += chosen.len() as u64;
+        Ok(done)
+    }
+}

@@ -1,0 +1,131 @@
+//! How far a group is behind, in records and in time.
+//!
+//! The lag in time is the age of the first record that the group has not read: the time of day here minus
+//! that record's timestamp, and 0 where all is read. The record is fetched, so nothing is estimated, and
+//! any Kafka broker can be asked. Where the committed offset was deleted, the oldest record that is left
+//! counts.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_client::ClientError;
+use highwater_client::calls::{FetchStanding, OffsetSpec, Standing};
+use highwater_client::driver::on_tokio::Client;
+use highwater_client::group::TopicPartition;
+
+use super::describe::ends_of;
+use crate::CommandError;
+
+/// The lag in one partition, or in all of a group. What is not known is `None`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lag {
+    pub records: Option<i64>,
+    pub ms: Option<i64>,
+    /// Of the first record that is not read, in milliseconds since 1970.
+    pub next_timestamp: Option<i64>,
+}
+
+/// What was asked of brokers, for as many groups as read the same partitions.
+#[derive(Debug, Default)]
+pub(crate) struct Lags {
+    topics: BTreeSet<String>,
+    starts: BTreeMap<TopicPartition, i64>,
+    ends: BTreeMap<TopicPartition, i64>,
+    timestamps: BTreeMap<(TopicPartition, i64), Option<i64>>,
+    /// Those of the look before; a group that stands still costs no more fetches.
+    earlier: BTreeMap<(TopicPartition, i64), Option<i64>>,
+}
+
+impl Lags {
+    /// For the next look: ends are asked for again.
+    pub fn renew(&mut self) {
+        let mut earlier = std::mem::take(&mut self.timestamps);
+        earlier.retain(|_, timestamp| timestamp.is_some());
+        *self = Lags {
+            earlier,
+            ..Lags::default()
+        };
+    }
+
+    /// The end of a partition; one that is gone has none.
+    pub async fn end(
+        &mut self,
+        client: &Client,
+        at: &TopicPartition,
+    ) -> Result<Option<i64>, CommandError> {
+        if self.topics.insert(at.topic.clone()) {
+            let topic = BTreeSet::from([at.topic.clone()]);
+            self.starts
+                .extend(ends_of(client, &topic, OffsetSpec::Beginning).await?);
+            self.ends
+                .extend(ends_of(client, &topic, OffsetSpec::End).await?);
+        }
+        Ok(self.ends.get(at).copied())
+    }
+
+    /// The lag of a group that has committed this offset.
+    pub async fn at(
+        &mut self,
+        client: &Client,
+        at: &TopicPartition,
+        committed: i64,
+    ) -> Result<Lag, CommandError> {
+        let Some(end) = self.end(client, at).await? else {
+            return Ok(Lag::default());
+        };
+        let records = Some(end.saturating_sub(committed).max(0));
+        let next = committed.max(self.starts.get(at).copied().unwrap_or(0));
+        if next >= end {
+            return Ok(Lag {
+                records,
+                ms: Some(0),
+                next_timestamp: None,
+            });
+        }
+        let next_timestamp = match self.timestamps.entry((at.clone(), next)) {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(place) => {
+                let timestamp = match self.earlier.remove(place.key()) {
+                    Some(timestamp) => timestamp,
+                    None => client
+                        .record_timestamp(&at.topic, at.partition, next)
+                        .await
+                        .unwrap_or(None),
+                };
+                *place.insert(timestamp)
+            }
+        };
+        let ms = next_timestamp.map(|timestamp| (client.now().wall_ms - timestamp).max(0));
+        Ok(Lag {
+            records,
+            ms,
+            next_timestamp,
+        })
+    }
+
+    /// The sum of a group's lags in records, and the largest in time.
+    pub async fn of_group(&mut self, client: &Client, group: &str) -> Result<Lag, CommandError> {
+        let call = FetchStanding {
+            group: group.to_string(),
+        };
+        let partitions = match client.call_coordinator(group, &call).await {
+            Ok(standing) => standing.partitions,
+            // It was deleted meanwhile, or its offsets are lost: `group describe` tells.
+            Err(ClientError::Broker { .. }) => return Ok(Lag::default()),
+            Err(error) => return Err(error.into()),
+        };
+        let mut all = Lag::default();
+        for (at, standing) in partitions {
+            if let Standing::Committed(offset) = standing {
+                let lag = self.at(client, &at, offset).await?;
+                all.records = all
+                    .records
+                    .into_iter()
+                    .chain(lag.records)
+                    .reduce(i64::saturating_add);
+                all.ms = all.ms.max(lag.ms);
+            }
+        }
+        Ok(all)
+    }
+}

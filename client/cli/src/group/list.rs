@@ -1,0 +1,140 @@
+//! `highwater group list`: a line for each group, with its members and its lag.
+
+use clap::Args;
+use highwater_client::calls::{DescribeGroup, ListedGroup};
+use highwater_client::driver::on_tokio::Client;
+use serde::Serialize;
+use serde_json::json;
+
+use super::NO_GROUPS;
+use super::lag::Lags;
+use crate::CommandError;
+use crate::names::{Names, Syntax};
+use crate::output::{Lean, Table, age, grouped, or_dash};
+use crate::watch::{Report, Watched};
+
+/// The error behind a list that may lack groups.
+const LACKS_GROUPS: &str = "there may be other groups: part of the log of offsets is lost; \
+    `highwater group accept-loss` shows what is known of those above";
+
+#[derive(Debug, Args)]
+pub struct ListArguments {
+    /// Names or patterns of groups; all without any.
+    #[arg(value_name = "GROUP")]
+    groups: Vec<String>,
+    #[command(flatten)]
+    syntax: Syntax,
+    /// Only groups in this state: Stable, Empty, PreparingRebalance, CompletingRebalance, Dead.
+    #[arg(long, value_name = "STATE")]
+    state: Vec<String>,
+    /// Only groups that have records left to read. Exit code 3 when none has.
+    #[arg(long)]
+    lagging: bool,
+    /// Leave out members and lag, which take requests for each group.
+    #[arg(long, conflicts_with = "lagging")]
+    brief: bool,
+    #[command(flatten)]
+    watched: Watched,
+}
+
+/// A group in a list.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Summary {
+    group: String,
+    state: String,
+    #[serde(rename = "type")]
+    kind: String,
+    protocol_type: String,
+    members: Option<usize>,
+    pub lag: Option<i64>,
+    pub lag_ms: Option<i64>,
+}
+
+impl Summary {
+    fn brief(listed: ListedGroup) -> Summary {
+        Summary {
+            group: listed.group,
+            state: listed.state,
+            kind: listed.kind,
+            protocol_type: listed.protocol_type,
+            members: None,
+            lag: None,
+            lag_ms: None,
+        }
+    }
+
+    pub async fn of(
+        client: &Client,
+        lags: &mut Lags,
+        listed: ListedGroup,
+    ) -> Result<Summary, CommandError> {
+        let call = DescribeGroup {
+            group: listed.group.clone(),
+        };
+        let described = client.call_coordinator(&listed.group, &call).await;
+        let lag = lags.of_group(client, &listed.group).await?;
+        Ok(Summary {
+            members: described.ok().map(|group| group.members.len()),
+            lag: lag.records,
+            lag_ms: lag.ms,
+            ..Summary::brief(listed)
+        })
+    }
+
+    pub fn table(groups: &[Summary]) -> Table {
+        let mut table = Table::new(&[
+            ("GROUP", Lean::Left),
+            ("STATE", Lean::Left),
+            ("MEMBERS", Lean::Right),
+            ("LAG", Lean::Right),
+            ("TIME-LAG", Lean::Right),
+        ]);
+        for group in groups {
+            table.row(vec![
+                group.group.clone(),
+                group.state.clone(),
+                or_dash(group.members),
+                or_dash(group.lag.map(|records| grouped(records as u64))),
+                or_dash(group.lag_ms.map(age)),
+            ]);
+        }
+        table
+    }
+}
+
+pub(super) async fn run(arguments: &ListArguments) -> Result<(), CommandError> {
+    arguments
+        .watched
+        .show(async |client| list(client, arguments).await)
+        .await
+}
+
+async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, CommandError> {
+    let names = Names::parse(&arguments.groups, arguments.syntax)?;
+    let (known, is_complete) = client.list_known_groups(&arguments.state).await?;
+    let (mut lags, mut groups) = (Lags::default(), Vec::new());
+    for listed in known
+        .into_values()
+        .filter(|it| names.selects(&it.group, false))
+    {
+        groups.push(match arguments.brief {
+            true => Summary::brief(listed),
+            false => Summary::of(client, &mut lags, listed).await?,
+        });
+    }
+    groups.retain(|group| !arguments.lagging || group.lag > Some(0));
+    let mut report = Report::new(json!(groups), Summary::table(&groups).render());
+    if groups.is_empty() {
+        report.text.clear();
+        match (arguments.lagging, arguments.groups.is_empty()) {
+            (true, _) => report.failure = Some(CommandError::Nothing("no group lags".to_string())),
+            (false, false) => report.failure = Some(names.nothing("group")),
+            (false, true) if arguments.state.is_empty() => report.text += NO_GROUPS,
+            (false, true) => report.text += "No group is in that state\n",
+        }
+    }
+    if !is_complete {
+        report.failure = Some(CommandError::Failed(LACKS_GROUPS.to_string()));
+    }
+    Ok(report)
+}

@@ -1,0 +1,55 @@
+//! Partitions that a command names, and offsets that it cannot do without.
+
+use highwater_client::ClientError;
+use highwater_client::calls::OffsetSpec;
+use highwater_client::driver::on_tokio::Client;
+
+/// These partitions of a topic, which exist, in order and once each; all of them where none is named.
+pub(crate) async fn chosen_partitions(
+    client: &Client,
+    topic: &str,
+    named: &[i32],
+) -> Result<Vec<i32>, ClientError> {
+    let count = client.topic_partitions(topic).await?;
+    if let Some(partition) = named.iter().find(|partition| **partition >= count) {
+        return Err(ClientError::UnknownPartition {
+            topic: topic.to_string(),
+            partition: *partition,
+            last: count - 1,
+        });
+    }
+    Ok((0..count)
+        .filter(|it| named.is_empty() || named.contains(it))
+        .collect())
+}
+
+/// An offset for each of these partitions, in their order. Where no record is as late as a time, it is
+/// the end.
+pub(crate) async fn all_offsets(
+    client: &Client,
+    topic: &str,
+    partitions: &[i32],
+    spec: OffsetSpec,
+) -> Result<Vec<i64>, ClientError> {
+    // The end first: a record that comes between the two questions may be late enough.
+    let ends = client.list_offsets(topic, OffsetSpec::End).await?;
+    let found = match spec {
+        OffsetSpec::End => ends.clone(),
+        spec => client.list_offsets(topic, spec).await?,
+    };
+    let offset = |partition: &i32| {
+        let at = found.get(partition).cloned().transpose()?.flatten();
+        let end = || {
+            ends.get(partition)
+                .cloned()
+                .transpose()
+                .map(Option::flatten)
+        };
+        let offset = if at.is_some() { at } else { end()? };
+        offset.ok_or_else(|| ClientError::NoLeader {
+            topic: topic.to_string(),
+            partition: *partition,
+        })
+    };
+    partitions.iter().map(offset).collect()
+}

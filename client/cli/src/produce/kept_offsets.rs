@@ -1,0 +1,119 @@
+//! `produce --raw --keep-offsets`: a copy whose records have the offsets of the original.
+//!
+//! Kafka's protocol cannot ask for an offset. So a batch is sent only where its partition will end at its
+//! offset, and the ends are checked afterwards. An empty partition is moved up to the first offset with
+//! empty records, which are deleted again.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use highwater_base::BatchHeader;
+use highwater_client::RecordToSend;
+use highwater_client::calls::{DeleteRecords, OffsetSpec};
+use highwater_client::driver::on_tokio::{Client, ProducerHandle};
+use highwater_client::producer::ProducerSettings;
+
+use super::deliveries::{Deliveries, Reports};
+use crate::CommandError;
+use crate::offsets::{all_offsets, chosen_partitions};
+use crate::output::grouped;
+
+/// Empty records for one partition at most; each takes about 10 bytes until it is deleted.
+const FILLERS_MAX: i64 = 100_000_000;
+
+pub(super) struct KeptOffsets<'a> {
+    client: &'a Client,
+    topic: &'a str,
+    /// Where each partition ends when all that was sent is stored.
+    ends: BTreeMap<i32, i64>,
+}
+
+impl<'a> KeptOffsets<'a> {
+    pub fn new(client: &'a Client, topic: &'a str) -> Self {
+        let ends = BTreeMap::new();
+        KeptOffsets {
+            client,
+            topic,
+            ends,
+        }
+    }
+
+    /// Makes sure that this batch, if it is sent next, gets its offset.
+    pub async fn prepare(
+        &mut self,
+        partition: i32,
+        header: &BatchHeader,
+    ) -> Result<(), CommandError> {
+        let (topic, wanted) = (self.topic, header.base_offset);
+        let end = match self.ends.get(&partition) {
+            Some(end) => *end,
+            None => self.move_up(partition, wanted).await?,
+        };
+        if end != wanted {
+            return Err(CommandError::Failed(format!(
+                "{topic}-{partition} would give offset {end} to the record that had {wanted}; copy to \
+                 a new topic, or read the original with --offset {end}, or do without --keep-offsets"
+            )));
+        }
+        self.ends.insert(partition, header.next_offset().0);
+        Ok(())
+    }
+
+    /// Where the partition ends, after it was moved up if it is empty.
+    async fn move_up(&self, partition: i32, wanted: i64) -> Result<i64, CommandError> {
+        let (client, topic) = (self.client, self.topic);
+        let partitions = chosen_partitions(client, topic, &[partition]).await?;
+        let start = all_offsets(client, topic, &partitions, OffsetSpec::Beginning).await?;
+        let ends = all_offsets(client, topic, &partitions, OffsetSpec::End).await?;
+        let end = ends.first().copied().unwrap_or(wanted);
+        if start != ends || end >= wanted {
+            return Ok(end);
+        }
+        if wanted - end > FILLERS_MAX {
+            return Err(CommandError::Failed(format!(
+                "{topic}-{partition} would have to be moved up from offset {end} to {wanted}, allowed \
+                 are {} offsets; do without --keep-offsets",
+                grouped(FILLERS_MAX as u64)
+            )));
+        }
+        let deliveries = Rc::new(RefCell::new(Deliveries::new(Reports::None)));
+        let counted = Rc::clone(&deliveries);
+        let count = move |delivery: &_| counted.borrow_mut().count(delivery);
+        let producer = ProducerHandle::start(client, ProducerSettings::default(), count);
+        let filler = RecordToSend {
+            partition: Some(partition),
+            ..RecordToSend::default()
+        };
+        for _ in end..wanted {
+            producer.send(topic, &filler).await?;
+        }
+        producer.flush().await;
+        deliveries.borrow().require_all(producer.trouble())?;
+        let call = DeleteRecords {
+            topic: topic.to_string(),
+            partition,
+            before: wanted,
+        };
+        Ok(client.call_leader(topic, partition, &call).await?)
+    }
+
+    /// After all is delivered: whether nobody else has written in between.
+    pub async fn check(&self) -> Result<(), CommandError> {
+        let partitions: Vec<i32> = self.ends.keys().copied().collect();
+        let found = all_offsets(self.client, self.topic, &partitions, OffsetSpec::End).await?;
+        match self
+            .ends
+            .iter()
+            .zip(found)
+            .find(|((_, end), found)| *end != found)
+        {
+            None => Ok(()),
+            Some(((partition, end), found)) => Err(CommandError::Failed(format!(
+                "{}-{partition} ends at offset {found} instead of {end}: somebody else has written to it, \
+                 and offsets may differ from the original",
+                self.topic
+            ))),
+        }
+    }
+}

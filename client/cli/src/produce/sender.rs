@@ -1,0 +1,261 @@
+//! From input to records: it is divided, and each part is sent with what the arguments add.
+//!
+//! What one read brings leaves in one turn, so a typed line leaves at once and a piped file in full
+//! batches.
+
+use std::fs::File;
+use std::io::{self, Read};
+
+use highwater_client::driver::on_tokio::{Client, ProducerHandle};
+use highwater_client::{ClientError, RecordToSend};
+use memchr::memmem;
+
+use super::arguments::ProduceArguments;
+use super::input::Input;
+use super::kept_offsets::KeptOffsets;
+use crate::record_json::{self, JsonRecord};
+use crate::{CommandError, raw};
+
+/// A part of the input may be so many times as large as a record, since JSON has six bytes for some.
+const PART_TO_RECORD_MAX: usize = 8;
+
+/// How an input is divided.
+#[derive(Clone, Copy, Debug)]
+enum Division<'a> {
+    Delimiter(&'a [u8]),
+    Whole,
+    Batches,
+}
+
+pub(super) struct Sender<'a> {
+    arguments: &'a ProduceArguments,
+    topic: &'a str,
+    producer: &'a ProducerHandle,
+    /// Whether to send no more.
+    is_stopped: &'a dyn Fn() -> bool,
+    timestamp: Option<i64>,
+    /// So that input without a delimiter does not fill the memory.
+    part_bytes_max: usize,
+    /// Records so far, or batches.
+    parts: u64,
+    pub kept_offsets: Option<KeptOffsets<'a>>,
+}
+
+impl<'a> Sender<'a> {
+    pub fn new(
+        client: &'a Client,
+        (arguments, topic): (&'a ProduceArguments, &'a str),
+        (producer, record_bytes_max): (&'a ProducerHandle, usize),
+        is_stopped: &'a dyn Fn() -> bool,
+    ) -> Self {
+        let now_ms = client.now().wall_ms;
+        Sender {
+            arguments,
+            topic,
+            producer,
+            is_stopped,
+            timestamp: arguments.record.timestamp.map(|it| it.wall_ms(now_ms)),
+            part_bytes_max: record_bytes_max.saturating_mul(PART_TO_RECORD_MAX),
+            parts: 0,
+            kept_offsets: arguments
+                .input
+                .keep_offsets
+                .then(|| KeptOffsets::new(client, topic)),
+        }
+    }
+
+    fn division(&self) -> Division<'a> {
+        let input = &self.arguments.input;
+        let are_files_whole = !self.arguments.files.is_empty() && !input.lines && !input.json;
+        match &input.delimiter {
+            Some(delimiter) => Division::Delimiter(&delimiter.0),
+            None if input.null => Division::Delimiter(b"\0"),
+            None if input.raw => Division::Batches,
+            None if input.whole || are_files_whole => Division::Whole,
+            None => Division::Delimiter(b"\n"),
+        }
+    }
+
+    fn has_enough(&self) -> bool {
+        self.arguments
+            .input
+            .max_records
+            .is_some_and(|max| self.parts >= max)
+    }
+
+    /// An error in the part that is sent next.
+    fn failure(&self, reason: impl std::fmt::Display) -> CommandError {
+        let kind = match self.division() {
+            Division::Delimiter(b"\n") => "line",
+            Division::Delimiter(_) | Division::Whole => "record",
+            Division::Batches => "batch",
+        };
+        CommandError::Failed(format!("{kind} {}: {reason}", self.parts + 1))
+    }
+
+    /// Sends the messages, the files, or else standard input.
+    pub async fn send_all(&mut self) -> Result<(), CommandError> {
+        let (messages, files) = (&self.arguments.input.messages, &self.arguments.files);
+        if messages.is_empty() && files.is_empty() {
+            return self.send_input("standard input", Ok(io::stdin())).await;
+        }
+        for message in messages {
+            self.send_record(message.as_bytes()).await?;
+        }
+        // A name that is misspelt is found before the first record has left.
+        if let Some(missing) = files.iter().find(|path| !path.exists()) {
+            return Err(CommandError::Usage(format!(
+                "there is no file {}; to send that as a text, write it behind --message",
+                missing.display()
+            )));
+        }
+        for path in files {
+            self.send_input(&path.display().to_string(), File::open(path))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn send_input(
+        &mut self,
+        name: &str,
+        source: io::Result<impl Read + Send + 'static>,
+    ) -> Result<(), CommandError> {
+        let unreadable = |error| CommandError::Failed(format!("cannot read {name}: {error}"));
+        let mut input = source.and_then(Input::read_from).map_err(unreadable)?;
+        let mut rest = Vec::new();
+        // Going on after a failure would leave a hole in the middle of the input.
+        while !self.has_enough() && !(self.is_stopped)() {
+            let Some(piece) = input.next().await.map_err(unreadable)? else {
+                return self.send_last(&rest).await;
+            };
+            rest.extend_from_slice(&piece);
+            let sent = self.send_whole_parts(&rest).await?;
+            rest.drain(..sent);
+            if rest.len() > self.part_bytes_max {
+                return Err(self.failure(format!(
+                    "it has more than {} bytes; raise --max-message-bytes or send less",
+                    self.part_bytes_max
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how many bytes they had.
+    async fn send_whole_parts(&mut self, bytes: &[u8]) -> Result<usize, CommandError> {
+        let mut sent = 0;
+        match self.division() {
+            Division::Whole => {}
+            Division::Delimiter(delimiter) => {
+                for end in memmem::find_iter(bytes, delimiter) {
+                    self.send_record(&bytes[sent..end]).await?;
+                    sent = end + delimiter.len();
+                }
+            }
+            Division::Batches => {
+                while let Some(frame) =
+                    raw::parse(&bytes[sent..]).map_err(|why| self.failure(why))?
+                {
+                    self.send_batch(&frame).await?;
+                    sent += frame.bytes();
+                }
+            }
+        }
+        Ok(sent)
+    }
+
+    /// What is left at the end of an input.
+    async fn send_last(&mut self, rest: &[u8]) -> Result<(), CommandError> {
+        match self.division() {
+            // Ctrl-C also ends whoever writes into our pipe, perhaps in the middle of a record.
+            _ if (self.is_stopped)() => Ok(()),
+            Division::Delimiter(_) | Division::Batches if rest.is_empty() => Ok(()),
+            Division::Delimiter(_) | Division::Whole => self.send_record(rest).await,
+            Division::Batches => Err(self.failure("the input ends in the middle of it")),
+        }
+    }
+
+    async fn send_batch(&mut self, frame: &raw::Frame<'_>) -> Result<(), CommandError> {
+        let partition = self.arguments.record.partition.unwrap_or(frame.partition);
+        if let Some(kept_offsets) = &mut self.kept_offsets {
+            kept_offsets.prepare(partition, &frame.header).await?;
+        }
+        let sent = self
+            .producer
+            .send_batch(self.topic, partition, frame.batch)
+            .await;
+        self.count(sent.map(drop))
+    }
+
+    async fn send_record(&mut self, part: &[u8]) -> Result<(), CommandError> {
+        if self.has_enough() {
+            return Ok(());
+        }
+        let (input, given) = (&self.arguments.input, &self.arguments.record);
+        let parsed = match input.json {
+            true => record_json::parse(part).map_err(|reason| self.failure(reason))?,
+            false => JsonRecord::default(),
+        };
+        let (key, value) = match input.json {
+            true => (parsed.key.as_deref(), parsed.value.as_deref()),
+            false => split_key(part, given.key_separator.as_ref().map(|it| &it.0[..])),
+        };
+        let own = parsed.headers.iter();
+        let own = own.map(|(name, value)| (name.as_str(), value.as_deref()));
+        let common = given.headers.iter();
+        let common = common.map(|(name, value)| (name.as_str(), Some(value.as_bytes())));
+        let record = RecordToSend {
+            key: key.or(given.key.as_deref().map(str::as_bytes)),
+            value: value.filter(|value| !(given.tombstones && value.is_empty())),
+            headers: &own.chain(common).collect::<Vec<_>>(),
+            timestamp: parsed.timestamp.or(self.timestamp),
+            partition: given
+                .partition
+                .or(parsed.partition.filter(|_| !input.ignore_partition)),
+        };
+        let sent = self.producer.send(self.topic, &record).await;
+        self.count(sent.map(drop))
+    }
+
+    fn count(&mut self, sent: Result<(), ClientError>) -> Result<(), CommandError> {
+        sent.map_err(|error| {
+            let remedy = match error {
+                ClientError::RecordTooLarge { .. } => " (--max-message-bytes)",
+                ClientError::UnknownPartition { .. } if self.arguments.input.json => {
+                    "; --ignore-partition chooses one by the key"
+                }
+                _ => "",
+            };
+            self.failure(format!("{error}{remedy}"))
+        })?;
+        self.parts += 1;
+        Ok(())
+    }
+}
+
+fn split_key<'a>(part: &'a [u8], separator: Option<&[u8]>) -> (Option<&'a [u8]>, Option<&'a [u8]>) {
+    match separator.and_then(|it| Some((memmem::find(part, it)?, it.len()))) {
+        Some((at, length)) => (part.get(..at), part.get(at + length..)),
+        None => (None, Some(part)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::split_key;
+
+    #[test]
+    fn records_split_at_the_first_separator() {
+        for (part, separator, key, value) in [
+            ("k:v:w", Some(":"), Some("k"), "v:w"),
+            ("k->v", Some("->"), Some("k"), "v"),
+            (":v", Some(":"), Some(""), "v"),
+            ("v", Some(":"), None, "v"),
+            ("k:v", None, None, "k:v"),
+        ] {
+            let split = split_key(part.as_bytes(), separator.map(str::as_bytes));
+            assert_eq!(split, (key.map(str::as_bytes), Some(value.as_bytes())));
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! `highwater profile`: the addresses of clusters under names, in a file of the user.
+//!
+//! The file is `highwater/profiles.toml` below `$XDG_CONFIG_HOME`, or else below `~/.config`. It is
+//! replaced as a whole, so that a command never reads half of it. Which of profile, environment and flags
+//! counts is decided by `arguments::Connect`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::{env, fs, io};
+
+use clap::{Args, Subcommand};
+use highwater_client::driver::addresses_of;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::CommandError;
+use crate::output::{Lean, Table, print_either};
+
+pub(crate) const HELP: &str = "Examples:
+  highwater profile create staging -b 10.0.0.1:9092,10.0.0.2:9092
+  highwater profile use staging              commands go there from now on
+  highwater topic list --profile staging     or only this one
+
+Profiles are kept in ~/.config/highwater/profiles.toml ($XDG_CONFIG_HOME). The environment wins over
+the profile in use, and flags win over both.";
+
+#[derive(Debug, Subcommand)]
+pub enum ProfileCommand {
+    /// Give the address of a cluster a name, or a name another address.
+    #[command(after_help = "Example:\n  highwater profile create staging -b 10.0.0.1:9092 --use")]
+    Create {
+        /// Name of the profile.
+        name: String,
+        /// A broker to begin with, or several separated by commas.
+        #[arg(short, long, value_name = "HOST:PORT")]
+        bootstrap_server: String,
+        /// Use it from now on.
+        #[arg(long = "use")]
+        is_used: bool,
+        #[command(flatten)]
+        shown: Shown,
+    },
+    /// Let commands talk to the cluster of a profile from now on.
+    #[command(after_help = "Examples:
+  highwater profile use staging
+  highwater profile use --none     back to 127.0.0.1:9092")]
+    Use {
+        /// Name of the profile.
+        #[arg(value_name = "PROFILE", required_unless_present = "none")]
+        name: Option<String>,
+        /// Use no profile.
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+        #[command(flatten)]
+        shown: Shown,
+    },
+    /// List the profiles; the one in use has a star.
+    #[command(after_help = "Example:\n  highwater profile list")]
+    List(Shown),
+    /// Forget a profile.
+    #[command(after_help = "Example:\n  highwater profile delete staging")]
+    Delete {
+        /// Name of the profile.
+        #[arg(value_name = "PROFILE")]
+        name: String,
+        #[command(flatten)]
+        shown: Shown,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Shown {
+    /// Print the profiles as JSON instead of a table.
+    #[arg(long)]
+    json: bool,
+}
+
+/// The file.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Profiles {
+    current: Option<String>,
+    profiles: BTreeMap<String, Profile>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+struct Profile {
+    bootstrap_server: String,
+}
+
+fn path() -> Option<PathBuf> {
+    let directory = |name| {
+        env::var_os(name)
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    };
+    let base = directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")))?;
+    Some(base.join("highwater/profiles.toml"))
+}
+
+impl Profiles {
+    /// Without a file, or in the home of somebody else, there are none.
+    pub fn read() -> Result<Profiles, String> {
+        let Some(path) = path().filter(|path| path.exists()) else {
+            return Ok(Profiles::default());
+        };
+        let text = fs::read_to_string(&path).map_err(|error| error.to_string());
+        let read =
+            text.and_then(|text| toml::from_str(&text).map_err(|it| it.message().to_owned()));
+        read.map_err(|why| format!("cannot read {}: {why}; mend or remove it", path.display()))
+    }
+
+    fn write(&self) -> Result<(), String> {
+        let path = path().ok_or("there is no place for profiles; set HOME or XDG_CONFIG_HOME")?;
+        let write = || -> io::Result<()> {
+            let fresh = path.with_extension(format!("new-{}", std::process::id()));
+            fs::create_dir_all(path.parent().unwrap_or(&path))?;
+            fs::write(&fresh, toml::to_string(self).map_err(io::Error::other)?)?;
+            fs::File::open(&fresh)?.sync_all()?;
+            fs::rename(&fresh, &path)
+        };
+        write().map_err(|error| format!("cannot write {}: {error}", path.display()))
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.profiles.keys().cloned().collect()
+    }
+
+    /// The address of the named profile, or else of the one in use.
+    pub fn address_of(&self, named: Option<String>) -> Result<Option<String>, String> {
+        let Some(name) = named.or_else(|| self.current.clone()) else {
+            return Ok(None);
+        };
+        match self.profiles.get(&name) {
+            Some(profile) => Ok(Some(profile.bootstrap_server.clone())),
+            None => Err(format!(
+                "there is no profile {name:?}; `highwater profile list` shows what exists"
+            )),
+        }
+    }
+
+    fn print(&self, shown: &Shown) -> io::Result<()> {
+        let mut table = Table::new(&[("PROFILE", Lean::Left), ("BOOTSTRAP SERVER", Lean::Left)]);
+        let mut rows = Vec::new();
+        for (name, Profile { bootstrap_server }) in &self.profiles {
+            let current = self.current.as_ref() == Some(name);
+            let star = if current { " *" } else { "" };
+            table.row(vec![format!("{name}{star}"), bootstrap_server.clone()]);
+            rows.push(
+                json!({"name": name, "bootstrap_server": bootstrap_server, "current": current}),
+            );
+        }
+        let text = match rows.is_empty() {
+            true => "No profiles; `highwater profile create NAME -b HOST:PORT` makes one\n".into(),
+            false => table.render(),
+        };
+        print_either(shown.json, &json!(rows), &text)
+    }
+}
+
+/// Every command ends with the list as it is then.
+pub(crate) fn run(command: ProfileCommand) -> Result<(), CommandError> {
+    let mut file = Profiles::read().map_err(CommandError::Failed)?;
+    let require = |file: &Profiles, name: &String| {
+        let address = file.address_of(Some(name.clone()));
+        address.map(drop).map_err(CommandError::Usage)
+    };
+    let shown = match command {
+        ProfileCommand::List(shown) => return Ok(file.print(&shown)?),
+        ProfileCommand::Create {
+            name,
+            bootstrap_server,
+            is_used,
+            shown,
+        } => {
+            addresses_of(&bootstrap_server)?;
+            if is_used {
+                file.current = Some(name.clone());
+            }
+            file.profiles.insert(name, Profile { bootstrap_server });
+            shown
+        }
+        ProfileCommand::Use { name, shown, .. } => {
+            name.iter().try_for_each(|name| require(&file, name))?;
+            file.current = name;
+            shown
+        }
+        ProfileCommand::Delete { name, shown } => {
+            require(&file, &name)?;
+            file.profiles.remove(&name);
+            file.current.take_if(|current| *current == name);
+            shown
+        }
+    };
+    file.write().map_err(CommandError::Failed)?;
+    Ok(file.print(&shown)?)
+}

@@ -1,0 +1,47 @@
+//! A line on standard error that is drawn again in place: how many records, how fast, and what else counts.
+
+use std::io::{Write, stderr};
+
+use highwater_base::Now;
+
+use crate::output::{counted, grouped};
+
+const EVERY_NS: u64 = 500_000_000;
+/// Back to the beginning of the line, which is erased.
+const ERASE: &str = "\r\x1b[K";
+
+/// Erases its line when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    records: u64,
+    at_ns: u64,
+}
+
+impl Progress {
+    pub fn start(now: Now) -> Progress {
+        Progress {
+            records: 0,
+            at_ns: now.monotonic_ns,
+        }
+    }
+
+    /// Draws the line, twice a second at most; `more` follows the rate.
+    pub fn show(&mut self, now: Now, records: u64, more: impl FnOnce() -> String) {
+        let elapsed_ns = now.monotonic_ns - self.at_ns;
+        if elapsed_ns < EVERY_NS {
+            return;
+        }
+        let rate = (records - self.records) as f64 * 1e9 / elapsed_ns as f64;
+        (self.records, self.at_ns) = (records, now.monotonic_ns);
+        let (count, rate) = (counted(records, "record"), grouped(rate as u64));
+        // The cursor goes back, so that a line that is printed in between takes this one's place.
+        let line = format!("{ERASE}{count}, {rate}/s, {}\r", more());
+        let _ = stderr().write_all(line.as_bytes());
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        let _ = stderr().write_all(ERASE.as_bytes());
+    }
+}

@@ -1,0 +1,138 @@
+//! The stream between `consume --raw` and `produce --raw`: record batches, each with its partition.
+//!
+//! ```text
+//! frame := "HWB1"  partition (int32, big-endian)  one record batch of Kafka's format 2
+//! ```
+//!
+//! A batch has its own length, offset and CRC. Streams may be joined with `cat`. A batch is passed on as
+//! the broker sent it, unless a copy of it would show other records than those that were read: one of
+//! which only a part is wanted, one with gaps, and one with the broker's time are packed anew, with the
+//! same codec.
+
+use std::io;
+
+use highwater_base::record_batch::{
+    ATTRIBUTE_LOG_APPEND_TIME, BatchHeaderError, patch_offset_and_epoch,
+};
+use highwater_base::{BatchHeader, Epoch, Offset};
+use highwater_client::FetchedRecord;
+use highwater_client::consumer::Fetched;
+use highwater_wire::compression::Codec;
+use highwater_wire::records::RecordBatchBuilder;
+
+const MAGIC: &[u8; 4] = b"HWB1";
+const HEAD_BYTES: usize = 8;
+
+/// One frame of a stream.
+#[derive(Debug)]
+pub(crate) struct Frame<'a> {
+    pub partition: i32,
+    pub header: BatchHeader,
+    pub batch: &'a [u8],
+}
+
+impl Frame<'_> {
+    pub fn bytes(&self) -> usize {
+        HEAD_BYTES + self.batch.len()
+    }
+}
+
+/// The frame at the front of `bytes`; `None` until all of it is there.
+pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Frame<'_>>, String> {
+    if !bytes.iter().zip(MAGIC).all(|(byte, magic)| byte == magic) {
+        return Err("this is not what `highwater consume --raw` prints".to_string());
+    }
+    let Some((&[_, _, _, _, a, b, c, d], rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
+        return Ok(None);
+    };
+    let header = match BatchHeader::parse(rest) {
+        Ok(header) => header,
+        Err(BatchHeaderError::Truncated { .. }) => return Ok(None),
+        Err(error) => return Err(error.to_string()),
+    };
+    Ok(rest.get(..header.total_bytes()).map(|batch| Frame {
+        partition: i32::from_be_bytes([a, b, c, d]),
+        header,
+        batch,
+    }))
+}
+
+/// Appends the frames of `records`, which are some or all of those that were fetched.
+pub(crate) fn push(
+    fetched: &Fetched,
+    records: &[&FetchedRecord],
+    out: &mut Vec<u8>,
+) -> io::Result<()> {
+    let mut push_frame = |batch: &[u8]| {
+        out.extend_from_slice(MAGIC);
+        out.extend_from_slice(&fetched.partition.to_be_bytes());
+        out.extend_from_slice(batch);
+    };
+    let header = BatchHeader::parse(&fetched.batch).map_err(io::Error::other)?;
+    let is_all = records.len() as i64 == i64::from(header.last_offset_delta) + 1;
+    if is_all && header.attributes & ATTRIBUTE_LOG_APPEND_TIME == 0 {
+        push_frame(&fetched.batch);
+        return Ok(());
+    }
+    let codec = Codec::from_attributes(header.attributes).unwrap_or(Codec::None);
+    for run in records.chunk_by(|one, next| one.offset + 1 == next.offset) {
+        let mut builder = RecordBatchBuilder::new();
+        for record in run {
+            let headers = record.headers.iter();
+            let headers: Vec<_> = headers
+                .map(|(name, value)| (name.as_str(), value.as_deref()))
+                .collect();
+            builder.append(
+                record.timestamp,
+                record.key.as_deref(),
+                record.value.as_deref(),
+                &headers,
+            );
+        }
+        let mut batch = builder.into_batch(codec).map_err(io::Error::other)?;
+        patch_offset_and_epoch(&mut batch, Offset(run[0].offset), Epoch(0));
+        push_frame(&batch);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_whole_batch_is_passed_on_and_parts_of_one_keep_their_offsets() {
+        let mut builder = RecordBatchBuilder::new();
+        (0..4).for_each(|_| builder.append(0, None, None, &[]));
+        let record = |offset| FetchedRecord {
+            offset,
+            ..FetchedRecord::default()
+        };
+        let fetched = Fetched {
+            topic: "t".into(),
+            partition: 7,
+            records: (0..4).map(record).collect(),
+            batch: builder.into_batch(Codec::Lz4).expect("packed"),
+        };
+        let stream = |offsets: &[usize]| {
+            let records: Vec<_> = offsets.iter().map(|at| &fetched.records[*at]).collect();
+            let mut out = Vec::new();
+            push(&fetched, &records, &mut out).expect("packed");
+            out
+        };
+        let whole = stream(&[0, 1, 2, 3]);
+        let frame = parse(&whole).expect("valid").expect("whole");
+        assert_eq!((frame.partition, frame.batch), (7, &fetched.batch[..]));
+        assert!((0..whole.len()).all(|cut| matches!(parse(&whole[..cut]), Ok(None))));
+        assert!(parse(b"hello\n").is_err());
+
+        let parts = stream(&[0, 2, 3]);
+        let first = parse(&parts).expect("valid").expect("whole");
+        let second = parse(&parts[first.bytes()..])
+            .expect("valid")
+            .expect("whole");
+        let told =
+            [first.header, second.header].map(|it| (it.base_offset, it.record_count, it.codec()));
+        assert_eq!(told, [(0, 1, 3), (2, 2, 3)]);
+    }
+}

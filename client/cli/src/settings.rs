@@ -1,0 +1,265 @@
+//! `-X KEY=VALUE`: the settings of the client behind `produce` and `consume`, by Kafka's names.
+//!
+//! Where Java's client and librdkafka have different names, both count. A key of the other command is taken
+//! and changes nothing, so that one file serves both. An unknown one is an error: it might have been
+//! meant to keep records safe. The file comes first, then `-X`, then the flags of the command.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use highwater_client::calls::OffsetSpec;
+use highwater_client::consumer::ConsumerSettings;
+use highwater_client::driver::ClientSettings;
+use highwater_client::driver::on_tokio::Client;
+use highwater_client::group::GroupSettings;
+use highwater_client::producer::{Acks, ProducerSettings};
+
+use crate::CommandError;
+use crate::arguments::{AcksArgument, Compression, Connect, client_settings, key_value};
+
+#[derive(Debug, Args)]
+pub struct SettingArguments {
+    #[command(flatten)]
+    connect: Connect,
+    /// A setting of the client by its name in Kafka, like linger.ms=5; may be repeated. `-X list` names
+    /// all.
+    #[arg(short = 'X', long = "property", value_name = "KEY=VALUE")]
+    properties: Vec<String>,
+    /// A file with such a setting in each line; # begins a comment.
+    #[arg(short = 'F', long, value_name = "FILE")]
+    config_file: Option<PathBuf>,
+}
+
+/// Everything that can be set.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    connect: Connect,
+    client: ClientSettings,
+    pub producer: ProducerSettings,
+    pub consumer: ConsumerSettings,
+    /// Its name is empty outside a group.
+    pub group: GroupSettings,
+    /// Where a consumer starts that is not told.
+    pub start: OffsetSpec,
+}
+
+type Apply = fn(&mut Settings, &str) -> Result<(), String>;
+
+/// The names of a setting, and what it changes.
+const KEYS: &[(&[&str], Apply)] = &[
+    (&["bootstrap.servers"], |it, text| {
+        set(&mut it.connect.bootstrap_server, Some(text.into()))
+    }),
+    (&["client.id"], |it, text| {
+        set(&mut it.client.client_id, text.into())
+    }),
+    (&["socket.connection.setup.timeout.ms"], |it, text| {
+        number(&mut it.client.connect_timeout_ms, text, 1)
+    }),
+    (&["socket.timeout.ms"], |it, text| {
+        number(&mut it.client.request_timeout_ms, text, 1)
+    }),
+    (&["default.api.timeout.ms"], |it, text| {
+        number(&mut it.client.call_timeout_ms, text, 1)
+    }),
+    (&["security.protocol"], |_, text| {
+        match text.eq_ignore_ascii_case("plaintext") {
+            true => Ok(()),
+            false => Err("allowed is PLAINTEXT".into()),
+        }
+    }),
+    (&["acks", "request.required.acks"], |it, text| {
+        set(&mut it.producer.acks, named::<AcksArgument>(text)?.acks())
+    }),
+    // With acks=all a producer always is idempotent, and without it none is.
+    (&["enable.idempotence"], |it, text| match text {
+        "true" => set(&mut it.producer.acks, Acks::All),
+        "false" => Ok(()),
+        _ => Err("allowed are true, false".into()),
+    }),
+    (&["compression.type", "compression.codec"], |it, text| {
+        set(&mut it.producer.codec, named::<Compression>(text)?.codec())
+    }),
+    (&["linger.ms", "queue.buffering.max.ms"], |it, text| {
+        number(&mut it.producer.linger_ms, text, 0)
+    }),
+    (&["batch.size"], |it, text| {
+        number(&mut it.producer.batch_bytes_max, text, 0)
+    }),
+    (&["max.request.size", "message.max.bytes"], |it, text| {
+        number(it.producer.record_bytes_max.insert(0), text, 1)
+    }),
+    (&["buffer.memory"], |it, text| {
+        number(&mut it.producer.buffer_bytes_max, text, 1)
+    }),
+    (
+        &["max.in.flight.requests.per.connection", "max.in.flight"],
+        |it, text| match text.parse() {
+            Ok(count @ 1..=5) => set(&mut it.producer.in_flight_per_partition_max, count),
+            _ => Err("allowed are 1 to 5".into()),
+        },
+    ),
+    (
+        &["delivery.timeout.ms", "message.timeout.ms"],
+        |it, text| number(&mut it.producer.delivery_timeout_ms, text, 1),
+    ),
+    (&["request.timeout.ms"], |it, text| {
+        number(&mut it.producer.request_timeout_ms, text, 1)
+    }),
+    (&["partitioner"], |it, text| match text.parse() {
+        Ok(partitioner) => set(&mut it.producer.partitioner, partitioner),
+        Err(error) => Err(format!("{error}")),
+    }),
+    (&["fetch.max.wait.ms", "fetch.wait.max.ms"], |it, text| {
+        number(&mut it.consumer.max_wait_ms, text, 0)
+    }),
+    (&["fetch.min.bytes"], |it, text| {
+        number(&mut it.consumer.min_bytes, text, 1)
+    }),
+    (&["fetch.max.bytes"], |it, text| {
+        number(&mut it.consumer.max_bytes, text, 1)
+    }),
+    (&["max.partition.fetch.bytes"], |it, text| {
+        number(&mut it.consumer.partition_max_bytes, text, 1)
+    }),
+    (&["client.rack"], |it, text| {
+        set(&mut it.consumer.rack, Some(text.into()))
+    }),
+    (&["auto.offset.reset"], |it, text| {
+        it.start = match text {
+            "earliest" | "beginning" | "smallest" => OffsetSpec::Beginning,
+            "latest" | "end" | "largest" => OffsetSpec::End,
+            _ => return Err("allowed are earliest, latest".into()),
+        };
+        set(&mut it.consumer.out_of_range, Some(it.start))
+    }),
+    (&["group.id"], |it, text| {
+        set(&mut it.group.group, text.into())
+    }),
+    (&["group.instance.id"], |it, text| {
+        set(&mut it.group.instance_id, Some(text.into()))
+    }),
+    (&["session.timeout.ms"], |it, text| {
+        number(&mut it.group.session_timeout_ms, text, 1)
+    }),
+    (&["heartbeat.interval.ms"], |it, text| {
+        number(&mut it.group.heartbeat_interval_ms, text, 1)
+    }),
+    (&["max.poll.interval.ms"], |it, text| {
+        number(&mut it.group.poll_interval_max_ms, text, 1)
+    }),
+    (&["metadata.max.age.ms"], |it, text| {
+        number(&mut it.group.metadata_interval_ms, text, 1)
+    }),
+];
+
+fn set<T>(place: &mut T, value: T) -> Result<(), String> {
+    *place = value;
+    Ok(())
+}
+
+fn number<T: TryFrom<i32>>(place: &mut T, text: &str, least: i32) -> Result<(), String> {
+    let number = text.parse().ok().filter(|number: &i32| *number >= least);
+    match number.and_then(|number| T::try_from(number).ok()) {
+        Some(number) => set(place, number),
+        None => Err(format!("allowed are {least} to {}", i32::MAX)),
+    }
+}
+
+fn named<T: ValueEnum>(text: &str) -> Result<T, String> {
+    T::from_str(text, true).map_err(|_| {
+        let values = T::value_variants().iter().filter_map(T::to_possible_value);
+        let names: Vec<String> = values.map(|value| value.get_name().to_string()).collect();
+        format!("allowed are {}", names.join(", "))
+    })
+}
+
+impl SettingArguments {
+    /// What `-X list` prints, if it is given.
+    pub(crate) fn listing(&self) -> Option<String> {
+        let lines = KEYS.iter().map(|(names, _)| names.join(", ") + "\n");
+        self.properties
+            .iter()
+            .any(|word| word == "list")
+            .then(|| lines.collect())
+    }
+
+    pub(crate) fn read(&self) -> Result<Settings, CommandError> {
+        let producer = ProducerSettings::default();
+        let mut settings = Settings {
+            connect: Connect::default(),
+            client: client_settings(),
+            producer: ProducerSettings {
+                record_bytes_max: Some(producer.batch_bytes_max),
+                ..producer
+            },
+            consumer: ConsumerSettings::default(),
+            group: GroupSettings::new(""),
+            start: OffsetSpec::End,
+        };
+        let file = self.config_file.as_ref().map(|path| {
+            let text = std::fs::read_to_string(path);
+            text.map_err(|error| {
+                CommandError::Usage(format!("cannot read {}: {error}", path.display()))
+            })
+        });
+        let file = file.transpose()?.unwrap_or_default();
+        let lines = file.lines().map(str::trim);
+        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        for pair in lines.chain(self.properties.iter().map(String::as_str)) {
+            settings.apply(pair).map_err(CommandError::Usage)?;
+        }
+        if self.connect.bootstrap_server.is_some() || self.connect.profile.is_some() {
+            settings.connect = self.connect.clone();
+        }
+        Ok(settings)
+    }
+}
+
+impl Settings {
+    fn apply(&mut self, pair: &str) -> Result<(), String> {
+        let (key, value) = key_value(pair)?;
+        let known = KEYS.iter().find(|(names, _)| names.contains(&key.as_str()));
+        let (_, apply) =
+            known.ok_or_else(|| format!("there is no setting {key}; `-X list` names all"))?;
+        apply(self, value.trim()).map_err(|allowed| format!("{key} is {value:?}; {allowed}"))
+    }
+
+    pub async fn connect(&self) -> Result<Client, CommandError> {
+        Ok(Client::connect(&self.connect.address()?, self.client.clone()).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(pairs: &[&str]) -> Result<Settings, String> {
+        let arguments = SettingArguments {
+            connect: Connect::default(),
+            properties: pairs.iter().map(ToString::to_string).collect(),
+            config_file: None,
+        };
+        arguments.read().map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_last_value_counts_under_either_name_and_a_wrong_one_is_explained() {
+        let settings = read(&["linger.ms=5", "queue.buffering.max.ms = 7", "acks=1"]);
+        let producer = settings.expect("all are known").producer;
+        assert_eq!((producer.linger_ms, producer.acks), (7, Acks::Leader));
+        for (pair, words) in [
+            (
+                "linger.ms=-1",
+                "linger.ms is \"-1\"; allowed are 0 to 2147483647",
+            ),
+            ("compression.type=brotli", "allowed are none, gzip"),
+            ("max.in.flight=6", "1 to 5"),
+            ("security.protocol=SSL", "PLAINTEXT"),
+            ("lingr.ms=1", "no setting lingr.ms"),
+        ] {
+            let error = read(&[pair]).expect_err(pair);
+            assert!(error.contains(words), "{error}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! What `top` reads of a node's operations endpoint (`/v1/openapi.json` there describes it).
+//!
+//! Fields that a node of another version lacks count as zero.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use ureq::Agent;
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// A node's counters at one moment.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Sample {
+    #[serde(skip)]
+    pub node: Node,
+    #[serde(skip)]
+    pub at_ns: u64,
+    pub bucket_ends_ns: Vec<u64>,
+    pub cores: Vec<Core>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Node {
+    #[serde(rename = "node")]
+    pub facts: Facts,
+    pub process: Process,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Facts {
+    pub node_id: i32,
+    pub cluster_id: String,
+    pub started_ms: i64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Process {
+    pub cpu_seconds: f64,
+    pub resident_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Core {
+    pub core: u16,
+    pub connections: u64,
+    pub partitions: u64,
+    pub records_in: u64,
+    pub bytes_in: u64,
+    pub records_out: u64,
+    pub bytes_out: u64,
+    pub disk_usable_bytes: u64,
+    pub times: Times,
+    pub slowest: Vec<SlowPartition>,
+    pub clients: Vec<SoftwareConnections>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Times {
+    pub produce: Distribution,
+    pub produce_queue: Distribution,
+    pub produce_disk: Distribution,
+    pub produce_replication: Distribution,
+    pub produce_reply: Distribution,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Distribution {
+    pub buckets: Vec<u64>,
+    pub count: u64,
+    pub sum_ns: u64,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct SlowPartition {
+    pub topic: String,
+    pub partition: u32,
+    pub stored_ns: u64,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct SoftwareConnections {
+    pub software: Software,
+    pub connections: u64,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Software {
+    pub name: String,
+    pub version: String,
+}
+
+/// Talks to nodes directly, as the Kafka client does, whatever proxy the environment names.
+pub(super) fn agent() -> Agent {
+    let config = Agent::config_builder().proxy(None);
+    config.timeout_global(Some(ANSWER_WITHIN)).build().into()
+}
+
+fn get<T: DeserializeOwned>(agent: &Agent, address: &str, path: &str) -> Result<T, String> {
+    let answer = agent.get(format!("http://{address}{path}")).call();
+    let body = answer.and_then(|mut answer| answer.body_mut().read_to_vec());
+    let body = body.map_err(|error| format!("{address}: {error}"))?;
+    serde_json::from_slice(&body).map_err(|error| format!("{address} is no Highwater: {error}"))
+}
+
+pub(super) fn sample(agent: &Agent, address: &str, at_ns: u64) -> Result<Sample, String> {
+    let cores = get(agent, address, "/v1/cores")?;
+    let node = get(agent, address, "/v1/node")?;
+    Ok(Sample {
+        node,
+        at_ns,
+        ..cores
+    })
+}
+
+/// Where an endpoint that listens on `listener` is reached, of a broker that clients reach at `host`.
+pub(super) fn address_of(listener: &str, host: &str) -> Option<String> {
+    Some(match listener.rsplit_once(':')? {
+        ("0.0.0.0" | "[::]", port) if host.contains(':') => format!("[{host}]:{port}"),
+        ("0.0.0.0" | "[::]", port) => format!("{host}:{port}"),
+        _ => listener.to_string(),
+    })
+}

@@ -1,0 +1,174 @@
+//! The tables of `top`, as lines. Each fits 80 columns; the last two also fit side by side.
+
+use super::view::{CoreView, View};
+use crate::group::Summary;
+use crate::output::{Lean, Table, grouped, or_dash, plain, size};
+
+/// Longer names lose their middle, so that the figures behind them stay on the screen.
+const NAME_CHARS_MAX: usize = 22;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Panel {
+    Nodes,
+    Cores,
+    Produce,
+    Groups,
+    Slowest,
+    Clients,
+}
+
+impl Panel {
+    pub const ALL: [Panel; 6] = [
+        Panel::Nodes,
+        Panel::Cores,
+        Panel::Produce,
+        Panel::Groups,
+        Panel::Slowest,
+        Panel::Clients,
+    ];
+
+    pub fn title(self) -> &'static str {
+        match self {
+            Panel::Nodes => "Nodes",
+            Panel::Cores => "Cores",
+            Panel::Produce => "Produce, last 10 s",
+            Panel::Groups => "Groups",
+            Panel::Slowest => "Slowest partitions, last 10 s",
+            Panel::Clients => "Clients",
+        }
+    }
+
+    /// The headings, then the rows.
+    pub fn lines(self, view: &View) -> Vec<String> {
+        let table = match self {
+            Panel::Nodes => nodes(view),
+            Panel::Cores => cores(view),
+            Panel::Produce => produce(view),
+            Panel::Groups => Summary::table(&view.groups),
+            Panel::Slowest => slowest(view),
+            Panel::Clients => clients(view),
+        };
+        plain(&table.render()).lines().map(String::from).collect()
+    }
+}
+
+fn time(ns: Option<u64>) -> String {
+    or_dash(ns.map(|ns| match ns {
+        0..999_500 => format!("{} us", (ns + 500) / 1000),
+        999_500..999_950_000 => format!("{:.1} ms", ns as f64 / 1e6),
+        _ => format!("{:.1} s", ns as f64 / 1e9),
+    }))
+}
+
+fn shortened(name: &str) -> String {
+    let letters: Vec<char> = name.chars().collect();
+    if letters.len() <= NAME_CHARS_MAX {
+        return name.to_string();
+    }
+    let kept = NAME_CHARS_MAX / 2 - 1;
+    let (begin, end) = (&letters[..kept], &letters[letters.len() - kept..]);
+    begin.iter().chain(&['.', '.']).chain(end).collect()
+}
+
+/// Headings of which the first `names` lean left.
+fn table(headings: &[&'static str], names: usize) -> Table {
+    let lean = |(at, heading): (usize, &&'static str)| {
+        (*heading, if at < names { Lean::Left } else { Lean::Right })
+    };
+    Table::new(&headings.iter().enumerate().map(lean).collect::<Vec<_>>())
+}
+
+/// Records and bytes in, records and bytes out.
+fn rates(cores: &[CoreView]) -> [String; 4] {
+    let sum = |of: fn(&CoreView) -> u64| cores.iter().map(of).reduce(u64::saturating_add);
+    [
+        sum(|it| it.records_in_per_second).map(grouped),
+        sum(|it| it.bytes_in_per_second).map(size),
+        sum(|it| it.records_out_per_second).map(grouped),
+        sum(|it| it.bytes_out_per_second).map(size),
+    ]
+    .map(or_dash)
+}
+
+fn nodes(view: &View) -> Table {
+    let mut table = table(
+        &[
+            "NODE", "STATE", "IN/s", "BYTES", "OUT/s", "BYTES", "CPU", "MEMORY", "FREE",
+        ],
+        2,
+    );
+    for node in &view.nodes {
+        let names = [node.node.to_string(), node.state.to_string()];
+        let cpu = node.cpu_percent.map(|percent| format!("{percent}%"));
+        let used = [
+            cpu,
+            node.resident_bytes.map(size),
+            node.free_bytes.map(size),
+        ]
+        .map(or_dash);
+        table.row([&names[..], &rates(&node.cores), &used].concat());
+    }
+    table
+}
+
+fn cores(view: &View) -> Table {
+    let mut table = table(
+        &[
+            "CORE",
+            "IN/s",
+            "BYTES",
+            "OUT/s",
+            "BYTES",
+            "P99",
+            "PARTITIONS",
+            "CLIENTS",
+        ],
+        1,
+    );
+    for node in &view.nodes {
+        for core in &node.cores {
+            let name = [format!("{}/{}", node.node, core.core)];
+            let rest = [
+                time(core.produce_p99_ns),
+                grouped(core.partitions),
+                grouped(core.connections),
+            ];
+            table.row([&name[..], &rates(std::slice::from_ref(core)), &rest].concat());
+        }
+    }
+    table
+}
+
+fn produce(view: &View) -> Table {
+    let mut table = table(&["STAGE", "P50", "P99", "P99.9", "MEAN"], 1);
+    for stage in &view.produce {
+        let times = [stage.p50_ns, stage.p99_ns, stage.p999_ns, stage.mean_ns].map(time);
+        table.row([&[stage.stage.to_string()][..], &times].concat());
+    }
+    table
+}
+
+fn slowest(view: &View) -> Table {
+    let mut table = table(&["PARTITION", "CORE", "LONGEST"], 1);
+    for slow in &view.slowest {
+        let name = shortened(&format!("{}-{}", slow.topic, slow.partition));
+        table.row(vec![
+            name,
+            format!("{}/{}", slow.node, slow.core),
+            time(Some(slow.stored_ns)),
+        ]);
+    }
+    table
+}
+
+fn clients(view: &View) -> Table {
+    let mut table = table(&["SOFTWARE", "CONNECTIONS"], 1);
+    for client in &view.clients {
+        let name = match client.software.is_empty() {
+            true => "(unnamed)".to_string(),
+            false => format!("{} {}", client.software, client.version),
+        };
+        table.row(vec![shortened(&name), grouped(client.connections)]);
+    }
+    table
+}

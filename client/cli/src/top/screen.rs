@@ -1,0 +1,200 @@
+//! The screen of `top` and its keys: an overview that fits 80 x 24, and each table by itself.
+//!
+//! It draws with ASCII, bold and reverse, and one colour where colours are wanted: any terminal behind
+//! ssh has those. It knows nothing of brokers.
+
+use ratatui::Frame;
+use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use ratatui::layout::Constraint::{Fill, Length};
+use ratatui::layout::{Layout, Rect};
+use ratatui::style::Stylize;
+use ratatui::text::{Line, Span, Text};
+
+use super::panels::Panel;
+use super::view::View;
+use crate::output::{plain, time_of_day};
+
+/// Pages by the digit of their key, from 1 on; `None` is the overview.
+const PAGES: [(&str, Option<Panel>); 6] = [
+    ("all", None),
+    ("nodes", Some(Panel::Nodes)),
+    ("cores", Some(Panel::Cores)),
+    ("groups", Some(Panel::Groups)),
+    ("slow", Some(Panel::Slowest)),
+    ("clients", Some(Panel::Clients)),
+];
+const PROBLEM_LINES_MAX: usize = 2;
+/// A table's title and its headings.
+const HEAD_LINES: u16 = 2;
+
+#[derive(Debug, Default)]
+pub(super) struct Screen {
+    view: View,
+    page: usize,
+    /// Rows that are scrolled away.
+    scrolled: usize,
+    is_paused: bool,
+    pub has_color: bool,
+    pub is_closed: bool,
+}
+
+impl Screen {
+    pub fn update(&mut self, view: View) {
+        if !self.is_paused {
+            self.view = view;
+        }
+    }
+
+    pub fn press(&mut self, key: KeyEvent) {
+        let page = self.page;
+        match key.code {
+            KeyCode::Char('q') | KeyCode::Esc => self.is_closed = true,
+            KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => {
+                self.is_closed = true
+            }
+            KeyCode::Char('p' | ' ') => self.is_paused = !self.is_paused,
+            KeyCode::Char(digit @ '1'..='6') => self.page = usize::from(digit as u8 - b'1'),
+            KeyCode::Tab | KeyCode::Right => self.page = (page + 1) % PAGES.len(),
+            KeyCode::BackTab | KeyCode::Left => self.page = (page + PAGES.len() - 1) % PAGES.len(),
+            KeyCode::Char('j') | KeyCode::Down => self.scrolled += 1,
+            KeyCode::Char('k') | KeyCode::Up => self.scrolled = self.scrolled.saturating_sub(1),
+            _ => {}
+        }
+        if self.page != page {
+            self.scrolled = 0;
+        }
+    }
+
+    pub fn draw(&mut self, frame: &mut Frame<'_>) {
+        let problems = self
+            .view
+            .problems
+            .iter()
+            .take(PROBLEM_LINES_MAX)
+            .map(|problem| {
+                let line = Line::from(plain(problem)).bold();
+                if self.has_color { line.red() } else { line }
+            });
+        let problems: Text<'_> = problems.collect();
+        let rows = [
+            Length(1),
+            Length(problems.height() as u16),
+            Fill(1),
+            Length(1),
+        ];
+        let [heading, below, body, keys] = Layout::vertical(rows).areas(frame.area());
+        let paused = if self.is_paused { "  PAUSED" } else { "" };
+        let (cluster, time) = (&self.view.cluster_id, time_of_day(self.view.timestamp));
+        frame.render_widget(
+            Line::from(format!("highwater top  {cluster}  {time}{paused}")),
+            heading,
+        );
+        frame.render_widget(problems, below);
+        frame.render_widget(self.keys(), keys);
+        match PAGES[self.page].1 {
+            Some(panel) => self.scrolled = self.draw_panel(frame, panel, body, self.scrolled),
+            None => self.draw_overview(frame, body),
+        }
+    }
+
+    fn keys(&self) -> Line<'static> {
+        let pages = PAGES.iter().enumerate().flat_map(|(at, (name, _))| {
+            let key = Span::from(format!("{} {name}", at + 1));
+            [
+                if at == self.page { key.reversed() } else { key },
+                " ".into(),
+            ]
+        });
+        pages
+            .chain([" j/k scroll  p pause  q quit".into()])
+            .collect()
+    }
+
+    fn draw_overview(&self, frame: &mut Frame<'_>, area: Rect) {
+        let nodes = HEAD_LINES + self.view.nodes.len().min(usize::from(area.height / 4)) as u16;
+        let produce = HEAD_LINES + self.view.produce.len() as u16;
+        let rows = [Length(nodes), Length(produce), Fill(1), Fill(1)];
+        let [nodes, produce, groups, last] = Layout::vertical(rows).areas(area);
+        let [slowest, clients] = Layout::horizontal([Fill(1); 2]).spacing(1).areas(last);
+        for (panel, area) in [
+            (Panel::Nodes, nodes),
+            (Panel::Produce, produce),
+            (Panel::Groups, groups),
+            (Panel::Slowest, slowest),
+            (Panel::Clients, clients),
+        ] {
+            self.draw_panel(frame, panel, area, 0);
+        }
+    }
+
+    /// Returns how many rows are scrolled away, which is no more than have no room.
+    fn draw_panel(
+        &self,
+        frame: &mut Frame<'_>,
+        panel: Panel,
+        area: Rect,
+        scrolled: usize,
+    ) -> usize {
+        let mut lines = panel.lines(&self.view).into_iter();
+        let headings = lines.next().unwrap_or_default();
+        let hidden = lines
+            .len()
+            .saturating_sub(usize::from(area.height.saturating_sub(HEAD_LINES)));
+        let scrolled = scrolled.min(hidden);
+        let title = match hidden {
+            0 => panel.title().to_string(),
+            _ => format!("{} (+{hidden})", panel.title()),
+        };
+        let title = format!("{title:<width$}", width = usize::from(area.width));
+        let head = [Line::from(title).reversed(), Line::from(headings).bold()];
+        let text: Text<'_> = head
+            .into_iter()
+            .chain(lines.skip(scrolled).map(Line::from))
+            .collect();
+        frame.render_widget(text, area);
+        scrolled
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+
+    use super::super::view::ClientView;
+    use super::*;
+
+    fn drawn(screen: &mut Screen, width: u16, height: u16) -> String {
+        let mut terminal = Terminal::new(TestBackend::new(width, height)).expect("memory");
+        terminal.draw(|frame| screen.draw(frame)).expect("memory");
+        let cells = terminal.backend().buffer().content().iter();
+        cells.map(|cell| cell.symbol()).collect()
+    }
+
+    #[test]
+    fn a_table_scrolls_to_its_last_row_and_any_size_can_be_drawn() {
+        let client = |number| ClientView {
+            software: format!("client-{number}"),
+            version: "v".to_string(),
+            connections: 1,
+        };
+        let mut screen = Screen::default();
+        screen.update(View {
+            clients: (0..30).map(client).collect(),
+            ..View::default()
+        });
+        assert!(drawn(&mut screen, 80, 24).contains("q quit"));
+        for (width, height) in [(0, 0), (1, 1), (20, 5), (300, 100)] {
+            drawn(&mut screen, width, height);
+        }
+        screen.press(KeyCode::Char('6').into());
+        (0..100).for_each(|_| screen.press(KeyCode::Down.into()));
+        let text = drawn(&mut screen, 80, 24);
+        assert!(
+            text.contains("client-10 ") && text.contains("client-29 "),
+            "{text}"
+        );
+        screen.press(KeyCode::Up.into());
+        assert!(!drawn(&mut screen, 80, 24).contains("client-29 "));
+    }
+}

@@ -1,0 +1,175 @@
+//! `highwater topic delete` and `delete-records`: what would go is worked out first, then asked about.
+
+use clap::Args;
+use highwater_client::ClientError;
+use highwater_client::calls::{DeleteRecords, DeleteTopic, OffsetSpec, Target};
+use highwater_client::driver::on_tokio::Client;
+use serde_json::json;
+
+use super::Topics;
+use crate::CommandError;
+use crate::arguments::Common;
+use crate::confirmation::{Confirmation, deleted, some_of};
+use crate::moment::Moment;
+use crate::offsets::{all_offsets, chosen_partitions};
+use crate::output::{counted, print_either};
+
+#[derive(Debug, Args)]
+pub struct DeleteArguments {
+    #[command(flatten)]
+    topics: Topics,
+    /// A topic that is not there is fine.
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+pub struct DeleteRecordsArguments {
+    #[command(flatten)]
+    topics: Topics,
+    /// Only in these partitions, like 0,2.
+    #[arg(short, long = "partition", alias = "partitions", value_name = "P", value_delimiter = ',',
+        value_parser = clap::value_parser!(i32).range(0..))]
+    partitions: Vec<i32>,
+    #[command(flatten)]
+    extent: Extent,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct Extent {
+    /// First offset that stays.
+    #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
+    before: Option<i64>,
+    /// The first record of this time or later stays, and all behind it: 2026-01-01T12:30:00Z, how long
+    /// ago like 7d, or milliseconds since 1970.
+    #[arg(long, value_name = "WHEN")]
+    before_time: Option<Moment>,
+    /// All records that are there now.
+    #[arg(long)]
+    all: bool,
+}
+
+/// What goes of one partition.
+#[derive(Debug)]
+struct Cut {
+    partition: i32,
+    before: i64,
+    records: u64,
+}
+
+pub(super) async fn delete(arguments: &DeleteArguments) -> Result<(), CommandError> {
+    let client = arguments.common.connect.connect().await?;
+    let names = arguments.topics.names()?;
+    let mut topics = Vec::new();
+    for name in names.matching_topics(&client).await? {
+        match client.topic_partitions(&name).await {
+            Ok(_) => topics.push(name),
+            Err(ClientError::UnknownTopic { .. }) if arguments.if_exists => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    match (topics.is_empty(), arguments.if_exists) {
+        (true, true) => return Ok(()),
+        (true, false) => return Err(names.nothing("topic")),
+        (false, _) => {}
+    }
+    let action = format!("delete {} with all records", some_of(&topics));
+    let executes = arguments.confirmation.allows(&action)?;
+    for name in topics {
+        if executes {
+            client
+                .call(Target::Controller, &DeleteTopic { name: name.clone() })
+                .await?;
+        }
+        let text = format!("{} topic {name}\n", deleted(executes));
+        print_either(
+            arguments.common.json,
+            &json!({"name": name, "deleted": executes}),
+            &text,
+        )?;
+    }
+    Ok(())
+}
+
+async fn cuts_of(
+    client: &Client,
+    arguments: &DeleteRecordsArguments,
+    topic: &str,
+) -> Result<Vec<Cut>, CommandError> {
+    let partitions = chosen_partitions(client, topic, &arguments.partitions).await?;
+    let starts = all_offsets(client, topic, &partitions, OffsetSpec::Beginning).await?;
+    let time = arguments
+        .extent
+        .before_time
+        .map(|it| it.wall_ms(client.now().wall_ms));
+    let spec = time.map_or(OffsetSpec::End, OffsetSpec::Timestamp);
+    let ends = all_offsets(client, topic, &partitions, spec).await?;
+    let cut = |((partition, start), end): ((i32, i64), i64)| match arguments
+        .extent
+        .before
+        .unwrap_or(end)
+    {
+        before if before > end => Err(CommandError::Failed(format!(
+            "{topic}-{partition} ends at offset {end}, in front of {before}; name partitions with \
+             --partition, or delete everything with --all"
+        ))),
+        before => Ok(Cut {
+            partition,
+            before: before.max(start),
+            records: before.saturating_sub(start).max(0) as u64,
+        }),
+    };
+    partitions
+        .into_iter()
+        .zip(starts)
+        .zip(ends)
+        .map(cut)
+        .collect()
+}
+
+pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result<(), CommandError> {
+    let client = arguments.common.connect.connect().await?;
+    let topics = arguments.topics.names()?.topics(&client).await?;
+    let mut plan = Vec::new();
+    for topic in &topics {
+        plan.push(cuts_of(&client, arguments, topic).await?);
+    }
+    let records = counted(plan.iter().flatten().map(|cut| cut.records).sum(), "record");
+    let executes = arguments
+        .confirmation
+        .allows(&format!("delete {records} of {}", some_of(&topics)))?;
+    for (topic, cuts) in topics.iter().zip(plan) {
+        let (mut text, mut rows) = (String::new(), Vec::new());
+        for Cut {
+            partition,
+            mut before,
+            records,
+        } in cuts
+        {
+            if executes {
+                let call = DeleteRecords {
+                    topic: topic.clone(),
+                    partition,
+                    before,
+                };
+                before = client.call_leader(topic, partition, &call).await?;
+            }
+            let (verb, count) = (deleted(executes), counted(records, "record"));
+            text +=
+                &format!("{verb} {count} of {topic}-{partition}, those before offset {before}\n");
+            rows.push(json!({"partition": partition, "log_start": before, "records": records}));
+        }
+        let document = json!({"topic": topic, "executed": executes, "partitions": rows});
+        print_either(arguments.common.json, &document, &text)?;
+    }
+    Ok(())
+}

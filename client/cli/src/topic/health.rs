@@ -1,0 +1,100 @@
+//! How a partition or a topic is, in one word, and the filters that ask for it.
+
+use clap::Args;
+use highwater_client::metadata::{PartitionMetadata, TopicMetadata};
+
+use crate::CommandError;
+use crate::output::{BAD, GOOD, WARNING, styled};
+
+/// From good to bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Health {
+    Ok,
+    /// Served by the replicas that are there.
+    UnderReplicated,
+    /// Its leader's disk has lost something; metadata do not show that.
+    Damaged,
+    /// Without a leader, or without a majority of its replicas.
+    Unavailable,
+}
+
+impl Health {
+    pub fn of(partition: &PartitionMetadata) -> Health {
+        let (there, all) = (partition.in_sync.len(), partition.replicas.len());
+        // Of two one is enough, unless the topic wants both.
+        if partition.leader.is_none() || there * 2 < all {
+            Health::Unavailable
+        } else if there < all {
+            Health::UnderReplicated
+        } else {
+            Health::Ok
+        }
+    }
+
+    /// That of its worst partition.
+    pub fn of_topic(topic: &TopicMetadata) -> Health {
+        topic
+            .partitions
+            .iter()
+            .map(Health::of)
+            .max()
+            .unwrap_or(Health::Unavailable)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Health::Ok => "ok",
+            Health::UnderReplicated => "under-replicated",
+            Health::Damaged => "damaged",
+            Health::Unavailable => "unavailable",
+        }
+    }
+
+    pub fn cell(self) -> String {
+        let style = match self {
+            Health::Ok => GOOD,
+            Health::UnderReplicated => WARNING,
+            Health::Damaged | Health::Unavailable => BAD,
+        };
+        styled(style, self.name())
+    }
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct HealthFilter {
+    /// Only what lacks a replica in sync, or worse. Exit code 3 when nothing does.
+    #[arg(long, alias = "under-replicated-partitions")]
+    under_replicated: bool,
+    /// Only what takes no records. Exit code 3 when everything does.
+    #[arg(
+        long,
+        alias = "unavailable-partitions",
+        conflicts_with = "under_replicated"
+    )]
+    unavailable: bool,
+}
+
+impl HealthFilter {
+    fn least(self) -> Health {
+        match (self.under_replicated, self.unavailable) {
+            (true, _) => Health::UnderReplicated,
+            (false, true) => Health::Damaged,
+            (false, false) => Health::Ok,
+        }
+    }
+
+    pub fn keeps(self, health: Health) -> bool {
+        health >= self.least()
+    }
+
+    /// The end of a command whose filter has left nothing; `None` without a filter.
+    pub fn nothing(self) -> Option<CommandError> {
+        let health = if self.unavailable {
+            Health::Unavailable
+        } else {
+            self.least()
+        };
+        let said = format!("no partition is {}", health.name());
+        (health != Health::Ok).then_some(CommandError::Nothing(said))
+    }
+}

@@ -1,0 +1,148 @@
+//! What a producer is given: records, or whole batches that were read elsewhere. Either is queued in its
+//! partition, or refused without a trace.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use highwater_base::Now;
+
+use super::batch::{Batch, OpenBatch};
+use super::queue::Queue;
+use super::{Key, Producer, Topic};
+use crate::error::ClientError;
+use crate::metadata::MetadataCache;
+use crate::partitioner::StickyPartition;
+use crate::record::RecordToSend;
+
+fn existing(topic: &str, partition: i32, partitions: i32) -> Result<i32, ClientError> {
+    match (0..partitions).contains(&partition) {
+        true => Ok(partition),
+        false => Err(ClientError::UnknownPartition {
+            topic: topic.to_string(),
+            partition,
+            last: partitions - 1,
+        }),
+    }
+}
+
+impl Producer {
+    /// Queues a record; `token` comes back in its delivery. Returns the partition it goes to.
+    ///
+    /// # Errors
+    /// The topic or partition is unknown to `metadata`, the record is too large, or the buffer is
+    /// full: then nothing was queued.
+    pub fn send(
+        &mut self,
+        now: Now,
+        metadata: &MetadataCache,
+        topic: &str,
+        record: &RecordToSend<'_>,
+        token: u64,
+    ) -> Result<i32, ClientError> {
+        let partitions = metadata.partition_count(topic)?;
+        let bytes = record.bytes_max();
+        let max = self.settings.batch_bytes_max;
+        self.require_room(OpenBatch::default().bytes() + bytes)?;
+        let at = self.topic_at(topic);
+        let partition = match record.partition {
+            Some(partition) => existing(topic, partition, partitions)?,
+            None => {
+                let by_key = self.settings.partitioner;
+                by_key
+                    .partition_of(record.key, partitions)
+                    .unwrap_or_else(|| self.topics[at].sticky.current(partitions))
+            }
+        };
+        let key = self.key_of(at, partition);
+        if self
+            .queue(key)
+            .open
+            .as_ref()
+            .is_some_and(|open| !open.has_room(bytes, max))
+        {
+            self.close(key);
+        }
+        let open = self.topics[at].queues[key.1].open.get_or_insert_default();
+        let before = if open.is_empty() { 0 } else { open.bytes() };
+        open.append(
+            now.monotonic_ns,
+            record.timestamp.unwrap_or(now.wall_ms),
+            record,
+            token,
+        );
+        self.queued_bytes += open.bytes() - before;
+        self.queued_records += 1;
+        self.ready.insert(key);
+        Ok(partition)
+    }
+
+    fn topic_at(&mut self, name: &str) -> usize {
+        if let Some(at) = self.by_name.get(name) {
+            return *at;
+        }
+        let name: Rc<str> = Rc::from(name);
+        let sticky = StickyPartition::starting_at(self.settings.sticky_start);
+        self.topics.push(Topic {
+            name: Rc::clone(&name),
+            sticky,
+            queues: Vec::new(),
+        });
+        self.by_name.insert(name, self.topics.len() - 1);
+        self.topics.len() - 1
+    }
+
+    /// Queues a whole record batch of format 2 behind what its partition has. Its records and their
+    /// compression stay as they are; offset, producer and sequence become this producer's. Returns the
+    /// tokens of its records, which count from `first_token`.
+    ///
+    /// # Errors
+    /// As [`Producer::send`], or the bytes are not one batch with a valid CRC.
+    pub fn send_batch(
+        &mut self,
+        now: Now,
+        metadata: &MetadataCache,
+        (topic, partition): (&str, i32),
+        bytes: &[u8],
+        first_token: u64,
+    ) -> Result<Range<u64>, ClientError> {
+        existing(topic, partition, metadata.partition_count(topic)?)?;
+        self.require_room(bytes.len())?;
+        let batch = Batch::copy_of(bytes, self.batch_next, first_token, now.monotonic_ns)?;
+        self.batch_next += 1;
+        let at = self.topic_at(topic);
+        let key = self.key_of(at, partition);
+        self.close(key);
+        let records = batch.tokens.len();
+        self.queued_bytes += batch.budget_bytes;
+        self.queued_records += records;
+        self.queue(key).batches.push_back(batch);
+        self.ready.insert(key);
+        Ok(first_token..first_token + records as u64)
+    }
+
+    /// Whether a batch of this size may be sent at all, and queued now.
+    fn require_room(&self, bytes: usize) -> Result<(), ClientError> {
+        let settings = &self.settings;
+        let max = settings
+            .record_bytes_max
+            .unwrap_or(settings.batch_bytes_max);
+        if bytes > max {
+            return Err(ClientError::RecordTooLarge { bytes, max });
+        }
+        // What is larger than the whole buffer would wait for ever.
+        let max = settings.buffer_bytes_max;
+        match self.queued_bytes > 0 && self.queued_bytes + bytes > max {
+            true => Err(ClientError::BufferFull { max }),
+            false => Ok(()),
+        }
+    }
+
+    /// The place of a partition's queue, which is there afterwards.
+    fn key_of(&mut self, topic: usize, partition: i32) -> Key {
+        let (queues, partition) = (&mut self.topics[topic].queues, partition as usize);
+        if queues.len() <= partition {
+            queues.resize_with(partition + 1, Queue::default);
+        }
+        (topic, partition)
+    }
+}
