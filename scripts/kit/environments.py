@@ -57,6 +57,12 @@ PURE_PYTHON = Environment(
     "python-snappy==0.7.3",
     "zstandard==0.25.0",
 )
+# The tests of the command line: another client, a terminal emulator, a validator of JSON.
+COMMAND_LINE = Environment(
+    "command-line", "command-line", *CONFLUENT.requirements, "pyte==0.8.2", "jsonschema==4.26.0"
+)
+# What holds the example for Kubernetes to its schemas; it brings a reader of YAML.
+KUBERNETES = Environment("kubernetes", "kubernetes", "kubernetes-validate==1.37.0")
 # What draws the plots of perf/REPORT.md; 3.10 is the last that runs on Python 3.10.
 PLOTS = Environment("plots", "plots", "matplotlib==3.10.8")
 # What `scripts/python-checks` lints with.

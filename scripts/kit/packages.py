@@ -54,6 +54,13 @@ def apt_install(*packages):
         run([*apt, "install", "-y", "--no-install-recommends", *packages])
 
 
+def require(**programs):
+    """Installs the packages of those programs that are missing, given as program="package"."""
+    missing = [package for name, package in programs.items() if not shutil.which(name)]
+    if missing:
+        apt_install(*missing)
+
+
 def digest_of(*parts):
     return hashlib.sha256("\n".join(parts).encode()).hexdigest()
 
