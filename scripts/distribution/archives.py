@@ -1,0 +1,116 @@
+"""The two binaries, without their debug information, and the archives that hold them."""
+
+import gzip
+import os
+import re
+import shutil
+import subprocess
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from distribution import MACHINE, VERSION
+from kit import commands, machine
+from kit.binary import ROOT, target_dir
+from kit.highwater import Highwater
+from kit.packages import require, run
+
+STATIC_TARGET = f"{MACHINE}-unknown-linux-musl"
+# Where each shell looks, below `share`.
+COMPLETIONS = {
+    "bash": "bash-completion/completions/highwater",
+    "zsh": "zsh/vendor-completions/_highwater",
+    "fish": "fish/vendor_completions.d/highwater.fish",
+}
+
+
+@dataclass
+class Build:
+    """A binary as it is shipped."""
+
+    name: str
+    tree: Path  # bin/ and share/, as below /usr
+    debug: Path
+
+    @property
+    def program(self):
+        return self.tree / "bin" / "highwater"
+
+    @property
+    def build_id(self):
+        return re.search(r"Build ID: (\w+)", run(["readelf", "--notes", self.program]))[1]
+
+
+def compile_binary(libc):
+    """Cargo shows its progress."""
+    command = ["cargo", "build", "--locked", "--release", "--package", "highwater-node"]
+    environment, directory = dict(os.environ), target_dir()
+    if libc == "musl":
+        require(**{"musl-gcc": "musl-tools"})
+        run(["rustup", "target", "add", STATIC_TARGET], cwd=ROOT)
+        environment[f"CC_{STATIC_TARGET.replace('-', '_')}"] = "musl-gcc"
+        command, directory = [*command, "--target", STATIC_TARGET], directory / STATIC_TARGET
+    subprocess.run(command, cwd=ROOT, env=environment, check=True)
+    return directory / "release" / "highwater"
+
+
+def build(libc, work):
+    """`libc` is gnu for the dynamic binary, musl for the static one."""
+    require(objcopy="binutils", xz="xz-utils")
+    name, compiled = f"highwater-{VERSION}-{MACHINE}-linux-{libc}", compile_binary(libc)
+    built = Build(name, work / name, work / f"{name}.debug")
+    built.program.parent.mkdir(parents=True)
+    run(["objcopy", "--only-keep-debug", "--compress-debug-sections", compiled, built.debug])
+    run(["objcopy", "--strip-all", f"--add-gnu-debuglink={built.debug}", compiled, built.program])
+    if "MUTANTS" in commands.output(built.program, "--version"):
+        raise RuntimeError("this build can lack rules; unset HIGHWATER_MUTANTS")
+    add_documents(built.program, built.tree / "share")
+    return built
+
+
+def add_documents(program, share):
+    commands.output(program, "man", share / "man" / "man1")
+    for page in list((share / "man" / "man1").iterdir()):
+        page.with_suffix(".1.gz").write_bytes(gzip.compress(page.read_bytes(), mtime=0))
+        page.unlink()
+    for shell, path in COMPLETIONS.items():
+        (share / path).parent.mkdir(parents=True)
+        (share / path).write_text(commands.output(program, "completions", shell))
+    documents = share / "doc" / "highwater"
+    documents.mkdir(parents=True)
+    for name in ("README.md", "CHANGELOG.md", "LICENSE"):
+        shutil.copy(ROOT / name, documents)
+
+
+def pack(built, output):
+    """(the archive, the debug information)"""
+    archive = output / f"{built.name}.tar.xz"
+    run(["tar", "--create", "--xz", "--sort=name", "--owner=0", "--group=0", "--numeric-owner",
+         "--file", archive, "--directory", built.tree.parent, built.name])
+    return archive, Path(shutil.copy(built.debug, output))
+
+
+def a_record_comes_back(*client, **options):
+    """`client` is what runs the commands of highwater."""
+    commands.output(*client, "topic", "create", "t", **options)
+    commands.output(*client, "produce", "t", "--message", "kept", "-z", "zstd", **options)
+    assert commands.output(*client, "consume", "t", "--tail", "1", **options) == "kept\n"
+
+
+def try_out(archive, debug):
+    """Unpacks and starts it; the seconds until it served."""
+    with machine.directory("archive") as directory:
+        run(["tar", "--extract", "--strip-components=1", "--file", archive, "-C", directory])
+        program = directory / "bin" / "highwater"
+        headers = run(["readelf", "--wide", "--program-headers", "--sections", program])
+        assert ("INTERP" not in headers) == ("musl" in archive.name), "it is linked the other way"
+        assert ".symtab" not in headers and ".debug_line" not in headers, "it is not stripped"
+        # Tools find the debug information beside the binary.
+        shutil.copy(debug, program.parent)
+        main = re.search(r"^(\w+) t \S*9highwater4main", run(["nm", debug]), re.MULTILINE)[1]
+        assert "main.rs:" in run(["addr2line", "--exe", program, main])
+        began = time.monotonic()
+        with Highwater(program, directory / "data") as broker:
+            seconds = time.monotonic() - began
+            a_record_comes_back(program, address=broker.address)
+    return seconds

@@ -1,0 +1,100 @@
+"""The Debian package of the dynamic binary and that of its debug information, and their trial.
+
+The package depends on the C library of the machine that built it.
+"""
+
+import os
+import re
+import shutil
+import subprocess
+
+from distribution import ARCHITECTURE, FILES, VERSION
+from kit import machine
+from kit.packages import require, run
+
+SUITE = "bookworm"
+TRIAL_S = 300
+DESCRIPTION = """event-streaming broker that speaks the Kafka protocol
+ Producers append records to partitioned topics, and consumers read them back by
+ offset. An acknowledged record is on disk. Needs Linux 6.1 or later."""
+TRIAL_UNIT = """[Unit]
+After=multi-user.target
+SuccessAction=poweroff
+FailureAction=poweroff
+[Service]
+Type=oneshot
+ExecStart=/trial/under-systemd
+StandardOutput=file:/trial/output
+"""
+
+
+def place(source, target):
+    target.parent.mkdir(parents=True, exist_ok=True)
+    shutil.copy(source, target)
+
+
+def write_package(root, output, name, **fields):
+    fields = {
+        "Package": name, "Version": VERSION, "Architecture": ARCHITECTURE,
+        "Maintainer": os.environ.get("DEBEMAIL", "Highwater <root@localhost>"),
+        "Installed-Size": run(["du", "--summarize", "--apparent-size", "-k", root]).split()[0],
+        "Priority": "optional", **fields,
+    }
+    (root / "DEBIAN").mkdir(exist_ok=True)
+    (root / "DEBIAN" / "control").write_text("".join(f"{k}: {v}\n" for k, v in fields.items()))
+    package = output / f"{name}_{VERSION}_{ARCHITECTURE}.deb"
+    run(["dpkg-deb", "--root-owner-group", "-Zxz", "--build", root, package])
+    return package
+
+
+def libraries_of(program, work):
+    """As a Depends field. dpkg-shlibdeps wants to be in a source package."""
+    require(**{"dpkg-shlibdeps": "dpkg-dev"})
+    (work / "debian").mkdir()
+    (work / "debian" / "control").touch()
+    return re.search("shlibs:Depends=(.*)", run(["dpkg-shlibdeps", "-O", program], cwd=work))[1]
+
+
+def pack(built, work, output):
+    """(the package, that of the debug information)"""
+    root, debug_root = work / "deb", work / "dbgsym"
+    shutil.copytree(built.tree, root / "usr")
+    place(built.tree / "share/doc/highwater/LICENSE", root / "usr/share/doc/highwater/copyright")
+    place(FILES / "highwater.service", root / "usr/lib/systemd/system/highwater.service")
+    place(FILES / "highwater.toml", root / "etc/highwater/highwater.toml")
+    for script in ("postinst", "prerm"):
+        place(FILES / script, root / "DEBIAN" / script)
+    (root / "DEBIAN" / "conffiles").write_text("/etc/highwater/highwater.toml\n")
+    build_id = built.build_id
+    place(built.debug, debug_root / f"usr/lib/debug/.build-id/{build_id[:2]}/{build_id[2:]}.debug")
+    return (
+        write_package(root, output, "highwater", Section="net", Description=DESCRIPTION,
+                      Depends=f"adduser, {libraries_of(built.program, work)}"),
+        write_package(debug_root, output, "highwater-dbgsym", Section="debug",
+                      Description="debug information of highwater",
+                      Depends=f"highwater (= {VERSION})"),
+    )
+
+
+def try_out(packages, suite):
+    """Boots a bare Debian in a container and runs `under-systemd`; the seconds of the start."""
+    require(mmdebstrap="mmdebstrap", **{"systemd-nspawn": "systemd-container"})
+    with machine.directory("debian") as directory:
+        root = directory / "root"
+        wanted = "--include=systemd-sysv,dbus,adduser"
+        run(["mmdebstrap", "--variant=essential", wanted, suite, root])
+        for file in (*packages, FILES / "under-systemd"):
+            place(file, root / "trial" / file.name)
+        (root / "etc/systemd/system/trial.service").write_text(TRIAL_UNIT)
+        # It needs no systemd on this machine.
+        booted = subprocess.run(
+            ["systemd-nspawn", "--boot", "--register=no", "--keep-unit", "--private-network",
+             "--console=pipe", "--directory", root, "--", "systemd.wants=trial.service"],
+            env=os.environ | {"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"}, timeout=TRIAL_S, text=True,
+            stdin=subprocess.DEVNULL, capture_output=True, check=False,
+        )
+        output = root / "trial" / "output"
+        told = output.read_text() if output.exists() else booted.stdout + booted.stderr
+        started = re.search(r"^started in (\d+) ms\n\Z", told, re.MULTILINE)
+        assert started, f"the trial under systemd failed:\n{told[-4000:]}"
+    return int(started[1]) / 1000

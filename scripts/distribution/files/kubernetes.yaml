@@ -1,0 +1,82 @@
+# One node of Highwater; docs/packages.md says what it needs of the machine, and why there is only one.
+# Clients connect to highwater-0.highwater:9092.
+apiVersion: v1
+kind: Service
+metadata:
+  name: highwater
+spec:
+  clusterIP: None
+  selector: {app: highwater}
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: operations, port: 9644}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: highwater
+spec:
+  serviceName: highwater
+  replicas: 1
+  selector:
+    matchLabels: {app: highwater}
+  template:
+    metadata:
+      labels: {app: highwater}
+    spec:
+      # The service would become variables that begin with HIGHWATER_, as the node's settings do.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 300
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        # The runtimes' default profiles refuse io_uring. A Localhost profile that allows
+        # io_uring_setup, io_uring_enter and io_uring_register besides is narrower.
+        seccompProfile: {type: Unconfined}
+      containers:
+        - name: highwater
+          image: highwater:0.1.0
+          env:
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: HIGHWATER_ADVERTISED, value: "$(POD).highwater.$(NAMESPACE).svc:9092"}
+            - name: HIGHWATER_CORES
+              valueFrom: {resourceFieldRef: {resource: limits.cpu}}
+            # True is better where the kubelet's CPU manager is static, and the cores are the pod's own.
+            - {name: HIGHWATER_PIN_CORES, value: "false"}
+          ports:
+            - {name: kafka, containerPort: 9092}
+            - {name: operations, containerPort: 9644}
+          # The node reads its memory from its cgroup, and fits its caches and buffers into that.
+          resources:
+            limits: {cpu: "2", memory: 1Gi}
+          # An hour for recovery, which has to end before the other two probes begin.
+          startupProbe:
+            httpGet: {path: /ready, port: operations}
+            periodSeconds: 1
+            failureThreshold: 3600
+          readinessProbe:
+            httpGet: {path: /ready, port: operations}
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet: {path: /health, port: operations}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/highwater}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 100Gi}

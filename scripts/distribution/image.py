@@ -1,0 +1,122 @@
+"""The OCI image: the static binary and nothing else, built by umoci without a daemon.
+
+Its trial runs it with runc as the example for Kubernetes says: that user, no capability, a root
+that cannot be written, that memory, those probes. No Kubernetes runs here; the example is held to
+its schemas.
+"""
+
+import json
+import os
+import shutil
+import urllib.request
+
+import yaml
+
+from distribution import ARCHITECTURE, FILES, VERSION
+from distribution.archives import a_record_comes_back
+from kit import commands, environments, machine, operations
+from kit.packages import require, run
+from kit.server import Server
+
+USER = 65532
+DATA_DIR = "/var/lib/highwater"
+ENVIRONMENT = {
+    "PATH": "/usr/bin",
+    "HIGHWATER_DATA_DIR": DATA_DIR,
+    "HIGHWATER_LISTEN": "0.0.0.0:9092",
+    "HIGHWATER_OPS_LISTEN": "0.0.0.0:9644",
+    "HIGHWATER_ADVERTISED": "127.0.0.1:9092",
+}
+EXAMPLE = FILES / "kubernetes.yaml"
+
+
+def pack(built, work, output):
+    require(umoci="umoci")
+    layout, bundle = work / "layout", work / "bundle"
+    image = f"{layout}:{VERSION}"
+    run(["umoci", "init", "--layout", layout])
+    run(["umoci", "new", "--image", image])
+    run(["umoci", "unpack", "--image", image, bundle])
+    root = bundle / "rootfs"
+    for directory, owner in (("/usr/bin", 0), (DATA_DIR, USER), ("/tmp", USER)):
+        run(["install", "-d", "-o", owner, "-g", owner, f"{root}{directory}"])
+    shutil.copy(built.program, root / "usr" / "bin")
+    run(["umoci", "repack", "--image", image, bundle])
+    settings = [
+        ("user", f"{USER}:{USER}"), ("entrypoint", "/usr/bin/highwater"), ("cmd", "serve"),
+        ("volume", DATA_DIR), ("exposedports", "9092/tcp"), ("exposedports", "9644/tcp"),
+        ("label", f"org.opencontainers.image.version={VERSION}"),
+        ("label", "org.opencontainers.image.licenses=Apache-2.0"),
+        *(("env", f"{name}={value}") for name, value in ENVIRONMENT.items()),
+    ]
+    flags = (f"--config.{name}={value}" for name, value in settings)
+    run(["umoci", "config", "--image", image, "--os=linux", "--architecture", ARCHITECTURE, *flags])
+    run(["umoci", "gc", "--layout", layout])
+    archive = output / f"highwater-{VERSION}-{ARCHITECTURE}.oci.tar"
+    run(["tar", "--create", "--sort=name", "--file", archive, "-C", layout, *os.listdir(layout)])
+    return archive
+
+
+def example_container():
+    validator = environments.KUBERNETES.directory / "bin" / "kubernetes-validate"
+    run([validator, "--strict", EXAMPLE])
+    _, stateful_set = yaml.safe_load_all(EXAMPLE.read_text())
+    pod = stateful_set["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    assert pod["securityContext"]["runAsUser"] == USER
+    assert container["image"] == f"highwater:{VERSION}", "the example names another release"
+    assert [mount["mountPath"] for mount in container["volumeMounts"]] == [DATA_DIR]
+    return container
+
+
+def configure(bundle, container, volume, ports):
+    """Does to the bundle what a kubelet would; the network is this machine's."""
+    path = bundle / "config.json"
+    config, limits = json.loads(path.read_text()), container["resources"]["limits"]
+    variables = dict(pair.split("=", 1) for pair in config["process"]["env"])
+    variables |= {one["name"]: one["value"] for one in container["env"] if "value" in one}
+    variables |= {
+        "HIGHWATER_CORES": limits["cpu"],
+        "HIGHWATER_LISTEN": f"0.0.0.0:{ports[0]}",
+        "HIGHWATER_ADVERTISED": f"127.0.0.1:{ports[0]}",
+        "HIGHWATER_OPS_LISTEN": f"0.0.0.0:{ports[1]}",
+    }
+    config["process"] |= {
+        "env": [f"{name}={value}" for name, value in variables.items()],
+        "terminal": False, "capabilities": {}, "noNewPrivileges": True, "rlimits": [],
+    }
+    config["root"]["readonly"] = True
+    config["mounts"] = [one for one in config["mounts"] if one["destination"] != DATA_DIR]
+    config["mounts"].append({"destination": DATA_DIR, "source": str(volume), "options": ["bind"]})
+    linux, memory_bytes = config["linux"], int(limits["memory"].removesuffix("Gi")) << 30
+    linux["namespaces"] = [one for one in linux["namespaces"] if one["type"] != "network"]
+    linux["resources"]["memory"] = {"limit": memory_bytes}
+    path.write_text(json.dumps(config))
+    return memory_bytes
+
+
+def try_out(archive):
+    """The seconds from `runc run` until it served."""
+    require(runc="runc")
+    container, ports = example_container(), machine.free_ports(2)
+    name = f"highwater-trial-{os.getpid()}"
+    with machine.directory("image") as directory:
+        bundle, volume = directory / "bundle", directory / "volume"
+        run(["tar", "--extract", "--file", archive, "--one-top-level=layout", "-C", directory])
+        run(["umoci", "unpack", "--image", f"{directory / 'layout'}:{VERSION}", bundle])
+        run(["install", "-d", "-o", USER, "-g", USER, volume])
+        memory_bytes = configure(bundle, container, volume, ports)
+        try:
+            with Server(["runc", "run", "--bundle", bundle, name]) as server:
+                for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
+                    url = f"http://127.0.0.1:{ports[1]}{container[probe]['httpGet']['path']}"
+                    server.attempt(lambda url=url: urllib.request.urlopen(url).close(), probe, 10)
+                broker = f"HIGHWATER_BOOTSTRAP_SERVER=127.0.0.1:{ports[0]}"
+                a_record_comes_back("runc", "exec", "--env", broker, name, "highwater")
+                with urllib.request.urlopen(f"http://127.0.0.1:{ports[1]}/metrics") as metrics:
+                    values, _ = operations.samples(metrics.read().decode())
+                budget_bytes = operations.total(values, "highwater_memory_budget_bytes")
+                assert 0 < budget_bytes <= memory_bytes, f"its budget is {budget_bytes} bytes"
+        finally:
+            commands.run("runc", "delete", "--force", name)
+    return server.ready_s
