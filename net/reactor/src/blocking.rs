@@ -285,8 +285,10 @@ fn move_to_free_name(from: &Path, to: &Path) -> io::Result<()> {
     } else {
         libc::RENAME_NOREPLACE
     };
-    // SAFETY: both names end with a zero byte.
-    let result = unsafe { libc::renameat2(here, old.as_ptr(), here, new.as_ptr(), flags) };
+    let (old, new) = (old.as_ptr(), new.as_ptr());
+    // SAFETY: both names end with a zero byte, and live to the end of this function. musl has no function
+    // for this call.
+    let result = unsafe { libc::syscall(libc::SYS_renameat2, here, old, here, new, flags) };
     if result == 0 {
         return Ok(());
     }

@@ -37,7 +37,7 @@ cluster describe
 cluster status
 cluster log-dirs
 cluster upgrade --dry-run
-cluster drain 3 --dry-run
+cluster drain 3 --fewer-replicas --dry-run
 cluster remove 3 --dry-run
 partition balance --replication-factor 3 --dry-run
 partition move b 0 --to 1
@@ -45,6 +45,7 @@ partition elect-leaders
 partition recover
 log scrub
 profile create p -b 127.0.0.1:1
+profile create q -b 127.0.0.1:2
 profile use p
 profile list
 profile delete p
