@@ -86,10 +86,11 @@ def try_out(packages, suite):
         for file in (*packages, FILES / "under-systemd"):
             place(file, root / "trial" / file.name)
         (root / "etc/systemd/system/trial.service").write_text(TRIAL_UNIT)
-        # It needs no systemd on this machine.
+        # It needs no systemd on this machine. Its filter refuses a call that real machines allow.
         booted = subprocess.run(
             ["systemd-nspawn", "--boot", "--register=no", "--keep-unit", "--private-network",
-             "--console=pipe", "--directory", root, "--", "systemd.wants=trial.service"],
+             "--system-call-filter=pidfd_getfd", "--console=pipe", "--directory", root,
+             "--", "systemd.wants=trial.service"],
             env=os.environ | {"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"}, timeout=TRIAL_S, text=True,
             stdin=subprocess.DEVNULL, capture_output=True, check=False,
         )
