@@ -107,7 +107,7 @@ def try_out(archive, debug):
         assert ".symtab" not in headers and ".debug_line" not in headers, "it is not stripped"
         # Tools find the debug information beside the binary.
         shutil.copy(debug, program.parent)
-        main = re.search(r"^(\w+) t \S*9highwater4main", run(["nm", debug]), re.MULTILINE)[1]
+        main = re.search(r"(\w+) [tT] \S*9highwater4main", run(["nm", debug]))[1]
         assert "main.rs:" in run(["addr2line", "--exe", program, main])
         began = time.monotonic()
         with Highwater(program, directory / "data") as broker:
