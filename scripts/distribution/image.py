@@ -98,7 +98,7 @@ def configure(bundle, container, volume, ports):
 def try_out(archive):
     """The seconds from `runc run` until it served."""
     require(runc="runc")
-    container, ports = example_container(), machine.free_ports(2)
+    container, ports = example_container(), (machine.free_port(), machine.free_port())
     name = f"highwater-trial-{os.getpid()}"
     with machine.directory("image") as directory:
         bundle, volume = directory / "bundle", directory / "volume"
