@@ -77,9 +77,12 @@ impl Queries {
 
     /// One look-up has ended.
     pub(super) fn timestamp_found(&mut self, to: ReplyTo, reply: &QueryResult) {
-        let next = match *reply {
-            QueryResult::Offset { timestamp, .. } if timestamp >= 0 => NextRecord::At(timestamp),
-            _ => NextRecord::Unknown,
+        let next = if let QueryResult::Offset { timestamp, .. } = *reply
+            && timestamp >= 0
+        {
+            NextRecord::At(timestamp)
+        } else {
+            NextRecord::Unknown
         };
         self.note_next_record(to, next);
     }
