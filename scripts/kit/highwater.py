@@ -79,6 +79,17 @@ class Highwater(Server):
         return Connection(self.host, self.port, timeout)
 
 
+class Dev(Server):
+    """`highwater dev` on a port of its own choice; the first line it prints is its address."""
+
+    NAME = "the node for tests"
+    READY = re.compile(r"^\S+:\d+$")
+
+    def __init__(self, binary, *flags, **options):
+        super().__init__([binary, "dev", "--port", "0", "--print-address", *flags], **options)
+        self.address = self.ready_line.strip()
+
+
 def refused_start(
     binary, data_dir, *wanted, port=0, sets=(), environment=None, before=None, wrapper=()
 ):

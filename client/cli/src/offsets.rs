@@ -1,5 +1,7 @@
 //! Partitions that a command names, and offsets that it cannot do without.
 
+use std::ops::Range;
+
 use highwater_client::ClientError;
 use highwater_client::calls::OffsetSpec;
 use highwater_client::driver::on_tokio::Client;
@@ -52,4 +54,17 @@ pub(crate) async fn all_offsets(
         })
     };
     partitions.iter().map(offset).collect()
+}
+
+/// The offsets of each of these partitions, in their order, from its start up to `until`.
+pub(crate) async fn offset_ranges(
+    client: &Client,
+    topic: &str,
+    partitions: &[i32],
+    until: OffsetSpec,
+) -> Result<Vec<Range<i64>>, ClientError> {
+    let starts = all_offsets(client, topic, partitions, OffsetSpec::Beginning).await?;
+    let ends = all_offsets(client, topic, partitions, until).await?;
+    let pairs = starts.into_iter().zip(ends);
+    Ok(pairs.map(|(start, end)| start..end).collect())
 }

@@ -402,12 +402,7 @@ impl Log {
     /// The end of what may be read of a segment in a log that ends at `end`: there, or in front of the next
     /// hole.
     pub(crate) fn segment_bound(&self, segment: &Segment, offset: Offset, end: LogEnd) -> Boundary {
-        let bound = match segment.base_offset == end.segment_base {
-            true => (end.position, end.offset),
-            // `end` is the end of the segment before, and nothing of this one is in front of it.
-            false if segment.base_offset >= end.offset => (HEADER_BLOCK_BYTES, segment.base_offset),
-            false => (segment.end_position, segment.next_offset),
-        };
+        let bound = end_in(segment, end);
         let hole = self.holes.next_from(offset);
         let Some(hole) = hole.filter(|hole| hole.from < bound.1.0) else {
             return bound;
@@ -427,10 +422,7 @@ impl Log {
     fn on_disk(&self, segment: &Segment, bound: Boundary) -> Boundary {
         let settled = self.ends.settled();
         match settled.offset < bound.1 {
-            true if segment.base_offset == settled.segment_base => {
-                (settled.position, settled.offset)
-            }
-            true => (HEADER_BLOCK_BYTES, segment.base_offset),
+            true => end_in(segment, settled),
             false => bound,
         }
     }
@@ -493,6 +485,16 @@ impl Log {
         };
         let entry = segment.index.floor_position(unchecked);
         entry.map_or(bound, |at| segment.boundary(at).min(bound))
+    }
+}
+
+/// Where a segment ends in a log that ends at `end`.
+fn end_in(segment: &Segment, end: LogEnd) -> Boundary {
+    match segment.base_offset == end.segment_base {
+        true => (end.position, end.offset),
+        // `end` is in a segment before, and nothing of this one is in front of it.
+        false if segment.base_offset >= end.offset => (HEADER_BLOCK_BYTES, segment.base_offset),
+        false => (segment.end_position, segment.next_offset),
     }
 }
 

@@ -7,7 +7,7 @@ from command_line.shell import Shell, on_a_cluster
 from kit import machine
 from kit.binary import ROOT
 from kit.checks import FAILURES, check
-from kit.server import Server
+from kit.highwater import Dev
 
 Habit = namedtuple("Habit", "line verb wanted")
 CELL_BORDER = re.compile(r"(?<!\\)\|")
@@ -56,19 +56,12 @@ def follow_all(heading, do):
     assert not failures, "\n    ".join(failures)
 
 
-class Dev(Server):
-    """Its first line is its address."""
-
-    READY = re.compile(r"^\S+:\d+$")
-
-
 def on_new_brokers(args, heading):
     filling = re.search(r"```sh\n(.*?)```", part("Habits"), re.DOTALL)[1]
 
     def do(habit):
-        command = [args.binary, "dev", "--port", "0", "--print-address", "--memory"]
-        with machine.directory("habit") as home, Dev(command) as broker:
-            shell = Shell(args.binary, home, broker.ready_line.strip())
+        with machine.directory("habit") as home, Dev(args.binary, "--memory") as broker:
+            shell = Shell(args.binary, home, broker.address)
             follow(shell, habit, before=f"set -e; {{ {filling} }} > /dev/null\n")
 
     follow_all(heading, do)

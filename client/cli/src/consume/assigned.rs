@@ -19,7 +19,7 @@ use super::{Polled, Reader};
 use crate::CommandError;
 use crate::interrupt::LOOK_EVERY;
 use crate::names::Names;
-use crate::offsets::{all_offsets, chosen_partitions};
+use crate::offsets::{all_offsets, chosen_partitions, offset_ranges};
 
 /// How often new topics and partitions are looked for.
 const DISCOVER_EVERY_MS: u64 = 2_000;
@@ -51,15 +51,11 @@ async fn offsets_of(
         Position::AfterFirst(count) => (count, false),
         Position::Last(count) => (count, true),
     };
-    let starts = all_offsets(client, topic, partitions, OffsetSpec::Beginning).await?;
-    let ends = all_offsets(client, topic, partitions, OffsetSpec::End).await?;
-    let offsets = starts
-        .into_iter()
-        .zip(ends)
-        .map(|(start, end)| match from_end {
-            true => end.saturating_sub(count).max(start),
-            false => start.saturating_add(count).min(end),
-        });
+    let ranges = offset_ranges(client, topic, partitions, OffsetSpec::End).await?;
+    let offsets = ranges.into_iter().map(|range| match from_end {
+        true => range.end.saturating_sub(count).max(range.start),
+        false => range.start.saturating_add(count).min(range.end),
+    });
     Ok(Some(offsets.collect()))
 }
 

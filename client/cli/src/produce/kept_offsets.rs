@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 use highwater_base::BatchHeader;
@@ -16,7 +17,7 @@ use highwater_client::producer::ProducerSettings;
 
 use super::deliveries::{Deliveries, Reports};
 use crate::CommandError;
-use crate::offsets::{all_offsets, chosen_partitions};
+use crate::offsets::{all_offsets, chosen_partitions, offset_ranges};
 use crate::output::grouped;
 
 /// Empty records for one partition at most; each takes about 10 bytes until it is deleted.
@@ -64,10 +65,9 @@ impl<'a> KeptOffsets<'a> {
     async fn move_up(&self, partition: i32, wanted: i64) -> Result<i64, CommandError> {
         let (client, topic) = (self.client, self.topic);
         let partitions = chosen_partitions(client, topic, &[partition]).await?;
-        let start = all_offsets(client, topic, &partitions, OffsetSpec::Beginning).await?;
-        let ends = all_offsets(client, topic, &partitions, OffsetSpec::End).await?;
-        let end = ends.first().copied().unwrap_or(wanted);
-        if start != ends || end >= wanted {
+        let mut ranges = offset_ranges(client, topic, &partitions, OffsetSpec::End).await?;
+        let Range { start, end } = ranges.pop().unwrap_or(wanted..wanted);
+        if start != end || end >= wanted {
             return Ok(end);
         }
         if wanted - end > FILLERS_MAX {

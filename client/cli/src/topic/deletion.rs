@@ -1,5 +1,7 @@
 //! `highwater topic delete` and `delete-records`: what would go is worked out first, then asked about.
 
+use std::ops::Range;
+
 use clap::Args;
 use highwater_client::ClientError;
 use highwater_client::calls::{DeleteRecords, DeleteTopic, OffsetSpec, Target};
@@ -11,7 +13,7 @@ use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, deleted, some_of};
 use crate::moment::Moment;
-use crate::offsets::{all_offsets, chosen_partitions};
+use crate::offsets::{chosen_partitions, offset_ranges};
 use crate::output::{counted, print_either};
 
 #[derive(Debug, Args)]
@@ -106,34 +108,27 @@ async fn cuts_of(
     topic: &str,
 ) -> Result<Vec<Cut>, CommandError> {
     let partitions = chosen_partitions(client, topic, &arguments.partitions).await?;
-    let starts = all_offsets(client, topic, &partitions, OffsetSpec::Beginning).await?;
     let time = arguments
         .extent
         .before_time
         .map(|it| it.wall_ms(client.now().wall_ms));
     let spec = time.map_or(OffsetSpec::End, OffsetSpec::Timestamp);
-    let ends = all_offsets(client, topic, &partitions, spec).await?;
-    let cut = |((partition, start), end): ((i32, i64), i64)| match arguments
-        .extent
-        .before
-        .unwrap_or(end)
-    {
-        before if before > end => Err(CommandError::Failed(format!(
-            "{topic}-{partition} ends at offset {end}, in front of {before}; name partitions with \
-             --partition, or delete everything with --all"
-        ))),
-        before => Ok(Cut {
+    let ranges = offset_ranges(client, topic, &partitions, spec).await?;
+    let cut = |(partition, Range { start, end })| {
+        let before = arguments.extent.before.unwrap_or(end);
+        if before > end {
+            return Err(CommandError::Failed(format!(
+                "{topic}-{partition} ends at offset {end}, in front of {before}; name partitions with \
+                 --partition, or delete everything with --all"
+            )));
+        }
+        Ok(Cut {
             partition,
             before: before.max(start),
             records: before.saturating_sub(start).max(0) as u64,
-        }),
+        })
     };
-    partitions
-        .into_iter()
-        .zip(starts)
-        .zip(ends)
-        .map(cut)
-        .collect()
+    partitions.into_iter().zip(ranges).map(cut).collect()
 }
 
 pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result<(), CommandError> {
