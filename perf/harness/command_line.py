@@ -19,6 +19,7 @@ from .warm_kafka import warm_kafka
 
 MEASURES = {
     "durable": durable.measure_durable,
+    "tail": durable.measure_tail,
     "batched": durable.measure_batched,
     "many": many_partitions.measure_many,
     "hot": consume.measure_hot,

@@ -5,7 +5,7 @@ from functools import partial
 
 from kit.machine import drop_page_cache
 
-from .bench import Line, at_least, at_most, median
+from .bench import at_least, at_most, median
 from .durable import compared
 from .machine import say
 
@@ -52,17 +52,19 @@ def measure_hot(bench):
 
 
 def measure_cold(bench):
-    """Reads a log once with nothing cached, against a sendfile of an equally cold file."""
-    rates = {"floor": [], "broker": []}
-    warm = {"floor": [], "broker": []}
-    busy = {"floor": [], "broker": []}
+    """Reads a log with nothing cached, against a sendfile of an equally cold file.
 
-    def read_twice(side, protocol, server, arguments, files):
+    The first reader after a start has every byte checked, by direct I/O, which caches no page. The
+    second is served by sendfile from the disk, and the third from the page cache.
+    """
+    first, second, cached = defaultdict(list), defaultdict(list), defaultdict(list)
+
+    def read(side, protocol, server, arguments, files):
         drop = partial(drop_page_cache, files)
-        figures, costs = bench.costed(server, "fetch-load", protocol, *arguments, prepare=drop)
-        rates[side].append(figures["gb_per_s"])
-        busy[side].append(100 * costs.cpu_s * figures["gb_per_s"] * 1e9 / bench.fill_bytes)
-        warm[side].append(bench.fetch(protocol, server, *arguments)["gb_per_s"])
+        for samples in (first, second):
+            figures, costs = bench.costed(server, "fetch-load", protocol, *arguments, prepare=drop)
+            samples[side].append(figures | {"busy": 100 * costs.cpu_s / figures["seconds"]})
+        cached[side].append(bench.fetch(protocol, server, *arguments))
 
     say("writing the log that is read cold")
     with bench.start_broker() as broker:
@@ -72,12 +74,14 @@ def measure_cold(bench):
         say(f"cold consume, pair {number} of {bench.rounds * COLD_PAIRS_PER_ROUND}")
         with bench.sendfile_server() as server:
             arguments = ["--file-bytes", bench.fill_bytes]
-            read_twice("floor", "floor", server, arguments, bench.work / "sendfile-floor")
-        # A restarted broker has an empty tail cache.
+            read("floor", "floor", server, arguments, bench.work / "sendfile-floor")
+        # A restarted broker has an empty tail cache, and has checked nothing.
         with bench.start_broker(fresh=False) as broker:
-            read_twice("broker", "kafka", broker, ["--topic", "cold"], bench.data_dir)
-    line = Line("cold_consume_ratio", "cold consume, 1 MiB a fetch", "GB/s", **rates)
-    at_least(line, median(rates["broker"]) / median(rates["floor"]), 0.80)
-    second = Line("", "  again, pages cached", "GB/s", **warm)
-    second.value = median(warm["broker"]) / median(warm["floor"])
-    return [line, Line("", "  the same, how busy the server's core is", "%", **busy), second]
+            read("broker", "kafka", broker, ["--topic", "cold"], bench.data_dir)
+    return [
+        *compared("cold_consume_ratio", "cold consume, 1 MiB a fetch", "GB/s", first, "gb_per_s",
+                  (at_least, 0.8)),
+        *compared("", "  the same, how busy the server's core is", "%", first, "busy"),
+        *compared("", "  again, checked already and cold", "GB/s", second, "gb_per_s"),
+        *compared("", "  again, pages cached", "GB/s", cached, "gb_per_s"),
+    ]

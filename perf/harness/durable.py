@@ -1,4 +1,4 @@
-"""Durable appends: one in flight, 64 connections, large batches, and forwarding between cores."""
+"""Durable appends: one in flight, 64 connections, the tail, large batches, and forwarding."""
 
 from collections import defaultdict
 from functools import partial
@@ -8,6 +8,10 @@ from .machine import CannotMeasure, say
 
 CONNECTIONS = 64
 PACED_PER_S = 2000
+# The rate of `perf/run peers`. One stall of the device decides the p99.9 of a window, so there are
+# many windows, and the sides take turns.
+TAIL_PER_S = 500
+TAIL_WINDOWS_PER_ROUND = 5
 FORWARD_ATTEMPTS = 12
 TAIL_CACHE_BYTES = 128 << 20
 
@@ -57,6 +61,24 @@ def measure_durable(bench):
         *compared("", "    the floor into allocated blocks", "us", alike, "cpu_us"),
         *compared("written_bytes_ratio", f"1 KiB, {PACED_PER_S:,} a second, written for one", "B",
                   paced, "written_bytes", (at_most, 1.2)),
+    ]
+
+
+def measure_tail(bench):
+    """The slowest appends at a low fixed rate, window by window."""
+    samples = defaultdict(list)
+    pace = ["--rate", TAIL_PER_S, "--connections", 4, "--in-flight", 64]
+    for number in range(1, bench.rounds + 1):
+        say(f"the tail at a fixed rate, round {number} of {bench.rounds}")
+        with bench.durable_server() as floor, bench.start_broker() as broker:
+            bench.open_topic(broker, "floor")
+            for _ in range(TAIL_WINDOWS_PER_ROUND):
+                samples["floor"].append(bench.append("floor", floor, *pace))
+                samples["broker"].append(bench.append("kafka", broker, *pace))
+    return [
+        *compared("durable_p99_9_ratio", f"1 KiB, {TAIL_PER_S} a second, p99.9", "us", samples,
+                  "p99_9_us", (at_most, 2.0)),
+        *compared("", "  the same, the slowest", "us", samples, "max_us"),
     ]
 
 

@@ -8,6 +8,7 @@ KEYS = [
     "durable_64_rate_ratio",
     "produce_cpu_ratio",
     "written_bytes_ratio",
+    "durable_p99_9_ratio",
     "batched_write_ratio",
     "batched_durable_ratio",
     "batched_over_kafka",
