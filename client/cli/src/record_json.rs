@@ -57,6 +57,8 @@ fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) 
 
 /// Reads a line. Topic and offset are where a record was, not where it goes.
 pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, String> {
+    // Editors on Windows begin a file with a byte order mark (RFC 8259, section 8.1).
+    let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
     let mut object: Members<'_> = serde_json::from_slice(line).map_err(|error| {
         format!(
             "no JSON object ({error}); each line is one, like {{\"key\": \"k\", \"value\": \"v\"}}"

@@ -39,6 +39,16 @@ def binary_data_pass_unchanged(args):
 
 
 @check
+def json_may_have_blank_lines_and_come_from_windows(args):
+    with on_a_node(args) as (shell, _):
+        text = '\ufeff{"value": "a"}\r\n\r\n{"value": "b"}\r\n \nwrong\n'
+        (shell.directory / "file").write_bytes(text.encode())
+        shell.run("highwater topic create t -p 1; highwater produce t --json -n 2 file")
+        assert shell.output("highwater consume t -o :end") == "a\nb\n"
+        assert "line 5: no JSON" in shell.run("highwater produce t --json file", code=1)[1]
+
+
+@check
 def a_million_lines_come_back_in_order_and_nothing_is_said(args):
     with on_a_node(args) as (shell, _):
         shell.run("highwater topic create many -p 1")

@@ -38,6 +38,8 @@ pub(super) struct Sender<'a> {
     part_bytes_max: usize,
     /// Records so far, or batches.
     parts: u64,
+    /// Lines between JSON objects that had nothing; an error counts them for its line number.
+    blank_lines: u64,
     pub kept_offsets: Option<KeptOffsets<'a>>,
 }
 
@@ -57,6 +59,7 @@ impl<'a> Sender<'a> {
             timestamp: arguments.record.timestamp.map(|it| it.wall_ms(now_ms)),
             part_bytes_max: record_bytes_max.saturating_mul(PART_TO_RECORD_MAX),
             parts: 0,
+            blank_lines: 0,
             kept_offsets: arguments
                 .input
                 .keep_offsets
@@ -90,7 +93,8 @@ impl<'a> Sender<'a> {
             Division::Delimiter(_) | Division::Whole => "record",
             Division::Batches => "batch",
         };
-        CommandError::Failed(format!("{kind} {}: {reason}", self.parts + 1))
+        let number = self.parts + self.blank_lines + 1;
+        CommandError::Failed(format!("{kind} {number}: {reason}"))
     }
 
     /// Sends the messages, the files, or else standard input.
@@ -193,6 +197,10 @@ impl<'a> Sender<'a> {
             return Ok(());
         }
         let (input, given) = (&self.arguments.input, &self.arguments.record);
+        if input.json && part.trim_ascii().is_empty() {
+            self.blank_lines += 1;
+            return Ok(());
+        }
         let parsed = match input.json {
             true => record_json::parse(part).map_err(|reason| self.failure(reason))?,
             false => JsonRecord::default(),
