@@ -72,11 +72,13 @@ pub enum ClientError {
     /// A code that this client has no name for.
     #[error("{subject}: the broker answered with the unknown error code {code}")]
     UnknownCode { subject: String, code: i16 },
-    /// A record that can never be sent.
-    #[error(
-        "the record needs a batch of {bytes} bytes, allowed are {max}; raise that or send less"
-    )]
-    RecordTooLarge { bytes: usize, max: usize },
+    /// A record that can never be sent; `setting` is the producer's one that says so.
+    #[error("the record needs a batch of {bytes} bytes, {setting} is {max}; raise it or send less")]
+    RecordTooLarge {
+        bytes: usize,
+        setting: &'static str,
+        max: usize,
+    },
     /// The producer's memory is full.
     #[error("{max} bytes of records wait to be sent; wait for deliveries before sending more")]
     BufferFull { max: usize },

@@ -227,15 +227,18 @@ impl<'a> Sender<'a> {
     }
 
     fn count(&mut self, sent: Result<(), ClientError>) -> Result<(), CommandError> {
-        sent.map_err(|error| {
-            let remedy = match error {
-                ClientError::RecordTooLarge { .. } => " (--max-message-bytes)",
-                ClientError::UnknownPartition { .. } if self.arguments.input.json => {
-                    "; --ignore-partition chooses one by the key"
-                }
-                _ => "",
-            };
-            self.failure(format!("{error}{remedy}"))
+        sent.map_err(|error| match error {
+            ClientError::RecordTooLarge { bytes, max, .. } => {
+                self.failure(ClientError::RecordTooLarge {
+                    bytes,
+                    setting: "--max-message-bytes",
+                    max,
+                })
+            }
+            ClientError::UnknownPartition { .. } if self.arguments.input.json => self.failure(
+                format!("{error}; --ignore-partition chooses one by the key"),
+            ),
+            _ => self.failure(error),
         })?;
         self.parts += 1;
         Ok(())

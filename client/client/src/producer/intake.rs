@@ -123,11 +123,16 @@ impl Producer {
     /// Whether a batch of this size may be sent at all, and queued now.
     fn require_room(&self, bytes: usize) -> Result<(), ClientError> {
         let settings = &self.settings;
-        let max = settings
-            .record_bytes_max
-            .unwrap_or(settings.batch_bytes_max);
+        let (setting, max) = match settings.record_bytes_max {
+            Some(max) => ("record_bytes_max", max),
+            None => ("batch_bytes_max", settings.batch_bytes_max),
+        };
         if bytes > max {
-            return Err(ClientError::RecordTooLarge { bytes, max });
+            return Err(ClientError::RecordTooLarge {
+                bytes,
+                setting,
+                max,
+            });
         }
         // What is larger than the whole buffer would wait for ever.
         let max = settings.buffer_bytes_max;
