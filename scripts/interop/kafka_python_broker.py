@@ -34,9 +34,6 @@ class Member(ConsumerRebalanceListener):
             self.consumer.subscribe(pattern=topic, listener=self)
         elif topic is not None:
             self.consumer.subscribe([topic], listener=self)
-            # Else it may join before it has asked for the topic, and again when it has. If a poll
-            # ends in the middle of that second join, it never takes up its assignment.
-            self.consumer.partitions_for_topic(topic)
 
     def on_partitions_assigned(self, assigned):
         self.assignments += bool(assigned)
