@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use highwater_base::NodeId;
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
+use highwater_base::{ClusterId, NodeId};
 use highwater_store::journal;
 use highwater_store::store::BARRIERS_IN_FLIGHT_MAX;
 use highwater_wire::writer::STRING_BYTES_MAX;
@@ -60,6 +60,8 @@ pub enum LogFormat {
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
     pub node_id: i32,
+    /// As written; [`NodeConfig::cluster_id`] returns the parsed id.
+    pub cluster_id: String,
     pub data_dir: PathBuf,
     pub listen: String,
     pub ops_listen: String,
@@ -173,6 +175,9 @@ pub const LISTEN_ALLOWED: &str =
 /// What `ops_listen` may be.
 pub const OPS_LISTEN_ALLOWED: &str = "HOST:PORT, or \"\" for no endpoint";
 
+const CLUSTER_ID_ALLOWED: &str = "the 22 characters that `highwater cluster format` was given as \
+                                  --cluster-id, or \"\" for a standalone node";
+
 fn has_port(address: &str) -> bool {
     let port = address
         .rsplit_once(':')
@@ -219,6 +224,9 @@ impl NodeConfig {
     fn check(&self) -> Result<(), ConfigError> {
         if !(0..NodeId::LIMIT).contains(&self.node_id) {
             return wrong("node_id", self.node_id, "0 to 1048575");
+        }
+        if !self.cluster_id.is_empty() && self.cluster_id().is_none() {
+            return wrong("cluster_id", self.cluster_id.as_str(), CLUSTER_ID_ALLOWED);
         }
         if self.cores > 1024 {
             return wrong("cores", self.cores, "0 (all) to 1024");
@@ -428,6 +436,12 @@ impl NodeConfig {
         }
     }
 
+    /// The cluster that this node belongs to, if the configuration names one.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        ClusterId::parse(&self.cluster_id)
+    }
+
     /// What is wrong with the value of a key that reads well: it was tried.
     #[must_use]
     pub fn refusal(&self, key: &str, value: &str, allowed: &str) -> ConfigError {
@@ -504,6 +518,16 @@ mod tests {
         assert_eq!((config.num_partitions, config.steering), (6, false));
         assert_eq!(config.data_dir, PathBuf::from("2026"));
         assert_eq!(config.topic_defaults().expect("valid").retention_ms, 1000);
+    }
+
+    #[test]
+    fn the_cluster_id_is_optional_and_validated() {
+        assert_eq!(load(&[], &[]).expect("valid").cluster_id(), None);
+        let id = ClusterId([7; 16]);
+        let config = load(&[set("HIGHWATER_CLUSTER_ID", &id.to_string())], &[]);
+        assert_eq!(config.expect("valid").cluster_id(), Some(id));
+        let error = load(&[], &[set("cluster_id", "production")]).expect_err("rejected");
+        assert!(error.to_string().contains("22 characters"), "{error}");
     }
 
     #[test]
