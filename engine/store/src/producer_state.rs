@@ -276,6 +276,21 @@ impl ProducerTable {
         };
     }
 
+    /// Keeps only the batches before `offset`; replaying the log from there restores the rest.
+    pub fn retain_before(&mut self, offset: Offset) {
+        self.producers.retain(|_, producer| {
+            let window = producer.window();
+            let kept = window.partition_point(|it| it.base_offset < offset.0);
+            if kept == window.len() {
+                return true;
+            }
+            producer.batches[kept..].fill(ProducerBatch::default());
+            producer.count = kept as u8;
+            producer.epoch = producer.batches[kept.saturating_sub(1)].epoch;
+            kept > 0
+        });
+    }
+
     /// Takes back every batch from `from` on.
     pub fn cut(&mut self, from: Offset) {
         assert!(self.committed <= from, "what is committed is never cut");
