@@ -540,6 +540,18 @@ impl Store {
         });
     }
 
+    /// Drops the verified bytes of a file that are kept for readers.
+    pub(crate) fn drop_chunks_of(&mut self, log: LogId, file: FileId) {
+        let is_of_file = |chunk: &Chunk| chunk.log == log && chunk.file == file;
+        while let Some(at) = self.lookups.checks.chunks.iter().position(is_of_file) {
+            let chunk = self.lookups.checks.chunks.remove(at).expect("found");
+            // A borrowed buffer returns to the pool when its reader is done.
+            if !chunk.bytes.borrowed {
+                self.buffers.release(chunk.bytes.buffer);
+            }
+        }
+    }
+
     /// Whoever waited for checked bytes has read them long since.
     pub(crate) fn drop_old_chunks(&mut self, now: Now) {
         if now.reached(self.lookups.checks.chunks_until_ns) {

@@ -141,6 +141,43 @@ impl Store {
         found.is_some()
     }
 
+    /// Another replica received a corrupt batch at `offset`. The store verifies that batch from the device,
+    /// declares a hole if it is corrupt there, and drops its copies in memory.
+    ///
+    /// A copy in the tail stays while it is not in the segment yet, or while the append window is in use; a
+    /// later call drops it. An offset that the log does not have is ignored.
+    pub fn distrust(&mut self, log: LogId, offset: Offset) {
+        let Some(state) = self.logs.live(log) else {
+            return;
+        };
+        let Some(segment) = state.segments.holding(offset) else {
+            return;
+        };
+        let (base, file) = (segment.base_offset, segment.file.file);
+        let entry = segment.index.floor_offset(base, offset);
+        let position = entry.map_or(HEADER_BLOCK_BYTES, |at| segment.boundary(at).0);
+        if offset >= segment.next_offset || mutant("S86") {
+            return;
+        }
+        self.drop_chunks_of(log, file);
+        self.drop_tail_through(log, offset);
+        self.suspect_in(log, base, position);
+    }
+
+    /// Drops the tail buffers up to the one that holds `offset`, as far as the segment has their bytes.
+    fn drop_tail_through(&mut self, log: LogId, offset: Offset) {
+        while self.logs[log].tail.find(offset).is_some() {
+            let state = &mut self.logs[log];
+            let settled = state.ends.settled().offset;
+            let is_writable = state.tail.written_buffers == 0 && !state.window_is_evictable();
+            if is_writable || state.tail.buffers[0].end_offset > settled {
+                return self.settle_soon(log);
+            }
+            let buffer = state.tail.pop_oldest().expect("one holds the offset");
+            self.buffers.release(buffer);
+        }
+    }
+
     /// The batches around a position of a segment are to be checked, again.
     pub(crate) fn suspect_in(&mut self, log: LogId, segment_base: Offset, position: u64) {
         let segment = self.logs[log].segments.at_base(segment_base);

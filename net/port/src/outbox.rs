@@ -65,6 +65,22 @@ impl SendPiece {
         self.len() == 0
     }
 
+    /// Verifies the `bytes` of a file range, for a host that reads the range at once.
+    ///
+    /// # Errors
+    /// The file position of the corrupt batch. The host must not send the range: it reports the position to
+    /// [`crate::Service::on_bad_range`] and closes the connection.
+    pub fn verify_file_bytes(&self, bytes: &[u8]) -> Result<(), u64> {
+        match self {
+            SendPiece::File {
+                offset,
+                head: Some(head),
+                ..
+            } if !(head.accepts)(&bytes[..head.bytes], head.facts) => Err(*offset),
+            _ => Ok(()),
+        }
+    }
+
     /// The file that it is a range of.
     #[must_use]
     pub fn file(&self) -> Option<FileId> {
