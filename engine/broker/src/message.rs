@@ -105,6 +105,8 @@ pub struct ProducePart {
     pub partition: i32,
     /// Version of the client's request: what it may contain depends on it.
     pub version: i16,
+    /// The batch is the oldest one its producer has pending: see `produce::rejections`.
+    pub is_oldest: bool,
     pub records: SharedSlice,
 }
 

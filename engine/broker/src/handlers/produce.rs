@@ -173,6 +173,7 @@ impl Walk<'_> {
             topic_id: entry.id,
             partition: partition.index,
             version: self.arrived.request.version,
+            is_oldest: false,
             records: self.arrived.frame.share(records),
         }
     }
