@@ -22,6 +22,7 @@ pub(crate) mod leaving;
 pub mod metadata;
 mod moving;
 mod nodes;
+mod peer_input;
 mod quorum;
 mod repair;
 mod snapshots;
@@ -253,6 +254,10 @@ impl Shard {
                 tracing::error!(?partition, leader = leader.node.0, %at,
                     "the leader of a partition lacks records that are committed here: this replica does \
                      not follow it; its data directory or the leader's is an old copy");
+            }
+            Effect::Rejected(rejection) => peer_input::log_rejection(&rejection),
+            Effect::CorruptionReported { log, node, offset } => {
+                peer_input::log_corruption_report(self.core.store.key(log), node, offset);
             }
             Effect::Lacks(log) => self.halt_damaged(log, out),
             Effect::Unfit {

@@ -33,7 +33,7 @@ pub use highwater_gossip::{Liveness, Rumour};
 pub use highwater_replication::{Bounds, Limits};
 pub use repair::Repaired;
 pub use replicator::{Replicator, Start};
-pub use step::{Effect, Mail, Step};
+pub use step::{Effect, Mail, Rejection, Step};
 
 #[cfg(test)]
 fn at_ms(ms: u64) -> highwater_base::Now {

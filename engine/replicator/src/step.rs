@@ -3,7 +3,7 @@
 use highwater_base::{CoreId, Epoch, NodeId, Now, Offset};
 use highwater_cluster::{Cluster, Fence, Record, Report};
 use highwater_port::Outbox;
-use highwater_replica::{Incarnation, QuorumState, VoterSet};
+use highwater_replica::{Incarnation, Partition, QuorumState, VoterSet};
 use highwater_store::{LogId, Store, StoreEvent};
 
 use crate::fitness::{Ailment, Condition};
@@ -82,8 +82,25 @@ pub enum Effect {
         from: Offset,
         why: &'static str,
     },
+    /// This node rejected what another node sent. At most a few of these come each second.
+    Rejected(Rejection),
+    /// Another node received a corrupt batch from this one, which verifies its own copy now.
+    CorruptionReported {
+        log: LogId,
+        node: NodeId,
+        offset: Offset,
+    },
     /// A node that does not belong here has called, or was called: a line for the log.
     Stranger(String),
+}
+
+/// Input from another node that this node did not apply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejection {
+    pub node: NodeId,
+    /// The partition that the input was about, if any.
+    pub partition: Option<Partition>,
+    pub reason: String,
 }
 
 impl Effect {
@@ -98,6 +115,7 @@ impl Effect {
             | Effect::Confirmed(log)
             | Effect::Lacks(log)
             | Effect::Conflict { log, .. }
+            | Effect::CorruptionReported { log, .. }
             | Effect::Unfit { log, .. } => Some(*log),
             Effect::Persist(_)
             | Effect::VotersAre(_)
@@ -111,6 +129,7 @@ impl Effect {
             | Effect::Answered(..)
             | Effect::Request { .. }
             | Effect::Reply { .. }
+            | Effect::Rejected(_)
             | Effect::Stranger(_) => None,
         }
     }

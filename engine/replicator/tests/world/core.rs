@@ -80,6 +80,8 @@ pub struct Core {
     pub in_sync: BTreeSet<NodeId>,
     /// Partitions of which every replica has lost something.
     pub halted: Vec<Partition>,
+    /// Rejections of other nodes' input, and their reports of corruption.
+    pub faults: Vec<Effect>,
     /// What clients wait for.
     waiting: Vec<(Partition, BatchHeader)>,
     pub news: News,
@@ -101,6 +103,7 @@ impl Core {
             metadata,
             in_sync: BTreeSet::new(),
             halted: Vec::new(),
+            faults: Vec::new(),
             waiting: Vec::new(),
             news: News::default(),
             effects: Vec::new(),
@@ -173,6 +176,7 @@ impl Core {
             Effect::Answered(..) | Effect::Request { .. } | Effect::Reply { .. } => {
                 panic!("nobody asks for anything")
             }
+            Effect::Rejected(_) | Effect::CorruptionReported { .. } => self.faults.push(effect),
             Effect::Stranger(why) => panic!("{why}"),
             Effect::Lacks(log) => self.halted.push(self.partition(log)),
             Effect::Unfit { why, .. } => panic!("replicas are equal: {why}"),
