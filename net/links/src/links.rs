@@ -337,6 +337,8 @@ impl Links {
             protocol: PROTOCOL,
             features: 0,
             credentials: Vec::new(),
+            recorded_disks: Vec::new(),
+            history: None,
         }
     }
 

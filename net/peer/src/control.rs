@@ -8,10 +8,13 @@ use highwater_replica::Incarnation;
 use crate::FrameError;
 use crate::control_generated as table;
 use crate::frame::Entry;
-use crate::hello::Hello;
+use crate::hello::{Hello, History};
 
 const OUTDATED: u8 = 1;
 const TAKEN: u8 = 2;
+const NOBODY: i32 = -1;
+/// Longest list in a greeting. A node sends at most two entries more than there are voters.
+const LIST_MAX: usize = 64;
 
 type Builder = FlatBufferBuilder<'static>;
 
@@ -23,9 +26,29 @@ fn finish<T>(mut builder: Builder, body_type: table::Body, body: WIPOffset<T>) -
     builder.finished_data().to_vec()
 }
 
+fn encode_history(builder: &mut Builder, history: &History) -> WIPOffset<table::History<'static>> {
+    let mut disks = Vec::new();
+    for (node, disk) in &history.disks {
+        let (node, disk) = (node.0, Some(&table::Id(disk.0)));
+        disks.push(table::NodeDisk::create(
+            builder,
+            &table::NodeDiskArgs { node, disk },
+        ));
+    }
+    let fields = table::HistoryArgs {
+        founders: Some(builder.create_vector_from_iter(history.founders.iter().map(|it| it.0))),
+        disks: Some(builder.create_vector(&disks)),
+        is_member: history.is_member,
+        waits_for: history.waits_for.map_or(NOBODY, |node| node.0),
+    };
+    table::History::create(builder, &fields)
+}
+
 pub(crate) fn encode_hello(hello: &Hello) -> Vec<u8> {
     let mut builder = Builder::new();
     let credentials = builder.create_vector(&hello.credentials);
+    let recorded = hello.recorded_disks.iter().map(|disk| table::Id(disk.0));
+    let history = hello.history.as_ref();
     let fields = table::HelloArgs {
         cluster: Some(&table::Id(hello.cluster.0)),
         node: hello.node.0,
@@ -39,6 +62,8 @@ pub(crate) fn encode_hello(hello: &Hello) -> Vec<u8> {
         protocol_last: hello.protocol.1,
         features: hello.features,
         credentials: Some(credentials),
+        recorded_disks: Some(builder.create_vector_from_iter(recorded)),
+        history: history.map(|history| encode_history(&mut builder, history)),
     };
     let body = table::Hello::create(&mut builder, &fields);
     finish(builder, table::Body::Hello, body)
@@ -99,7 +124,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Entry<'static>, FrameError> {
     let control = flatbuffers::root::<table::Control<'_>>(bytes);
     let control = control.map_err(|_| FrameError::Table)?;
     let entry = if let Some(hello) = control.body_as_hello() {
-        Entry::Hello(hello_of(hello))
+        Entry::Hello(hello_of(hello)?)
     } else if let Some(register) = control.body_as_register() {
         Entry::Report(Report::Register(Registration {
             node: NodeId(register.node()),
@@ -137,9 +162,32 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Entry<'static>, FrameError> {
     Ok(entry)
 }
 
-fn hello_of(hello: table::Hello<'_>) -> Hello {
+/// An absent list is empty.
+fn list_of<T, U>(
+    list: Option<impl IntoIterator<Item = T>>,
+    convert: impl Fn(T) -> U,
+) -> Result<Vec<U>, FrameError> {
+    let items = list.into_iter().flatten().take(LIST_MAX + 1);
+    let items: Vec<U> = items.map(convert).collect();
+    (items.len() <= LIST_MAX)
+        .then_some(items)
+        .ok_or(FrameError::Table)
+}
+
+fn history_of(history: table::History<'_>) -> Result<History, FrameError> {
+    Ok(History {
+        founders: list_of(history.founders(), NodeId)?,
+        disks: list_of(history.disks(), |it| {
+            (NodeId(it.node()), DiskId(it.disk().0))
+        })?,
+        is_member: history.is_member(),
+        waits_for: (history.waits_for() != NOBODY).then(|| NodeId(history.waits_for())),
+    })
+}
+
+fn hello_of(hello: table::Hello<'_>) -> Result<Hello, FrameError> {
     let credentials = hello.credentials();
-    Hello {
+    Ok(Hello {
         cluster: ClusterId(hello.cluster().0),
         node: NodeId(hello.node()),
         to: NodeId(hello.to()),
@@ -151,5 +199,7 @@ fn hello_of(hello: table::Hello<'_>) -> Hello {
         protocol: (hello.protocol_first(), hello.protocol_last()),
         features: hello.features(),
         credentials: credentials.map_or_else(Vec::new, |it| it.bytes().to_vec()),
-    }
+        recorded_disks: list_of(hello.recorded_disks(), |disk| DiskId(disk.0))?,
+        history: hello.history().map(history_of).transpose()?,
+    })
 }

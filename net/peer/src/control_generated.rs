@@ -7,13 +7,11 @@ extern crate alloc;
     note = "Use associated constants instead. This will no longer be generated in 2021."
 )]
 pub const ENUM_MIN_BODY: u8 = 0;
-
 #[deprecated(
     since = "2.0.0",
     note = "Use associated constants instead. This will no longer be generated in 2021."
 )]
 pub const ENUM_MAX_BODY: u8 = 5;
-
 #[deprecated(
     since = "2.0.0",
     note = "Use associated constants instead. This will no longer be generated in 2021."
@@ -31,7 +29,6 @@ pub const ENUM_VALUES_BODY: [Body; 6] = [
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(transparent)]
 pub struct Body(pub u8);
-
 #[allow(non_upper_case_globals)]
 impl Body {
     pub const NONE: Self = Self(0);
@@ -51,7 +48,6 @@ impl Body {
         Self::Heard,
         Self::Refuse,
     ];
-
     /// Returns the variant's name or "" if unknown.
     pub fn variant_name(self) -> Option<&'static str> {
         match self {
@@ -65,7 +61,6 @@ impl Body {
         }
     }
 }
-
 impl ::core::fmt::Debug for Body {
     fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
         if let Some(name) = self.variant_name() {
@@ -75,10 +70,8 @@ impl ::core::fmt::Debug for Body {
         }
     }
 }
-
 impl<'a> ::flatbuffers::Follow<'a> for Body {
     type Inner = Self;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         let b = unsafe { ::flatbuffers::read_scalar_at::<u8>(buf, loc) };
@@ -88,7 +81,6 @@ impl<'a> ::flatbuffers::Follow<'a> for Body {
 
 impl ::flatbuffers::Push for Body {
     type Output = Body;
-
     #[inline]
     unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
         unsafe { ::flatbuffers::emplace_scalar::<u8>(dst, self.0) };
@@ -97,12 +89,10 @@ impl ::flatbuffers::Push for Body {
 
 impl ::flatbuffers::EndianScalar for Body {
     type Scalar = u8;
-
     #[inline]
     fn to_little_endian(self) -> u8 {
         self.0.to_le()
     }
-
     #[inline]
     #[allow(clippy::wrong_self_convention)]
     fn from_little_endian(v: u8) -> Self {
@@ -122,20 +112,17 @@ impl<'a> ::flatbuffers::Verifiable for Body {
 }
 
 impl ::flatbuffers::SimpleToVerifyInSlice for Body {}
-
 pub struct BodyUnionTableOffset {}
 
 // struct Id, aligned to 1
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
 pub struct Id(pub [u8; 16]);
-
 impl Default for Id {
     fn default() -> Self {
         Self([0; 16])
     }
 }
-
 impl ::core::fmt::Debug for Id {
     fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
         f.debug_struct("Id").field("bytes", &self.bytes()).finish()
@@ -143,28 +130,22 @@ impl ::core::fmt::Debug for Id {
 }
 
 impl ::flatbuffers::SimpleToVerifyInSlice for Id {}
-
 impl<'a> ::flatbuffers::Follow<'a> for Id {
     type Inner = &'a Id;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         unsafe { <&'a Id>::follow(buf, loc) }
     }
 }
-
 impl<'a> ::flatbuffers::Follow<'a> for &'a Id {
     type Inner = &'a Id;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         unsafe { ::flatbuffers::follow_cast_ref::<Id>(buf, loc) }
     }
 }
-
 impl<'b> ::flatbuffers::Push for Id {
     type Output = Id;
-
     #[inline]
     unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
         let src = unsafe {
@@ -175,7 +156,6 @@ impl<'b> ::flatbuffers::Push for Id {
         };
         dst.copy_from_slice(src);
     }
-
     #[inline]
     fn alignment() -> ::flatbuffers::PushAlignment {
         ::flatbuffers::PushAlignment::new(1)
@@ -216,16 +196,340 @@ impl<'a> Id {
     }
 }
 
-pub enum HelloOffset {}
-
+pub enum NodeDiskOffset {}
 #[derive(Copy, Clone, PartialEq)]
+
+pub struct NodeDisk<'a> {
+    pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for NodeDisk<'a> {
+    type Inner = NodeDisk<'a>;
+    #[inline]
+    unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+        Self {
+            _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
+        }
+    }
+}
+
+impl<'a> NodeDisk<'a> {
+    pub const VT_NODE: ::flatbuffers::VOffsetT = 4;
+    pub const VT_DISK: ::flatbuffers::VOffsetT = 6;
+
+    #[inline]
+    pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+        NodeDisk { _tab: table }
+    }
+    #[allow(unused_mut)]
+    pub fn create<
+        'bldr: 'args,
+        'args: 'mut_bldr,
+        'mut_bldr,
+        A: ::flatbuffers::Allocator + 'bldr,
+    >(
+        _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+        args: &'args NodeDiskArgs<'args>,
+    ) -> ::flatbuffers::WIPOffset<NodeDisk<'bldr>> {
+        let mut builder = NodeDiskBuilder::new(_fbb);
+        if let Some(x) = args.disk {
+            builder.add_disk(x);
+        }
+        builder.add_node(args.node);
+        builder.finish()
+    }
+
+    #[inline]
+    pub fn node(&self) -> i32 {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe { self._tab.get::<i32>(NodeDisk::VT_NODE, Some(0)).unwrap() }
+    }
+    #[inline]
+    pub fn disk(&self) -> &'a Id {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe { self._tab.get::<Id>(NodeDisk::VT_DISK, None).unwrap() }
+    }
+}
+
+impl ::flatbuffers::Verifiable for NodeDisk<'_> {
+    #[inline]
+    fn run_verifier(
+        v: &mut ::flatbuffers::Verifier,
+        pos: usize,
+    ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+        v.visit_table(pos)?
+            .visit_field::<i32>("node", Self::VT_NODE, false)?
+            .visit_field::<Id>("disk", Self::VT_DISK, true)?
+            .finish();
+        Ok(())
+    }
+}
+pub struct NodeDiskArgs<'a> {
+    pub node: i32,
+    pub disk: Option<&'a Id>,
+}
+impl<'a> Default for NodeDiskArgs<'a> {
+    #[inline]
+    fn default() -> Self {
+        NodeDiskArgs {
+            node: 0,
+            disk: None, // required field
+        }
+    }
+}
+
+pub struct NodeDiskBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+    fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+    start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> NodeDiskBuilder<'a, 'b, A> {
+    #[inline]
+    pub fn add_node(&mut self, node: i32) {
+        self.fbb_.push_slot::<i32>(NodeDisk::VT_NODE, node, 0);
+    }
+    #[inline]
+    pub fn add_disk(&mut self, disk: &Id) {
+        self.fbb_.push_slot_always::<&Id>(NodeDisk::VT_DISK, disk);
+    }
+    #[inline]
+    pub fn new(
+        _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+    ) -> NodeDiskBuilder<'a, 'b, A> {
+        let start = _fbb.start_table();
+        NodeDiskBuilder {
+            fbb_: _fbb,
+            start_: start,
+        }
+    }
+    #[inline]
+    pub fn finish(self) -> ::flatbuffers::WIPOffset<NodeDisk<'a>> {
+        let o = self.fbb_.end_table(self.start_);
+        self.fbb_.required(o, NodeDisk::VT_DISK, "disk");
+        ::flatbuffers::WIPOffset::new(o.value())
+    }
+}
+
+impl ::core::fmt::Debug for NodeDisk<'_> {
+    fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+        let mut ds = f.debug_struct("NodeDisk");
+        ds.field("node", &self.node());
+        ds.field("disk", &self.disk());
+        ds.finish()
+    }
+}
+pub enum HistoryOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct History<'a> {
+    pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for History<'a> {
+    type Inner = History<'a>;
+    #[inline]
+    unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+        Self {
+            _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
+        }
+    }
+}
+
+impl<'a> History<'a> {
+    pub const VT_FOUNDERS: ::flatbuffers::VOffsetT = 4;
+    pub const VT_DISKS: ::flatbuffers::VOffsetT = 6;
+    pub const VT_IS_MEMBER: ::flatbuffers::VOffsetT = 8;
+    pub const VT_WAITS_FOR: ::flatbuffers::VOffsetT = 10;
+
+    #[inline]
+    pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+        History { _tab: table }
+    }
+    #[allow(unused_mut)]
+    pub fn create<
+        'bldr: 'args,
+        'args: 'mut_bldr,
+        'mut_bldr,
+        A: ::flatbuffers::Allocator + 'bldr,
+    >(
+        _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+        args: &'args HistoryArgs<'args>,
+    ) -> ::flatbuffers::WIPOffset<History<'bldr>> {
+        let mut builder = HistoryBuilder::new(_fbb);
+        builder.add_waits_for(args.waits_for);
+        if let Some(x) = args.disks {
+            builder.add_disks(x);
+        }
+        if let Some(x) = args.founders {
+            builder.add_founders(x);
+        }
+        builder.add_is_member(args.is_member);
+        builder.finish()
+    }
+
+    #[inline]
+    pub fn founders(&self) -> Option<::flatbuffers::Vector<'a, i32>> {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe {
+            self._tab
+                .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, i32>>>(
+                    History::VT_FOUNDERS,
+                    None,
+                )
+        }
+    }
+    #[inline]
+    pub fn disks(
+        &self,
+    ) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<NodeDisk<'a>>>> {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe {
+            self._tab.get::<::flatbuffers::ForwardsUOffset<
+                ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<NodeDisk>>,
+            >>(History::VT_DISKS, None)
+        }
+    }
+    #[inline]
+    pub fn is_member(&self) -> bool {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe {
+            self._tab
+                .get::<bool>(History::VT_IS_MEMBER, Some(false))
+                .unwrap()
+        }
+    }
+    #[inline]
+    pub fn waits_for(&self) -> i32 {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe {
+            self._tab
+                .get::<i32>(History::VT_WAITS_FOR, Some(-1))
+                .unwrap()
+        }
+    }
+}
+
+impl ::flatbuffers::Verifiable for History<'_> {
+    #[inline]
+    fn run_verifier(
+        v: &mut ::flatbuffers::Verifier,
+        pos: usize,
+    ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+        v.visit_table(pos)?
+            .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, i32>>>(
+                "founders",
+                Self::VT_FOUNDERS,
+                false,
+            )?
+            .visit_field::<::flatbuffers::ForwardsUOffset<
+                ::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<NodeDisk>>,
+            >>("disks", Self::VT_DISKS, false)?
+            .visit_field::<bool>("is_member", Self::VT_IS_MEMBER, false)?
+            .visit_field::<i32>("waits_for", Self::VT_WAITS_FOR, false)?
+            .finish();
+        Ok(())
+    }
+}
+pub struct HistoryArgs<'a> {
+    pub founders: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, i32>>>,
+    pub disks: Option<
+        ::flatbuffers::WIPOffset<
+            ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<NodeDisk<'a>>>,
+        >,
+    >,
+    pub is_member: bool,
+    pub waits_for: i32,
+}
+impl<'a> Default for HistoryArgs<'a> {
+    #[inline]
+    fn default() -> Self {
+        HistoryArgs {
+            founders: None,
+            disks: None,
+            is_member: false,
+            waits_for: -1,
+        }
+    }
+}
+
+pub struct HistoryBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+    fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+    start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HistoryBuilder<'a, 'b, A> {
+    #[inline]
+    pub fn add_founders(
+        &mut self,
+        founders: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, i32>>,
+    ) {
+        self.fbb_
+            .push_slot_always::<::flatbuffers::WIPOffset<_>>(History::VT_FOUNDERS, founders);
+    }
+    #[inline]
+    pub fn add_disks(
+        &mut self,
+        disks: ::flatbuffers::WIPOffset<
+            ::flatbuffers::Vector<'b, ::flatbuffers::ForwardsUOffset<NodeDisk<'b>>>,
+        >,
+    ) {
+        self.fbb_
+            .push_slot_always::<::flatbuffers::WIPOffset<_>>(History::VT_DISKS, disks);
+    }
+    #[inline]
+    pub fn add_is_member(&mut self, is_member: bool) {
+        self.fbb_
+            .push_slot::<bool>(History::VT_IS_MEMBER, is_member, false);
+    }
+    #[inline]
+    pub fn add_waits_for(&mut self, waits_for: i32) {
+        self.fbb_
+            .push_slot::<i32>(History::VT_WAITS_FOR, waits_for, -1);
+    }
+    #[inline]
+    pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HistoryBuilder<'a, 'b, A> {
+        let start = _fbb.start_table();
+        HistoryBuilder {
+            fbb_: _fbb,
+            start_: start,
+        }
+    }
+    #[inline]
+    pub fn finish(self) -> ::flatbuffers::WIPOffset<History<'a>> {
+        let o = self.fbb_.end_table(self.start_);
+        ::flatbuffers::WIPOffset::new(o.value())
+    }
+}
+
+impl ::core::fmt::Debug for History<'_> {
+    fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+        let mut ds = f.debug_struct("History");
+        ds.field("founders", &self.founders());
+        ds.field("disks", &self.disks());
+        ds.field("is_member", &self.is_member());
+        ds.field("waits_for", &self.waits_for());
+        ds.finish()
+    }
+}
+pub enum HelloOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
 pub struct Hello<'a> {
     pub _tab: ::flatbuffers::Table<'a>,
 }
 
 impl<'a> ::flatbuffers::Follow<'a> for Hello<'a> {
     type Inner = Hello<'a>;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         Self {
@@ -247,12 +551,13 @@ impl<'a> Hello<'a> {
     pub const VT_PROTOCOL_LAST: ::flatbuffers::VOffsetT = 22;
     pub const VT_FEATURES: ::flatbuffers::VOffsetT = 24;
     pub const VT_CREDENTIALS: ::flatbuffers::VOffsetT = 26;
+    pub const VT_RECORDED_DISKS: ::flatbuffers::VOffsetT = 28;
+    pub const VT_HISTORY: ::flatbuffers::VOffsetT = 30;
 
     #[inline]
     pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
         Hello { _tab: table }
     }
-
     #[allow(unused_mut)]
     pub fn create<
         'bldr: 'args,
@@ -266,6 +571,12 @@ impl<'a> Hello<'a> {
         let mut builder = HelloBuilder::new(_fbb);
         builder.add_features(args.features);
         builder.add_starts(args.starts);
+        if let Some(x) = args.history {
+            builder.add_history(x);
+        }
+        if let Some(x) = args.recorded_disks {
+            builder.add_recorded_disks(x);
+        }
         if let Some(x) = args.credentials {
             builder.add_credentials(x);
         }
@@ -292,7 +603,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<Id>(Hello::VT_CLUSTER, None).unwrap() }
     }
-
     #[inline]
     pub fn node(&self) -> i32 {
         // Safety:
@@ -300,7 +610,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<i32>(Hello::VT_NODE, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn to(&self) -> i32 {
         // Safety:
@@ -308,7 +617,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<i32>(Hello::VT_TO, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn disk(&self) -> &'a Id {
         // Safety:
@@ -316,7 +624,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<Id>(Hello::VT_DISK, None).unwrap() }
     }
-
     #[inline]
     pub fn starts(&self) -> u64 {
         // Safety:
@@ -324,7 +631,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u64>(Hello::VT_STARTS, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn core(&self) -> u16 {
         // Safety:
@@ -332,7 +638,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u16>(Hello::VT_CORE, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn to_core(&self) -> u16 {
         // Safety:
@@ -340,7 +645,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u16>(Hello::VT_TO_CORE, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn cores(&self) -> u16 {
         // Safety:
@@ -348,7 +652,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u16>(Hello::VT_CORES, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn protocol_first(&self) -> u16 {
         // Safety:
@@ -360,7 +663,6 @@ impl<'a> Hello<'a> {
                 .unwrap()
         }
     }
-
     #[inline]
     pub fn protocol_last(&self) -> u16 {
         // Safety:
@@ -372,7 +674,6 @@ impl<'a> Hello<'a> {
                 .unwrap()
         }
     }
-
     #[inline]
     pub fn features(&self) -> u64 {
         // Safety:
@@ -380,7 +681,6 @@ impl<'a> Hello<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u64>(Hello::VT_FEATURES, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn credentials(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
         // Safety:
@@ -392,6 +692,29 @@ impl<'a> Hello<'a> {
                     Hello::VT_CREDENTIALS,
                     None,
                 )
+        }
+    }
+    #[inline]
+    pub fn recorded_disks(&self) -> Option<::flatbuffers::Vector<'a, Id>> {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe {
+            self._tab
+                .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Id>>>(
+                    Hello::VT_RECORDED_DISKS,
+                    None,
+                )
+        }
+    }
+    #[inline]
+    pub fn history(&self) -> Option<History<'a>> {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe {
+            self._tab
+                .get::<::flatbuffers::ForwardsUOffset<History>>(Hello::VT_HISTORY, None)
         }
     }
 }
@@ -419,11 +742,20 @@ impl ::flatbuffers::Verifiable for Hello<'_> {
                 Self::VT_CREDENTIALS,
                 false,
             )?
+            .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Id>>>(
+                "recorded_disks",
+                Self::VT_RECORDED_DISKS,
+                false,
+            )?
+            .visit_field::<::flatbuffers::ForwardsUOffset<History>>(
+                "history",
+                Self::VT_HISTORY,
+                false,
+            )?
             .finish();
         Ok(())
     }
 }
-
 pub struct HelloArgs<'a> {
     pub cluster: Option<&'a Id>,
     pub node: i32,
@@ -437,8 +769,9 @@ pub struct HelloArgs<'a> {
     pub protocol_last: u16,
     pub features: u64,
     pub credentials: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub recorded_disks: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Id>>>,
+    pub history: Option<::flatbuffers::WIPOffset<History<'a>>>,
 }
-
 impl<'a> Default for HelloArgs<'a> {
     #[inline]
     fn default() -> Self {
@@ -455,6 +788,8 @@ impl<'a> Default for HelloArgs<'a> {
             protocol_last: 0,
             features: 0,
             credentials: None,
+            recorded_disks: None,
+            history: None,
         }
     }
 }
@@ -463,66 +798,54 @@ pub struct HelloBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
     fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
     start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
 }
-
 impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloBuilder<'a, 'b, A> {
     #[inline]
     pub fn add_cluster(&mut self, cluster: &Id) {
         self.fbb_
             .push_slot_always::<&Id>(Hello::VT_CLUSTER, cluster);
     }
-
     #[inline]
     pub fn add_node(&mut self, node: i32) {
         self.fbb_.push_slot::<i32>(Hello::VT_NODE, node, 0);
     }
-
     #[inline]
     pub fn add_to(&mut self, to: i32) {
         self.fbb_.push_slot::<i32>(Hello::VT_TO, to, 0);
     }
-
     #[inline]
     pub fn add_disk(&mut self, disk: &Id) {
         self.fbb_.push_slot_always::<&Id>(Hello::VT_DISK, disk);
     }
-
     #[inline]
     pub fn add_starts(&mut self, starts: u64) {
         self.fbb_.push_slot::<u64>(Hello::VT_STARTS, starts, 0);
     }
-
     #[inline]
     pub fn add_core(&mut self, core: u16) {
         self.fbb_.push_slot::<u16>(Hello::VT_CORE, core, 0);
     }
-
     #[inline]
     pub fn add_to_core(&mut self, to_core: u16) {
         self.fbb_.push_slot::<u16>(Hello::VT_TO_CORE, to_core, 0);
     }
-
     #[inline]
     pub fn add_cores(&mut self, cores: u16) {
         self.fbb_.push_slot::<u16>(Hello::VT_CORES, cores, 0);
     }
-
     #[inline]
     pub fn add_protocol_first(&mut self, protocol_first: u16) {
         self.fbb_
             .push_slot::<u16>(Hello::VT_PROTOCOL_FIRST, protocol_first, 0);
     }
-
     #[inline]
     pub fn add_protocol_last(&mut self, protocol_last: u16) {
         self.fbb_
             .push_slot::<u16>(Hello::VT_PROTOCOL_LAST, protocol_last, 0);
     }
-
     #[inline]
     pub fn add_features(&mut self, features: u64) {
         self.fbb_.push_slot::<u64>(Hello::VT_FEATURES, features, 0);
     }
-
     #[inline]
     pub fn add_credentials(
         &mut self,
@@ -531,7 +854,21 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloBuilder<'a, 'b, A> {
         self.fbb_
             .push_slot_always::<::flatbuffers::WIPOffset<_>>(Hello::VT_CREDENTIALS, credentials);
     }
-
+    #[inline]
+    pub fn add_recorded_disks(
+        &mut self,
+        recorded_disks: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, Id>>,
+    ) {
+        self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
+            Hello::VT_RECORDED_DISKS,
+            recorded_disks,
+        );
+    }
+    #[inline]
+    pub fn add_history(&mut self, history: ::flatbuffers::WIPOffset<History<'b>>) {
+        self.fbb_
+            .push_slot_always::<::flatbuffers::WIPOffset<History>>(Hello::VT_HISTORY, history);
+    }
     #[inline]
     pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HelloBuilder<'a, 'b, A> {
         let start = _fbb.start_table();
@@ -540,7 +877,6 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HelloBuilder<'a, 'b, A> {
             start_: start,
         }
     }
-
     #[inline]
     pub fn finish(self) -> ::flatbuffers::WIPOffset<Hello<'a>> {
         let o = self.fbb_.end_table(self.start_);
@@ -565,20 +901,20 @@ impl ::core::fmt::Debug for Hello<'_> {
         ds.field("protocol_last", &self.protocol_last());
         ds.field("features", &self.features());
         ds.field("credentials", &self.credentials());
+        ds.field("recorded_disks", &self.recorded_disks());
+        ds.field("history", &self.history());
         ds.finish()
     }
 }
-
 pub enum RegisterOffset {}
-
 #[derive(Copy, Clone, PartialEq)]
+
 pub struct Register<'a> {
     pub _tab: ::flatbuffers::Table<'a>,
 }
 
 impl<'a> ::flatbuffers::Follow<'a> for Register<'a> {
     type Inner = Register<'a>;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         Self {
@@ -601,7 +937,6 @@ impl<'a> Register<'a> {
     pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
         Register { _tab: table }
     }
-
     #[allow(unused_mut)]
     pub fn create<
         'bldr: 'args,
@@ -639,7 +974,6 @@ impl<'a> Register<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<i32>(Register::VT_NODE, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn disk(&self) -> &'a Id {
         // Safety:
@@ -647,7 +981,6 @@ impl<'a> Register<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<Id>(Register::VT_DISK, None).unwrap() }
     }
-
     #[inline]
     pub fn starts(&self) -> u64 {
         // Safety:
@@ -655,7 +988,6 @@ impl<'a> Register<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u64>(Register::VT_STARTS, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn cores(&self) -> u16 {
         // Safety:
@@ -663,7 +995,6 @@ impl<'a> Register<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u16>(Register::VT_CORES, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn rack(&self) -> Option<&'a str> {
         // Safety:
@@ -674,7 +1005,6 @@ impl<'a> Register<'a> {
                 .get::<::flatbuffers::ForwardsUOffset<&str>>(Register::VT_RACK, None)
         }
     }
-
     #[inline]
     pub fn address(&self) -> &'a str {
         // Safety:
@@ -686,7 +1016,6 @@ impl<'a> Register<'a> {
                 .unwrap()
         }
     }
-
     #[inline]
     pub fn client_host(&self) -> &'a str {
         // Safety:
@@ -698,7 +1027,6 @@ impl<'a> Register<'a> {
                 .unwrap()
         }
     }
-
     #[inline]
     pub fn client_port(&self) -> u16 {
         // Safety:
@@ -735,7 +1063,6 @@ impl ::flatbuffers::Verifiable for Register<'_> {
         Ok(())
     }
 }
-
 pub struct RegisterArgs<'a> {
     pub node: i32,
     pub disk: Option<&'a Id>,
@@ -746,7 +1073,6 @@ pub struct RegisterArgs<'a> {
     pub client_host: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub client_port: u16,
 }
-
 impl<'a> Default for RegisterArgs<'a> {
     #[inline]
     fn default() -> Self {
@@ -767,52 +1093,43 @@ pub struct RegisterBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
     fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
     start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
 }
-
 impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> RegisterBuilder<'a, 'b, A> {
     #[inline]
     pub fn add_node(&mut self, node: i32) {
         self.fbb_.push_slot::<i32>(Register::VT_NODE, node, 0);
     }
-
     #[inline]
     pub fn add_disk(&mut self, disk: &Id) {
         self.fbb_.push_slot_always::<&Id>(Register::VT_DISK, disk);
     }
-
     #[inline]
     pub fn add_starts(&mut self, starts: u64) {
         self.fbb_.push_slot::<u64>(Register::VT_STARTS, starts, 0);
     }
-
     #[inline]
     pub fn add_cores(&mut self, cores: u16) {
         self.fbb_.push_slot::<u16>(Register::VT_CORES, cores, 0);
     }
-
     #[inline]
     pub fn add_rack(&mut self, rack: ::flatbuffers::WIPOffset<&'b str>) {
         self.fbb_
             .push_slot_always::<::flatbuffers::WIPOffset<_>>(Register::VT_RACK, rack);
     }
-
     #[inline]
     pub fn add_address(&mut self, address: ::flatbuffers::WIPOffset<&'b str>) {
         self.fbb_
             .push_slot_always::<::flatbuffers::WIPOffset<_>>(Register::VT_ADDRESS, address);
     }
-
     #[inline]
     pub fn add_client_host(&mut self, client_host: ::flatbuffers::WIPOffset<&'b str>) {
         self.fbb_
             .push_slot_always::<::flatbuffers::WIPOffset<_>>(Register::VT_CLIENT_HOST, client_host);
     }
-
     #[inline]
     pub fn add_client_port(&mut self, client_port: u16) {
         self.fbb_
             .push_slot::<u16>(Register::VT_CLIENT_PORT, client_port, 0);
     }
-
     #[inline]
     pub fn new(
         _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
@@ -823,7 +1140,6 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> RegisterBuilder<'a, 'b, A> {
             start_: start,
         }
     }
-
     #[inline]
     pub fn finish(self) -> ::flatbuffers::WIPOffset<Register<'a>> {
         let o = self.fbb_.end_table(self.start_);
@@ -849,17 +1165,15 @@ impl ::core::fmt::Debug for Register<'_> {
         ds.finish()
     }
 }
-
 pub enum BeatOffset {}
-
 #[derive(Copy, Clone, PartialEq)]
+
 pub struct Beat<'a> {
     pub _tab: ::flatbuffers::Table<'a>,
 }
 
 impl<'a> ::flatbuffers::Follow<'a> for Beat<'a> {
     type Inner = Beat<'a>;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         Self {
@@ -878,7 +1192,6 @@ impl<'a> Beat<'a> {
     pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
         Beat { _tab: table }
     }
-
     #[allow(unused_mut)]
     pub fn create<
         'bldr: 'args,
@@ -904,7 +1217,6 @@ impl<'a> Beat<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<i32>(Beat::VT_NODE, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn registration(&self) -> u64 {
         // Safety:
@@ -916,7 +1228,6 @@ impl<'a> Beat<'a> {
                 .unwrap()
         }
     }
-
     #[inline]
     pub fn sent_at_ns(&self) -> u64 {
         // Safety:
@@ -924,7 +1235,6 @@ impl<'a> Beat<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u64>(Beat::VT_SENT_AT_NS, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn is_fit(&self) -> bool {
         // Safety:
@@ -949,14 +1259,12 @@ impl ::flatbuffers::Verifiable for Beat<'_> {
         Ok(())
     }
 }
-
 pub struct BeatArgs {
     pub node: i32,
     pub registration: u64,
     pub sent_at_ns: u64,
     pub is_fit: bool,
 }
-
 impl<'a> Default for BeatArgs {
     #[inline]
     fn default() -> Self {
@@ -973,30 +1281,25 @@ pub struct BeatBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
     fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
     start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
 }
-
 impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> BeatBuilder<'a, 'b, A> {
     #[inline]
     pub fn add_node(&mut self, node: i32) {
         self.fbb_.push_slot::<i32>(Beat::VT_NODE, node, 0);
     }
-
     #[inline]
     pub fn add_registration(&mut self, registration: u64) {
         self.fbb_
             .push_slot::<u64>(Beat::VT_REGISTRATION, registration, 0);
     }
-
     #[inline]
     pub fn add_sent_at_ns(&mut self, sent_at_ns: u64) {
         self.fbb_
             .push_slot::<u64>(Beat::VT_SENT_AT_NS, sent_at_ns, 0);
     }
-
     #[inline]
     pub fn add_is_fit(&mut self, is_fit: bool) {
         self.fbb_.push_slot::<bool>(Beat::VT_IS_FIT, is_fit, false);
     }
-
     #[inline]
     pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> BeatBuilder<'a, 'b, A> {
         let start = _fbb.start_table();
@@ -1005,7 +1308,6 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> BeatBuilder<'a, 'b, A> {
             start_: start,
         }
     }
-
     #[inline]
     pub fn finish(self) -> ::flatbuffers::WIPOffset<Beat<'a>> {
         let o = self.fbb_.end_table(self.start_);
@@ -1023,17 +1325,15 @@ impl ::core::fmt::Debug for Beat<'_> {
         ds.finish()
     }
 }
-
 pub enum HeardOffset {}
-
 #[derive(Copy, Clone, PartialEq)]
+
 pub struct Heard<'a> {
     pub _tab: ::flatbuffers::Table<'a>,
 }
 
 impl<'a> ::flatbuffers::Follow<'a> for Heard<'a> {
     type Inner = Heard<'a>;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         Self {
@@ -1050,7 +1350,6 @@ impl<'a> Heard<'a> {
     pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
         Heard { _tab: table }
     }
-
     #[allow(unused_mut)]
     pub fn create<
         'bldr: 'args,
@@ -1074,7 +1373,6 @@ impl<'a> Heard<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<u64>(Heard::VT_SENT_AT_NS, Some(0)).unwrap() }
     }
-
     #[inline]
     pub fn upto(&self) -> u64 {
         // Safety:
@@ -1097,12 +1395,10 @@ impl ::flatbuffers::Verifiable for Heard<'_> {
         Ok(())
     }
 }
-
 pub struct HeardArgs {
     pub sent_at_ns: u64,
     pub upto: u64,
 }
-
 impl<'a> Default for HeardArgs {
     #[inline]
     fn default() -> Self {
@@ -1117,19 +1413,16 @@ pub struct HeardBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
     fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
     start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
 }
-
 impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HeardBuilder<'a, 'b, A> {
     #[inline]
     pub fn add_sent_at_ns(&mut self, sent_at_ns: u64) {
         self.fbb_
             .push_slot::<u64>(Heard::VT_SENT_AT_NS, sent_at_ns, 0);
     }
-
     #[inline]
     pub fn add_upto(&mut self, upto: u64) {
         self.fbb_.push_slot::<u64>(Heard::VT_UPTO, upto, 0);
     }
-
     #[inline]
     pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> HeardBuilder<'a, 'b, A> {
         let start = _fbb.start_table();
@@ -1138,7 +1431,6 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> HeardBuilder<'a, 'b, A> {
             start_: start,
         }
     }
-
     #[inline]
     pub fn finish(self) -> ::flatbuffers::WIPOffset<Heard<'a>> {
         let o = self.fbb_.end_table(self.start_);
@@ -1154,17 +1446,15 @@ impl ::core::fmt::Debug for Heard<'_> {
         ds.finish()
     }
 }
-
 pub enum RefuseOffset {}
-
 #[derive(Copy, Clone, PartialEq)]
+
 pub struct Refuse<'a> {
     pub _tab: ::flatbuffers::Table<'a>,
 }
 
 impl<'a> ::flatbuffers::Follow<'a> for Refuse<'a> {
     type Inner = Refuse<'a>;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         Self {
@@ -1180,7 +1470,6 @@ impl<'a> Refuse<'a> {
     pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
         Refuse { _tab: table }
     }
-
     #[allow(unused_mut)]
     pub fn create<
         'bldr: 'args,
@@ -1217,11 +1506,9 @@ impl ::flatbuffers::Verifiable for Refuse<'_> {
         Ok(())
     }
 }
-
 pub struct RefuseArgs {
     pub reason: u8,
 }
-
 impl<'a> Default for RefuseArgs {
     #[inline]
     fn default() -> Self {
@@ -1233,13 +1520,11 @@ pub struct RefuseBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
     fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
     start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
 }
-
 impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> RefuseBuilder<'a, 'b, A> {
     #[inline]
     pub fn add_reason(&mut self, reason: u8) {
         self.fbb_.push_slot::<u8>(Refuse::VT_REASON, reason, 0);
     }
-
     #[inline]
     pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> RefuseBuilder<'a, 'b, A> {
         let start = _fbb.start_table();
@@ -1248,7 +1533,6 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> RefuseBuilder<'a, 'b, A> {
             start_: start,
         }
     }
-
     #[inline]
     pub fn finish(self) -> ::flatbuffers::WIPOffset<Refuse<'a>> {
         let o = self.fbb_.end_table(self.start_);
@@ -1263,17 +1547,15 @@ impl ::core::fmt::Debug for Refuse<'_> {
         ds.finish()
     }
 }
-
 pub enum ControlOffset {}
-
 #[derive(Copy, Clone, PartialEq)]
+
 pub struct Control<'a> {
     pub _tab: ::flatbuffers::Table<'a>,
 }
 
 impl<'a> ::flatbuffers::Follow<'a> for Control<'a> {
     type Inner = Control<'a>;
-
     #[inline]
     unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
         Self {
@@ -1290,7 +1572,6 @@ impl<'a> Control<'a> {
     pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
         Control { _tab: table }
     }
-
     #[allow(unused_mut)]
     pub fn create<
         'bldr: 'args,
@@ -1320,7 +1601,6 @@ impl<'a> Control<'a> {
                 .unwrap()
         }
     }
-
     #[inline]
     pub fn body(&self) -> Option<::flatbuffers::Table<'a>> {
         // Safety:
@@ -1334,7 +1614,6 @@ impl<'a> Control<'a> {
                 )
         }
     }
-
     #[inline]
     #[allow(non_snake_case)]
     pub fn body_as_hello(&self) -> Option<Hello<'a>> {
@@ -1454,12 +1733,10 @@ impl ::flatbuffers::Verifiable for Control<'_> {
         Ok(())
     }
 }
-
 pub struct ControlArgs {
     pub body_type: Body,
     pub body: Option<::flatbuffers::WIPOffset<::flatbuffers::UnionWIPOffset>>,
 }
-
 impl<'a> Default for ControlArgs {
     #[inline]
     fn default() -> Self {
@@ -1474,20 +1751,17 @@ pub struct ControlBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
     fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
     start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
 }
-
 impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ControlBuilder<'a, 'b, A> {
     #[inline]
     pub fn add_body_type(&mut self, body_type: Body) {
         self.fbb_
             .push_slot::<Body>(Control::VT_BODY_TYPE, body_type, Body::NONE);
     }
-
     #[inline]
     pub fn add_body(&mut self, body: ::flatbuffers::WIPOffset<::flatbuffers::UnionWIPOffset>) {
         self.fbb_
             .push_slot_always::<::flatbuffers::WIPOffset<_>>(Control::VT_BODY, body);
     }
-
     #[inline]
     pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ControlBuilder<'a, 'b, A> {
         let start = _fbb.start_table();
@@ -1496,7 +1770,6 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ControlBuilder<'a, 'b, A> {
             start_: start,
         }
     }
-
     #[inline]
     pub fn finish(self) -> ::flatbuffers::WIPOffset<Control<'a>> {
         let o = self.fbb_.end_table(self.start_);
@@ -1567,75 +1840,68 @@ impl ::core::fmt::Debug for Control<'_> {
         ds.finish()
     }
 }
-
+#[inline]
 /// Verifies that a buffer of bytes contains a `Control`
 /// and returns it.
 /// Note that verification is still experimental and may not
 /// catch every error, or be maximally performant. For the
 /// previous, unchecked, behavior use
 /// `root_as_control_unchecked`.
-#[inline]
 pub fn root_as_control(buf: &[u8]) -> Result<Control<'_>, ::flatbuffers::InvalidFlatbuffer> {
     ::flatbuffers::root::<Control>(buf)
 }
-
+#[inline]
 /// Verifies that a buffer of bytes contains a size prefixed
 /// `Control` and returns it.
 /// Note that verification is still experimental and may not
 /// catch every error, or be maximally performant. For the
 /// previous, unchecked, behavior use
 /// `size_prefixed_root_as_control_unchecked`.
-#[inline]
 pub fn size_prefixed_root_as_control(
     buf: &[u8],
 ) -> Result<Control<'_>, ::flatbuffers::InvalidFlatbuffer> {
     ::flatbuffers::size_prefixed_root::<Control>(buf)
 }
-
+#[inline]
 /// Verifies, with the given options, that a buffer of bytes
 /// contains a `Control` and returns it.
 /// Note that verification is still experimental and may not
 /// catch every error, or be maximally performant. For the
 /// previous, unchecked, behavior use
 /// `root_as_control_unchecked`.
-#[inline]
 pub fn root_as_control_with_opts<'b, 'o>(
     opts: &'o ::flatbuffers::VerifierOptions,
     buf: &'b [u8],
 ) -> Result<Control<'b>, ::flatbuffers::InvalidFlatbuffer> {
     ::flatbuffers::root_with_opts::<Control<'b>>(opts, buf)
 }
-
+#[inline]
 /// Verifies, with the given verifier options, that a buffer of
 /// bytes contains a size prefixed `Control` and returns
 /// it. Note that verification is still experimental and may not
 /// catch every error, or be maximally performant. For the
 /// previous, unchecked, behavior use
 /// `root_as_control_unchecked`.
-#[inline]
 pub fn size_prefixed_root_as_control_with_opts<'b, 'o>(
     opts: &'o ::flatbuffers::VerifierOptions,
     buf: &'b [u8],
 ) -> Result<Control<'b>, ::flatbuffers::InvalidFlatbuffer> {
     ::flatbuffers::size_prefixed_root_with_opts::<Control<'b>>(opts, buf)
 }
-
+#[inline]
 /// Assumes, without verification, that a buffer of bytes contains a Control and returns it.
 /// # Safety
 /// Callers must trust the given bytes do indeed contain a valid `Control`.
-#[inline]
 pub unsafe fn root_as_control_unchecked(buf: &[u8]) -> Control<'_> {
     unsafe { ::flatbuffers::root_unchecked::<Control>(buf) }
 }
-
+#[inline]
 /// Assumes, without verification, that a buffer of bytes contains a size prefixed Control and returns it.
 /// # Safety
 /// Callers must trust the given bytes do indeed contain a valid size prefixed `Control`.
-#[inline]
 pub unsafe fn size_prefixed_root_as_control_unchecked(buf: &[u8]) -> Control<'_> {
     unsafe { ::flatbuffers::size_prefixed_root_unchecked::<Control>(buf) }
 }
-
 #[inline]
 pub fn finish_control_buffer<'a, 'b, A: ::flatbuffers::Allocator + 'a>(
     fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,

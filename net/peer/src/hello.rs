@@ -6,6 +6,9 @@ use highwater_cluster::version;
 /// The versions of the protocol that this node speaks, first and last.
 pub const PROTOCOL: (u16, u16) = (version::OLDEST, version::NEWEST);
 
+/// From this version on, a greeting has [`Hello::recorded_disks`] and [`Hello::history`].
+const HISTORY_VERSION: u16 = 4;
+
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
@@ -26,6 +29,26 @@ pub struct Hello {
     pub features: u64,
     /// Proves who it is, where that is asked for.
     pub credentials: Vec<u8>,
+    /// The disks that the sender has on record for the receiver, by its registration and as a voter.
+    pub recorded_disks: Vec<DiskId>,
+    /// Only core 0 sends it, and only since version 4.
+    pub history: Option<History>,
+}
+
+/// Identifies the history of the metadata log that a node belongs to.
+///
+/// A cluster id does not: the same id can be founded twice. But a disk id is random and joins one history
+/// only, so two nodes belong to the same history if they know a disk in common.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    /// The voters that the node was formatted with, sorted. Empty if the node is not one of them.
+    pub founders: Vec<NodeId>,
+    /// Disks of the history: those of the voters, the sender and the receiver, as far as they are known.
+    pub disks: Vec<(NodeId, DiskId)>,
+    /// False for a node that belongs to no history yet. Its `disks` are those that a member has sent it.
+    pub is_member: bool,
+    /// A founder that has to respond, or be unreachable, before the sender may found the cluster.
+    pub waits_for: Option<NodeId>,
 }
 
 /// Two nodes that do not go together. The connection ends.
@@ -52,6 +75,13 @@ pub enum Stranger {
 }
 
 impl Hello {
+    /// Whether the sender works out from the receiver's greeting that it is rejected. An older release takes
+    /// any greeting for an acceptance.
+    #[must_use]
+    pub fn understands_rejection(&self) -> bool {
+        self.protocol.1 >= HISTORY_VERSION
+    }
+
     /// The version of the protocol that both nodes speak.
     ///
     /// # Errors

@@ -47,6 +47,8 @@ fn hello(node: i32, to: i32) -> Hello {
         protocol: PROTOCOL,
         features: 0,
         credentials: vec![1, 2, 3],
+        recorded_disks: vec![DiskId([to as u8; 16])],
+        history: None,
     }
 }
 
@@ -283,7 +285,7 @@ fn nodes_that_do_not_belong_together_know_why() {
         protocol: (PROTOCOL.1 + 1, PROTOCOL.1 + 3),
         ..two.clone()
     };
-    assert!(strange(one.agree(&much_newer)).contains("versions (4, 6)"));
+    assert!(strange(one.agree(&much_newer)).contains("versions (5, 7)"));
     let elsewhere = Hello {
         cluster: ClusterId([4; 16]),
         ..two.clone()
