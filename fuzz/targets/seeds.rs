@@ -108,6 +108,7 @@ fn peer_frames(corpus: &Path) -> Result<()> {
         position: Position::default(),
         vouches: true,
         has_damaged_tail: false,
+        is_tail_in_doubt: false,
     };
     let mut frames: [Frame; 7] = Default::default();
     frames[0].report(&Report::Register(registration));

@@ -4,6 +4,7 @@
 //! Core 0 recovers the metadata log, passes its records on to the other cores and puts aside what no
 //! topic has; every core recovers its own partitions.
 
+mod doubts;
 mod metadata_copy;
 pub(crate) mod partitions;
 pub mod restored;
@@ -245,6 +246,11 @@ pub fn recover_shard(
         store.set_producer_id_expiration_ms(expiration_ms);
     }
     let recovered = facts.recover_partitions(core, (&image, &known), &mut store, boot)?;
+    let doubts = facts.cluster.as_ref().map(|_| {
+        let ahead = recovered.ahead.values().map(|it| it.0);
+        let logs = recovered.logs.iter().copied().chain(ahead);
+        facts.record_doubts(&mut store, (&known, &metadata), logs)
+    });
     // Each core's ledger holds what is its own. Core 0 has what no topic has.
     let owned = |key: &PartitionKey| {
         let topic = known.topic(key.topic_id);
@@ -254,7 +260,10 @@ pub fn recover_shard(
     let begun = store.begin_ledger(boot, owned);
     begun.map_err(|error| error.to_string())?;
     scrubbing::begin(&mut store, boot, config, &image);
-    let member = facts.member(core, &store, start, &metadata, recovered.ahead);
+    let member = facts.member(core, (&store, boot), start, &metadata, recovered.ahead);
+    let member = member
+        .zip(doubts)
+        .map(|(it, doubts)| it.with_doubts(doubts));
     let parts = ShardParts {
         core,
         node: facts.identity.clone(),
@@ -370,14 +379,14 @@ impl BootFacts<'_> {
     fn member(
         &self,
         core: CoreId,
-        store: &Store,
+        (store, boot): (&Store, &dyn BootDisk),
         start: Option<MetadataStart>,
         metadata: &LoggedMetadata,
         ahead: BTreeMap<Partition, (LogId, bool)>,
     ) -> Option<Member> {
         let cluster = self.cluster.as_ref()?;
         let cluster = match start.is_some_and(|start| start.is_copying) {
-            true => &self.with_followed_term(cluster),
+            true => &self.with_followed_term(cluster, boot),
             false => cluster,
         };
         let me = (core, &self.identity);

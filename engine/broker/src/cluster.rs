@@ -11,11 +11,12 @@
 //! said of damage that other nodes mend (`repair`), what is known of other nodes (`nodes`), how this one
 //! stops (`leaving`), what an unclean election does (`unclean`), and how clients see the cluster (`view`,
 //! `awaited_leaders`, `hints`). `vote_file` keeps what it has promised, and `copying` gets back a metadata
-//! log that was damaged.
+//! log that was damaged. `doubts` handles what an unclean stop leaves unverified.
 
 pub(crate) mod awaited_leaders;
 mod calls;
 pub mod copying;
+pub(crate) mod doubts;
 pub mod hints;
 mod leading;
 pub(crate) mod leaving;
@@ -45,6 +46,7 @@ use highwater_replica::{Assignment, Partition};
 use highwater_replicator::{Ailment, Effect, Mail, Replicator, Step};
 use highwater_store::{LogId, Quorum, Store};
 
+use crate::cluster::doubts::StartupDoubts;
 use crate::cluster::metadata::MetadataReplica;
 use crate::message::Message;
 use crate::metadata_log::changes::PendingChange;
@@ -73,6 +75,9 @@ pub struct Member {
     ready_line: Option<String>,
     /// The last node that was turned away, in words.
     last_stranger: String,
+    doubts: StartupDoubts,
+    /// How many elections in doubt were logged.
+    doubts_logged: u64,
 }
 
 impl Member {
@@ -94,6 +99,8 @@ impl Member {
             metadata,
             ready_line,
             last_stranger: String::new(),
+            doubts: StartupDoubts::default(),
+            doubts_logged: 0,
         }
     }
 
@@ -333,7 +340,9 @@ impl Shard {
             .remove(&topic.partition(partition))
             .unwrap_or_else(|| {
                 let spec = partition_spec(topic, partition, Quorum::OfSeveral);
-                (self.core.store.create(spec), true)
+                let log = self.core.store.create(spec);
+                self.doubt_new_log(log);
+                (log, true)
             })
     }
 
@@ -433,6 +442,7 @@ impl Shard {
         }
         self.core.cluster_view().tick(now);
         self.replicate(now, out, |replicator, step| replicator.tick(step));
+        self.log_elections_in_doubt();
         self.tick_metadata(now, out);
         self.look_at_arriving(now, out);
     }

@@ -13,7 +13,7 @@ use highwater_replica::{Assignment, Fenced, Incarnation, Partition, Proposal};
 
 pub use self::unclean::Recovery;
 use crate::cluster::{Change, Cluster};
-use crate::election::Election;
+use crate::election::{Election, ElectionInDoubt};
 use crate::leases::Leases;
 use crate::message::{Fence, Order, Refusal, Report};
 use crate::record::{Record, Registration};
@@ -66,6 +66,8 @@ pub enum Output {
     /// The metadata log takes this record; then [`Coordinator::applied`]. When it does not, this node is
     /// not the coordinator any more.
     Write(Record),
+    /// The operator has to know of this election.
+    ElectedInDoubt(ElectionInDoubt),
 }
 
 /// See the module.
@@ -164,7 +166,7 @@ impl Coordinator {
         // The preferred one has everything, and must not be too late: others could do without it.
         let are_few = self.handed_over.remove(&partition);
         // Those that are able may not be enough, for what they have lost.
-        let is_late = now_ns >= since_ns + self.timing.retry_ns_max;
+        let is_late = now_ns >= since_ns + self.timing.retry_ns_max || election.is_in_doubt();
         let asked = match able.len() >= enough && !is_late {
             _ if election.is_last_resort => assignment.replicas().filter(is_there).collect(),
             true if are_few => able[..enough].to_vec(),
@@ -321,7 +323,7 @@ impl Coordinator {
             return None;
         }
         let election = election?;
-        let record = election.note(partition, assignment, fenced);
+        let record = election.note(now_ns, partition, assignment, fenced);
         record.map(Output::Write)
     }
 
@@ -383,7 +385,7 @@ impl Coordinator {
                 if election.is_some_and(|it| it.epoch() <= *epoch) {
                     self.elections.remove(&partition);
                 }
-                self.look_after(now_ns, cluster, partition);
+                self.look_after_elected(now_ns, cluster, partition);
             }
             (_, Some(Change::HandedOver(partition))) => {
                 self.handed_over.insert(partition);
@@ -423,6 +425,44 @@ impl Coordinator {
         }
     }
 
+    /// As [`Coordinator::look_after`]. An unhealthy leader gets time to bring the other replicas up to date
+    /// first: while their tails are in doubt, the next election would choose it again.
+    fn look_after_elected(&mut self, now_ns: u64, cluster: &Cluster, partition: Partition) {
+        let leader = cluster.partition(partition).and_then(|it| it.leader);
+        let is_unhealthy = |it: Incarnation| {
+            cluster.is_current(it)
+                && self.is_there(it.node, now_ns)
+                && !self.is_fit(it.node, now_ns)
+        };
+        if leader.is_some_and(is_unhealthy) && !self.elections.contains_key(&partition) {
+            let election = self.elections.entry(partition).or_default();
+            return election.wait(now_ns + self.timing.retry_ns);
+        }
+        self.look_after(now_ns, cluster, partition);
+    }
+
+    /// A round of an election is over without a result.
+    fn end_round(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        partition: Partition,
+        out: &mut Vec<Output>,
+    ) {
+        if let Some(election) = self.elections.get_mut(&partition) {
+            let assignment = cluster.partition(partition);
+            if let Some((record, report)) =
+                assignment.and_then(|it| election.end_in_doubt(partition, it))
+            {
+                return out.extend([Output::Write(record), Output::ElectedInDoubt(report)]);
+            }
+            if let Some(record) = election.end_uncleanly(partition) {
+                return out.push(Output::Write(record));
+            }
+        }
+        self.search(now_ns, cluster, partition, Epoch(0));
+    }
+
     /// Time has passed, or something has happened in this turn.
     pub fn tick(&mut self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
         for node in self.leases.take_lapsed(now_ns) {
@@ -432,11 +472,7 @@ impl Coordinator {
         let due = elections.filter(|(_, election)| now_ns >= election.retry_at_ns());
         let due: Vec<Partition> = due.map(|(partition, _)| *partition).collect();
         for partition in due {
-            let election = self.elections.get_mut(&partition);
-            match election.and_then(|it| it.end_uncleanly(partition)) {
-                Some(record) => out.push(Output::Write(record)),
-                None => self.search(now_ns, cluster, partition, Epoch(0)),
-            }
+            self.end_round(now_ns, cluster, partition, out);
         }
         if now_ns >= self.rebalance_at_ns {
             self.rebalance_at_ns = now_ns + self.timing.rebalance_ns;

@@ -1,8 +1,9 @@
 //! The search for a leader of one partition: its replicas are fenced for an epoch, and when enough of them
-//! have answered the one with the farthest log is proposed.
+//! have answered the one with the farthest log is proposed. A result that depends on a tail in doubt waits
+//! for the other voters, for [`DOUBT_WAIT_NS`] and at most two rounds more.
 
-use highwater_base::Epoch;
-use highwater_replica::{Assignment, Fenced, Partition, choose_leader};
+use highwater_base::{Epoch, NodeId};
+use highwater_replica::{Assignment, DOUBT_WAIT_NS, Fenced, Incarnation, Partition, choose_leader};
 
 use crate::record::Record;
 
@@ -19,6 +20,15 @@ enum Stage {
     Proposed,
 }
 
+/// An election that depended on a tail in doubt, and ended without some voters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ElectionInDoubt {
+    pub partition: Partition,
+    pub epoch: Epoch,
+    /// These voters may hold acknowledged records that the new leader lacks.
+    pub absent: Vec<NodeId>,
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Election {
@@ -28,6 +38,10 @@ pub(crate) struct Election {
     /// Of the partition when they were.
     version: u32,
     fenced: Vec<Fenced>,
+    /// Since when the election waits for other voters because of a tail in doubt.
+    doubt_since_ns: Option<u64>,
+    /// That wait was over when this round began.
+    is_overdue: bool,
     /// The partition's present epoch cannot go on: some replica has promised a later one.
     is_needed: bool,
     /// When to begin anew.
@@ -64,8 +78,16 @@ impl Election {
         self.stage != Stage::Waiting && self.epoch >= promised
     }
 
-    /// Looks again at once.
+    /// Whether the election waits for other voters because of a tail in doubt.
+    pub fn is_in_doubt(&self) -> bool {
+        self.doubt_since_ns.is_some()
+    }
+
+    /// Looks again at once, if more voters can help.
     pub fn hurry(&mut self) {
+        if self.stage == Stage::Fencing && self.is_in_doubt() {
+            (self.stage, self.patience_ns) = (Stage::Waiting, 0);
+        }
         if self.stage == Stage::Waiting {
             self.retry_at_ns = 0;
         }
@@ -80,6 +102,7 @@ impl Election {
     pub fn wait(&mut self, until_ns: u64) {
         self.stage = Stage::Waiting;
         self.retry_at_ns = until_ns;
+        self.doubt_since_ns = None;
     }
 
     /// Replicas are fenced for this epoch.
@@ -94,8 +117,34 @@ impl Election {
         (self.epoch, self.version) = (epoch, version);
         self.fenced.clear();
         self.is_needed = true;
+        let doubt_ends_ns = self.doubt_since_ns.map(|it| it + DOUBT_WAIT_NS);
+        self.is_overdue = doubt_ends_ns.is_some_and(|it| now_ns + most_ns >= it);
+        // The last round gives a voter that has just come back the full time to respond.
+        let least_ns = if self.is_overdue { most_ns } else { least_ns };
         self.patience_ns = (self.patience_ns * 2).clamp(least_ns, most_ns);
         self.retry_at_ns = now_ns + self.patience_ns;
+    }
+
+    /// A round is over. If the wait for the other voters is over too, or an operator wants a leader now:
+    /// the record that elects the best of those that responded.
+    pub fn end_in_doubt(
+        &mut self,
+        partition: Partition,
+        assignment: &Assignment,
+    ) -> Option<(Record, ElectionInDoubt)> {
+        let is_due = self.is_overdue || self.is_last_resort;
+        if !is_due || self.stage != Stage::Fencing || assignment.version != self.version {
+            return None;
+        }
+        let winner = choose_leader(&assignment.quorum, &self.fenced)?;
+        let is_absent = |node: &NodeId| self.fenced.iter().all(|it| it.replica.node != *node);
+        let voters = assignment.quorum.voters().iter().copied();
+        let report = ElectionInDoubt {
+            partition,
+            epoch: self.epoch,
+            absent: voters.filter(is_absent).collect(),
+        };
+        Some((self.propose(partition, winner.leader), report))
     }
 
     /// The time of the last resort is over: the record that makes the farthest log the partition, whatever
@@ -119,6 +168,7 @@ impl Election {
     /// A replica has answered: the record to write when that decides who leads.
     pub fn note(
         &mut self,
+        now_ns: u64,
         partition: Partition,
         assignment: &Assignment,
         fenced: Fenced,
@@ -129,14 +179,22 @@ impl Election {
             return None;
         }
         self.fenced.push(fenced);
-        let leader = choose_leader(&assignment.quorum, &self.fenced)?;
+        let winner = choose_leader(&assignment.quorum, &self.fenced)?;
+        if winner.is_in_doubt {
+            self.doubt_since_ns.get_or_insert(now_ns);
+            return None;
+        }
+        Some(self.propose(partition, winner.leader))
+    }
+
+    fn propose(&mut self, partition: Partition, leader: Incarnation) -> Record {
         (self.stage, self.retry_at_ns) = (Stage::Proposed, self.retry_at_ns + PROPOSED_NS);
-        Some(Record::Elect {
+        Record::Elect {
             partition,
             epoch: self.epoch,
             leader,
             counted: self.fenced.iter().map(|it| it.replica).collect(),
             version: self.version,
-        })
+        }
     }
 }

@@ -36,6 +36,7 @@ pub mod version;
 
 pub use cluster::{Change, Cluster, Node};
 pub use coordinator::{Coordinator, LEASE_NS, Output, Recovery, Timing};
+pub use election::ElectionInDoubt;
 pub use member::{Member, Standing};
 pub use message::{Fence, Order, Refusal, Report};
 pub use metadata_voters::next_voters;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use highwater_base::{DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, TopicId};
 use highwater_cluster::{
-    Cluster, Coordinator, Fence, Member, Order, Output, Record, Recovery, Refusal, Registration,
-    Report, Standing, Timing, version,
+    Cluster, Coordinator, ElectionInDoubt, Fence, Member, Order, Output, Record, Recovery, Refusal,
+    Registration, Report, Standing, Timing, version,
 };
 use highwater_replica::{Fenced, Incarnation, Partition, Proposal, Quorum};
 
@@ -38,6 +38,9 @@ struct Nodes {
     /// Fences that nobody has looked at yet.
     fences: BTreeMap<NodeId, Vec<Fence>>,
     refusals: Vec<Refusal>,
+    /// Nodes whose tails are in doubt.
+    crashed: Vec<i32>,
+    doubts: Vec<ElectionInDoubt>,
     /// What waits for a metadata log that is slow.
     unwritten: Option<Vec<Record>>,
 }
@@ -53,6 +56,8 @@ impl Nodes {
             coordinator,
             fences: BTreeMap::new(),
             refusals: Vec::new(),
+            crashed: Vec::new(),
+            doubts: Vec::new(),
             unwritten: None,
         };
         for node in 0..3 {
@@ -86,6 +91,7 @@ impl Nodes {
                     self.fences.entry(node).or_default().extend(fences);
                 }
                 Output::Send(_, Order::Refuse(refusal)) => self.refusals.push(refusal),
+                Output::ElectedInDoubt(election) => self.doubts.push(election),
                 Output::Send(_, Order::Heard { .. }) => {}
             }
         }
@@ -134,6 +140,7 @@ impl Nodes {
                     position,
                     vouches,
                     has_damaged_tail: false,
+                    is_tail_in_doubt: self.crashed.contains(node),
                 };
                 self.report(Report::Fenced(fence.partition, fenced));
             }
@@ -598,5 +605,44 @@ fn an_election_that_can_be_clean_is_so_whatever_an_operator_accepts() {
     assert_eq!(nodes.recover(0), Recovery::Begun);
     nodes.pass_seconds(3, &[1, 2]);
     assert_eq!(nodes.led()[0], 0);
+    assert!(!nodes.cluster.had_unclean_election());
+}
+
+#[test]
+fn an_election_that_depends_on_a_tail_in_doubt_waits_and_then_reports() {
+    let mut nodes = Nodes::new();
+    nodes.crashed.push(1);
+    nodes.pass_seconds(10, &[1, 2]);
+    assert_eq!(nodes.led(), [10, 10, 10]);
+    assert_eq!(nodes.doubts, []);
+    nodes.pass_seconds(3, &[1, 2]);
+    assert_eq!(nodes.led(), [0, 20, 10]);
+    assert_eq!(nodes.doubts.len(), 10);
+    assert!(nodes.doubts.iter().all(|it| it.absent == [NodeId(0)]));
+    assert!(!nodes.cluster.had_unclean_election());
+}
+
+#[test]
+fn the_last_voter_ends_the_wait_for_a_tail_in_doubt_at_once() {
+    let mut nodes = Nodes::new();
+    nodes.crashed.extend([0, 1, 2]);
+    nodes.pass_seconds(5, &[1, 2]);
+    nodes.report(Report::Register(registration(0, 0, 2)));
+    nodes.tick();
+    nodes.answer(&[0, 1, 2]);
+    assert_eq!(nodes.led(), [10, 10, 10]);
+    assert_eq!(nodes.doubts, []);
+}
+
+#[test]
+fn an_operator_ends_the_wait_for_a_tail_in_doubt_without_an_unclean_election() {
+    let mut nodes = Nodes::new();
+    nodes.finalize();
+    nodes.crashed.push(1);
+    nodes.pass_seconds(1, &[1, 2]);
+    assert_eq!(nodes.recover(0), Recovery::Begun);
+    nodes.pass_seconds(2, &[1, 2]);
+    assert_eq!(nodes.led(), [9, 11, 10]);
+    assert_eq!(nodes.doubts.len(), 1);
     assert!(!nodes.cluster.had_unclean_election());
 }

@@ -1,7 +1,9 @@
 //! See the crate.
 
 use highwater_base::{Epoch, NodeId, Now, Offset, Position};
-use highwater_cluster::{Change, Cluster, Member, Order, Record, Registration, Report, Standing};
+use highwater_cluster::{
+    Change, Cluster, ElectionInDoubt, Member, Order, Record, Registration, Report, Standing,
+};
 use highwater_replica::{
     Assignment, Ballot, Choice, Elector, Incarnation, Message as ReplicaMessage, Partition, Quorum,
     QuorumState,
@@ -9,6 +11,7 @@ use highwater_replica::{
 use highwater_replication::{Batches, DamagedBatch, Notice, Replicas};
 use highwater_store::{LogId, Store, StoreEvent};
 
+use crate::doubts::Doubts;
 use crate::joining::Joining;
 use crate::office::Office;
 use crate::outbox::{Message, Outbox, Output};
@@ -50,6 +53,7 @@ pub struct Control {
     pub(crate) choices: Vec<Choice>,
     /// Where the metadata log of the coordinator begins.
     start_at: Option<Offset>,
+    pub(crate) doubts: Doubts,
 }
 
 fn position(store: &Store, log: LogId) -> Position {
@@ -70,13 +74,14 @@ impl Control {
         let last_epoch = store.last_epoch(log).unwrap_or_default();
         let mut joining = Joining::default();
         joining.note_durable(&start.state);
-        let elector = Elector::new(
+        let mut elector = Elector::new(
             now.monotonic_ns,
             (me.node, start.registration.disk),
             (start.state, last_epoch),
             start.election,
             start.seed,
         );
+        elector.set_tail_in_doubt(store.is_tail_in_doubt(log));
         let mut replicas = Replicas::default();
         replicas.add(store, log, me, elector.term(), start.vouches);
         Control {
@@ -94,6 +99,7 @@ impl Control {
             ended: Vec::new(),
             choices: Vec::new(),
             start_at: None,
+            doubts: Doubts::default(),
         }
     }
 
@@ -327,15 +333,16 @@ impl Control {
             }
             coordinator.receive(now.monotonic_ns, cluster, report, &mut outputs);
         }
-        self.order(outputs, out);
+        self.order(now, outputs, out);
     }
 
-    fn order(&mut self, outputs: Vec<highwater_cluster::Output>, out: &mut Outbox) {
+    fn order(&mut self, now: Now, outputs: Vec<highwater_cluster::Output>, out: &mut Outbox) {
         for output in outputs {
             match output {
                 highwater_cluster::Output::Write(record) => {
                     out.outputs.push(Output::Write(record));
                 }
+                highwater_cluster::Output::ElectedInDoubt(it) => self.doubts.add(now.wall_ms, it),
                 highwater_cluster::Output::Send(node, order) if node == self.me.node => {
                     self.obey(order, out);
                 }
@@ -440,7 +447,7 @@ impl Control {
         {
             let mut outputs = Vec::new();
             coordinator.tick(now_ns, cluster, &mut outputs);
-            self.order(outputs, out);
+            self.order(now, outputs, out);
             self.mind_voters(now, store, cluster, out);
         }
         self.replicas.tick(now, store, &mut out.replication);
@@ -508,6 +515,18 @@ impl Control {
                     self.replicas
                         .promise(store, log, term, &mut out.replication);
                 }
+                Choice::ElectedInDoubt(epoch, absent) => {
+                    let key = store.key(log).expect("the metadata log is never dropped");
+                    let partition = (key.topic_id, key.partition);
+                    self.doubts.add(
+                        now.wall_ms,
+                        ElectionInDoubt {
+                            partition,
+                            epoch,
+                            absent,
+                        },
+                    );
+                }
                 Choice::Resign(_) => {
                     self.office = Office::None;
                     self.replicas.resign(store, log, &mut out.replication);
@@ -540,6 +559,7 @@ impl Control {
     /// say only that its leader contradicts it is for the host.
     pub(crate) fn heed_replica(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
         let (log, mut is_over, mut latest) = (self.log, false, Epoch(0));
+        self.elector.set_tail_in_doubt(store.is_tail_in_doubt(log));
         out.replication.notices.retain(|(of, notice)| {
             if *of != log {
                 return true;

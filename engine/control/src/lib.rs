@@ -15,10 +15,12 @@
 #![forbid(unsafe_code)]
 
 mod control;
+mod doubts;
 mod joining;
 mod office;
 mod outbox;
 mod voters;
 
 pub use control::{Control, Start};
+pub use doubts::Doubts;
 pub use outbox::{Message, Outbox, Output};

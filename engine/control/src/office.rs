@@ -6,6 +6,7 @@ use highwater_replica::Partition;
 use highwater_store::Store;
 
 use crate::control::Control;
+use crate::doubts::Doubts;
 use crate::outbox::{Outbox, Output};
 
 /// What this node does for the cluster.
@@ -38,6 +39,12 @@ impl Control {
             Office::Coordinating(coordinator) => Some(coordinator),
             Office::None | Office::Elected(_) => None,
         }
+    }
+
+    /// The elections that this node ended in doubt, its own included.
+    #[must_use]
+    pub fn doubts(&self) -> &Doubts {
+        &self.doubts
     }
 
     /// As [`Coordinator::recover`]; `None` when another node is the coordinator.

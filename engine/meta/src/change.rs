@@ -202,6 +202,20 @@ pub struct MetadataQuorum {
     /// When the leader said so, in milliseconds since 1970.
     pub at_ms: i64,
     pub members: Vec<QuorumMember>,
+    /// Newest first. A controller of cluster version 3 does not send the field.
+    #[serde(default)]
+    pub elections_in_doubt: Vec<ReportedElection>,
+}
+
+/// An election that depended on a tail in doubt, and that the controller ended without all voters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedElection {
+    pub topic: String,
+    pub partition: i32,
+    pub epoch: i32,
+    /// In milliseconds since 1970.
+    pub at_ms: i64,
+    pub absent: Vec<i32>,
 }
 
 /// The result of one entry of a change.

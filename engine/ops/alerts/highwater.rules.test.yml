@@ -247,6 +247,23 @@ tests:
               summary: a has not joined its cluster
               description: "It serves no client. It joins when a majority of the nodes have found each other: start the others, and open the port for nodes between them."
 
+  - name: an election in doubt before the first scrape
+    interval: 1m
+    input_series:
+      - series: highwater_elections_in_doubt_total{instance="a"}
+        values: 2x90
+      - series: highwater_elections_in_doubt_total{instance="b"}
+        values: 0x90
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: HighwaterElectionInDoubt
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a elected leaders that may lack acknowledged records
+              description: A node that had stopped uncleanly took part, and another voter did not. Start the absent nodes, and check their logs for truncated records; highwater cluster status names them.
+      - {eval_time: 70m, alertname: HighwaterElectionInDoubt, exp_alerts: []}
+
   - name: disks that fail in a cluster
     interval: 1m
     input_series:

@@ -58,6 +58,15 @@ groups:
         annotations:
           summary: "{{ $value }} partitions cannot elect a leader"
           description: "Too few of their replicas are there and whole. Start the nodes that are gone; highwater partition recover says what else can be decided."
+      - alert: HighwaterElectionInDoubt
+        # The second term covers a counter that is above 0 at its first scrape.
+        expr: >
+          increase(highwater_elections_in_doubt_total[1h]) > 0
+          or (highwater_elections_in_doubt_total > 0 unless highwater_elections_in_doubt_total offset 1h)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} elected leaders that may lack acknowledged records"
+          description: "A node that had stopped uncleanly took part, and another voter did not. Start the absent nodes, and check their logs for truncated records; highwater cluster status names them."
       - alert: HighwaterNodeUnfit
         expr: highwater_node_unfit == 1
         for: 1m

@@ -47,6 +47,8 @@ metrics! {
         "1 while this node asks others to lead in its place."
     DEADLOCKED Gauge "highwater_partitions_deadlocked"
         "On the coordinator: partitions for which no election has ended for 10 s."
+    ELECTIONS_IN_DOUBT Counter "highwater_elections_in_doubt_total"
+        "Elections that this node ended without all voters after another voter had stopped uncleanly."
     GOSSIP_SUSPECTED Gauge "highwater_gossip_nodes_suspected"
         "Other nodes that gossip suspects, or takes for down."
     GOSSIP_STALLED_CORES Gauge "highwater_gossip_stalled_cores"

@@ -127,6 +127,7 @@ pub(crate) fn expose(
         (metric::CLUSTER_VERSION_KNOWN, cluster.version_known.into()),
         (metric::NODE_UNFIT, cluster.ailment.is_some().into()),
         (metric::DEADLOCKED, cluster.deadlocked),
+        (metric::ELECTIONS_IN_DOUBT, cluster.elections_in_doubt),
         (metric::GOSSIP_SUSPECTED, cluster.suspected),
         (metric::GOSSIP_STALLED_CORES, cluster.stalled_cores),
         (metric::GOSSIP_METADATA_LAG, cluster.metadata_lag_records),

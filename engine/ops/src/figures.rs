@@ -330,6 +330,8 @@ pub struct ClusterFigures {
     pub ailment: Option<&'static str>,
     /// On the coordinator: partitions for which no election can end.
     pub deadlocked: u64,
+    /// Elections that this node ended without all voters although they depended on a tail in doubt.
+    pub elections_in_doubt: u64,
     /// What gossip says: nodes that are suspected or down, cores of other nodes that stand still, and
     /// records of the metadata that another node has applied and this one has not.
     pub suspected: u64,

@@ -20,8 +20,8 @@ pub enum Ballot {
         position: Position,
         voters: SetVersion,
     },
-    /// Yes.
-    Would { term: Epoch },
+    /// Yes. `in_doubt`: see [`crate::Replica::is_tail_in_doubt`].
+    Would { term: Epoch, in_doubt: bool },
     /// Vote for me.
     Stand {
         term: Epoch,
@@ -29,7 +29,9 @@ pub enum Ballot {
         voters: SetVersion,
     },
     /// You have my vote.
-    Voted { term: Epoch },
+    Voted { term: Epoch, in_doubt: bool },
+    /// The response to `Ask` or `Stand` of a voter that cannot verify its log: do not wait for it.
+    Abstains { term: Epoch },
     /// The leader is there; the time is the sender's.
     Alive { term: Epoch, sent_at_ns: u64 },
     /// It was heard, with the time that it sent, by a node that has these voters on its disk.
@@ -54,6 +56,9 @@ pub enum Choice {
     Promise(Epoch),
     /// This node leads: [`crate::Replica::assign`].
     Lead(Epoch),
+    /// This node was elected with votes in doubt, and without these voters. Its log may lack committed
+    /// records.
+    ElectedInDoubt(Epoch, Vec<NodeId>),
     /// It leads no more.
     Resign(Epoch),
 }

@@ -18,15 +18,16 @@ use highwater_base::prng::Prng;
 use highwater_base::{DiskId, Epoch, NodeId, Position};
 
 use crate::ballot::{Ballot, Choice, Timing, Vote};
+use crate::tally::{DoubtWait, Outcome, Response, Tally};
 use crate::voter_set::{QuorumState, SetVersion, VoterSet};
 
 #[derive(Debug)]
 pub(crate) enum Stage {
     Resting,
     /// Who would vote for this node.
-    Asking(Vec<NodeId>),
+    Asking(Tally),
     /// Who has.
-    Standing(Vec<NodeId>),
+    Standing(Tally),
     /// When each other voter was sent what it heard last, and which voters it knew.
     Leading {
         heard: Vec<(NodeId, u64, SetVersion)>,
@@ -54,6 +55,9 @@ pub struct Elector {
     pub(crate) has_failed: bool,
     /// See [`Elector::abstain`].
     pub(crate) abstains: bool,
+    /// See [`crate::Replica::is_tail_in_doubt`].
+    in_doubt: bool,
+    doubt_wait: DoubtWait,
     /// Voters other than this node.
     pub(crate) others: Vec<NodeId>,
     timing: Timing,
@@ -103,6 +107,8 @@ impl Elector {
             last_start,
             has_failed: false,
             abstains: false,
+            in_doubt: false,
+            doubt_wait: DoubtWait::default(),
             timing,
             vote: if vote.term < followed.term {
                 followed
@@ -130,9 +136,9 @@ impl Elector {
         self.patience_ns = least_ns + self.prng.below(least_ns / 2);
     }
 
-    /// Voters that are more than half of all, this one included.
-    fn is_majority(&self, count: usize) -> bool {
-        count > self.others.len().div_ceil(2)
+    /// Whether the tail of this node's log is in doubt from now on.
+    pub fn set_tail_in_doubt(&mut self, in_doubt: bool) {
+        self.in_doubt = in_doubt;
     }
 
     /// The latest term that this node knows.
@@ -206,14 +212,14 @@ impl Elector {
         if self.vote.term.0 >= i32::MAX as u32 - 1 || self.coming.is_some() {
             return;
         }
-        self.stage = Stage::Asking(vec![self.me]);
+        self.stage = Stage::Asking(Tally::default());
         let ask = Ballot::Ask {
             term: Epoch(self.vote.term.0 + 1),
             position,
             voters: self.voters.version,
         };
         self.send_all(ask, out);
-        self.stand_if_wanted(out);
+        self.count(now_ns, self.me, Response::vote(self.in_doubt), out);
     }
 
     fn send_all(&self, ballot: Ballot, out: &mut Vec<Choice>) {
@@ -228,15 +234,6 @@ impl Elector {
         self.stage = Stage::Resting;
     }
 
-    fn stand_if_wanted(&mut self, out: &mut Vec<Choice>) {
-        if let Stage::Asking(would) = &self.stage
-            && self.is_majority(would.len())
-        {
-            self.stage = Stage::Standing(Vec::new());
-            self.give_vote(Epoch(self.vote.term.0 + 1), self.me, out);
-        }
-    }
-
     /// Votes, and says so when it is durable.
     fn give_vote(&mut self, term: Epoch, candidate: NodeId, out: &mut Vec<Choice>) {
         self.vote = Vote {
@@ -247,7 +244,8 @@ impl Elector {
         out.push(Choice::Promise(term));
         self.persist(out);
         if mutant("P13") && candidate != self.me {
-            out.push(Choice::Send(candidate, Ballot::Voted { term }));
+            let in_doubt = self.in_doubt;
+            out.push(Choice::Send(candidate, Ballot::Voted { term, in_doubt }));
         }
     }
 
@@ -266,10 +264,10 @@ impl Elector {
             return;
         }
         self.owes = None;
-        let term = vote.term;
+        let (term, in_doubt) = (vote.term, self.in_doubt);
         match vote.candidate {
             Some(candidate) if candidate != self.me => {
-                out.push(Choice::Send(candidate, Ballot::Voted { term }));
+                out.push(Choice::Send(candidate, Ballot::Voted { term, in_doubt }));
             }
             // Unless other voters have ended that.
             Some(_) if matches!(self.stage, Stage::Standing(_)) => {
@@ -279,30 +277,64 @@ impl Elector {
                     voters: self.voters.version,
                 };
                 self.send_all(stand, out);
-                self.count(now_ns, self.me, out);
+                self.count(now_ns, self.me, Response::vote(in_doubt), out);
             }
             Some(_) | None => {}
         }
     }
 
-    fn count(&mut self, now_ns: u64, voter: NodeId, out: &mut Vec<Choice>) {
-        let Stage::Standing(votes) = &mut self.stage else {
+    /// Counts a response to this node's candidacy. With enough of them it stands, or leads.
+    fn count(&mut self, now_ns: u64, voter: NodeId, response: Response, out: &mut Vec<Choice>) {
+        let (Stage::Asking(tally) | Stage::Standing(tally)) = &mut self.stage else {
             return;
         };
-        if !votes.contains(&voter) {
-            votes.push(voter);
+        tally.add(voter, response);
+        let absent = match tally.outcome(self.others.len() + 1) {
+            Outcome::Won => None,
+            Outcome::InDoubt if self.doubt_wait.is_over(now_ns) => {
+                let absent = self.others.iter().filter(|it| !tally.has(**it));
+                Some(absent.copied().collect())
+            }
+            Outcome::InDoubt | Outcome::NoMajority => return,
+        };
+        if let Stage::Asking(_) = self.stage {
+            self.stage = Stage::Standing(Tally::default());
+            return self.give_vote(Epoch(self.vote.term.0 + 1), self.me, out);
         }
-        let votes = votes.len();
-        if self.is_majority(votes) {
-            self.stage = Stage::Leading {
-                heard: Vec::new(),
-                since_ns: now_ns,
-                alive_at_ns: now_ns,
-            };
-            let (term, sent_at_ns) = (self.vote.term, now_ns);
-            out.push(Choice::Lead(term));
-            self.send_all(Ballot::Alive { term, sent_at_ns }, out);
-            self.adopt_voters(out);
+        self.doubt_wait.reset();
+        self.stage = Stage::Leading {
+            heard: Vec::new(),
+            since_ns: now_ns,
+            alive_at_ns: now_ns,
+        };
+        let (term, sent_at_ns) = (self.vote.term, now_ns);
+        out.extend(absent.map(|absent| Choice::ElectedInDoubt(term, absent)));
+        out.push(Choice::Lead(term));
+        self.send_all(Ballot::Alive { term, sent_at_ns }, out);
+        self.adopt_voters(out);
+    }
+
+    /// Counts the response of another voter, if it belongs to the current round.
+    fn count_response(&mut self, now_ns: u64, from: NodeId, ballot: Ballot, out: &mut Vec<Choice>) {
+        let (mine, next) = (self.vote.term, Epoch(self.vote.term.0.saturating_add(1)));
+        let response = match (&self.stage, ballot) {
+            (Stage::Asking(_), Ballot::Would { term, in_doubt }) if term == next => {
+                Response::vote(in_doubt)
+            }
+            (Stage::Standing(_), Ballot::Voted { term, in_doubt }) if term == mine => {
+                Response::vote(in_doubt)
+            }
+            (Stage::Asking(_), Ballot::Abstains { term }) if term == next => Response::Abstention,
+            // A late response to `Ask` has the same term, and must not count before this node's own vote.
+            (Stage::Standing(tally), Ballot::Abstains { term })
+                if term == mine && tally.has(self.me) =>
+            {
+                Response::Abstention
+            }
+            _ => return,
+        };
+        if self.others.contains(&from) {
+            self.count(now_ns, from, response, out);
         }
     }
 
@@ -342,6 +374,7 @@ impl Elector {
         if !matches!(self.stage, Stage::Leading { .. }) {
             self.stage = Stage::Resting;
             (self.heard_at_ns, self.has_lost) = (now_ns, false);
+            self.doubt_wait.reset();
         }
     }
 
@@ -358,7 +391,7 @@ impl Elector {
 
     /// Whether a candidate can have this node's vote: neither its log nor its voters are behind.
     fn is_eligible(&self, (of, voters): (Position, SetVersion), position: Position) -> bool {
-        !self.abstains && is_far(of, position) && (voters >= self.latest_version() || mutant("P26"))
+        is_far(of, position) && (voters >= self.latest_version() || mutant("P26"))
     }
 
     /// A message of another voter has arrived; `position` is this node's.
@@ -375,23 +408,26 @@ impl Elector {
             Ballot::Ask { term, .. } if term <= mine => {
                 out.push(Choice::Send(from, Ballot::Late { term: mine }));
             }
+            Ballot::Ask { term, .. } | Ballot::Stand { term, .. } if self.abstains => {
+                out.push(Choice::Send(from, Ballot::Abstains { term }));
+            }
             Ballot::Ask {
                 term,
                 position: of,
                 voters,
-            } if self.is_without_leader(now_ns) => match self.is_eligible((of, voters), position) {
-                true => out.push(Choice::Send(from, Ballot::Would { term })),
-                false => self.hurry(),
-            },
-            Ballot::Would { term } => {
-                if let Stage::Asking(would) = &mut self.stage
-                    && term.0 == mine.0 + 1
-                    && !would.contains(&from)
-                    && self.others.contains(&from)
-                {
-                    would.push(from);
-                    self.stand_if_wanted(out);
+            } if self.is_without_leader(now_ns) => {
+                if of > position && self.others.contains(&from) {
+                    // A voter with a longer log is up: this node must not give up waiting for it.
+                    self.doubt_wait.reset();
                 }
+                let in_doubt = self.in_doubt;
+                match self.is_eligible((of, voters), position) {
+                    true => out.push(Choice::Send(from, Ballot::Would { term, in_doubt })),
+                    false => self.hurry(),
+                }
+            }
+            Ballot::Would { .. } | Ballot::Voted { .. } | Ballot::Abstains { .. } => {
+                self.count_response(now_ns, from, ballot, out);
             }
             Ballot::Stand {
                 term,
@@ -400,9 +436,6 @@ impl Elector {
             } => {
                 let is_eligible = self.is_eligible((of, voters), position);
                 self.judge_candidate(now_ns, from, term, is_eligible, out);
-            }
-            Ballot::Voted { term } if term == mine && self.others.contains(&from) => {
-                self.count(now_ns, from, out);
             }
             Ballot::Alive { term, sent_at_ns } => {
                 if term < mine {
@@ -425,7 +458,7 @@ impl Elector {
                 self.note_heard(now_ns, (from, sent_at_ns, voters));
             }
             Ballot::Late { term } => self.learn(term, out),
-            Ballot::Ask { .. } | Ballot::Voted { .. } | Ballot::Heard { .. } => {}
+            Ballot::Ask { .. } | Ballot::Heard { .. } => {}
         }
     }
 
@@ -540,7 +573,7 @@ mod tests {
             voters,
         };
         elector.receive(now_ns, NodeId(2), stand, position, &mut out);
-        assert_eq!(out, []);
+        assert_eq!(out, [Choice::Send(NodeId(2), Ballot::Abstains { term })]);
     }
 
     /// A voter waits for as long after it has heard its leader, and the answer may have taken that long.
@@ -551,7 +584,14 @@ mod tests {
         let mut elector = elector(me, &[1, 2, 3], Epoch(0));
         let (now_ns, mut out) = (elector.deadline_ns(), Vec::new());
         elector.tick(now_ns, position, &mut out);
-        elector.receive(now_ns, other, Ballot::Would { term }, position, &mut out);
+        let in_doubt = false;
+        elector.receive(
+            now_ns,
+            other,
+            Ballot::Would { term, in_doubt },
+            position,
+            &mut out,
+        );
         let candidate = Some(me);
         let state = QuorumState {
             vote: Vote { term, candidate },
@@ -559,7 +599,13 @@ mod tests {
             last_start: None,
         };
         elector.persisted(now_ns, &state, position, &mut out);
-        elector.receive(now_ns, other, Ballot::Voted { term }, position, &mut out);
+        elector.receive(
+            now_ns,
+            other,
+            Ballot::Voted { term, in_doubt },
+            position,
+            &mut out,
+        );
         assert!(out.contains(&Choice::Lead(term)), "{out:?}");
         assert_eq!(elector.lease_until_ns(), None);
         let sent_at_ns = now_ns;
@@ -576,5 +622,61 @@ mod tests {
             &mut out,
         );
         assert_eq!(elector.lease_until_ns(), Some(now_ns + timing.lease_ns));
+    }
+
+    /// Runs rounds in which node 2 votes with a tail in doubt and node 3 responds as given, until node 1 is
+    /// elected: after how many seconds, and whether it reports the doubt.
+    fn elect(third: impl Fn(Epoch, bool) -> Option<Ballot>) -> (u64, bool) {
+        let (mut elector, position) = (
+            elector(NodeId(1), &[1, 2, 3], Epoch(1)),
+            Position::default(),
+        );
+        loop {
+            let (now_ns, mut out) = (elector.deadline_ns(), Vec::new());
+            assert!(now_ns < 60_000_000_000, "nobody is elected");
+            elector.tick(now_ns, position, &mut out);
+            let mut is_reported = false;
+            while !out.is_empty() {
+                let (from, ballot) = match out.remove(0) {
+                    Choice::Persist(state) => {
+                        elector.persisted(now_ns, &state, position, &mut out);
+                        continue;
+                    }
+                    Choice::ElectedInDoubt(_, absent) => {
+                        is_reported = absent == [NodeId(3)];
+                        continue;
+                    }
+                    Choice::Lead(_) => return (now_ns / 1_000_000_000, is_reported),
+                    Choice::Send(to, Ballot::Ask { term, .. }) => (to, (term, false)),
+                    Choice::Send(to, Ballot::Stand { term, .. }) => (to, (term, true)),
+                    _ => continue,
+                };
+                let response = match from {
+                    NodeId(2) => Some(vote_in_doubt(ballot.0, ballot.1)),
+                    _ => third(ballot.0, ballot.1),
+                };
+                if let Some(response) = response {
+                    elector.receive(now_ns, from, response, position, &mut out);
+                }
+            }
+        }
+    }
+
+    fn vote_in_doubt(term: Epoch, is_binding: bool) -> Ballot {
+        let in_doubt = true;
+        match is_binding {
+            true => Ballot::Voted { term, in_doubt },
+            false => Ballot::Would { term, in_doubt },
+        }
+    }
+
+    #[test]
+    fn a_vote_in_doubt_makes_the_candidate_wait_for_the_other_voters() {
+        assert_eq!(elect(|_, _| None), (10, true));
+        assert_eq!(
+            elect(|term, is_binding| Some(vote_in_doubt(term, is_binding))),
+            (0, false)
+        );
+        assert_eq!(elect(|term, _| Some(Ballot::Abstains { term })), (0, false));
     }
 }

@@ -201,7 +201,8 @@ mod tests {
                 position,
                 voters,
             };
-            let (mut answer, would) = (Vec::new(), Ballot::Would { term });
+            let in_doubt = false;
+            let (mut answer, would) = (Vec::new(), Ballot::Would { term, in_doubt });
             elector.receive(now_ns, NodeId(2), ask, Position::default(), &mut answer);
             answer == [Choice::Send(NodeId(2), would)]
         };

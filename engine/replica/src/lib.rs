@@ -28,6 +28,7 @@ mod message;
 mod progress;
 mod quorum;
 mod replica;
+mod tally;
 mod voter_set;
 mod voters;
 
@@ -36,7 +37,7 @@ pub use ballot::{Ballot, Choice, Timing, Vote};
 pub use elector::Elector;
 pub use epochs::{Log, SyncPoint, sync_point};
 pub use message::{Ack, Fenced, Incarnation, Lead, Message, Partition};
-pub use quorum::{Quorum, choose_leader};
+pub use quorum::{DOUBT_WAIT_NS, Quorum, Winner, choose_leader};
 pub use replica::{Output, Replica};
 pub use voter_set::{QuorumState, SetVersion, Voter, VoterSet};
 pub use voters::Proposal;

@@ -85,4 +85,6 @@ pub struct Fenced {
     pub vouches: bool,
     /// See [`crate::Log::has_damaged_tail`]: it counts in an election, and cannot win it.
     pub has_damaged_tail: bool,
+    /// See [`crate::Replica::is_tail_in_doubt`].
+    pub is_tail_in_doubt: bool,
 }

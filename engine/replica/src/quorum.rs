@@ -9,6 +9,9 @@ use crate::message::{Fenced, Incarnation};
 /// Most consumers read from leaders. A follower that others read hears at once what is committed.
 const COMMIT_NEWS_NS: u64 = 50_000_000;
 
+/// How long an election that depends on a tail in doubt waits for the other voters. A node restarts in less.
+pub const DOUBT_WAIT_NS: u64 = 10_000_000_000;
+
 /// The replicas whose disks count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
@@ -100,13 +103,22 @@ impl Quorum {
     }
 }
 
+/// The result of an election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Winner {
+    pub leader: Incarnation,
+    /// The result depends on a tail in doubt, and a voter that has not responded may hold acknowledged
+    /// records that the winner lacks.
+    pub is_in_doubt: bool,
+}
+
 /// Who leads next: the one whose log reaches farthest of those that were fenced and can be followed, if
 /// enough of them have no more than it has. Of equal ones the one that is preferred.
 ///
 /// So what only a damaged log has is given up when as many voters as elect say that they never had it: it
 /// was not committed (the quorum of negative acknowledgements of Alagappan et al., FAST 2018).
 #[must_use]
-pub fn choose_leader(quorum: &Quorum, fenced: &[Fenced]) -> Option<Incarnation> {
+pub fn choose_leader(quorum: &Quorum, fenced: &[Fenced]) -> Option<Winner> {
     let preference = |it: &Fenced| {
         quorum
             .voters
@@ -122,7 +134,14 @@ pub fn choose_leader(quorum: &Quorum, fenced: &[Fenced]) -> Option<Incarnation> 
     let has_no_more = |it: &&Fenced| {
         (vouches(it) || mutant("P33")) && (position(it) <= position(best) || mutant("P34"))
     };
-    (voters.filter(has_no_more).count() >= quorum.election_size()).then_some(best.replica)
+    let have_all_responded = voters.clone().count() == quorum.voters.len();
+    let supporters = voters.filter(has_no_more);
+    let is_certain = |it: &&Fenced| !it.is_tail_in_doubt || mutant("P45");
+    let certain = supporters.clone().filter(is_certain).count();
+    (supporters.count() >= quorum.election_size()).then_some(Winner {
+        leader: best.replica,
+        is_in_doubt: certain < quorum.election_size() && !have_all_responded,
+    })
 }
 
 #[cfg(test)]
@@ -170,11 +189,12 @@ mod tests {
             },
             vouches,
             has_damaged_tail: false,
+            is_tail_in_doubt: false,
         }
     }
 
     fn leader(fenced: &[Fenced]) -> Option<i32> {
-        Some(choose_leader(&quorum(3, 1), fenced)?.node.0)
+        Some(choose_leader(&quorum(3, 1), fenced)?.leader.node.0)
     }
 
     #[test]
@@ -208,5 +228,25 @@ mod tests {
         assert_eq!(leader(&equal), Some(2), "the preferred one");
         let doubtful = [fenced(1, 4, 90, true), fenced(3, 5, 2, false)];
         assert_eq!(leader(&doubtful), None);
+    }
+
+    #[test]
+    fn a_tail_in_doubt_needs_a_certain_quorum_or_all_voters() {
+        let crashed = |node, end| Fenced {
+            is_tail_in_doubt: true,
+            ..fenced(node, 4, end, true)
+        };
+        let clean = |node, end| fenced(node, 4, end, true);
+        let elect = |voters, fenced: &[Fenced]| {
+            let winner = choose_leader(&quorum(voters, 1), fenced).expect("a quorum responded");
+            (winner.leader.node.0, winner.is_in_doubt)
+        };
+        assert_eq!(elect(3, &[crashed(2, 8), clean(3, 5)]), (2, true));
+        let all = [crashed(1, 9), crashed(2, 8), crashed(3, 5)];
+        assert_eq!(elect(3, &all), (1, false));
+        assert_eq!(elect(5, &all), (1, true));
+        let most = [crashed(1, 9), clean(2, 8), clean(3, 5), clean(4, 5)];
+        assert_eq!(elect(5, &most), (1, false));
+        assert_eq!(elect(1, &[crashed(1, 9)]), (1, false));
     }
 }

@@ -84,6 +84,8 @@ pub struct Replica {
     pub(crate) held: Epoch,
     /// The log has everything that this replica ever acknowledged.
     pub(crate) vouches: bool,
+    /// See [`Replica::is_tail_in_doubt`].
+    is_tail_in_doubt: bool,
     /// See [`Replica::is_behind`].
     pub(crate) is_behind: bool,
     /// Other nodes that can be reached.
@@ -110,6 +112,7 @@ impl Replica {
                 false => log.last_epoch(),
             },
             vouches,
+            is_tail_in_doubt: false,
             is_behind: true,
             peers: Vec::new(),
             role: Role::Idle,
@@ -131,6 +134,25 @@ impl Replica {
     #[must_use]
     pub fn vouches(&self) -> bool {
         self.vouches
+    }
+
+    /// The log was recovered after an unclean stop.
+    pub fn doubt_tail(&mut self) {
+        self.is_tail_in_doubt = true;
+    }
+
+    /// Whether corruption may have removed acknowledged records from the end of the log unnoticed: after an
+    /// unclean stop it looks like a torn write. The doubt ends when the replica has caught up with a leader,
+    /// or is elected.
+    #[must_use]
+    pub fn is_tail_in_doubt(&self) -> bool {
+        self.is_tail_in_doubt
+    }
+
+    /// Whether it [`Replica::vouches`], and its tail is not in doubt.
+    #[must_use]
+    pub fn is_verified(&self) -> bool {
+        self.vouches && !self.is_tail_in_doubt
     }
 
     /// Whether its log may lack something that its leader had when it came to lead it. It may until it is
@@ -184,6 +206,7 @@ impl Replica {
         }
         self.rest(out);
         if is_me && epoch > self.led {
+            self.is_tail_in_doubt = false;
             self.lead(now_ns, log, assignment, out);
         } else {
             self.abandon(is_me, epoch, out);
@@ -265,6 +288,7 @@ impl Replica {
             position: log.position(),
             vouches: self.vouches,
             has_damaged_tail: log.has_damaged_tail(),
+            is_tail_in_doubt: self.is_tail_in_doubt,
         }));
     }
 
@@ -384,8 +408,9 @@ impl Replica {
         }
         follower.commit(log, out);
         if follower.is_whole(self.held, log.intact) {
-            (self.vouches, self.is_behind) = (true, false);
+            (self.vouches, self.is_tail_in_doubt, self.is_behind) = (true, false, false);
         }
+        self.is_tail_in_doubt &= !mutant("P47");
         let durable = match mutant("P06") {
             true => log.end,
             false if mutant("P28") => log.durable,

@@ -219,7 +219,8 @@ impl MarksLedger {
         assert_eq!(self.next_flush, 0, "a ledger begins once");
         // What was recorded so far is in the snapshot.
         self.dirty.clear();
-        self.partitions.retain(|key, _| owned(key));
+        self.partitions
+            .retain(|key, entry| owned(key) && entry.pending != PENDING_DROPPED);
         for entry in self.partitions.values_mut() {
             *entry = Entry::new(std::mem::take(&mut entry.marks));
         }
@@ -327,6 +328,11 @@ impl MarksLedger {
         self.run
     }
 
+    /// The marks of a partition, durable or not.
+    pub(crate) fn marks(&self, key: &PartitionKey) -> Option<&PartitionMarks> {
+        self.partitions.get(key).map(|entry| &entry.marks)
+    }
+
     /// Notes a fact; it becomes durable with a flush.
     pub fn record(&mut self, mark: Mark) {
         let key = mark.key();
@@ -352,7 +358,7 @@ impl MarksLedger {
             Mark::Dropped { .. } => *entry = Entry::new(PartitionMarks::default()),
             Mark::Reset { to, .. } => {
                 *entry = Entry {
-                    pending: entry.pending & PENDING_DROPPED,
+                    pending: entry.pending & (PENDING_DROPPED | PENDING_UNVOUCHED),
                     reset: Some(to),
                     ..Entry::new(std::mem::take(&mut entry.marks))
                 };
@@ -494,8 +500,7 @@ impl MarksLedger {
                 });
             }
             if pending & PENDING_UNVOUCHED != 0 {
-                let upto = marks.unvouched_below;
-                self.scratch.push(Mark::Unvouched { key, upto });
+                self.scratch.push(marks.unvouched(key));
             }
             if pending & PENDING_CLEAN != 0
                 && let Some(position) = marks.clean

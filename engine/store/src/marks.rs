@@ -68,8 +68,13 @@ pub enum Mark {
     /// The partition is gone.
     Dropped { key: PartitionKey },
     /// Marks of the log were lost when it ended at `upto`: what was acknowledged below is not known,
-    /// until the log begins there or a later mark of this kind says 0.
-    Unvouched { key: PartitionKey, upto: Offset },
+    /// until the log begins there or a later mark of this kind says 0. `is_tail_in_doubt`: the log is a
+    /// replica that has not caught up with a leader since an unclean stop.
+    Unvouched {
+        key: PartitionKey,
+        upto: Offset,
+        is_tail_in_doubt: bool,
+    },
     /// The log was emptied and goes on at `to`: whatever is known of it from before is not true of it.
     Reset { key: PartitionKey, to: Offset },
 }
@@ -103,7 +108,11 @@ impl Mark {
             Mark::LogStart { offset, .. } => (4, Epoch(0), offset.0, 0),
             Mark::Clean { position, .. } => (5, position.epoch, position.end.0, 0),
             Mark::Dropped { .. } => (6, Epoch(0), 0, 0),
-            Mark::Unvouched { upto, .. } => (7, Epoch(0), upto.0, 0),
+            Mark::Unvouched {
+                upto,
+                is_tail_in_doubt,
+                ..
+            } => (7, Epoch(0), upto.0, i64::from(is_tail_in_doubt)),
             Mark::Reset { to, .. } => (8, Epoch(0), to.0, 0),
         };
         let key = self.key();
@@ -161,7 +170,11 @@ impl Mark {
                 position: Position { epoch, end: first },
             },
             6 => Mark::Dropped { key },
-            7 => Mark::Unvouched { key, upto: first },
+            7 => Mark::Unvouched {
+                key,
+                upto: first,
+                is_tail_in_doubt: second.0 != 0,
+            },
             8 => Mark::Reset { key, to: first },
             _ => return None,
         })
@@ -302,6 +315,7 @@ mod tests {
             Mark::Unvouched {
                 key,
                 upto: Offset(15),
+                is_tail_in_doubt: true,
             },
             Mark::Reset {
                 key,

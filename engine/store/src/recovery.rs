@@ -28,6 +28,7 @@
 //! would be valid again once an equally long batch is written before it.
 
 mod cut;
+mod doubt;
 mod find;
 mod from_checkpoint;
 mod segment_scan;
@@ -68,8 +69,6 @@ pub struct RecoveryReport {
     pub holes: Vec<Hole>,
     /// Bytes behind the last valid batch were dropped.
     pub torn: bool,
-    /// They may have been acknowledged within the ledger's lag.
-    pub ambiguous_tail: bool,
     /// The checkpoint of a clean stop was used; nothing was scanned.
     pub from_checkpoint: bool,
     /// False when marks of some core are unreadable: what was acknowledged is not known.
@@ -180,6 +179,9 @@ impl Store {
         (report.log_start, report.end) = (log.ends.start(), log.ends.end());
         (report.holes, report.segments) = (log.holes.as_slice().to_vec(), log.segments.len());
         report.torn |= was_being_cut;
+        if quorum == Quorum::OfSeveral && marks.stopped_uncleanly() {
+            self.doubt_tail(log.key);
+        }
         self.record_recovered(now, &log, &known, &report, trust);
         self.attach_segments(&mut log);
         Ok((self.add_log(log), report))
@@ -225,10 +227,16 @@ impl Store {
             .segments
             .last()
             .map_or(log.epochs.current(), |last| last.epoch);
-        if !report.vouch && known.unvouched_below <= log_start {
+        if !report.vouch && log.ends.quorum() == Quorum::OfSeveral {
+            self.doubt_log(key);
+        } else if !report.vouch && known.unvouched_below <= log_start {
             // A log that seems empty may have been anything.
             let upto = end.max(log_start.plus(1));
-            self.ledger.record(Mark::Unvouched { key, upto });
+            self.ledger.record(Mark::Unvouched {
+                key,
+                upto,
+                is_tail_in_doubt: false,
+            });
         }
         // A mark does not go over a hole, but where marks were lost: what was kept for that reason
         // must be kept by the next start too, which has these marks and believes them.

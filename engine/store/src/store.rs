@@ -183,13 +183,6 @@ impl Store {
         events.push(state.advanced(log));
     }
 
-    /// This replica has again all that it ever acknowledged, whatever marks it lost.
-    pub fn vouch(&mut self, log: LogId) {
-        let key = self.logs[log].key;
-        let upto = Offset::ZERO;
-        self.ledger.record(Mark::Unvouched { key, upto });
-    }
-
     /// Asks for [`StoreEvent::Quiet`], which comes when all that was appended so far and until then is
     /// durable.
     pub fn quiesce(&mut self, log: LogId) {

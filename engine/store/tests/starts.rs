@@ -235,7 +235,7 @@ fn the_tail_that_is_torn_is_cut_without_marks_as_well() {
     world.disk.remove("marks").expect("removable");
     damage_last_batch(&mut world);
     let (log, report) = start(&mut world, 0, 1);
-    assert!(report.torn && report.ambiguous_tail, "{report:?}");
+    assert!(report.torn, "{report:?}");
     assert_eq!((report.end, report.holes.len()), (Offset(399), 0));
     append(&mut world, log, 1);
     assert_eq!(world.store.committed_end(log), Offset(400));

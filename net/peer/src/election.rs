@@ -1,7 +1,7 @@
 //! Fences, their answers and votes. There are many at once when a node dies, so they are fixed numbers.
 
 use highwater_base::{Epoch, NodeId, Offset, Position};
-use highwater_cluster::{Fence, Order, Report};
+use highwater_cluster::{Fence, Order, Report, version};
 use highwater_replica::{
     Ballot, Fenced, Incarnation, Partition, Proposal, Quorum, SetVersion, VoterSet,
 };
@@ -22,6 +22,9 @@ pub(crate) const TABLE: u8 = 11;
 pub(crate) const PROPOSE: u8 = 20;
 pub(crate) const VOTERS: u8 = 21;
 
+/// The check for duplicate voters takes quadratic time.
+const QUORUM_VOTERS_MAX: u32 = 1024;
+
 const ASK: u8 = 1;
 const WOULD: u8 = 2;
 const STAND: u8 = 3;
@@ -29,11 +32,17 @@ const VOTED: u8 = 4;
 const ALIVE: u8 = 5;
 const HEARD: u8 = 6;
 const LATE: u8 = 7;
+/// Since [`version::TAIL_IN_DOUBT`].
+const WOULD_IN_DOUBT: u8 = 8;
+const VOTED_IN_DOUBT: u8 = 9;
+const ABSTAINS: u8 = 10;
 
-/// What a fenced replica says of its log. Version 2 takes the last for the one before it.
-const IN_DOUBT: u8 = 0;
+/// What a fenced replica says of its log. Older versions take a state that they do not know for `WHOLE`.
+const UNVERIFIED: u8 = 0;
 const WHOLE: u8 = 1;
+/// Such a tail counts as in doubt, too.
 const DAMAGED_TAIL: u8 = 2;
+const TAIL_IN_DOUBT: u8 = 3;
 
 impl Frame {
     fn table(&mut self, bytes: &[u8]) {
@@ -65,7 +74,8 @@ impl Frame {
                 put(out, fenced.replica.registration.to_le_bytes());
                 put_position(out, fenced.position);
                 out.push(match (fenced.vouches, fenced.has_damaged_tail) {
-                    (false, _) => IN_DOUBT,
+                    (false, _) => UNVERIFIED,
+                    (true, false) if fenced.is_tail_in_doubt => TAIL_IN_DOUBT,
                     (true, false) => WHOLE,
                     (true, true) => DAMAGED_TAIL,
                 });
@@ -138,14 +148,33 @@ impl Frame {
         voters.encode(&mut self.entries);
     }
 
+    /// As [`Frame::ballot`], for a peer that speaks this version of the protocol.
+    pub fn ballot_in_version(&mut self, ballot: Ballot, version: u16) {
+        let in_doubt = false;
+        match ballot {
+            _ if version >= version::TAIL_IN_DOUBT => self.ballot(ballot),
+            Ballot::Would { term, .. } => self.ballot(Ballot::Would { term, in_doubt }),
+            Ballot::Voted { term, .. } => self.ballot(Ballot::Voted { term, in_doubt }),
+            Ballot::Abstains { .. } => {}
+            Ballot::Ask { .. }
+            | Ballot::Stand { .. }
+            | Ballot::Alive { .. }
+            | Ballot::Heard { .. }
+            | Ballot::Late { .. } => self.ballot(ballot),
+        }
+    }
+
     /// From one voter of the metadata log to another.
     pub fn ballot(&mut self, ballot: Ballot) {
         let out = &mut self.entries;
         let (kind, term) = match ballot {
             Ballot::Ask { term, .. } => (ASK, term),
-            Ballot::Would { term } => (WOULD, term),
+            Ballot::Would { term, in_doubt } if in_doubt => (WOULD_IN_DOUBT, term),
+            Ballot::Would { term, .. } => (WOULD, term),
             Ballot::Stand { term, .. } => (STAND, term),
-            Ballot::Voted { term } => (VOTED, term),
+            Ballot::Voted { term, in_doubt } if in_doubt => (VOTED_IN_DOUBT, term),
+            Ballot::Voted { term, .. } => (VOTED, term),
+            Ballot::Abstains { term } => (ABSTAINS, term),
             Ballot::Alive { term, .. } => (ALIVE, term),
             Ballot::Heard { term, .. } => (HEARD, term),
             Ballot::Late { term } => (LATE, term),
@@ -169,7 +198,10 @@ impl Frame {
                 put(out, sent_at_ns.to_le_bytes());
                 put_set_version(out, voters);
             }
-            Ballot::Would { .. } | Ballot::Voted { .. } | Ballot::Late { .. } => {}
+            Ballot::Would { .. }
+            | Ballot::Voted { .. }
+            | Ballot::Abstains { .. }
+            | Ballot::Late { .. } => {}
         }
     }
 }
@@ -212,8 +244,9 @@ pub(crate) fn decode(
                 epoch,
                 replica,
                 position,
-                vouches: state != IN_DOUBT,
+                vouches: state != UNVERIFIED,
                 has_damaged_tail: state == DAMAGED_TAIL,
+                is_tail_in_doubt: state != WHOLE,
             };
             Entry::Report(Report::Fenced(partition, fenced))
         }
@@ -277,7 +310,10 @@ fn incarnation(fields: &mut Fields<'_>) -> Result<Incarnation, FrameError> {
 /// No more voters commit than there are, and no two groups of them that commit have nobody in common.
 fn quorum(fields: &mut Fields<'_>) -> Result<Quorum, FrameError> {
     let (commit_size, count) = (fields.u32()? as usize, fields.u32()?);
-    let mut voters = Vec::with_capacity((count as usize).min(fields.rest.len() / 4));
+    if count > QUORUM_VOTERS_MAX {
+        return Err(FrameError::Quorum(commit_size, count as usize));
+    }
+    let mut voters = Vec::with_capacity(count as usize);
     for _ in 0..count {
         voters.push(NodeId(i32::from_le_bytes(fields.take()?)));
     }
@@ -310,13 +346,20 @@ fn decode_ballot(fields: &mut Fields<'_>) -> Result<Ballot, FrameError> {
             position: position(fields)?,
             voters: set_version(fields)?,
         },
-        WOULD => Ballot::Would { term },
+        WOULD | WOULD_IN_DOUBT => Ballot::Would {
+            term,
+            in_doubt: kind == WOULD_IN_DOUBT,
+        },
         STAND => Ballot::Stand {
             term,
             position: position(fields)?,
             voters: set_version(fields)?,
         },
-        VOTED => Ballot::Voted { term },
+        VOTED | VOTED_IN_DOUBT => Ballot::Voted {
+            term,
+            in_doubt: kind == VOTED_IN_DOUBT,
+        },
+        ABSTAINS => Ballot::Abstains { term },
         ALIVE => Ballot::Alive {
             term,
             sent_at_ns: fields.u64()?,

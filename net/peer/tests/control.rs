@@ -70,12 +70,14 @@ fn report(prng: &mut Prng) -> Report {
         },
         2 => {
             let vouches = prng.chance(2, 3);
+            let has_damaged_tail = vouches && prng.chance(1, 2);
             let fenced = Fenced {
                 epoch: epoch(prng),
                 replica: incarnation(prng),
                 position: position(prng),
                 vouches,
-                has_damaged_tail: vouches && prng.chance(1, 2),
+                has_damaged_tail,
+                is_tail_in_doubt: !vouches || has_damaged_tail || prng.chance(1, 2),
             };
             Report::Fenced(partition(prng), fenced)
         }
@@ -150,25 +152,27 @@ fn voters(prng: &mut Prng) -> VoterSet {
 fn ballot(prng: &mut Prng) -> Ballot {
     let (term, position, sent_at_ns) = (epoch(prng), position(prng), prng.next_u64());
     let voters = set_version(prng);
-    match prng.below(7) {
+    let in_doubt = prng.chance(1, 2);
+    match prng.below(8) {
         0 => Ballot::Ask {
             term,
             position,
             voters,
         },
-        1 => Ballot::Would { term },
+        1 => Ballot::Would { term, in_doubt },
         2 => Ballot::Stand {
             term,
             position,
             voters,
         },
-        3 => Ballot::Voted { term },
+        3 => Ballot::Voted { term, in_doubt },
         4 => Ballot::Alive { term, sent_at_ns },
         5 => Ballot::Heard {
             term,
             sent_at_ns,
             voters,
         },
+        6 => Ballot::Abstains { term },
         _ => Ballot::Late { term },
     }
 }
@@ -293,4 +297,22 @@ fn nodes_that_do_not_belong_together_know_why() {
     assert!(strange(one.agree(&elsewhere)).contains("belongs to cluster"));
     assert!(strange(one.agree(&hello(2, 9))).contains("means to speak to node 9"));
     assert!(strange(one.agree(&hello(3, 1))).contains("node"));
+}
+
+#[test]
+fn a_peer_of_version_3_gets_only_ballots_that_it_knows() {
+    let bytes = |fill: &dyn Fn(&mut Frame)| {
+        let (mut frame, mut bytes) = (Frame::default(), Vec::new());
+        fill(&mut frame);
+        frame.finish(&mut bytes);
+        bytes
+    };
+    let term = Epoch(7);
+    let voted = |in_doubt| Ballot::Voted { term, in_doubt };
+    let would = |in_doubt| Ballot::Would { term, in_doubt };
+    let sent = |ballot, version| bytes(&|it| it.ballot_in_version(ballot, version));
+    assert_eq!(sent(voted(true), 3), bytes(&|it| it.ballot(voted(false))));
+    assert_eq!(sent(would(true), 3), bytes(&|it| it.ballot(would(false))));
+    assert_eq!(sent(Ballot::Abstains { term }, 3), bytes(&|_| {}));
+    assert_eq!(sent(voted(true), 4), bytes(&|it| it.ballot(voted(true))));
 }

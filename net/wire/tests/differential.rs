@@ -22,15 +22,23 @@ const NEWER: [(&str, i16, i16); 2] = [
 const UNKNOWN: [(&str, i16); 2] = [("OffsetCommitRequest", 10), ("OffsetFetchRequest", 10)];
 
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
-const OURS: [&str; 6] = [
+const OURS: [&str; 10] = [
     "segments",
     "log_start_offset",
     "high_watermark",
     "from_offset",
     "to_offset",
     "gone_since_ms",
+    "elected_partition",
+    "elected_epoch",
+    "elected_at_ms",
+    "absent_voters",
 ];
-const MESSAGES_WITH_OURS: [&str; 2] = ["DescribeLogDirsResponse", "DescribeClusterResponse"];
+const MESSAGES_WITH_OURS: [&str; 3] = [
+    "DescribeLogDirsResponse",
+    "DescribeQuorumResponse",
+    "DescribeClusterResponse",
+];
 
 /// Numbers by value with the names of the fields that hold them, from a message's debug text.
 /// Small ones are left out: defaults of fields that a version lacks.

@@ -1,11 +1,11 @@
 //! `highwater cluster status`: what somebody on call wants to know first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use highwater_client::calls::{
-    ClusterDescription, DescribeCluster, FetchMetadata, ListReassignments, OngoingReassignment,
-    Target,
+    ClusterDescription, DescribeCluster, ElectionInDoubt, FetchMetadata, ListElectionsInDoubt,
+    ListReassignments, OngoingReassignment, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{MetadataAnswer, PartitionMetadata};
@@ -16,6 +16,9 @@ use crate::confirmation::some_of;
 use crate::output::{BAD, GOOD, Lean, Table, WARNING, styled};
 use crate::topic;
 use crate::watch::Report;
+
+/// The status is shown without the controller's part when that takes longer.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a node has of the partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,10 +86,49 @@ impl Health {
     }
 }
 
+fn moment(ms: i64) -> String {
+    let moment = UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs());
+    humantime::format_rfc3339_seconds(moment).to_string()
+}
+
 /// A moment as words behind a state.
 fn since(ms: i64) -> String {
-    let moment = UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs());
-    format!(" since {}", humantime::format_rfc3339_seconds(moment))
+    format!(" since {}", moment(ms))
+}
+
+async fn elections_in_doubt(client: &Client, cluster: &ClusterDescription) -> Vec<ElectionInDoubt> {
+    if cluster.controller_id.is_none() {
+        return Vec::new();
+    }
+    let call = client.call(Target::Any, &ListElectionsInDoubt);
+    // Other brokers may not know the question.
+    let response = tokio::time::timeout(CONTROLLER_TIMEOUT, call).await;
+    response.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// A paragraph about these elections, and the same as JSON. They are past, so they leave the exit code alone.
+fn describe_elections(elections: &[ElectionInDoubt]) -> (String, Vec<Value>) {
+    let name = |it: &ElectionInDoubt| format!("{}-{}", it.topic, it.partition);
+    let text = elections.first().map_or_else(String::new, |last| {
+        let absent: BTreeSet<i32> = elections.iter().flat_map(|it| it.absent.clone()).collect();
+        let absent: Vec<String> = absent.iter().map(i32::to_string).collect();
+        let names: Vec<String> = elections.iter().map(name).collect();
+        format!(
+            "Elections in doubt: {} ({}), the last at {}. They went on without node {} after another node \
+             had stopped uncleanly. If that node's disk also corrupted its last records, acknowledged \
+             records are lost: see HighwaterElectionInDoubt in docs/runbooks.md.\n",
+            elections.len(),
+            some_of(&names),
+            moment(last.at_ms),
+            absent.join(", ")
+        )
+    });
+    let document = |it| {
+        json!({
+            "partition": name(it), "leader_epoch": it.leader_epoch, "at_ms": it.at_ms, "absent": it.absent,
+        })
+    };
+    (text, elections.iter().map(document).collect())
 }
 
 /// What is wrong, each with what to do.
@@ -146,6 +188,7 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
     let health = Health::of(&metadata, &moving);
     let findings = findings(&cluster, &health);
     let (table, nodes) = nodes(&cluster, &health);
+    let (doubts, elections) = describe_elections(&elections_in_doubt(client, &cluster).await);
     let document = json!({
         "cluster_id": cluster.cluster_id,
         "coordinator": cluster.controller_id,
@@ -155,6 +198,7 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
         "under_replicated": health.under_replicated,
         "moving": moving.len(),
         "findings": findings,
+        "elections_in_doubt": elections,
     });
     let said = match findings.is_empty() {
         true if health.partitions == 0 => {
@@ -176,7 +220,7 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
         ),
     };
     let text = format!(
-        "Cluster {}\n\n{}\n{said}",
+        "Cluster {}\n\n{}\n{said}{doubts}",
         cluster.cluster_id,
         table.render()
     );

@@ -104,6 +104,50 @@ impl Call for DescribeVoters {
     }
 }
 
+/// Requests the elections of the last day that the current controller ended without all voters although
+/// they depended on a replica that had stopped uncleanly. Only Highwater reports them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ListElectionsInDoubt;
+
+/// An election whose winner may lack acknowledged records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ElectionInDoubt {
+    /// `__cluster_metadata` for the election of the controller.
+    pub topic: String,
+    pub partition: i32,
+    pub leader_epoch: i32,
+    /// In milliseconds since 1970.
+    pub at_ms: i64,
+    /// The voters that did not take part.
+    pub absent: Vec<i32>,
+}
+
+impl Call for ListElectionsInDoubt {
+    const API: ApiKey = ApiKey::DescribeQuorum;
+    /// Newest first.
+    type Answer = Vec<ElectionInDoubt>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        DescribeVoters.encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
+        let response = DescribeQuorumResponse::parse(version, body)?;
+        ClientError::check("the elections", response.error_code, response.error_message)?;
+        let elections = response
+            .elections_in_doubt
+            .iter()
+            .map(|it| ElectionInDoubt {
+                topic: it.elected_topic.to_owned(),
+                partition: it.elected_partition,
+                leader_epoch: it.elected_epoch,
+                at_ms: it.elected_at_ms,
+                absent: it.absent_voters.iter().collect(),
+            });
+        Ok(elections.collect())
+    }
+}
+
 /// Takes a broker that has left for good off the list.
 #[derive(Clone, Copy, Debug)]
 pub struct UnregisterBroker {

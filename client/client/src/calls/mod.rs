@@ -22,7 +22,8 @@ mod versions;
 
 pub use attempts::{AfterFailure, Attempts};
 pub use cluster::{
-    ClusterDescription, DescribeCluster, DescribeVoters, DescribedBroker, UnregisterBroker,
+    ClusterDescription, DescribeCluster, DescribeVoters, DescribedBroker, ElectionInDoubt,
+    ListElectionsInDoubt, UnregisterBroker,
 };
 pub use configs::{
     AlterConfig, AlterConfigs, ConfigEntry, ConfigOperation, ConfigResource, ConfigSource,

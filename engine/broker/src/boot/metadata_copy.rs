@@ -1,17 +1,23 @@
-//! A start of a cluster's node finds its metadata log damaged, and begins with an empty one. That process
-//! only copies the log from the coordinator (`cluster/copying`).
+//! A start of a cluster's node finds its metadata log corrupt, or cannot verify where it ends, and begins
+//! with an empty one. That process only copies the log from the controller (`cluster/copying`).
 //!
 //! The file `metadata-copy` is there from before the log is given up until a start has found the copy
 //! whole. It is empty at first; then it has, as a little-endian i64, the offset up to which the copy is
 //! committed. A start that finds less begins anew, so a crash at any moment does no harm.
+//!
+//! That process opens no partition, but it replaces the ledgers and stops cleanly. So it records under the
+//! key [`UNOPENED`] whether marks were lost and whether the stop before it was unclean, and the next process
+//! applies that to every partition.
+
+use std::borrow::Cow;
 
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
-use highwater_base::{CoreId, NodeId, Offset};
+use highwater_base::{CoreId, Epoch, NodeId, Offset, PartitionIndex};
 use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
 use highwater_replica::Vote;
-use highwater_store::segment::partition_directory;
-use highwater_store::{PartitionKey, Quorum, Store};
+use highwater_store::segment::{FileName, partition_directory};
+use highwater_store::{LedgerImage, PartitionKey, Quorum, Store};
 
 use super::{BootFacts, Replayed, Unusable, metadata_spec};
 use crate::cluster::copying::COPY_PATH;
@@ -20,10 +26,27 @@ use crate::cluster::vote_file;
 
 /// The last log that was given up is kept here.
 const DAMAGED_PATH: &str = "damaged-metadata";
-const KEY: PartitionKey = PartitionKey {
+pub(super) const KEY: PartitionKey = PartitionKey {
     topic_id: METADATA_TOPIC_ID,
     partition: METADATA_PARTITION,
 };
+/// Stands for all partitions in the ledger of a process that copies.
+pub(super) const UNOPENED: PartitionKey = PartitionKey {
+    topic_id: METADATA_TOPIC_ID,
+    partition: PartitionIndex(METADATA_PARTITION.0 + 1),
+};
+
+/// The latest epoch in the names of a log's segments.
+fn last_segment_epoch(boot: &dyn BootDisk, directory: &str) -> Option<Epoch> {
+    let entries = boot.list(directory).ok()?;
+    let epochs = entries
+        .iter()
+        .filter_map(|it| match FileName::parse(&it.name)? {
+            FileName::Segment { epoch, .. } => Some(epoch),
+            FileName::Sidecar { .. } | FileName::Prepared(_) => None,
+        });
+    epochs.max()
+}
 
 fn disk_trouble(error: DiskError) -> Unusable {
     Unusable::Otherwise(format!("the metadata log cannot be copied anew: {error}"))
@@ -55,6 +78,9 @@ impl BootFacts<'_> {
         };
         let why = match self.replay_metadata(store, boot) {
             Ok(it) if is_short(store, &it) => "its last copy was interrupted".to_owned(),
+            Ok(it) if may_copy && !it.start.vouches && !mutant("B49") => {
+                "its marks are lost, so its end cannot be verified".to_owned()
+            }
             // A log that fell behind a snapshot is emptied, and the process may end just then.
             Ok(it)
                 if may_copy
@@ -81,6 +107,11 @@ impl BootFacts<'_> {
         self.give_log_up(cluster, boot).map_err(disk_trouble)?;
         *store = self.empty_store(CoreId(0));
         store.forget_marks(self.now, [KEY].into_iter());
+        if !self.ledgers.is_readable() && !mutant("B50") {
+            store.doubt_log(UNOPENED);
+        } else if self.ledgers.stopped_uncleanly() {
+            store.doubt_tail(UNOPENED);
+        }
         let start = MetadataStart {
             log: store.create(metadata_spec(Quorum::OfSeveral)),
             vouches: false,
@@ -90,14 +121,23 @@ impl BootFacts<'_> {
         Ok(Replayed { start, records })
     }
 
-    /// The others elect a coordinator without this node, and the marks say whom it has followed.
+    /// The ledgers by which partitions are recovered.
+    pub(super) fn partition_ledgers(&self) -> Cow<'_, LedgerImage> {
+        let unopened = self.ledgers.get(&UNOPENED);
+        match unopened.is_some_and(|it| it.unvouched_below > Offset::ZERO) {
+            true => Cow::Owned(self.ledgers.as_unreadable()),
+            false => Cow::Borrowed(self.ledgers),
+        }
+    }
+
+    /// The others can elect a controller without this node.
     fn may_copy(&self, cluster: &ClusterStart) -> bool {
         let (me, voters) = (
             NodeId(self.identity.config.node_id),
             cluster.state.voters.nodes(),
         );
         let others = voters.iter().filter(|node| **node != me).count();
-        2 * others > voters.len() && self.ledgers.is_readable()
+        2 * others > voters.len()
     }
 
     fn give_log_up(
@@ -105,7 +145,7 @@ impl BootFacts<'_> {
         cluster: &ClusterStart,
         boot: &mut dyn BootDisk,
     ) -> Result<(), DiskError> {
-        let state = self.with_followed_term(cluster).state;
+        let state = self.with_followed_term(cluster, boot).state;
         for (path, bytes) in vote_file::files(&state, cluster.starts) {
             boot.write_whole(&path, &bytes)?;
         }
@@ -118,10 +158,17 @@ impl BootFacts<'_> {
     }
 
     /// The last epoch of a log is a promise, too: a former leader may lack what was acknowledged in it.
-    pub(super) fn with_followed_term(&self, cluster: &ClusterStart) -> ClusterStart {
+    pub(super) fn with_followed_term(
+        &self,
+        cluster: &ClusterStart,
+        boot: &dyn BootDisk,
+    ) -> ClusterStart {
         let mut cluster = cluster.clone();
         let last = self.ledgers.get(&KEY).and_then(|marks| marks.epochs.last());
-        if let Some(&(term, _)) = last.filter(|last| last.0 > cluster.state.vote.term) {
+        let directory = partition_directory(METADATA_TOPIC, KEY.topic_id, KEY.partition);
+        let named = [&directory, DAMAGED_PATH].map(|it| last_segment_epoch(boot, it));
+        let last = named.into_iter().flatten().max().max(last.map(|it| it.0));
+        if let Some(term) = last.filter(|last| *last > cluster.state.vote.term) {
             let candidate = None;
             cluster.state.vote = Vote { term, candidate };
         }

@@ -42,6 +42,7 @@ impl BootFacts<'_> {
         boot: &mut dyn BootDisk,
     ) -> Result<RecoveredPartitions, String> {
         let mut found = RecoveredPartitions::default();
+        let ledgers = self.partition_ledgers();
         for topic in known.topics_by_name() {
             let (mut opened, mut offline) = (Vec::new(), Vec::new());
             let there = image.topic(topic.id);
@@ -53,7 +54,7 @@ impl BootFacts<'_> {
                 }
                 let is_there = there.is_some_and(|topic| partition < topic.partitions);
                 let spec = partition_spec(topic, partition, self.quorum());
-                match store.recover(boot, spec, self.ledgers, self.now) {
+                match store.recover(boot, spec, &ledgers, self.now) {
                     Ok((log, report)) if !is_there => {
                         let log = (log, report.vouch);
                         found.ahead.insert(topic.partition(partition), log);

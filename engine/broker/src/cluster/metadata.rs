@@ -222,6 +222,8 @@ impl Shard {
                 continue;
             }
             match decode_batch(&header, batch) {
+                // `is_applying` stays set, so nothing more is applied.
+                Ok(records) if self.restarts_to_recover((next, &records), out) => return,
                 Ok(records) => self.apply_batch(now, &header, records, out),
                 Err(error) => {
                     return out.fatal(format!(

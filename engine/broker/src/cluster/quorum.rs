@@ -45,6 +45,7 @@ impl Shard {
             log_end: log_end.0,
             at_ms: now.wall_ms,
             members,
+            elections_in_doubt: self.recent_elections_in_doubt(now),
         }
     }
 }

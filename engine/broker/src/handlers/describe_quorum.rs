@@ -6,8 +6,8 @@ use highwater_meta::METADATA_TOPIC;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, MetadataQuorum, QuorumMember};
 use highwater_port::Outbox;
 use highwater_wire::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, QuorumListener, QuorumNode, QuorumObserver,
-    QuorumPartition, QuorumReplica, QuorumTopic,
+    DescribeQuorumRequest, DescribeQuorumResponse, QuorumElection, QuorumListener, QuorumNode,
+    QuorumObserver, QuorumPartition, QuorumReplica, QuorumTopic,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
@@ -91,6 +91,19 @@ fn listeners(quorum: &MetadataQuorum) -> Vec<(i32, [QuorumListener<'_>; 1])> {
         .collect()
 }
 
+fn elections_in_doubt(quorum: &MetadataQuorum) -> Vec<QuorumElection<'_>> {
+    let elections = quorum.elections_in_doubt.iter();
+    elections
+        .map(|it| QuorumElection {
+            elected_topic: &it.topic,
+            elected_partition: it.partition,
+            elected_epoch: it.epoch,
+            elected_at_ms: it.at_ms,
+            absent_voters: Array::from(&it.absent),
+        })
+        .collect()
+}
+
 fn encode_quorum(
     quorum: &MetadataQuorum,
     version: i16,
@@ -143,8 +156,10 @@ fn encode_quorum(
         topic_name: METADATA_TOPIC,
         partitions: Array::from(&partitions),
     }];
+    let elections = elections_in_doubt(quorum);
     let response = DescribeQuorumResponse {
         topics: Array::from(&topics),
+        elections_in_doubt: Array::from(&elections),
         nodes: Array::from(&nodes),
         ..Default::default()
     };

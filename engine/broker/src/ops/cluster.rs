@@ -37,6 +37,7 @@ impl Shard {
             deadlocked: in_office.map_or(0, |it| {
                 it.deadlocked(self.core.meters.now_ns).count() as u64
             }),
+            elections_in_doubt: member.elections_in_doubt()?.total(),
             suspected: suspected.len() as u64,
             stalled_cores: said.map(|it| u64::from(it.stalled_cores)).sum(),
             metadata_lag_records: (farthest.0 - applied.0) as u64,

@@ -158,6 +158,9 @@ impl Metadata {
     fn carry_out(&mut self, outputs: Vec<Output>, mut member: Option<&mut Member>) {
         for output in outputs {
             match output {
+                highwater_cluster::Output::ElectedInDoubt(_) => {
+                    unreachable!("no tail is in doubt in this world")
+                }
                 Output::Write(record) => self.records.push(record),
                 Output::Send(node, Order::Fence(fences)) => {
                     let fences = fences.into_iter();

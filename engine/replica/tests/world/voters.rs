@@ -163,6 +163,7 @@ impl World {
                     replica.change_metadata_voters(&node.log.view(), quorum, &mut out);
                     (0..self.nodes.len()).for_each(|other| self.tell_voters(at, other));
                 }
+                Choice::ElectedInDoubt(..) => unreachable!("no tail is in doubt in this world"),
                 Choice::Promise(term) => replica.promise(term, &mut out),
                 Choice::Resign(_) => replica.resign(&mut out),
                 Choice::Lead(_) if !replica.can_lead() => {

@@ -179,6 +179,21 @@ impl LedgerImage {
         self.runs.served > 0 && self.runs.stopped_cleanly
     }
 
+    /// Whether a process has served, and the last one did not stop cleanly.
+    #[must_use]
+    pub fn stopped_uncleanly(&self) -> bool {
+        self.runs.served > 0 && !self.runs.stopped_cleanly
+    }
+
+    /// The same image, as if its marks could not be read.
+    #[must_use]
+    pub fn as_unreadable(&self) -> LedgerImage {
+        LedgerImage {
+            unreadable: true,
+            ..self.clone()
+        }
+    }
+
     /// The run whose checkpoint is believed.
     #[must_use]
     pub fn checkpoint_run(&self) -> u64 {

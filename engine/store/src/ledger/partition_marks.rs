@@ -19,6 +19,8 @@ pub struct PartitionMarks {
     pub log_start: Offset,
     /// Marks were lost once when the log ended here; of no account when it begins behind it.
     pub unvouched_below: Offset,
+    /// The log is a replica that has not caught up with a leader since an unclean stop.
+    pub is_tail_in_doubt: bool,
     /// Set by a clean stop, gone as soon as the next process has started.
     pub clean: Option<Position>,
     /// The files of the log are still to be cut.
@@ -90,12 +92,19 @@ impl PartitionMarks {
             Mark::LogStart { offset, .. } => self.log_start = self.log_start.max(offset),
             Mark::Clean { position, .. } => self.clean = Some(position),
             Mark::Dropped { .. } => *self = PartitionMarks::default(),
-            Mark::Unvouched { upto, .. } => self.unvouched_below = upto,
+            Mark::Unvouched {
+                upto,
+                is_tail_in_doubt,
+                ..
+            } => (self.unvouched_below, self.is_tail_in_doubt) = (upto, is_tail_in_doubt),
             Mark::Reset { to, .. } => {
                 *self = PartitionMarks {
                     persisted_end: to,
                     high_watermark: to,
                     log_start: to,
+                    // The replica may have acknowledged records after `to`.
+                    unvouched_below: self.unvouched_below,
+                    is_tail_in_doubt: self.is_tail_in_doubt,
                     ..PartitionMarks::default()
                 };
             }
@@ -121,9 +130,16 @@ impl PartitionMarks {
                 offset: self.log_start,
             });
         }
-        if self.unvouched_below > self.log_start {
-            let upto = self.unvouched_below;
-            into.push(Mark::Unvouched { key, upto });
+        if self.unvouched_below > self.log_start || self.is_tail_in_doubt {
+            into.push(self.unvouched(key));
+        }
+    }
+
+    pub(super) fn unvouched(&self, key: PartitionKey) -> Mark {
+        Mark::Unvouched {
+            key,
+            upto: self.unvouched_below,
+            is_tail_in_doubt: self.is_tail_in_doubt,
         }
     }
 

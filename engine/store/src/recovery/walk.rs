@@ -154,7 +154,6 @@ impl Walk<'_> {
         self.log.ends = Ends::recovered(self.log_start, end);
         self.refuse_taken_names()?;
         self.remove_leftovers()?;
-        self.report.ambiguous_tail = self.report.torn && self.clean_end.is_none();
         if let Some(last) = self.log.segments.last_mut()
             && self.log.holes.is_empty()
         {

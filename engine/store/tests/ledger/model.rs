@@ -134,12 +134,18 @@ pub fn apply(state: &mut State, mark: &Mark) {
         }
         Mark::LogStart { offset, .. } => marks.log_start = marks.log_start.max(offset),
         Mark::Clean { position, .. } => marks.clean = Some(position),
-        Mark::Unvouched { upto, .. } => marks.unvouched_below = upto,
+        Mark::Unvouched {
+            upto,
+            is_tail_in_doubt,
+            ..
+        } => (marks.unvouched_below, marks.is_tail_in_doubt) = (upto, is_tail_in_doubt),
         Mark::Reset { to, .. } => {
             *marks = PartitionMarks {
                 log_start: to,
                 persisted_end: to,
                 high_watermark: to,
+                unvouched_below: marks.unvouched_below,
+                is_tail_in_doubt: marks.is_tail_in_doubt,
                 ..PartitionMarks::default()
             }
         }
