@@ -343,6 +343,7 @@ impl Store {
             TokenKind::Journal => self.journal_written(now, id, result),
             TokenKind::JournalFile => self.journal_prepared(now, result),
             TokenKind::CreatePrepared => self.prepared_done(now, LogId(id), result),
+            TokenKind::Truncation => self.truncation_request_done(LogId(id), result),
             TokenKind::Zero => self.zero_done(LogId(id), result),
             TokenKind::Load => self.load_done(LogId(id), result),
             TokenKind::Rename => self.rename_done(LogId(id), result),

@@ -40,9 +40,11 @@ pub(crate) enum TokenKind {
     Journal,
     /// The journal's file, and its zeros.
     JournalFile,
+    /// A request that a truncation waits for.
+    Truncation,
 }
 
-const KINDS: [TokenKind; 19] = [
+const KINDS: [TokenKind; 20] = [
     TokenKind::Write,
     TokenKind::CreatePrepared,
     TokenKind::Zero,
@@ -62,6 +64,7 @@ const KINDS: [TokenKind; 19] = [
     TokenKind::Sidecar,
     TokenKind::Journal,
     TokenKind::JournalFile,
+    TokenKind::Truncation,
 ];
 /// The top byte of the first kind's tokens. The ledger's is below.
 const FIRST_KIND: u64 = 0x02;
@@ -110,6 +113,7 @@ pub(crate) fn may_have_lost_writes(kind: TokenKind, error: DiskError) -> bool {
         | TokenKind::HostFile
         | TokenKind::Journal
         | TokenKind::JournalFile
+        | TokenKind::Truncation
         | TokenKind::Repair => match error {
             DiskError::Io(errno) => !DESCRIPTORS.contains(&errno),
             DiskError::Full | DiskError::NotFound | DiskError::Exists | DiskError::Denied(_) => {

@@ -10,15 +10,19 @@
 //!
 //! A follower whose log ends in front of where its leader's begins needs nothing of what it has. Its log is
 //! cut to what is committed, and then one more mark says that it is empty and goes on at another offset:
-//! files that are left have ended in front of the log's start.
+//! files that are left have ended in front of the log's start. The leader's producer state is written
+//! before that mark (`producers`).
 
-use highwater_base::disk::DiskOperation;
+mod producers;
+
+use highwater_base::disk::{DiskError, DiskOperation};
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, Offset};
 
 use crate::Mark;
 use crate::awaited_marks::AwaitedMark;
 use crate::log::{BatchEnd, Epochs, Holes, Log, LogEnd, LogId};
+use crate::producer_state::ProducerTable;
 use crate::segment::{HEADER_BLOCK_BYTES, Stage, block_ceil, segment_path};
 use crate::store::{Store, StoreEvent};
 
@@ -33,6 +37,8 @@ enum Step {
     Cutting,
     /// The mark that it was cut is on its way.
     Confirming,
+    /// The leader's producer state is being written.
+    SavingProducers,
     /// The mark that it is empty is on its way.
     Resetting,
     /// Its files are being removed.
@@ -40,13 +46,15 @@ enum Step {
 }
 
 /// A log being cut.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Truncation {
     to: BatchEnd,
     /// The last epoch that the log keeps.
     upto_epoch: Epoch,
     /// Where the log goes on, emptied, if not where it was cut.
     goes_on_at: Option<Offset>,
+    /// The producer state at `goes_on_at`, and the epoch of the segment that will begin there.
+    producers: Option<(Epoch, ProducerTable)>,
     step: Step,
 }
 
@@ -73,6 +81,15 @@ impl Log {
 }
 
 impl Store {
+    /// Whether [`Store::truncate`] accepts `to`: the end of a batch, or a place in a hole, that is not
+    /// before the committed end.
+    #[must_use]
+    pub fn can_truncate(&self, log: LogId, to: Offset) -> bool {
+        let state = &self.logs[log];
+        let last = state.ends.batch_end(to);
+        last.is_some_and(|last| last.end.offset == to || state.holes.at(to.plus(-1)).is_some())
+    }
+
     /// The log is to end at `to`, which is the end of a batch behind the committed end or that end itself,
     /// and to forget epochs after `upto_epoch`. Appends are refused until [`StoreEvent::Truncated`] says
     /// that it does, whatever happens to the power.
@@ -84,7 +101,8 @@ impl Store {
     }
 
     /// The log is to be emptied and to go on at `to`, where another replica's log begins: behind what is
-    /// committed, or there. Appends are refused until [`StoreEvent::Truncated`] says that it does.
+    /// committed, or there. Appends are refused until [`StoreEvent::Truncated`] says that it does. The
+    /// log forgets its producers; [`Store::reset_with_producers`] does not.
     ///
     /// # Panics
     /// When more is committed, or the log is being cut already.
@@ -102,21 +120,18 @@ impl Store {
         upto_epoch: Epoch,
         goes_on_at: Option<Offset>,
     ) {
-        let state = &mut self.logs[log];
-        let is_end = state
-            .ends
-            .batch_end(to)
-            .is_none_or(|last| last.end.offset == to);
         assert!(
-            is_end || state.holes.at(to.plus(-1)).is_some(),
+            self.can_truncate(log, to),
             "a log is cut at the end of a batch, or in a hole"
         );
+        let state = &mut self.logs[log];
         let to = state.place_of_cut(to);
         assert!(state.truncation.is_none(), "one truncation at a time");
         state.truncation = Some(Box::new(Truncation {
             to,
             upto_epoch,
             goes_on_at,
+            producers: None,
             step: Step::Quieting,
         }));
         self.truncating.push(log);
@@ -167,7 +182,7 @@ impl Store {
                 0
             }
             Step::Emptying => return self.finish_truncation(log),
-            Step::Marking | Step::Confirming | Step::Resetting => return,
+            Step::Marking | Step::Confirming | Step::SavingProducers | Step::Resetting => return,
         };
         self.ledger.record(Mark::Truncated {
             key,
@@ -237,20 +252,35 @@ impl Store {
 
     /// The mark that the log was cut is durable.
     pub(crate) fn end_truncation(&mut self, log: LogId) {
-        let state = &mut self.logs[log];
-        if let Some(truncation) = &mut state.truncation
-            && let Some(to) = truncation.goes_on_at
-        {
-            truncation.step = Step::Resetting;
-            let key = state.key;
-            self.ledger.record(Mark::Reset { key, to });
-            match mutant("S45") {
-                true => self.empty_log_files(log),
-                false => self.awaited_marks.push(log, AwaitedMark::Reset),
-            }
-            return;
+        if self.truncation(log).goes_on_at.is_none() {
+            self.finish_truncation(log);
+        } else if !self.save_received_producers(log) {
+            self.mark_reset(log);
         }
-        self.finish_truncation(log);
+    }
+
+    fn truncation(&mut self, log: LogId) -> &mut Truncation {
+        let truncation = self.logs[log].truncation.as_mut();
+        truncation.expect("the log is being truncated")
+    }
+
+    /// A disk request that a truncation waited for has ended.
+    pub(crate) fn truncation_request_done(&mut self, log: LogId, result: Result<usize, DiskError>) {
+        if self.operation_done(log) {
+            self.received_producers_saved(log, result.is_ok());
+        }
+    }
+
+    fn mark_reset(&mut self, log: LogId) {
+        let truncation = self.truncation(log);
+        truncation.step = Step::Resetting;
+        let to = truncation.goes_on_at.expect("the log is being reset");
+        let key = self.logs[log].key;
+        self.ledger.record(Mark::Reset { key, to });
+        match mutant("S45") {
+            true => self.empty_log_files(log),
+            false => self.awaited_marks.push(log, AwaitedMark::Reset),
+        }
     }
 
     fn finish_truncation(&mut self, log: LogId) {
@@ -285,5 +315,6 @@ impl Store {
         state.epochs = Epochs::default();
         state.holes = Holes::default();
         state.positions = Default::default();
+        self.adopt_received_producers(log, to);
     }
 }

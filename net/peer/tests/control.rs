@@ -223,7 +223,7 @@ fn frame(prng: &mut Prng) -> (Vec<u8>, Vec<Entry<'static>>) {
                 from,
                 batches,
             } => frame.found(*partition, *from, batches.map(<[u8]>::len)),
-            Entry::Message(..) | Entry::Batches { .. } => panic!("none of those"),
+            other => panic!("{other:?} belongs to a lane"),
         }
         all.push(entry);
     }
