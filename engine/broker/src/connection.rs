@@ -16,6 +16,7 @@ use highwater_port::{ConnectionInfo, SendPiece};
 
 use crate::fetch::nearest::PlacedConsumer;
 use crate::fetch::session::FetchSession;
+use crate::produce::rejections::Rejections;
 use crate::request_order::{RequestOrder, State};
 use crate::slab::Key;
 
@@ -96,6 +97,8 @@ pub struct Connection {
     pub session: Option<FetchSession>,
     /// A consumer that says where it stands.
     pub consumer: Option<Box<PlacedConsumer>>,
+    /// Batches of idempotent producers that were rejected and have not returned.
+    pub rejections: Rejections,
     /// Fetches that have not been answered: they wait for other cores or for something new.
     pub fetches: Vec<Key>,
     /// Requests that coordinators have not answered; a join waits for other members.
@@ -116,7 +119,19 @@ pub struct Connection {
 pub struct Travelling {
     pub session: Option<FetchSession>,
     pub consumer: Option<Box<PlacedConsumer>>,
+    pub rejections: Box<Rejections>,
     pub software: Option<Arc<ClientSoftware>>,
+}
+
+impl From<Connection> for Travelling {
+    fn from(connection: Connection) -> Travelling {
+        Travelling {
+            session: connection.session,
+            consumer: connection.consumer,
+            rejections: Box::new(connection.rejections),
+            software: connection.client.software,
+        }
+    }
 }
 
 impl Connection {
@@ -126,6 +141,7 @@ impl Connection {
         Connection {
             session: travelling.session,
             consumer: travelling.consumer,
+            rejections: *travelling.rejections,
             client: ClientFacts {
                 software: travelling.software,
                 ..ClientFacts::default()
@@ -146,6 +162,7 @@ impl Connection {
             traffic: Traffic::default(),
             session: None,
             consumer: None,
+            rejections: Rejections::default(),
             fetches: Vec::new(),
             group_requests: Vec::new(),
             moving_to: None,

@@ -9,6 +9,9 @@
 mod answer;
 pub mod backlog;
 pub mod pending;
+pub mod rejections;
+#[cfg(test)]
+mod sequence_tests;
 mod timeouts;
 pub mod waiting;
 
@@ -16,6 +19,7 @@ use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, CoreId, ErrorCode, Now, Offset};
 use highwater_port::{ConnectionId, Outbox};
+use highwater_store::producer_state::UnknownProducers;
 use highwater_store::{AppendError, Appended, LogId};
 use highwater_wire::Acks;
 use highwater_wire::answer_text::shortened;
@@ -24,7 +28,7 @@ use crate::batch_check::{BatchCheck, Refusal};
 use crate::log_map::LogMap;
 use crate::message::{Message, ProducePart, ProduceResult};
 use crate::partition_table::{Owner, TopicEntry};
-use crate::produce::answer::answer;
+use crate::produce::answer::{LEADERSHIP_LOST, answer};
 use crate::produce::backlog::Backlog;
 use crate::produce::pending::{PendingProduce, Place, ProduceOrigin};
 use crate::produce::timeouts::deadline_ns;
@@ -53,7 +57,9 @@ fn refusal_of(error: &AppendError) -> Refusal {
         AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
         AppendError::TooLarge => ErrorCode::RecordListTooLarge,
         AppendError::DiskFull | AppendError::Offline => ErrorCode::KafkaStorageError,
-        AppendError::Busy | AppendError::TooManyProducers => ErrorCode::NotEnoughReplicas,
+        AppendError::Busy | AppendError::TooManyProducers | AppendError::UnknownProducer { .. } => {
+            ErrorCode::NotEnoughReplicas
+        }
     };
     Refusal::new(code, error.to_string())
 }
@@ -179,10 +185,14 @@ impl Produces {
                 takes = takes.and(Err(too_few));
             }
         }
+        let unknown = match place.is_oldest || mutant("B30") {
+            true => UnknownProducers::StartAnywhere,
+            false => UnknownProducers::StartAtZero,
+        };
         let appended = takes.map_err(Refusal::from).and(header).and_then(|header| {
-            let appended = core
-                .store
-                .append(place.log, now, &header, records, append_time);
+            let appended =
+                core.store
+                    .append_with(place.log, now, &header, records, append_time, unknown);
             appended.map_err(|error| refusal_of(&error))
         });
         match appended {
@@ -276,6 +286,7 @@ impl Produces {
             log,
             config: &entry.config,
             version: part.version,
+            is_oldest: part.is_oldest,
         };
         self.append_checked(core, now, &place, header, records);
         self.finish(core, key, out);
@@ -355,7 +366,7 @@ impl Produces {
         let pending = self.pending.remove(key);
         let mut pending = pending.expect("it was there a moment ago");
         match pending.origin {
-            ProduceOrigin::Client(request) => answer(core, &request, &pending, out),
+            ProduceOrigin::Client(request) => answer(core, &request, &mut pending, out),
             ProduceOrigin::Answered => {}
             ProduceOrigin::Core { core, ticket } => {
                 let results = std::mem::take(&mut pending.results);
@@ -428,18 +439,16 @@ impl Produces {
 
     /// The log's topic is deleted: nothing that waits for it will be durable.
     pub fn close_log(&mut self, core: &mut Core, log: LogId, out: &mut Outbox<Message>) {
-        self.refuse_all(core, log, ErrorCode::UnknownTopicOrPartition, out);
+        let refusal = ErrorCode::UnknownTopicOrPartition.into();
+        self.refuse_waiters(core, log, Offset(-1), &refusal, out);
     }
 
-    /// Whoever waits for a log is refused: its records may be stored or not.
-    pub fn refuse_all(
-        &mut self,
-        core: &mut Core,
-        log: LogId,
-        code: ErrorCode,
-        out: &mut Outbox<Message>,
-    ) {
-        self.refuse_waiters(core, log, Offset(-1), &code.into(), out);
+    /// This node no longer leads a log. The batches that wait for it may still be committed.
+    pub fn lose_leadership(&mut self, core: &mut Core, log: LogId, out: &mut Outbox<Message>) {
+        let reason =
+            "the broker lost leadership before the records were committed; they may be stored";
+        let refusal = Refusal::new(LEADERSHIP_LOST, reason);
+        self.refuse_waiters(core, log, Offset(-1), &refusal, out);
     }
 
     /// Refuses what waits for offsets beyond `from`.
@@ -491,6 +500,7 @@ impl Produces {
                         log,
                         config: &entry.config,
                         version: part.version,
+                        is_oldest: part.is_oldest,
                     };
                     if !self.append(core, now, &place, part.records.bytes()) {
                         self.append_later(core, key, index, log, part.clone());

@@ -58,11 +58,7 @@ impl Shard {
             if connection.session.is_some() {
                 core.counters.fetch_sessions -= 1;
             }
-            let travelling = Travelling {
-                session: connection.session,
-                consumer: connection.consumer,
-                software: connection.client.software,
-            };
+            let travelling = Travelling::from(connection);
             tracing::debug!(from = core.id.0, to = target.0, "connection moves");
             out.hand_over(id, target, Message::Adopt(travelling));
         }

@@ -12,7 +12,7 @@ use highwater_base::{BatchHeader, Epoch, Now, Offset, Timestamp};
 
 use crate::index::IndexEntry;
 use crate::log::{LogEnd, LogId};
-use crate::producer_state::ProducerVerdict;
+use crate::producer_state::{ProducerVerdict, UnknownProducers};
 use crate::segment::{HEADER_BLOCK_BYTES, SEGMENT_BYTES_LIMIT, Stage, block_floor};
 use crate::shutdown::Shutdown;
 use crate::store::Store;
@@ -34,6 +34,11 @@ pub struct Appended {
 pub enum AppendError {
     #[error("sequence {found} is out of order, {expected} is expected")]
     OutOfOrderSequence { expected: i32, found: i32 },
+    #[error(
+        "the partition has no earlier batch of this producer, so sequence {found} cannot be checked; \
+         resend from the oldest unacknowledged batch"
+    )]
+    UnknownProducer { found: i32 },
     #[error("producer epoch {found} is fenced by epoch {current}")]
     InvalidProducerEpoch { current: i16, found: i16 },
     #[error("the disk has no room for the next segment")]
@@ -68,9 +73,26 @@ impl Store {
         batch: &[u8],
         append_time: Option<Timestamp>,
     ) -> Result<Appended, AppendError> {
+        let unknown = UnknownProducers::StartAnywhere;
+        self.append_with(log, now, header, batch, append_time, unknown)
+    }
+
+    /// [`Store::append`] with a rule for producers that the log does not know.
+    ///
+    /// # Errors
+    /// [`AppendError`]; nothing changed then.
+    pub fn append_with(
+        &mut self,
+        log: LogId,
+        now: Now,
+        header: &BatchHeader,
+        batch: &[u8],
+        append_time: Option<Timestamp>,
+        unknown: UnknownProducers,
+    ) -> Result<Appended, AppendError> {
         assert_eq!(batch.len(), header.total_bytes(), "exactly one whole batch");
         self.admit(log)?;
-        if let Some(duplicate) = self.judge_producer(log, header, append_time)? {
+        if let Some(duplicate) = self.judge_producer(log, header, append_time, unknown)? {
             return Ok(duplicate);
         }
         let stamped = append_time.map(|time| BatchHeader {
@@ -193,6 +215,7 @@ impl Store {
         log: LogId,
         header: &BatchHeader,
         append_time: Option<Timestamp>,
+        unknown: UnknownProducers,
     ) -> Result<Option<Appended>, AppendError> {
         let state = &self.logs[log];
         if !header.is_idempotent() {
@@ -202,10 +225,14 @@ impl Store {
             // This batch may be in one of them, or the one before it.
             return Err(AppendError::Busy);
         }
-        let Some(producers) = &state.producers else {
-            return Ok(None);
-        };
-        match producers.judge(header) {
+        let producers = state.producers.as_ref();
+        match producers.map_or(ProducerVerdict::Unknown, |it| it.judge(header)) {
+            ProducerVerdict::Unknown => match (unknown, header.base_sequence) {
+                (UnknownProducers::StartAtZero, found @ 1..) => {
+                    Err(AppendError::UnknownProducer { found })
+                }
+                _ => Ok(None),
+            },
             ProducerVerdict::Fresh => Ok(None),
             ProducerVerdict::Duplicate {
                 base_offset,

@@ -154,7 +154,7 @@ impl Log {
     }
 
     /// Holes in front of the log's start will never be repaired. Producers that may have gone on in one are
-    /// forgotten, and so are taken at any sequence.
+    /// forgotten.
     pub fn forget_deleted_holes(&mut self) {
         let start = self.ends.start();
         let last = self.holes.unseen().iter().rfind(|hole| hole.from < start.0);

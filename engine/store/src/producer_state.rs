@@ -1,8 +1,8 @@
 //! What a partition remembers of idempotent producers (KIP-98): the last five batches of each
 //! producer id, to answer a resent batch with its original offset and to refuse a gap.
 //!
-//! An unknown producer id is accepted at any sequence (KIP-360): its state may have expired. The
-//! table is bounded; those go first whose last batch lies furthest back in the log.
+//! The caller decides about an unknown producer id, whose state may have expired (KIP-360). The table
+//! is bounded; those go first whose last batch lies furthest back in the log.
 //!
 //! The table follows from the batches of the log and nothing else, so that a replica that takes over
 //! knows what the leader knew: what is noted of batches that are not committed can be taken back exactly.
@@ -81,6 +81,8 @@ pub struct Producer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProducerVerdict {
     Fresh,
+    /// The table has no batch of this producer, and has room for it.
+    Unknown,
     /// It is in the log already, from `base_offset` on.
     Duplicate {
         base_offset: Offset,
@@ -97,6 +99,14 @@ pub enum ProducerVerdict {
     },
     /// The table is full of producers with batches that are not committed yet.
     TooMany,
+}
+
+/// At which sequence a log accepts the first batch of a producer that it does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnknownProducers {
+    StartAtZero,
+    /// The caller knows that the producer has no earlier batch pending.
+    StartAnywhere,
 }
 
 /// All producers of one partition.
@@ -197,7 +207,7 @@ impl ProducerTable {
         };
         match self.producers.get(&header.producer_id) {
             Some(producer) => producer.judge(header),
-            None if has_room() => ProducerVerdict::Fresh,
+            None if has_room() => ProducerVerdict::Unknown,
             None => ProducerVerdict::TooMany,
         }
     }
@@ -399,7 +409,11 @@ mod tests {
         let mut table = ProducerTable::default();
         for at in 0..batches {
             let next = header(0, at * 2, 2);
-            assert_eq!(table.judge(&next), ProducerVerdict::Fresh, "batch {at}");
+            let expected = match at {
+                0 => ProducerVerdict::Unknown,
+                _ => ProducerVerdict::Fresh,
+            };
+            assert_eq!(table.judge(&next), expected, "batch {at}");
             table.note(&next, Offset(i64::from(at) * 2), 0);
         }
         table
@@ -512,7 +526,7 @@ mod tests {
         assert_eq!(table.judge(&newcomer), ProducerVerdict::TooMany);
         let end = Offset(PRODUCERS_PER_PARTITION_MAX as i64);
         table.commit(end);
-        assert_eq!(table.judge(&newcomer), ProducerVerdict::Fresh);
+        assert_eq!(table.judge(&newcomer), ProducerVerdict::Unknown);
         table.note(&newcomer, end, 0);
         assert_eq!(
             table.len(),

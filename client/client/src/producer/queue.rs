@@ -61,9 +61,9 @@ impl Queue {
         oldest.is_none_or(|it| self.ordinal_next - it.ordinal < PRODUCER_BATCHES_MAX as u64)
     }
 
-    /// How many batches may be in flight. To a broker that knows nothing of an identity any sequence
-    /// is the first, so a second batch would overtake a first one that it refuses for a moment, for
-    /// example while it becomes the leader of a new topic.
+    /// How many batches may be in flight. Apache Kafka and earlier Highwater releases accept an
+    /// unknown producer at any sequence, so a second batch could overtake a first one that the broker
+    /// rejects, for example while it becomes the leader of a new topic.
     pub fn in_flight_allowed(&self, identity: Option<ProducerIdentity>, max: usize) -> usize {
         match identity {
             Some(_) if !self.acknowledged => max.min(1),

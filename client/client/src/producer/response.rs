@@ -105,7 +105,8 @@ impl Producer {
                 self.out_of_order(now, key, batch_id, error);
             }
             Some(code) if error.kind() == ErrorKind::Retriable => {
-                if needs_metadata(code) {
+                // A broker that loses leadership times out the batches that it has appended.
+                if needs_metadata(code) || code == ErrorCode::RequestTimedOut {
                     let name = self.topics[key.0].name.clone();
                     self.metadata_wanted.insert(name);
                 }

@@ -22,7 +22,9 @@ impl Hints {
     ) -> Option<CurrentLeader> {
         let is_elsewhere = matches!(
             error,
-            ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
+            ErrorCode::NotLeaderOrFollower
+                | ErrorCode::FencedLeaderEpoch
+                | ErrorCode::RequestTimedOut
         );
         if is_elsewhere {
             self.find(core, place)
@@ -101,6 +103,7 @@ mod tests {
         assert_eq!(leader(9, ErrorCode::NotLeaderOrFollower), None);
         assert_eq!(leader(1, ErrorCode::NotLeaderOrFollower), Some(2));
         assert_eq!(leader(1, ErrorCode::FencedLeaderEpoch), Some(2));
+        assert_eq!(leader(1, ErrorCode::RequestTimedOut), Some(2));
         hints.with_endpoints(core, |endpoints| {
             let told = endpoints.iter().map(|it| (it.node_id, it.host, it.port));
             assert_eq!(told.collect::<Vec<_>>(), [(2, "127.0.0.2", 9092)]);

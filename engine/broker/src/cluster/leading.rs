@@ -47,8 +47,7 @@ impl Shard {
     pub(super) fn cease_to_lead(&mut self, now: Now, log: LogId, out: &mut Outbox<Message>) {
         self.pause_leading(now, log, out);
         if !mutant("B14") {
-            let refusal = ErrorCode::NotLeaderOrFollower;
-            self.produces.refuse_all(&mut self.core, log, refusal, out);
+            self.produces.lose_leadership(&mut self.core, log, out);
         }
     }
 
@@ -163,7 +162,8 @@ mod tests {
     /// The next leader may have the records or lack them: only who sends them again finds out.
     #[test]
     fn who_leads_no_more_acknowledges_nothing() {
-        assert_eq!(answers_around(Shard::cease_to_lead), [REFUSED; 2]);
+        let indefinite = (ErrorCode::RequestTimedOut as i16, -1);
+        assert_eq!(answers_around(Shard::cease_to_lead), [indefinite, REFUSED]);
     }
 
     /// What broke: it was stored and refused, so that a producer without idempotence doubled it.

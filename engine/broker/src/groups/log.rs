@@ -18,6 +18,7 @@ fn code_of(error: AppendError) -> ErrorCode {
         // The tail cache is exhausted. A client tries again.
         AppendError::Busy => ErrorCode::CoordinatorNotAvailable,
         AppendError::OutOfOrderSequence { .. }
+        | AppendError::UnknownProducer { .. }
         | AppendError::InvalidProducerEpoch { .. }
         | AppendError::TooManyProducers => {
             unreachable!("the coordinator is no idempotent producer: {error}")

@@ -10,7 +10,8 @@ use crate::connection::Answer;
 use crate::message::{Message, ProducePart, ProduceResult};
 use crate::partition_table::{Owner, TopicEntry};
 use crate::produce::Produces;
-use crate::produce::pending::{PendingProduce, Place, TopicSpan};
+use crate::produce::pending::{PendingProduce, Place, TopicSpan, topic_hash};
+use crate::produce::rejections::{Sequenced, Stream};
 use crate::request::Arrived;
 use crate::request_order::State;
 use crate::shard::Shard;
@@ -42,6 +43,8 @@ pub(super) fn handle(
         Some(_) if decoded.transactional_id.is_some() => Some(ErrorCode::InvalidTxnState),
         Some(_) => None,
     };
+    let connection = core.connections.get(request.connection);
+    let has_rejections = connection.is_some_and(|it| !it.rejections.is_empty());
     let mut walk = Walk {
         core,
         produces,
@@ -53,9 +56,12 @@ pub(super) fn handle(
     let mut index = 0u32;
     for topic in decoded.topic_data.iter() {
         for partition in topic.partition_data.iter() {
+            // A client that gets no response cannot retry.
+            let is_oldest =
+                acks == Acks::None || (has_rejections && walk.is_retry(&topic, &partition));
             let taken = match refused {
                 Some(code) => Err(code),
-                None => walk.partition(index, &topic, &partition),
+                None => walk.partition(index, &topic, &partition, is_oldest),
             };
             if let Err(code) = taken {
                 walk.produces.refuse(key, index, code.into());
@@ -99,12 +105,35 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
+    /// Whether a batch is the retry of the oldest one that was rejected on this connection.
+    #[cold]
+    fn is_retry(
+        &mut self,
+        topic: &TopicProduceData<'_>,
+        partition: &PartitionProduceData<'_>,
+    ) -> bool {
+        let connection = self
+            .core
+            .connections
+            .get_mut(self.arrived.request.connection);
+        let batch = Sequenced::of(partition.records.unwrap_or_default());
+        connection.zip(batch).is_some_and(|(connection, batch)| {
+            let stream = Stream {
+                topic: topic_hash(topic.name, topic.topic_id),
+                partition: partition.index,
+                producer_id: batch.producer_id,
+            };
+            connection.rejections.arrived(stream, batch)
+        })
+    }
+
     /// Appends a partition's batch, or adds it to what goes to its core.
     fn partition(
         &mut self,
         index: u32,
         topic: &TopicProduceData<'_>,
         partition: &PartitionProduceData<'_>,
+        is_oldest: bool,
     ) -> Result<(), ErrorCode> {
         let version = self.arrived.request.version;
         let (entry, unknown) = if version >= TOPIC_ID_FROM {
@@ -130,9 +159,10 @@ impl Walk<'_> {
                     log,
                     config,
                     version,
+                    is_oldest,
                 };
                 if !self.produces.append(self.core, self.now, &place, records) {
-                    let part = self.part(index, &entry, partition);
+                    let part = self.part(index, &entry, partition, is_oldest);
                     self.produces.append_later(self.core, key, index, log, part);
                 }
             }
@@ -145,7 +175,7 @@ impl Walk<'_> {
             Owner::Elsewhere(owner) => {
                 self.count(owner, records);
                 self.core.counters.forwarded_bytes += records.len() as u64;
-                let part = self.part(index, &entry, partition);
+                let part = self.part(index, &entry, partition, is_oldest);
                 match self.forwards.iter_mut().find(|(to, _)| *to == owner) {
                     Some((_, parts)) => parts.push(part),
                     None => self.forwards.push((owner, vec![part])),
@@ -166,6 +196,7 @@ impl Walk<'_> {
         index: u32,
         entry: &TopicEntry,
         partition: &PartitionProduceData<'_>,
+        is_oldest: bool,
     ) -> ProducePart {
         let records = partition.records.unwrap_or_default();
         ProducePart {
@@ -173,7 +204,7 @@ impl Walk<'_> {
             topic_id: entry.id,
             partition: partition.index,
             version: self.arrived.request.version,
-            is_oldest: false,
+            is_oldest,
             records: self.arrived.frame.share(records),
         }
     }
@@ -191,5 +222,7 @@ fn list_topic(pending: &mut PendingProduce, topic: &TopicProduceData<'_>) {
     for partition in topic.partition_data.iter() {
         let result = ProduceResult::pending(0, partition.index);
         pending.results.push(result);
+        let records = partition.records.unwrap_or_default();
+        pending.batches.push(Sequenced::of(records));
     }
 }

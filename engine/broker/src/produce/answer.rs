@@ -1,24 +1,30 @@
 //! The answer to a produce request.
 
 use highwater_base::ErrorCode;
+use highwater_base::mutants::mutant;
 use highwater_port::{CloseReason, Outbox};
 use highwater_wire::Acks;
 use highwater_wire::current_leader::CurrentLeader;
 use highwater_wire::produce_response::{ProduceResponseEncoder, ProducedPartition};
 
-use super::pending::PendingProduce;
+use super::pending::{PendingProduce, topic_hash};
+use super::rejections::{Stream, is_retried};
 use crate::cluster::hints::Hints;
-use crate::connection::Answer;
+use crate::connection::{Answer, Connection};
 use crate::message::{Message, ProduceResult};
 use crate::request::Request;
 use crate::request_order::State;
 use crate::shard::core::Core;
 
+/// Marks the result of a batch that was appended by a node that then lost leadership. The response
+/// carries [`leadership_lost_code`] instead.
+pub(super) const LEADERSHIP_LOST: ErrorCode = ErrorCode::LeaderNotAvailable;
+
 /// Writes the answer to a client's request.
 pub(super) fn answer(
     core: &mut Core,
     request: &Request,
-    pending: &PendingProduce,
+    pending: &mut PendingProduce,
     out: &mut Outbox<Message>,
 ) {
     if pending.acks == Acks::None {
@@ -30,6 +36,10 @@ pub(super) fn answer(
     if let Some(connection) = core.connections.get_mut(request.connection) {
         let client = &mut connection.client;
         client.answered_ns.get_or_insert(core.meters.now_ns);
+        let has_error = pending.results.iter().any(|it| it.error != ErrorCode::None);
+        if has_error || !connection.rejections.is_empty() {
+            review_errors(connection, pending);
+        }
     }
     let mut bytes = out.take_bytes();
     let encoder = ProduceResponseEncoder::new(request.version);
@@ -47,6 +57,52 @@ pub(super) fn answer(
     }
     hints.with_endpoints(core, |leaders| encoder.finish(leaders, &mut bytes));
     core.complete_bytes(request, bytes, out);
+}
+
+/// Chooses the errors that this connection's client handles safely, and records the rejections.
+#[cold]
+fn review_errors(connection: &mut Connection, pending: &mut PendingProduce) {
+    let leadership_lost = leadership_lost_code(connection);
+    let rejections = &mut connection.rejections;
+    for span in &pending.topics {
+        let topic = topic_hash(pending.name_of(span), span.topic_id);
+        for at in span.first..span.first + span.count {
+            let result = &mut pending.results[at];
+            if result.error == LEADERSHIP_LOST {
+                result.error = leadership_lost;
+            }
+            let Some(batch) = pending.batches[at] else {
+                continue;
+            };
+            let stream = Stream {
+                topic,
+                partition: result.partition,
+                producer_id: batch.producer_id,
+            };
+            let is_gap = result.error == ErrorCode::OutOfOrderSequenceNumber;
+            if is_gap && rejections.has_earlier(stream, batch) && !mutant("B31") {
+                result.error = ErrorCode::NotEnoughReplicas;
+                let reason =
+                    "an earlier batch of this producer was rejected; resend that batch first";
+                result.message = Some(reason.to_owned());
+            }
+            if result.error == ErrorCode::None {
+                rejections.stored(stream, batch);
+            } else if is_retried(result.error) {
+                rejections.rejected(stream, batch);
+            }
+        }
+    }
+}
+
+/// The error for a batch that may be stored. librdkafka and franz-go read NOT_LEADER_OR_FOLLOWER as "not
+/// stored". The Java client does not, and follows a leader hint only with that error.
+fn leadership_lost_code(connection: &Connection) -> ErrorCode {
+    let software = connection.client.software.as_ref();
+    match software.is_some_and(|it| it.name == "apache-kafka-java") || mutant("B33") {
+        true => ErrorCode::NotLeaderOrFollower,
+        false => ErrorCode::RequestTimedOut,
+    }
 }
 
 /// The records of a request without an answer (acks=0) can be read, or were refused.

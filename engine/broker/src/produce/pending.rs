@@ -1,11 +1,14 @@
 //! Produce requests whose results are not all in.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use highwater_base::{CoreId, ErrorCode, TopicId};
 use highwater_meta::config::TopicConfig;
 use highwater_store::LogId;
 use highwater_wire::Acks;
 
 use crate::message::ProduceResult;
+use crate::produce::rejections::Sequenced;
 use crate::request::Request;
 use crate::slab::Key;
 
@@ -31,6 +34,13 @@ pub struct TopicSpan {
     pub count: usize,
 }
 
+/// Identifies a topic as a request names it, whether or not it exists.
+pub fn topic_hash(name: &str, topic_id: TopicId) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (name, topic_id).hash(&mut hasher);
+    hasher.finish()
+}
+
 /// A produce request whose results are not all in.
 #[derive(Debug)]
 pub struct PendingProduce {
@@ -45,6 +55,8 @@ pub struct PendingProduce {
     /// The names of all topics, one after the other.
     pub names: Vec<u8>,
     pub results: Vec<ProduceResult>,
+    /// For a client's request, the batch of each result if it has a sequence.
+    pub batches: Vec<Option<Sequenced>>,
 }
 
 impl PendingProduce {
@@ -60,6 +72,7 @@ impl PendingProduce {
             topics: Vec::new(),
             names: Vec::new(),
             results: Vec::new(),
+            batches: Vec::new(),
         }
     }
 
@@ -75,6 +88,7 @@ impl PendingProduce {
         self.topics.clear();
         self.names.clear();
         self.results.clear();
+        self.batches.clear();
     }
 }
 
@@ -89,6 +103,8 @@ pub struct Place<'a> {
     pub config: &'a TopicConfig,
     /// Version of the client's request: what a batch may contain depends on it.
     pub version: i16,
+    /// The batch is the oldest one its producer has pending: see [`super::rejections`].
+    pub is_oldest: bool,
 }
 
 impl ProduceResult {
