@@ -1,19 +1,24 @@
 """What happens to a cluster while clients use it: a mix of faults that changes every few seconds.
 
 A mix has one fault or several: nodes are taken away in one of the ways of `node_losses`, packets
-between them get lost or are late, clocks jump, partitions move. One in four is none at all: what
-was wrong before shows when everything is well again. After the last one everything is given back.
+between them get lost or are late, responses are delayed, clocks jump, partitions move. One in four
+is none at all: what was wrong before shows when everything is well again. After the last one
+everything is given back.
 """
 
 import contextlib
 import itertools
+import random
+import signal
 import subprocess
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from kit import commands
-from kit.cluster import NODES
+from kit import commands, kafka
+from kit.cluster import NODES, Cluster
 from kit.network import CLIENTS
+from relay import Relay
 
 NOTHING_SHARE = 0.25
 STEP_S = (0.5, 4)
@@ -23,51 +28,66 @@ KILOBITS_PER_SECOND, DELAY_MS_MAX = (50, 500), (100, 1500)
 # A record from more than an hour ahead would be refused, as Kafka does.
 JUMP_S_MAX = 3_000
 DECISION_LIMIT_S, MOVE_LIMIT_S = 2, 60
+# Longer than a leader's lease.
+PAUSE_S = (0.9, 1.4)
+# Before a pause new producers connect. After it they send to a leader that accepts records again.
+BEFORE_PAUSE_S, AFTER_PAUSE_S = 0.7, (1, 1.5)
 NODE_IDS = range(1, NODES + 1)
 
 
-def alone(rng):
-    node = rng.choice(NODE_IDS)
-    return f"node {node} is alone", [pair for pair in every_link() if node in pair]
+def alone(rng, ids):
+    node = rng.choice(ids)
+    return f"node {node} is alone", [pair for pair in every_link(ids) if node in pair]
 
 
-def bridge(rng):
-    node, *ends = rng.sample(NODE_IDS, NODES)
-    return f"only node {node} hears both others", list(itertools.permutations(ends))
+def bridge(rng, ids):
+    node, *others = rng.sample(ids, len(ids))
+    left, right = others[::2], others[1::2]
+    return f"only node {node} hears both {left} and {right}", links_between(left, right)
 
 
-def deaf(rng):
-    node = rng.choice(NODE_IDS)
-    return f"node {node} hears no other", [pair for pair in every_link() if pair[1] == node]
+def split(rng: random.Random, ids: Sequence[int]) -> tuple[str, list]:
+    nodes = rng.sample(ids, len(ids))
+    majority, minority = nodes[::2], nodes[1::2]
+    return f"{minority} are partitioned from {majority}", links_between(minority, majority)
 
 
-def mute(rng):
-    node = rng.choice(NODE_IDS)
-    return f"no other hears node {node}", [pair for pair in every_link() if pair[0] == node]
+def deaf(rng, ids):
+    node = rng.choice(ids)
+    return f"node {node} hears no other", [pair for pair in every_link(ids) if pair[1] == node]
 
 
-def one_way(rng):
-    sender, receiver = rng.choice(every_link())
+def mute(rng, ids):
+    node = rng.choice(ids)
+    return f"no other hears node {node}", [pair for pair in every_link(ids) if pair[0] == node]
+
+
+def one_way(rng, ids):
+    sender, receiver = rng.choice(every_link(ids))
     return f"node {receiver} does not hear node {sender}", [(sender, receiver)]
 
 
-def ring(rng):
-    nodes = rng.sample(NODE_IDS, NODES)
+def ring(rng, ids):
+    nodes = rng.sample(ids, len(ids))
     pairs = list(zip(nodes, [*nodes[1:], nodes[0]], strict=True))
-    return f"each of {nodes} hears only the one behind it", pairs
+    return f"each of {nodes} does not hear the one before it", pairs
 
 
-def apart(_):
-    return "no node hears another one", every_link()
+def apart(_, ids):
+    return "no node hears another one", every_link(ids)
 
 
-def without_clients(rng):
-    node = rng.choice(NODE_IDS)
+def without_clients(rng, ids):
+    node = rng.choice(ids)
     return f"node {node} does not hear clients", [(CLIENTS, node)]
 
 
-def every_link():
-    return list(itertools.permutations(NODE_IDS, 2))
+def every_link(ids):
+    return list(itertools.permutations(ids, 2))
+
+
+def links_between(left: list[int], right: list[int]) -> list[tuple[int, int]]:
+    return [*itertools.product(left, right), *itertools.product(right, left)]
 
 
 SHAPES = (alone, bridge, deaf, mute, one_way, ring, apart, without_clients)
@@ -104,11 +124,12 @@ class NodeFaults(Faults):
         if self.returning and not self.returning.done():
             return None
         self.settle()
-        for node in NODE_IDS:
+        ids = list(self.cluster.nodes)
+        for node in ids:
             assert self.cluster[node].is_running(), f"node {node} has ended by itself"
         loss = rng.choice(self.losses)
-        count = 1 if rng.random() < 0.5 else rng.choice(NODE_IDS)
-        nodes = sorted(rng.sample(NODE_IDS, count))
+        count = 1 if rng.random() < 0.5 else rng.choice(ids)
+        nodes = sorted(rng.sample(ids, count))
         for node in nodes:
             loss.take(self.cluster, node)
         self.taken = loss, nodes
@@ -135,9 +156,9 @@ class LinkFaults(Faults):
     def begin(self, rng):
         if self.is_lossy and rng.random() < 0.5:
             percent = rng.randint(*LOSS_PERCENT)
-            self.network.lose(every_link(), percent)
+            self.network.lose(every_link(self.network.nodes), percent)
             return "loss", f"{percent} % of all packets between nodes"
-        told, links = rng.choice(self.shapes)(rng)
+        told, links = rng.choice(self.shapes)(rng, self.network.nodes)
         self.network.lose(links)
         return "partition", told
 
@@ -160,6 +181,57 @@ class DelayFaults(Faults):
 
     def end(self):
         self.delays.close()
+
+
+class ResponseFaults(Faults):
+    """The responses of some nodes or all are delayed until the mix ends."""
+
+    def __init__(self, relay: Relay) -> None:
+        self.relay = relay
+
+    def begin(self, rng: random.Random) -> tuple[str, str]:
+        ids = list(self.relay.targets)
+        nodes = sorted(rng.sample(ids, rng.choice(ids)))
+        self.relay.delay(nodes)
+        return "late-responses", f"of nodes {', '.join(map(str, nodes))}"
+
+    def end(self) -> None:
+        self.relay.delay([])
+
+
+class PauseFaults(Faults):
+    """All nodes but one leader pause for about a second, while responses to producers are delayed.
+
+    That leader loses its lease, rejects batches, and accepts batches again, all before a producer
+    sees the first response. This kind mixes with no others.
+    """
+
+    def __init__(self, cluster: Cluster, relay: Relay, topic: str) -> None:
+        self.cluster, self.relay, self.topic = cluster, relay, topic
+
+    def leaders(self) -> list[int]:
+        """The leader of each partition that has one, as node 1 sees it."""
+        with contextlib.suppress(OSError), self.cluster[1].connect() as connection:
+            return [node for node in kafka.leaders(connection, self.topic).values() if node > 0]
+        return []
+
+    def begin(self, rng: random.Random) -> tuple[str, str]:
+        ids = list(self.cluster.nodes)
+        time.sleep(BEFORE_PAUSE_S)
+        leader, pause_s = rng.choice(self.leaders() or ids), rng.uniform(*PAUSE_S)
+        followers = [self.cluster[node].process for node in ids if node != leader]
+        self.relay.delay(ids)
+        try:
+            for follower in followers:
+                follower.send_signal(signal.SIGSTOP)
+            time.sleep(pause_s)
+        finally:
+            for follower in followers:
+                follower.send_signal(signal.SIGCONT)
+        return "pause", f"all nodes but {leader} were paused for the last {pause_s:.1f} s"
+
+    def end(self) -> None:
+        self.relay.delay([])
 
 
 class ClockFaults(Faults):
@@ -210,16 +282,18 @@ class MoveFaults(Faults):
 class Rotation:
     """Changes the mix, and notes when it did what."""
 
-    def __init__(self, kinds, rng):
+    def __init__(self, kinds, rng, step_s=STEP_S, nothing_share=NOTHING_SHARE):
+        """`step_s` are the shortest and the longest duration of a mix."""
         self.kinds, self.rng, self.notes = kinds, rng, []
+        self.step_s, self.nothing_share = step_s, nothing_share
 
     def run(self, seconds):
         deadline = time.monotonic() + seconds
         try:
             while time.monotonic() < deadline:
                 self._change()
-                left_s = max(deadline - time.monotonic(), STEP_S[0])
-                time.sleep(min(self.rng.uniform(*STEP_S), left_s))
+                left_s = max(deadline - time.monotonic(), self.step_s[0])
+                time.sleep(min(self.rng.uniform(*self.step_s), left_s))
         finally:
             # A frozen disk, for one, would stop the end of everything else.
             self._end()
@@ -235,7 +309,7 @@ class Rotation:
         self._end()
         chosen = []
         # No run is without faults, however short it is.
-        if self.kinds and (not self.notes or self.rng.random() >= NOTHING_SHARE):
+        if self.kinds and (not self.notes or self.rng.random() >= self.nothing_share):
             chosen = self.rng.sample(self.kinds, self.rng.randint(1, len(self.kinds)))
         begun = [told for one in chosen if (told := one.begin(self.rng))]
         for name, told in begun or [("nothing", "")]:

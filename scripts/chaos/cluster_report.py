@@ -3,7 +3,8 @@
 import textwrap
 from collections import Counter
 
-from cluster_scenarios import SCENARIOS
+from cluster_scenarios import SCENARIOS, Result
+from histories.totals import TOTALS
 from kit import tables
 from kit.binary import ROOT
 
@@ -13,67 +14,92 @@ LIBRARIES = {
     "highwater": "Highwater's own client",
 }
 HEAD = (
-    "scenario", "runs", "faults", "new disks", "operations", "acknowledged", "unknown", "read",
-    "longest lag", "anomalies", "failed runs",
+    "scenario", "runs", "faults", "new disks", "short-lived producers", "acknowledged", "unknown",
+    "longest lag", *TOTALS, "failed runs",
 )
 TEXT = """\
-# Chaos with real processes
+# Chaos tests with real processes
 
-`scripts/chaos/cluster` has clients use a cluster of three nodes while faults come and go, and looks
-for what a log that keeps its promises never shows. It wrote this page after a long run:
+`scripts/chaos/cluster` runs Kafka clients against a cluster of three or five nodes, injects faults,
+and checks the clients' histories for lost, duplicated and reordered records. It needs root. The
+script generates this page from the text in `scripts/chaos/cluster_report.py`.
+
+## Results
 
     {command}
 
+{summary}
+
 {table}
 
-* *faults*: how often something was taken away.
-* *new disks*: how often a node was refused at its start, with the reason, and got an empty disk
-  under load as [cluster.md](cluster.md) says under "A lost disk". In `replace` that has to follow
-  every fault. In `damage` it may follow damage of several files, such as the vote and its spare;
-  any single file has to be repaired.
-* *acknowledged*: records that a producer was told the offset of. *unknown*: those that it gave up;
-  they may be there or not. *read*: records that consumers were given, all of them together.
-* *longest lag*: from when a record was known to be there to the beginning of a poll that did not
-  bring it, in the worst case of all runs. It is no anomaly: a fault may last that long.
-* *failed runs*: those with an anomaly, with a client or a node that ended by itself, with a cluster
-  that was not whole again in time, or with replicas that differ.
-
-## What happens
-
-{scenarios}
-
-A mix of faults lasts half a second to four seconds, and one in four is none. Then everything is
-given back, the cluster has to be whole, all records are read once more, and the replicas on the
-three disks are compared. In `damage` the node is restarted and scrubbed before that. An old image
-is one from before the node's last start. Packets are late in the queue of a narrow cable (tbf).
+| column | meaning |
+|---|---|
+| new disks | A node was rejected at startup and got an empty disk under load ([cluster.md](cluster.md)). In `replace` this must follow every fault. In `damage` it may follow the corruption of several files, such as the vote and its spare; any single file must be repaired. |
+| acknowledged | Records that the client library reported as stored. |
+| unknown | Records for which the library reported an error. They may or may not be stored. |
+| longest lag | The longest time from when a record was known to be stored to the start of a poll that did not return it. A fault may last that long, so this is not an anomaly. |
+| lost | Acknowledged records that no consumer read, not even the final read of the whole topic. |
+| duplicated | Records found at more than one offset. |
+| reordered | Records stored before an earlier record of the same producer, or before a record that was acknowledged before they were sent. |
+| failed runs | Runs with any anomaly, a short-lived producer that reported an error, a client or node that exited by itself, a cluster that did not recover in time, or replicas that differ. |
 
 {faults}
 
-## Who uses it
-
-Three idempotent producers with `acks=all`, a consumer that is assigned all partitions, two members
-of a group, and whoever reads everything in the end. Each writes down what it begins, and what it is
-told. Beside other libraries Java's has one of the six, another one with each seed.
-
-{clients}
-
-## What is looked for
-
-The anomalies of `jepsen.tests.kafka`, by its names: lost-write, unseen, inconsistent-offsets,
-duplicate, G1a, poll-skip, nonmonotonic-poll, nonmonotonic-send, and the same within one operation;
-`scripts/chaos/histories/analysis.py` explains them. What Kafka allows is none: records of others
-come between those of one send, and members of a group go on at another place after a rebalance.
+{anomalies}
 
 {legal}
 
-## Once more
+## Scenarios
 
-    scripts/chaos/cluster --scenario NAME --seed N        the same faults, not to the millisecond
-    scripts/chaos/cluster --scenario partition --acks 1   has to fail: one disk is not enough
-    scripts/chaos/cluster --check history.jsonl           the history of a run that failed
+{scenarios}
 
-A run that failed keeps its directory. `history.edn` in it is for Jepsen's own checker.
-"""
+A mix of faults lasts 0.5 to 4 seconds, and one mix in four is empty; pauses follow each other about
+every three seconds. At the end all faults are lifted, the cluster must recover, a consumer reads
+every partition to its end, and the replicas on disk are compared batch by batch.
+
+* In `damage` the node is restarted and scrubbed before the final checks.
+* An old image is a copy of the disk from before the node's last startup.
+* Packets between nodes are delayed by the queue of a rate-limited link (tbf).
+* Responses to producers are delayed by a TCP relay that the nodes advertise. Requests pass at once.
+* In `pause` and `five-pause` the relay holds these responses during the pause and for 1 to 1.5
+  seconds after it. The remaining leader loses its lease, rejects batches and accepts batches again
+  before a producer sees the first response. The watchdog is off, so connections stay open.
+* Of five nodes, three keep the metadata. The other two join before the topic is created.
+
+## Clients
+
+{clients}
+
+All producers are idempotent and use `acks=all`. Each client records every operation and its result.
+
+| scenarios | producers | consumers |
+|---|---|---|
+| with short-lived producers | 24 short-lived ones at a time from each of librdkafka and Java, and one long-lived one | one that is assigned all partitions, and one group member |
+| all others | three long-lived ones | one that is assigned all partitions, and two group members |
+
+A short-lived producer has the library's default retries and a delivery timeout of 45 seconds. It
+sends two or three records to each of three partitions that have no state for it, up to 0.8 seconds
+apart and without waiting for responses. While responses are delayed it therefore has several
+batches in flight, from its first batch on. Then it waits for the results and is closed.
+
+Without short-lived producers, one of the six clients is Java's, a different one for each seed.
+
+## Anomalies
+
+The checker finds the anomalies of `jepsen.tests.kafka`, under the same names: lost-write, unseen,
+inconsistent-offsets, duplicate, G1a, poll-skip, nonmonotonic-poll, nonmonotonic-send, and their
+forms within one operation. `scripts/chaos/histories/analysis.py` defines them. Kafka allows two
+cases, which are counted separately: other producers' records come between those of one send, and a
+group member resumes at another offset after a rebalance.
+
+## Repeating a run
+
+    scripts/chaos/cluster --scenario NAME --seed N        the same faults; the timing varies
+    scripts/chaos/cluster --scenario partition --acks 1   must fail: one disk is not enough
+    scripts/chaos/cluster --check history.jsonl           checks the history of a failed run again
+
+A failed run keeps its directory. `history.edn` in it is the input for Jepsen's own checker.
+"""  # noqa: E501
 
 
 def named(counts):
@@ -84,7 +110,21 @@ def line(result):
     return (
         f"seed {result.seed}: {result.operations:,} operations, {result.acknowledged:,} records "
         f"acknowledged, {result.unknown} unknown; faults: {named(result.faults)}; longest lag "
-        f"{result.lag_s:.2f} s; anomalies: {named(result.anomalies)}"
+        f"{result.lag_s:.2f} s; {totals([result])}; anomalies: {named(result.anomalies)}"
+    )
+
+
+def totals(results: list[Result]) -> str:
+    counts = summed(results, "totals")
+    return ", ".join(f"{counts.get(name, 0):,} {name}" for name in TOTALS)
+
+
+def summary(results: list[Result]) -> str:
+    failed = sum(bool(result.failure) for result in results)
+    acknowledged = sum(result.acknowledged for result in results)
+    return (
+        f"{len(results)} runs, {totals(results)}; {failed} runs failed, "
+        f"{acknowledged:,} records acknowledged"
     )
 
 
@@ -97,11 +137,12 @@ def summed(results, field):
 
 
 def row(name, results):
-    figures = ("new_disks", "operations", "acknowledged", "unknown", "read")
+    figures = ("new_disks", "producers", "acknowledged", "unknown")
     return (
         name, len(results), sum(summed(results, "faults").values()),
         *(sum(getattr(result, figure) for result in results) for figure in figures),
-        f"{max(result.lag_s for result in results):.1f} s", named(summed(results, "anomalies")),
+        f"{max(result.lag_s for result in results):.1f} s",
+        *(summed(results, "totals").get(total, 0) for total in TOTALS),
         sum(bool(result.failure) for result in results),
     )
 
@@ -117,14 +158,18 @@ def paragraph(what, list_of_it):
 
 
 def write(results, command, clients):
-    names = dict.fromkeys(result.scenario for result in results)
     scenarios = tables.table(
-        ("scenario", "faults"), [(name, SCENARIOS[name].about) for name in names]
+        ("scenario", "nodes", "replicas", "short-lived producers", "faults"),
+        [
+            (name, one.nodes, one.replication_factor, "yes" * one.is_short_lived, one.about)
+            for name, one in SCENARIOS.items()
+        ],
     )
     libraries = ", ".join(LIBRARIES[name] for name in clients)
     REPORT.write_text(encoding="utf-8", data=TEXT.format(
-        command=command, table=table(results), scenarios=scenarios,
-        faults=paragraph("In all runs together", named(summed(results, "faults"))),
-        clients=paragraph("By turns they are of", libraries),
-        legal=paragraph("Such cases in all runs together", named(summed(results, "legal"))),
+        command=command, table=table(results), scenarios=scenarios, summary=f"{summary(results)}.",
+        anomalies=paragraph("Anomalies", named(summed(results, "anomalies"))),
+        faults=paragraph("Faults injected", named(summed(results, "faults"))),
+        clients=paragraph("Libraries in the runs above", libraries),
+        legal=paragraph("Cases that Kafka allows", named(summed(results, "legal"))),
     ))

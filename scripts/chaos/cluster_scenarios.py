@@ -9,24 +9,33 @@ import replicas
 from clocks import Clocks
 from cluster_disk_faults import DamageFaults, ReplaceFaults
 from cluster_faults import (
-    SHAPES, ClockFaults, DelayFaults, LinkFaults, MoveFaults, NodeFaults, Rotation,
+    AFTER_PAUSE_S, SHAPES, ClockFaults, DelayFaults, LinkFaults, MoveFaults, NodeFaults,
+    PauseFaults, ResponseFaults, Rotation, split,
 )
 from histories import files
 from histories.analysis import analyse
-from histories.logs import polls, sends
+from histories.logs import sends
+from histories.totals import totals
 from kit import procedures
 from kit.checks import FAILURES, reason
-from kit.cluster import Cluster
+from kit.cluster import NODES, Cluster, Place
+from kit.network import CLIENTS_HOST, Network
 from kit.waiting import until
 from node_losses import WAYS, OnDisks, loss_of
 from recording.clients import Clients
+from recording.programs import SHORT_LIVED
+from relay import Relay
 
 TOPIC, PARTITIONS, GROUP = "orders", 4, "desk"
 # As small as it may be, so that segments are begun and closed during the faults.
 SEGMENT_BYTES = 1 << 20
 ROLES = ("producer", "producer", "producer", "reader", "member", "member")
+SHORT_LIVED_ROLES = (SHORT_LIVED, SHORT_LIVED, "producer", "reader", "member")
 # A new group would wait for more members.
 SETS = ("group_initial_rebalance_delay_ms=0",)
+# The watchdog of a paused node closes its connections, and clients then often reconnect to the
+# leader as well. A paused machine has no running watchdog either.
+PAUSE_SETS = ("watchdog=false",)
 BEGIN_LIMIT_S = 120
 # Of what each node said.
 LINES_KEPT = 1000
@@ -45,21 +54,30 @@ class Scenario:
     has_moves: bool = False
     # One of `cluster_disk_faults`.
     disk_faults: type | None = None
+    has_pauses: bool = False
+    # Short-lived producers, whose responses are delayed by a relay.
+    is_short_lived: bool = False
+    nodes: int = NODES
+    replication_factor: int = NODES
 
     def disks(self):
         """What gives each node a file system of its own, where a fault needs that."""
         are_needed = any(issubclass(WAYS[way], OnDisks) for way in self.ways)
-        return loss_of("stall" if are_needed else "kill")
+        return loss_of("stall" if are_needed else "kill", self.nodes)
 
-    def kinds(self, cluster, network, clocks):
+    def kinds(self, cluster, network, clocks, relay):
         """The faults, for a cluster that runs."""
+        if self.has_pauses:
+            return [PauseFaults(cluster, relay, TOPIC)]
         kinds = [self.disk_faults(cluster)] if self.disk_faults else []
         if self.ways:
-            kinds.append(NodeFaults([loss_of(way) for way in self.ways], cluster))
+            kinds.append(NodeFaults([loss_of(way, self.nodes) for way in self.ways], cluster))
         if self.shapes:
             kinds.append(LinkFaults(network, self.shapes, self.is_lossy))
         if self.has_delays:
             kinds.append(DelayFaults(network))
+        if relay:
+            kinds.append(ResponseFaults(relay))
         if self.has_clocks:
             kinds.append(ClockFaults(clocks))
         # Behind the others: in the end partitions can move back.
@@ -101,6 +119,27 @@ SCENARIOS = {
         "any files of one node, running or killed, get flipped bits or are cut",
         disk_faults=DamageFaults,
     ),
+    "pause": Scenario(
+        "all nodes but one leader pause for about a second; responses are delayed",
+        has_pauses=True, is_short_lived=True,
+    ),
+    "five-pause": Scenario(
+        "as `pause`", has_pauses=True, is_short_lived=True, nodes=5, replication_factor=5
+    ),
+    "five-rf3": Scenario(
+        "nodes are killed, stopped, paused or partitioned; responses are delayed",
+        ways=("kill", "leave", "stop"), shapes=(*SHAPES, split), is_short_lived=True, nodes=5,
+    ),
+    "five-rf5": Scenario(
+        "nodes are killed, lose power, are paused or partitioned; responses are delayed",
+        ways=("kill", "power", "stop"), shapes=(*SHAPES, split), is_short_lived=True, nodes=5,
+        replication_factor=5,
+    ),
+}
+# Names that --scenario accepts for several scenarios.
+GROUPS = {
+    "all": list(SCENARIOS),
+    SHORT_LIVED: [name for name, scenario in SCENARIOS.items() if scenario.is_short_lived],
 }
 
 
@@ -113,10 +152,13 @@ class Result:
     operations: int = 0
     acknowledged: int = 0
     unknown: int = 0
-    read: int = 0
     faults: dict = field(default_factory=dict)
     new_disks: int = 0
     anomalies: dict = field(default_factory=dict)
+    # Lost, duplicated and reordered records.
+    totals: dict = field(default_factory=dict)
+    # Short-lived producers.
+    producers: int = 0
     legal: dict = field(default_factory=dict)
     lag_s: float = 0
     failure: str = ""
@@ -127,28 +169,34 @@ class Result:
         for operation in history:
             if operation["type"] != "invoke":
                 acknowledged = [one.is_acknowledged for one in sends(operation)]
+                self.producers += operation.get("new-producer?", False)
                 self.acknowledged += acknowledged.count(True)
                 self.unknown += acknowledged.count(False)
-                self.read += sum(len(pairs) for _, pairs in polls(operation))
         analysis = analyse(history)
         self.anomalies = {name: len(cases) for name, cases in analysis.anomalies.items()}
+        self.totals = totals(analysis)
         self.legal = {name: len(cases) for name, cases in analysis.legal.items()}
         self.lag_s = analysis.lag_ns_max / 1e9
         if analysis.anomalies:
             first = {name: cases[0] for name, cases in analysis.anomalies.items()}
             self.failure = f"anomalies, one of each class: {json.dumps(first)}"
+        elif given_up := [one for one in history if one.get("new-producer?") and "error" in one]:
+            # Their time limit outlasts the faults, so the broker has rejected a batch for good.
+            self.failure = f"{len(given_up)} short-lived producers gave up, one: {given_up[0]}"
 
 
-def use(args, cluster, rotation, directory, seed):
+def use(args, scenario, cluster, rotation, directory, seed):
     """The history of clients of a cluster that has these faults."""
     create = ("topic", "create", TOPIC, "--partitions", PARTITIONS)
     segments = ("--config", f"segment.bytes={SEGMENT_BYTES}")
-    procedures.command(cluster, *create, *segments)
+    factor = ("--replication-factor", scenario.replication_factor)
+    procedures.command(cluster, *create, *factor, *segments)
     common = {
         "bootstrap-server": cluster.address, "topic": TOPIC, "partitions": PARTITIONS,
         "group": GROUP, "acks": args.acks,
     }
-    with Clients(directory, ROLES, args.clients, seed, common) as clients:
+    roles = SHORT_LIVED_ROLES if scenario.is_short_lived else ROLES
+    with Clients(directory, roles, args.clients, seed, common) as clients:
         until(clients.are_at_work, "all clients have sent or read records", BEGIN_LIMIT_S)
         rotation.run(args.seconds)
         clients.check()
@@ -158,21 +206,39 @@ def use(args, cluster, rotation, directory, seed):
         return clients.history(rotation.notes)
 
 
+def join(cluster: Cluster, node: int, place: Place) -> None:
+    """Adds a node to a running cluster. Only three nodes can found one."""
+    data_dir = cluster.data_dirs[0].with_name(str(node))
+    words = ("--data-dir", data_dir, "--node-id", node, "--address", place.peer_address)
+    procedures.command(cluster, "cluster", "join", *words)
+    cluster.nodes[node] = cluster.stack.enter_context(cluster.begin(node, place, data_dir))
+    cluster.data_dirs.append(data_dir)
+
+
 @contextlib.contextmanager
 def started(args, directory, scenario, seed):
     """A cluster, and the rotation of the faults that it can have."""
-    network, disks = loss_of("cut"), scenario.disks()
     clocks = Clocks(directory) if scenario.has_clocks else None
-
-    def make(where, places):
+    sets = (*SETS, *PAUSE_SETS) if scenario.has_pauses else SETS
+    with contextlib.ExitStack() as stack:
+        network = stack.enter_context(Network(scenario.nodes))
+        places, relay = network.places(), None
+        if scenario.is_short_lived:
+            relay = stack.enter_context(Relay(f"{network.subnet}.{CLIENTS_HOST}", places))
+            places = relay.places()
         places = clocks.places(places) if clocks else places
-        return Cluster(args.binary, where, sets=SETS, places=places)
 
-    def make_there(where):
-        return network.start(make, where)
+        def make(where):
+            return Cluster(args.binary, where, sets=sets, places=places[:NODES])
 
-    with network, disks, disks.start(make_there, directory) as cluster:
-        rotation = Rotation(scenario.kinds(cluster, network.network, clocks), random.Random(seed))
+        cluster = stack.enter_context(stack.enter_context(scenario.disks()).start(make, directory))
+        for node, place in enumerate(places[NODES:], NODES + 1):
+            join(cluster, node, place)
+        if scenario.nodes > NODES:
+            procedures.wait_until_whole(cluster)
+        kinds = scenario.kinds(cluster, network, clocks, relay)
+        pace = {"step_s": AFTER_PAUSE_S, "nothing_share": 0} if scenario.has_pauses else {}
+        rotation = Rotation(kinds, random.Random(seed), **pace)
         try:
             yield cluster, rotation
         finally:
@@ -182,16 +248,16 @@ def started(args, directory, scenario, seed):
 
 def run(args, directory, name, seed):
     """One run; `directory` has its history, and what nodes and clients said."""
-    result = Result(name, seed)
+    result, scenario = Result(name, seed), SCENARIOS[name]
     try:
-        with started(args, directory, SCENARIOS[name], seed) as (cluster, rotation):
-            history = use(args, cluster, rotation, directory, seed)
+        with started(args, directory, scenario, seed) as (cluster, rotation):
+            history = use(args, scenario, cluster, rotation, directory, seed)
             result.faults, result.new_disks = rotation.counts(), len(rotation.new_disks())
             files.write(history, directory)
             result.judge(history)
-            replicas.wait_until_equal(cluster, TOPIC)
+            replicas.wait_until_equal(cluster, TOPIC, scenario.replication_factor)
             cluster.stop()
-            replicas.compare(cluster, TOPIC, PARTITIONS)
+            replicas.compare(cluster, TOPIC, PARTITIONS, scenario.replication_factor)
     except FAILURES as failure:
         result.failure = result.failure or reason(failure)
     return result

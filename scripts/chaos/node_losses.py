@@ -32,8 +32,9 @@ ALL_STAND_STILL_S = 1
 class Loss:
     """A context manager around a cluster that it takes nodes from. This one ends processes."""
 
-    def __init__(self, how):
-        self.how, self.stack = how, contextlib.ExitStack()
+    def __init__(self, how, size=NODES):
+        """`size` is the number of nodes in the cluster."""
+        self.how, self.size, self.stack = how, size, contextlib.ExitStack()
 
     def __enter__(self):
         return self
@@ -60,7 +61,7 @@ class Standstill(Loss):
         cluster[node].process.send_signal(signal.SIGSTOP)
 
     def give_back(self, cluster, nodes):
-        if len(nodes) == NODES:
+        if len(nodes) == self.size:
             # Nobody has waited for others to take over: so long that each has lost its clients.
             time.sleep(ALL_STAND_STILL_S)
         for node in nodes:
@@ -69,7 +70,7 @@ class Standstill(Loss):
 
 class Cut(Loss):
     def start(self, make_cluster, directory):
-        self.network, self.taken = self.stack.enter_context(Network(NODES)), set()
+        self.network, self.taken = self.stack.enter_context(Network(self.size)), set()
         return make_cluster(directory, places=self.network.places())
 
     def take(self, _cluster, node):
@@ -86,7 +87,7 @@ class OnDisks(Loss):
 
     def start(self, make_cluster, directory):
         self.stack.enter_context(disks.shared(directory))
-        for node in range(1, NODES + 1):
+        for node in range(1, self.size + 1):
             image, mount_point = directory / f"disk-{node}", directory / str(node)
             mount_point.mkdir()
             with image.open("wb") as file:
@@ -111,8 +112,8 @@ class Stall(OnDisks):
 class Slow(OnDisks):
     """By turns the disk takes nothing and everything."""
 
-    def __init__(self, how):
-        super().__init__(how)
+    def __init__(self, how, size=NODES):
+        super().__init__(how, size)
         self.slowing = {}
 
     def take(self, cluster, node):
@@ -172,5 +173,5 @@ WAYS = {
 }
 
 
-def loss_of(how):
-    return WAYS[how](how)
+def loss_of(how, size=NODES):
+    return WAYS[how](how, size)

@@ -24,24 +24,42 @@ def batches(binary, data_dir, topic):
     return found
 
 
-def wait_until_equal(cluster, topic):
-    """A node that was cut off or stood still catches up; nobody writes any more."""
+def by_partition(cluster, topic: str) -> dict[str, dict[int, list]]:
+    """By partition and node, the batches of each replica that has any."""
+    found = {}
+    for node, data_dir in enumerate(cluster.data_dirs, 1):
+        for partition, stored in batches(cluster.binary, data_dir, topic).items():
+            found.setdefault(partition, {})[node] = stored
+    return found
 
-    def are_equal():
-        first, *others = (batches(cluster.binary, one, topic) for one in cluster.data_dirs)
-        return all(other == first for other in others)
 
-    until(are_equal, "every node has all records", LIMIT_S, 0.5)
+def difference(found: dict[str, dict[int, list]], factor: int) -> str | None:
+    """Why not every partition has `factor` equal replicas; None if all have."""
+    for partition, replicas in found.items():
+        if len(replicas) != factor:
+            return f"partition {partition} is on nodes {list(replicas)}, not on {factor} nodes"
+        first, *others = replicas
+        for node in others:
+            if replicas[node] != replicas[first]:
+                return f"partition {partition}: nodes {first} and {node} have different batches"
+    return None
 
 
-def compare(cluster, topic, partitions):
+def wait_until_equal(cluster, topic, factor=None):
+    """A node that was cut off or stood still catches up; nobody writes any more. Without a
+    replication factor, every node has a replica."""
+
+    def differs():
+        return difference(by_partition(cluster, topic), factor or len(cluster.data_dirs))
+
+    until(lambda: not differs(), lambda: f"all replicas are equal: {differs()}", LIMIT_S, 0.5)
+
+
+def compare(cluster, topic, partitions, factor=None):
     """Of a cluster that has stopped: no record is missing on any disk, and nothing is damaged."""
-    first, *others = (batches(cluster.binary, one, topic) for one in cluster.data_dirs)
-    assert len(first) == partitions, f"batches of partitions {sorted(first)}"
-    for node, other in enumerate(others, 2):
-        for partition, expected in first.items():
-            found = other.get(partition, [])
-            same = found == expected
-            assert same, f"partition {partition}: nodes 1 and {node} have different batches"
+    found = by_partition(cluster, topic)
+    assert len(found) == partitions, f"batches of partitions {sorted(found)}"
+    differs = difference(found, factor or len(cluster.data_dirs))
+    assert not differs, differs
     for data_dir in cluster.data_dirs:
         commands.verify_undamaged(cluster.binary, data_dir)

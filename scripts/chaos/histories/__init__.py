@@ -20,6 +20,7 @@ A key is a partition, a value a number that is sent to it once. An `assign` may 
 meanwhile, [{"keys": [...]}, ...].
 
     analysis         anomalies, by the names that `jepsen.tests.kafka` has for them
+    totals           how many records were lost, duplicated or reordered
     readers, order   the searches for them
     logs             what all operations say of each key
     lag              how far readers are behind

@@ -19,7 +19,9 @@ def within_operations(history, logs):
                 given.pop(key, None)
         for what, values_of in (("send", sent), ("poll", given)):
             for key, values in values_of.items():
-                for before, after in zip(values, values[1:], strict=False):
+                # A record that is not in the log must not hide the order of its neighbours.
+                stored = [value for value in values if value in logs[key].places]
+                for before, after in zip(stored, stored[1:], strict=False):
                     if wrong := logs[key].wrong_step(what, before, after):
                         where = {"key": key, "values": [before, after]}
                         yield f"int-{wrong}", where | {"index": operation["index"]}

@@ -5,6 +5,7 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -13,6 +14,8 @@ import java.util.StringJoiner;
 import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorCompletionService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
@@ -32,6 +35,15 @@ final class JavaClient {
     private static final int PAUSE_MS_MAX = 20;
     /** Some records are given up before a fault is over: nobody knows what became of them. */
     private static final int[] DELIVERY_LIMITS_MS = {3_000, 60_000};
+    /** Short-lived producers: how many at a time, and the partitions of each. */
+    private static final int LANES = 24;
+    private static final int SHORT_PARTITIONS = 3;
+    /** Their records for each partition, and the longest pause before a record. */
+    private static final int SHORT_RECORDS_MIN = 2;
+    private static final int SHORT_RECORDS_MAX = 3;
+    private static final int SHORT_PAUSE_MS_MAX = 800;
+    /** Longer than faults and the elections after them last. */
+    private static final int SHORT_DELIVERY_LIMIT_MS = 45_000;
     private static final Duration POLL = Duration.ofMillis(100);
 
     private final Map<String, String> options;
@@ -41,7 +53,9 @@ final class JavaClient {
     private final Random random;
     private final PrintWriter history;
     private int process;
-    private volatile boolean isEnding;
+    /** The value of the next record. */
+    private long number;
+    private static volatile boolean isEnding;
 
     private JavaClient(Map<String, String> options) throws Exception {
         this.options = options;
@@ -53,24 +67,36 @@ final class JavaClient {
         history = new PrintWriter(options.get("--history"), StandardCharsets.UTF_8);
     }
 
+    /** One lane of short-lived producers: a process of its own in the same history. */
+    private JavaClient(JavaClient client, int lane) {
+        options = client.options;
+        topic = client.topic;
+        partitions = client.partitions;
+        process = client.process + lane * client.processes;
+        processes = LANES * client.processes;
+        random = new Random(client.random.nextLong());
+        history = client.history;
+    }
+
     public static void main(String[] words) throws Exception {
         Map<String, String> options = new HashMap<>();
         for (int at = 1; at + 1 < words.length; at += 2) {
             options.put(words[at], words[at + 1]);
         }
         JavaClient client = new JavaClient(options);
-        Thread waiting = new Thread(client::waitForEnd);
+        Thread waiting = new Thread(JavaClient::waitForEnd);
         waiting.setDaemon(true);
         waiting.start();
         int code = 0;
         try {
             switch (words[0]) {
                 case "producer" -> client.produce();
+                case "short-lived" -> client.produceBriefly();
                 case "reader" -> client.read();
                 case "member" -> client.takePart();
                 default -> throw new IllegalArgumentException("no role: " + words[0]);
             }
-        } catch (RuntimeException error) {
+        } catch (RuntimeException | ExecutionException error) {
             error.printStackTrace();
             code = 1;
         }
@@ -78,7 +104,7 @@ final class JavaClient {
         Runtime.getRuntime().halt(code);
     }
 
-    private void waitForEnd() {
+    private static void waitForEnd() {
         try {
             System.in.readAllBytes();
         } catch (IOException error) {
@@ -116,44 +142,91 @@ final class JavaClient {
                         "max.block.ms", limitMs, "delivery.timeout.ms", limitMs,
                         "request.timeout.ms", limitMs / 2)),
                 new StringSerializer(), new StringSerializer());
-        long number = process;
+        number = process;
         while (!isEnding) {
-            List<ProducerRecord<String, String>> records = new ArrayList<>();
-            StringJoiner begun = new StringJoiner(", ", "[", "]");
-            for (int left = 1 + random.nextInt(RECORDS_MAX); left > 0; left--) {
-                int partition = random.nextInt(partitions);
-                String value = number + " ".repeat(random.nextInt(PADDING_BYTES_MAX));
-                records.add(new ProducerRecord<>(topic, partition, null, value));
-                begun.add("[\"send\", " + partition + ", " + number + "]");
-                number += processes;
-            }
-            note("invoke", "send", begun.toString(), "");
-            send(producer, records);
+            int count = 1 + random.nextInt(RECORDS_MAX);
+            var records = begin(random.ints(count, 0, partitions).boxed().toList(), "");
+            send(producer, records, 0, "");
             Thread.sleep(random.nextInt(PAUSE_MS_MAX));
         }
     }
 
+    private void produceBriefly() throws InterruptedException, ExecutionException {
+        var lanes = new ExecutorCompletionService<Void>(Executors.newFixedThreadPool(LANES));
+        for (int lane = 0; lane < LANES; lane++) {
+            lanes.submit(new JavaClient(this, lane)::runLane);
+        }
+        for (int lane = 0; lane < LANES; lane++) {
+            lanes.take().get();
+        }
+    }
+
+    /** One short-lived producer after the other. */
+    private Void runLane() throws InterruptedException {
+        String acks = options.get("--acks");
+        String mark = ", \"new-producer?\": true";
+        // Registering each producer's metrics would cost more than sending its records.
+        Map<String, Object> settings = Map.of(
+                "bootstrap.servers", options.get("--bootstrap-server"), "acks", acks,
+                "enable.idempotence", acks.equals("all"), "metric.reporters", "",
+                "delivery.timeout.ms", SHORT_DELIVERY_LIMIT_MS);
+        number = process;
+        while (!isEnding) {
+            List<Integer> targets = new ArrayList<>();
+            for (int one : random.ints(0, partitions).distinct().limit(SHORT_PARTITIONS).toArray()) {
+                int count = random.nextInt(SHORT_RECORDS_MIN, SHORT_RECORDS_MAX + 1);
+                targets.addAll(Collections.nCopies(count, one));
+            }
+            var records = begin(targets, mark);
+            try (var producer =
+                    new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
+                send(producer, records, SHORT_PAUSE_MS_MAX, mark);
+            }
+        }
+        return null;
+    }
+
+    /** Makes a record for each of these partitions, and notes the beginning of their send. */
+    private List<ProducerRecord<String, String>> begin(List<Integer> targets, String more) {
+        List<ProducerRecord<String, String>> records = new ArrayList<>();
+        StringJoiner begun = new StringJoiner(", ", "[", "]");
+        for (int partition : targets) {
+            String value = number + " ".repeat(random.nextInt(PADDING_BYTES_MAX));
+            records.add(new ProducerRecord<>(topic, partition, null, value));
+            begun.add("[\"send\", " + partition + ", " + number + "]");
+            number += processes;
+        }
+        note("invoke", "send", begun.toString(), more);
+        return records;
+    }
+
     private void send(
-            KafkaProducer<String, String> producer, List<ProducerRecord<String, String>> records)
-            throws InterruptedException {
+            KafkaProducer<String, String> producer, List<ProducerRecord<String, String>> records,
+            int pauseMsMax, String more) throws InterruptedException {
         List<Future<RecordMetadata>> sent = new ArrayList<>();
-        records.forEach(record -> sent.add(producer.send(record)));
+        for (var record : records) {
+            if (pauseMsMax > 0 && !isEnding) {
+                Thread.sleep(random.nextInt(pauseMsMax));
+            }
+            sent.add(producer.send(record));
+        }
         StringJoiner told = new StringJoiner(", ", "[", "]");
         TreeSet<String> errors = new TreeSet<>();
         for (int at = 0; at < records.size(); at++) {
             var record = records.get(at);
             String value = record.value().strip();
             try {
-                value = "[" + sent.get(at).get().offset() + ", " + value + "]";
+                RecordMetadata stored = sent.get(at).get();
+                value = "[" + (stored.hasOffset() ? stored.offset() : "null") + ", " + value + "]";
             } catch (ExecutionException error) {
                 errors.add(String.valueOf(error.getCause()));
             }
             told.add("[\"send\", " + record.partition() + ", " + value + "]");
         }
         if (errors.isEmpty()) {
-            note("ok", "send", told.toString(), "");
+            note("ok", "send", told.toString(), more);
         } else {
-            note("info", "send", told.toString(), field("error", String.join(", ", errors)));
+            note("info", "send", told.toString(), more + field("error", String.join(", ", errors)));
             process += processes;
         }
     }

@@ -5,7 +5,7 @@ import subprocess
 
 from histories import files
 from histories.logs import FAULTS, highest_offsets
-from recording.programs import PROGRAMS, by_turns
+from recording.programs import PROGRAMS, for_roles
 
 # Longer than any record waits for its outcome.
 END_S = 90
@@ -26,7 +26,7 @@ class Clients:
     def __init__(self, directory, roles, programs, seed, options):
         self.directory, self.seed, self.options = directory, seed, options
         self.processes, self.started = len(roles) + 1, {}
-        for role, program in zip(roles, by_turns(programs, len(roles), seed), strict=True):
+        for role, program in zip(roles, for_roles(programs, roles, seed), strict=True):
             self._start(role, program)
         self.idle = [self._path(process) for process in range(len(roles))]
 
@@ -83,7 +83,7 @@ class Clients:
         self._wait(END_S)
 
     def audit(self):
-        """Reads everything that is known to be there."""
+        """Reads every partition to its end, and at least what is known to be there."""
         until = {}
         for operation in self.history():
             for key, offset in highest_offsets(operation).items():

@@ -1,12 +1,15 @@
 """The programs that record histories, made ready when somebody wants them."""
 
 import functools
+import itertools
 import shutil
 from pathlib import Path
 
 from kit import apache_kafka, binary, environments, packages
 
 HERE = Path(__file__).resolve().parent
+# The role that only the programs of stock libraries have.
+SHORT_LIVED, STOCK = "short-lived", ("librdkafka", "java")
 JAVA_LIBRARIES = packages.CACHE / "apache-kafka" / "lib"
 # With all of them it would spend a second on setting up a log.
 JARS = ("kafka-clients-*.jar", "slf4j-api-*.jar")
@@ -47,6 +50,16 @@ PROGRAMS = {
     "librdkafka": functools.cache(librdkafka), "java": functools.cache(java),
     "highwater": functools.cache(highwater),
 }
+
+
+def for_roles(names: list[str], roles: tuple[str, ...], seed: int) -> list[str]:
+    """A program for each role. Short-lived producers are of stock libraries, which take turns;
+    if there are any, the only JVM is among them."""
+    if SHORT_LIVED not in roles:
+        return by_turns(names, len(roles), seed)
+    stock = itertools.cycle([name for name in names if name in STOCK] or STOCK[:1])
+    others = iter(by_turns([name for name in names if name != "java"] or names, len(roles), seed))
+    return [next(stock if role == SHORT_LIVED else others) for role in roles]
 
 
 def by_turns(names, count, seed):

@@ -15,7 +15,7 @@ class Unknown(Exception):
 
 class Recorder:
     def __init__(self, path, process, processes):
-        self.file = open(path, "w", encoding="utf-8", buffering=1)
+        self.file = open(path, "a", encoding="utf-8", buffering=1)
         self.process, self.processes = process, processes
 
     def note(self, kind, f, value, more):
