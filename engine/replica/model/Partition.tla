@@ -5,8 +5,8 @@
 
    What is modelled: the log of each replica, in memory and on its disk, with the table of its epochs;
    acknowledgements and commits; fences, elections and registrations; processes that end at any moment and
-   lose what is not durable, as a loss of power does; disks that lose what was durable; changes of the
-   voters; replicas that leave, which costs them their log, and come back.
+   lose what is not durable, as a loss of power does; disks that lose what was durable, noticed or
+   not; changes of the voters; replicas that leave, which costs them their log, and come back.
 
    What is simpler than in the product:
    * A record is a batch, and a process starts again in the step in which the former one ends.
@@ -19,14 +19,15 @@
      leases matter here.
    * A replica leaves and comes back with one record, and learns of it at any later time, or never.
 
-   What is not modelled: the election of the metadata log's own leader, retention, and whether things go on
-   in the end (rules 7 and 8). *)
+   What is not modelled: the election of the metadata log's own leader (Metadata.tla), retention, an
+   election that stops waiting for absent voters, and whether things go on in the end (rules 7 and 8). *)
 EXTENDS Integers, Sequences, FiniteSets, TLC
 
 CONSTANTS
     Replicas,
     Voters, CommitSize, \* so many replicas vote at first, and so many disks of these have what is committed
     MaxEpoch, MaxRecords, MaxRestarts, MaxLosses, MaxChanges, MaxLeaves,
+    SilentLoss,         \* a loss looks like a torn write, so every restart leaves a tail in doubt
     Mutant              \* the rule that is taken out, as docs/mutants.md numbers it, or a word for it
 
 VARIABLES
@@ -36,6 +37,7 @@ VARIABLES
     durable,            \* so many of its records are on the disk
     held,               \* the last epoch whose beginning is on the disk
     vouches,            \* whether the disk has all that was ever acknowledged
+    doubt,              \* whether its tail is in doubt
     since,              \* the version in which its replica last came back, as far as that one knows
     \* The process of each replica.
     role,               \* "rests", "leads" or "follows", in the epoch that it has promised
@@ -51,7 +53,7 @@ VARIABLES
     \* What only the invariants and bounds need.
     committed, appended, restarts, losses
 
-ofLog == <<log, begins, durable, held, vouches, since>>
+ofLog == <<log, begins, durable, held, vouches, doubt, since>>
 ofProcess == <<role, promised, leading, leader_end>>
 ofVoters == <<versions, proposals>>
 ofMetadata == <<registration, elected, fenced, ofVoters>>
@@ -98,6 +100,7 @@ Init ==
     /\ durable = [r \in Replicas |-> 0]
     /\ held = [r \in Replicas |-> 0]
     /\ vouches = [r \in Replicas |-> TRUE]
+    /\ doubt = [r \in Replicas |-> FALSE]
     /\ since = [r \in Replicas |-> 0]
     /\ role = [r \in Replicas |-> "rests"]
     /\ promised = [r \in Replicas |-> 0]
@@ -129,6 +132,7 @@ BeginEpoch(r, e) ==
     /\ (elected[e] = Incarnation(r) /\ begins[r][e] = None) \/ Without("P05")
     /\ Become(r, "leads", e)
     /\ begins' = [begins EXCEPT ![r][e] = IF @ = None THEN Len(log[r]) ELSE @]
+    /\ doubt' = [doubt EXCEPT ![r] = FALSE]
     /\ UNCHANGED <<log, durable, held, vouches, since, leader_end, ofMetadata, committed, counters>>
 
 \* A client produces a record.
@@ -136,7 +140,7 @@ AppendRecord(r) ==
     /\ role[r] = "leads" /\ appended < MaxRecords
     /\ appended' = appended + 1
     /\ log' = [log EXCEPT ![r] = Append(@, [epoch |-> promised[r], value |-> appended'])]
-    /\ UNCHANGED <<begins, durable, held, vouches, since, ofProcess, ofMetadata>>
+    /\ UNCHANGED <<begins, durable, held, vouches, doubt, since, ofProcess, ofMetadata>>
     /\ UNCHANGED <<committed, restarts, losses>>
 
 \* The table of a log that ends at `end` and follows that of leader `l`: later epochs begin there, too.
@@ -164,15 +168,15 @@ Follow(r, l) ==
     /\ begins' = [begins EXCEPT ![r] = WithEpochsOf(l, kept, end)]
     /\ durable' = [durable EXCEPT ![r] = Min(@, end)]
     /\ held' = [held EXCEPT ![r] = Min(@, LastEpoch(kept))]
-    /\ leader_end' = [leader_end EXCEPT ![r] = IF vouches[r] THEN 0 ELSE Len(log[l])]
-    /\ UNCHANGED <<vouches, since, ofMetadata, committed, counters>>
+    /\ leader_end' = [leader_end EXCEPT ![r] = IF vouches[r] /\ ~doubt[r] THEN 0 ELSE Len(log[l])]
+    /\ UNCHANGED <<vouches, doubt, since, ofMetadata, committed, counters>>
 
 \* Rule 4: it takes the next record, and begins the epochs that its leader's log has there.
 Fetch(r) == \E l \in Replicas :
     /\ role[r] = "follows" /\ Leads(l, promised[r]) /\ Len(log[r]) < Len(log[l])
     /\ log' = [log EXCEPT ![r] = Append(@, log[l][Len(@) + 1])]
     /\ begins' = [begins EXCEPT ![r] = WithEpochsOf(l, @, Len(log'[r]))]
-    /\ UNCHANGED <<durable, held, vouches, since, ofProcess, ofMetadata, committed, counters>>
+    /\ UNCHANGED <<durable, held, vouches, doubt, since, ofProcess, ofMetadata, committed, counters>>
 
 \* Whether enough disks have a log up to `end`.
 Has(quorum, acked, end) == Cardinality({r \in quorum.voters : acked[r] >= end}) >= quorum.size
@@ -198,6 +202,7 @@ Acknowledge(r) ==
         knows(l) == [leading[l] EXCEPT !.acked[r] = durable'[r]]
     IN
     /\ vouches' = [vouches EXCEPT ![r] = @ \/ is_whole]
+    /\ doubt' = [doubt EXCEPT ![r] = @ /\ ~is_whole /\ ~Without("P47")]
     /\ IF leaders = {} THEN UNCHANGED <<leading, committed>> ELSE \E l \in leaders :
         /\ leading' = [leading EXCEPT ![l] = knows(l)]
         /\ committed' = committed \cup Commits(l, knows(l))
@@ -225,11 +230,18 @@ Fence(r, e) ==
     /\ e <= 1 + Max({LastElected} \cup {promised[s] : s \in Replicas})
     /\ Become(r, "rests", IF Without("P04") THEN promised[r] ELSE e)
     /\ fenced' = fenced \cup {[epoch |-> e, who |-> Incarnation(r), vouches |-> vouches[r],
-                               position |-> Position(begins[r], Len(log[r]))]}
+                               doubt |-> doubt[r], position |-> Position(begins[r], Len(log[r]))]}
     /\ UNCHANGED <<ofLog, leader_end, registration, elected, ofVoters, committed, counters>>
 
 \* What was proposed has no effect any more.
 Overtaken == IF Without("check") THEN proposals ELSE {}
+
+\* Rules 3 and 6: whether these responses end an election. Without tails in doubt more than an election
+\* quorum would only add states.
+AreEnough(counted, quorum) ==
+    IF ~SilentLoss THEN Cardinality(counted) = ElectionSize(quorum) ELSE
+        \/ Cardinality({a \in counted : ~a.doubt \/ Without("P45")}) >= ElectionSize(quorum)
+        \/ {a.who.replica : a \in counted} = quorum.voters
 
 \* Rules 3, 6 and 9: the metadata log takes the record that names a leader. It has no effect when it rests
 \* on another version, or when somebody who was fenced for it has registered since, or left.
@@ -242,7 +254,7 @@ Elect(e) ==
             /\ a.vouches \/ Without("P10")
             /\ a.who.registration = registration[a.who.replica] \/ Without("C02")
             /\ a.who.since = CameBack(a.who.replica, Version)
-        /\ Cardinality(counted) = ElectionSize(versions[version].quorum)
+        /\ AreEnough(counted, versions[version].quorum)
         /\ \E winner \in counted :
             /\ (\A a \in counted : ~IsFarther(a.position, winner.position)) \/ Without("P03")
             /\ elected' = [elected EXCEPT ![e] = winner.who]
@@ -273,6 +285,7 @@ Start(r, end, last) ==
     /\ Become(r, "rests", IF Without("barrier") THEN 0 ELSE LastElected)
     /\ registration' = [registration EXCEPT ![r] = @ + 1]
     /\ GoOn(r, end, last)
+    /\ doubt' = [doubt EXCEPT ![r] = SilentLoss]
     /\ UNCHANGED since
 
 \* A process ends, with or without its power: nothing that was durable is lost.
@@ -281,11 +294,12 @@ Restart(r) ==
     /\ Start(r, durable[r], MaxEpoch)
     /\ UNCHANGED <<vouches, losses>>
 
-\* Rule 6: a disk loses the end of what was durable, and the next process knows it. One disk at a time does.
+\* Rule 6: a disk loses the end of what was durable, and the next process knows it unless the loss is
+\* silent. One disk at a time does.
 LoseEnd(r) ==
     /\ losses < MaxLosses /\ losses' = losses + 1
     /\ \A s \in Replicas : vouches[s]
-    /\ vouches' = [vouches EXCEPT ![r] = FALSE]
+    /\ vouches' = [vouches EXCEPT ![r] = SilentLoss]
     /\ \E end \in 0..durable[r], last \in 0..MaxEpoch :
         /\ \A n \in 1..end : log[r][n].epoch <= last
         /\ Start(r, end, last)
@@ -354,6 +368,7 @@ ComeBack(r) == \E v \in since[r] + 1..Version :
     /\ r \in versions[v].left
     /\ since' = [since EXCEPT ![r] = v]
     /\ vouches' = [vouches EXCEPT ![r] = TRUE]
+    /\ doubt' = [doubt EXCEPT ![r] = FALSE]
     /\ Become(r, "rests", versions[v].epoch)
     /\ GoOn(r, 0, 0)
     /\ UNCHANGED <<registration, restarts, losses>>
