@@ -27,6 +27,10 @@ pub(crate) struct Follower {
     /// It told the leader that it misses batches, and has appended none since. When it has no room, it does
     /// not ask for the same ones all the time.
     has_complained: bool,
+    /// The oldest epoch that the leader lists. It may have forgotten those of batches it is about to delete.
+    oldest_epoch: Epoch,
+    /// Where this log ended when a corrupt batch last arrived.
+    corrupt_at: Option<Offset>,
 }
 
 impl Follower {
@@ -62,13 +66,57 @@ impl Replica {
             // This log may be about to be given up. The leader asks again until that is known here.
             return;
         }
-        assert!(self.leads() != Some(lead.epoch), "an epoch has one leader");
+        if self.contradiction(from, &lead).is_some() {
+            return;
+        }
         self.promised = lead.epoch;
         self.rest(out);
         if self.is_cutting {
             self.waiting = Some((from, lead));
         } else {
             self.follow(log, from, lead, out);
+        }
+    }
+
+    /// Why a message cannot come from a correct replica of this log. The host logs the reason, and does not
+    /// pass the message on.
+    #[must_use]
+    pub fn reason_to_reject(
+        &self,
+        log: &Log<'_>,
+        from: Incarnation,
+        message: &Message,
+    ) -> Option<&'static str> {
+        match message {
+            Message::Lead(lead) => self.contradiction(from, lead),
+            Message::Ack(ack) => self.reason_to_reject_ack(log, from, ack),
+            Message::Commit { .. }
+            | Message::Outbid { .. }
+            | Message::Confirm { .. }
+            | Message::Confirmed { .. } => None,
+        }
+    }
+
+    fn contradiction(&self, from: Incarnation, lead: &Lead) -> Option<&'static str> {
+        let leader = match &self.role {
+            Role::Leading(leader) => Some((leader.epoch, self.me)),
+            Role::Following(follower) => Some((follower.epoch, follower.leader)),
+            Role::Idle | Role::Fencing(_) => None,
+        };
+        let ascend = |pair: &[(Epoch, Offset)]| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1;
+        let is_own = |last: &(Epoch, Offset)| last.0 == lead.epoch && last.1 <= lead.end;
+        if mutant("P43") {
+            None
+        } else if leader.is_some_and(|(epoch, leader)| epoch == lead.epoch && leader != from) {
+            Some("it claims to lead an epoch that has another leader")
+        } else if !lead.epochs.windows(2).all(ascend) {
+            Some("the epochs of its log do not ascend")
+        } else if !lead.epochs.last().is_some_and(is_own) {
+            Some("its log does not end in the epoch that it leads")
+        } else if lead.first.max(lead.committed) > lead.end {
+            Some("its log starts or is committed after its end")
+        } else {
+            None
         }
     }
 
@@ -93,12 +141,13 @@ impl Replica {
         let common = point.epoch.unwrap_or(Epoch(0));
         // The leader's log may have lost its beginning to retention since: what is there was committed.
         let is_behind_start = point.end < lead.first;
-        if !is_behind_start && point.end < log.committed {
+        if point.end.max(lead.first) < log.committed {
             let at = point.end;
             out.push(Output::Conflict { leader, at });
             return;
         }
         let is_kept = |known: &(Epoch, Offset)| !is_behind_start && known.0 <= common;
+        let oldest_epoch = lead.epochs.first().map_or(lead.epoch, |oldest| oldest.0);
         let ahead = lead.epochs.into_iter().filter(|known| !is_kept(known));
         self.role = Role::Following(Follower {
             leader,
@@ -108,6 +157,8 @@ impl Replica {
             leader_end: lead.end,
             committed: lead.committed,
             has_complained: false,
+            oldest_epoch,
+            corrupt_at: None,
         });
         self.is_behind = true;
         if is_behind_start {
@@ -124,6 +175,57 @@ impl Replica {
         } else {
             self.appended(log, out);
             self.acknowledge(log, false, out);
+        }
+    }
+
+    /// The host did not begin the truncation or reset that this replica has just asked for.
+    pub fn truncation_rejected(&mut self) {
+        self.is_cutting = false;
+        self.stop_following();
+    }
+
+    /// It follows nobody until a leader asks again.
+    pub fn stop_following(&mut self) {
+        self.waiting = None;
+        if let Role::Following(_) = self.role {
+            self.role = Role::Idle;
+        }
+    }
+
+    /// The leader that it follows.
+    #[must_use]
+    pub fn leader(&self) -> Option<Incarnation> {
+        match &self.role {
+            Role::Following(follower) => Some(follower.leader),
+            Role::Idle | Role::Fencing(_) | Role::Leading(_) => None,
+        }
+    }
+
+    /// Whether it takes batches from this leader now.
+    #[must_use]
+    pub fn follows(&self, (from, epoch): (Incarnation, Epoch)) -> bool {
+        let is_it = |follower: &Follower| follower.leader == from && follower.epoch == epoch;
+        matches!(&self.role, Role::Following(follower) if is_it(follower)) && !self.is_cutting
+    }
+
+    /// Whether the batch that continues the log may have this epoch, by the epochs that the leader listed.
+    #[must_use]
+    pub fn expects_epoch(&self, log: &Log<'_>, epoch: Epoch) -> bool {
+        let Role::Following(follower) = &self.role else {
+            return false;
+        };
+        epoch == log.last_epoch() || (log.last_epoch()..follower.oldest_epoch).contains(&epoch)
+    }
+
+    /// A corrupt batch has arrived. The first time at this place the follower asks for it again at once.
+    /// After that it waits for the leader's timeout, so that lasting corruption causes no busy loop.
+    pub fn received_corrupt(&mut self, log: &Log<'_>, out: &mut Vec<Output>) {
+        let Role::Following(follower) = &mut self.role else {
+            return;
+        };
+        follower.has_complained = true;
+        if follower.corrupt_at.replace(log.end) != Some(log.end) || mutant("P42") {
+            self.acknowledge(log, true, out);
         }
     }
 
@@ -145,7 +247,10 @@ impl Replica {
         if follower.leader != from || follower.epoch != epoch || self.is_cutting {
             return false;
         }
-        follower.committed = follower.committed.max(committed);
+        if base <= log.end {
+            // Before version 4 it is relative to `base`, which no CRC covers.
+            follower.committed = follower.committed.max(committed);
+        }
         if base > log.end && !follower.has_complained {
             follower.has_complained = true;
             self.acknowledge(log, true, out);

@@ -65,8 +65,14 @@ impl Replica {
         assignment: &Assignment,
         out: &mut Vec<Output>,
     ) {
-        assert!(!self.is_cutting, "whoever was fenced has a log that rests");
         self.led = assignment.epoch;
+        let has_epoch = log.epochs.last().is_some_and(|last| last.0 >= self.led);
+        if self.is_cutting || has_epoch {
+            // It followed a peer that the controller did not elect. Another election has to follow.
+            self.promised = self.promised.max(log.last_epoch());
+            let (epoch, promised) = (assignment.epoch, self.promised);
+            return out.push(Output::Abandoned { epoch, promised });
+        }
         self.is_behind = false;
         self.role = Role::Leading(Box::new(Leader {
             epoch: assignment.epoch,
@@ -109,6 +115,19 @@ impl Replica {
             leader.introduce(log, peer.node, out);
             leader.mind_voters(me, now_ns);
         }
+    }
+
+    /// Why an acknowledgement for this leader cannot be true.
+    pub(crate) fn reason_to_reject_ack(
+        &self,
+        log: &Log<'_>,
+        from: Incarnation,
+        ack: &Ack,
+    ) -> Option<&'static str> {
+        let is_current = self.leads() == Some(ack.epoch) && self.followers().any(|it| it == from);
+        let is_impossible = ack.end > log.end || ack.durable > ack.end || ack.held > ack.epoch;
+        (is_current && is_impossible && !mutant("P44"))
+            .then_some("it acknowledges more than this leader's log or its own log has")
     }
 
     /// A follower says how far it is.

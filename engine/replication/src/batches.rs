@@ -1,5 +1,6 @@
 //! Batches on their way from a leader: whole ones, back to back, as its log has them.
 
+use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, BatchHeaderError, Epoch, Offset};
 use highwater_replica::Incarnation;
 
@@ -10,19 +11,28 @@ pub struct Batches<'a> {
     pub epoch: Epoch,
     /// What was committed when they were sent.
     pub committed: Offset,
+    /// The base offset of the first batch in `bytes`. A leader that sends it also takes corruption reports.
+    pub first: Option<Offset>,
     pub bytes: &'a [u8],
 }
 
-/// Bytes that are no batch: the connection cannot be trusted any more.
+/// Bytes that are not the batch that the leader meant to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a replicated batch cannot be read: {0}")]
 pub struct DamagedBatch(BatchHeaderError);
+
+impl DamagedBatch {
+    /// A header field outside the CRC does not fit the log.
+    pub(crate) fn field(field: &'static str, value: i64) -> DamagedBatch {
+        DamagedBatch(BatchHeaderError::Field { field, value })
+    }
+}
 
 impl<'a> Batches<'a> {
     /// Takes the first batch off, if there is one left.
     ///
     /// # Errors
-    /// Its header or its CRC is wrong, or it is cut short.
+    /// Its header, base offset or CRC is wrong, or it is cut short.
     pub fn take_next(&mut self) -> Result<Option<(BatchHeader, &'a [u8])>, DamagedBatch> {
         if self.bytes.is_empty() {
             return Ok(None);
@@ -33,7 +43,14 @@ impl<'a> Batches<'a> {
             return Err(DamagedBatch(BatchHeaderError::Truncated { have, need }));
         };
         header.verify_crc(batch).map_err(DamagedBatch)?;
-        self.bytes = rest;
+        if self
+            .first
+            .is_some_and(|first| first.0 != header.base_offset)
+            && !mutant("P41")
+        {
+            return Err(DamagedBatch::field("base_offset", header.base_offset));
+        }
+        (self.first, self.bytes) = (Some(header.next_offset()), rest);
         Ok(Some((header, batch)))
     }
 }

@@ -28,6 +28,12 @@ pub enum Sent {
         /// Those of the outbox's pieces that they consist of.
         pieces: Range<usize>,
     },
+    /// To the leader: the batch at this offset arrived corrupt.
+    Corrupt(Offset),
+    /// To the leader: a request for the producer state of the batches before this offset.
+    ProducersRequest(Offset),
+    /// The response.
+    Producers(Offset, Vec<u8>),
 }
 
 /// What became of a replica.
@@ -63,6 +69,8 @@ pub struct Outbox {
     /// Batches that are sent; empty again when everything is.
     pub pieces: Vec<ReadPiece>,
     pub notices: Vec<(LogId, Notice)>,
+    /// Input of other nodes that was not applied, and why.
+    pub rejected: Vec<(LogId, NodeId, String)>,
     /// What the store said when something was committed.
     pub events: Vec<StoreEvent>,
 }

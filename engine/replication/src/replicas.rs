@@ -3,17 +3,20 @@
 //! What a replica says is done before it is asked again, so it always sees its log as it is. A leader's
 //! followers get more at the end of a turn, once for everything that has happened in it.
 
+mod receiving;
+mod reset;
+
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use highwater_base::{Epoch, NodeId, Now, Offset};
-use highwater_replica::{Assignment, Incarnation, Log, Message, Output, Quorum, Replica};
-use highwater_store::{AppendError, LogId, ReadError, Store, StoreEvent};
+use highwater_replica::{Assignment, Incarnation, Log, Output, Quorum, Replica};
+use highwater_store::{LogId, ReadError, Store, StoreEvent};
 
-use crate::batches::{Batches, DamagedBatch};
 use crate::catch_up::CatchUp;
 use crate::outbox::{Notice, Outbox, Sent, ToSend};
 use crate::pace::{Limits, Pace};
+use reset::{ExportBudget, Reset};
 
 /// Bytes of batches in one piece for a follower, but at least one batch.
 const SEND_BYTES_MAX: usize = 256 << 10;
@@ -27,6 +30,8 @@ struct Entry {
     wakes_at_ns: Option<u64>,
     /// It is in the line of those without room.
     lacks_room: bool,
+    /// While it is reset with its leader's producer state, or waits for that.
+    reset: Option<Box<Reset>>,
 }
 
 /// See the module.
@@ -43,6 +48,7 @@ pub struct Replicas {
     without_room: VecDeque<LogId>,
     pace: Pace,
     catch_up: CatchUp,
+    export_budget: ExportBudget,
     /// Of the replica that is being asked; empty otherwise.
     outputs: Vec<Output>,
     /// How many may lack something that their leaders have: see [`Replica::is_behind`].
@@ -83,6 +89,7 @@ impl Replicas {
             has_news: false,
             wakes_at_ns: None,
             lacks_room: false,
+            reset: None,
         });
     }
 
@@ -204,8 +211,12 @@ impl Replicas {
         }
         self.behind = self.behind - usize::from(was_behind) + usize::from(replica.is_behind());
         let leads = replica.leads().is_some();
+        let mut failure = None;
         for output in self.outputs.drain(..) {
-            carry_out(store, log, output, out);
+            failure = failure.or(carry_out(store, log, &mut entry.reset, output, out).err());
+        }
+        if let Some(reason) = failure {
+            return self.reject_truncation(store, log, reason, out);
         }
         if leads {
             self.appended(log);
@@ -328,79 +339,6 @@ impl Replicas {
         }
     }
 
-    /// Another replica of a log has sent a message.
-    pub fn receive(
-        &mut self,
-        store: &mut Store,
-        log: LogId,
-        from: Incarnation,
-        message: Message,
-        out: &mut Outbox,
-    ) {
-        if let Message::Ack(ack) = &message {
-            self.catch_up.stored((log, from.node), ack.durable);
-        }
-        self.step(store, log, out, |replica, log, outputs| {
-            replica.receive(log, from, message, outputs);
-        });
-    }
-
-    /// The leader of a log has sent batches. Those that do not continue the log, or find no room, are left
-    /// out; the leader is told.
-    ///
-    /// # Errors
-    /// What arrived is damaged. Nothing of it and behind it was appended.
-    pub fn take(
-        &mut self,
-        now: Now,
-        store: &mut Store,
-        log: LogId,
-        mut batches: Batches<'_>,
-        out: &mut Outbox,
-    ) -> Result<(), DamagedBatch> {
-        let leader = (batches.leader, batches.epoch);
-        let committed = batches.committed;
-        while let Some((header, batch)) = batches.take_next()? {
-            let (mut continues, base) = (false, Offset(header.base_offset));
-            self.step(store, log, out, |replica, log, outputs| {
-                continues = replica.offer(log, leader, base, committed, outputs);
-            });
-            if !continues {
-                continue;
-            }
-            match store.append_replicated(log, now, &header, batch) {
-                Ok(_) => self.step(store, log, out, Replica::appended),
-                Err(AppendError::Busy) => {
-                    self.await_room(log);
-                    break;
-                }
-                // Its leader asks now and then.
-                Err(_) => break,
-            }
-        }
-        Ok(())
-    }
-
-    fn await_room(&mut self, log: LogId) {
-        if let Some(entry) = self.entry(log) {
-            entry.replica.lacks_room();
-            if !std::mem::replace(&mut entry.lacks_room, true) {
-                self.without_room.push_back(log);
-            }
-        }
-    }
-
-    /// Something is durable, and its memory free for others.
-    fn offer_room(&mut self, store: &mut Store, out: &mut Outbox) {
-        while let Some(log) = self.without_room.pop_front() {
-            let entry = self.entry(log);
-            // Others are gone since.
-            if entry.is_some_and(|entry| std::mem::take(&mut entry.lacks_room)) {
-                return self.step(store, log, out, Replica::ask_again);
-            }
-        }
-    }
-
     /// The host has appended to a log that this node leads.
     pub fn appended(&mut self, log: LogId) {
         if let Some(entry) = self.entry(log)
@@ -426,7 +364,7 @@ impl Replicas {
                     replica.epoch_begun(log, epoch, outputs);
                 });
             }
-            StoreEvent::Truncated { log, .. } => self.step(store, log, out, Replica::truncated),
+            StoreEvent::Truncated { log, .. } => self.truncated(store, log, out),
             StoreEvent::Located { log } => self.appended(log),
             _ => {}
         }
@@ -562,26 +500,37 @@ impl Replicas {
     }
 }
 
-fn carry_out(store: &mut Store, log: LogId, output: Output, out: &mut Outbox) {
-    let notice = match output {
-        Output::BeginEpoch(epoch) => return store.begin_epoch(log, epoch),
-        Output::Truncate { to, upto_epoch } => return store.truncate(log, to, upto_epoch),
-        Output::Reset { to } => return store.reset(log, to),
-        Output::Commit(upto) => return store.commit(log, upto, &mut out.events),
+/// Fails if the output is a truncation or reset that the store rejects.
+fn carry_out(
+    store: &mut Store,
+    log: LogId,
+    reset: &mut Option<Box<Reset>>,
+    output: Output,
+    out: &mut Outbox,
+) -> Result<(), &'static str> {
+    let mut notify = |notice| out.notices.push((log, notice));
+    match output {
+        Output::BeginEpoch(epoch) => store.begin_epoch(log, epoch),
+        Output::Truncate { to, .. } if !store.can_truncate(log, to) => {
+            return Err("its log differs from this one in the middle of a batch");
+        }
+        Output::Truncate { to, upto_epoch } => store.truncate(log, to, upto_epoch),
+        Output::Reset { to } => reset::begin(store, log, to, reset.as_deref_mut())?,
+        Output::Commit(upto) => store.commit(log, upto, &mut out.events),
         Output::Send(to, message) => {
             let sent = Sent::Message(message);
-            return out.to_send.push(ToSend { to, log, sent });
+            out.to_send.push(ToSend { to, log, sent });
         }
-        Output::StartAt(offset) => Notice::StartAt(offset),
-        Output::Leads(epoch) => Notice::Leads(epoch),
-        Output::Pauses(epoch) => Notice::Pauses(epoch),
-        Output::Resigns(epoch) => Notice::Resigns(epoch),
-        Output::Propose(proposal) => Notice::Propose(proposal),
-        Output::Confirmed => Notice::Confirmed,
-        Output::Fenced(fenced) => Notice::Fenced(fenced),
-        Output::Refused { epoch, promised } => Notice::Refused { epoch, promised },
-        Output::Abandoned { epoch, promised } => Notice::Abandoned { epoch, promised },
-        Output::Conflict { leader, at } => Notice::Conflict { leader, at },
-    };
-    out.notices.push((log, notice));
+        Output::StartAt(offset) => notify(Notice::StartAt(offset)),
+        Output::Leads(epoch) => notify(Notice::Leads(epoch)),
+        Output::Pauses(epoch) => notify(Notice::Pauses(epoch)),
+        Output::Resigns(epoch) => notify(Notice::Resigns(epoch)),
+        Output::Propose(proposal) => notify(Notice::Propose(proposal)),
+        Output::Confirmed => notify(Notice::Confirmed),
+        Output::Fenced(fenced) => notify(Notice::Fenced(fenced)),
+        Output::Refused { epoch, promised } => notify(Notice::Refused { epoch, promised }),
+        Output::Abandoned { epoch, promised } => notify(Notice::Abandoned { epoch, promised }),
+        Output::Conflict { leader, at } => notify(Notice::Conflict { leader, at }),
+    }
+    Ok(())
 }

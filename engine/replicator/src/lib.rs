@@ -22,11 +22,13 @@ mod fitness;
 mod in_sync;
 mod isolation;
 mod local;
+mod receiving;
 mod repair;
 mod replicator;
 mod rumours;
 mod settle;
 mod step;
+mod validation;
 
 pub use fitness::{Ailment, Condition};
 pub use highwater_gossip::{Liveness, Rumour};

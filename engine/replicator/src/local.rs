@@ -5,22 +5,15 @@ use std::collections::BTreeMap;
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, LookupMap, NodeId};
 use highwater_cluster::{Fence, Report};
-use highwater_control::{Control, Message};
+use highwater_control::Control;
 use highwater_links::{Identity, Peer, Process};
-use highwater_peer::Entry;
 use highwater_replica::{Incarnation, Partition};
-use highwater_replication::{Batches, DamagedBatch, Replicas};
+use highwater_replication::Replicas;
 use highwater_store::{LogId, StoreEvent};
 
+use crate::receiving::LogLimit;
 use crate::repair::Repairs;
-use crate::step::{Effect, Mail, Step};
-
-/// Who has sent a frame.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sender {
-    pub peer: Peer,
-    pub process: Process,
-}
+use crate::step::{Mail, Step};
 
 /// A log that is a replica.
 #[derive(Debug)]
@@ -33,17 +26,20 @@ struct Opened {
 #[derive(Debug)]
 pub(crate) struct Local {
     pub me: Identity,
-    metadata: Partition,
+    pub metadata: Partition,
     pub control: Option<Control>,
     pub replicas: Replicas,
     /// This process in the cluster, once this core has applied its registration. Before that it has no
     /// replicas, for it does not know what they may promise.
     pub member: Option<Incarnation>,
-    logs: LookupMap<Partition, LogId>,
+    pub logs: LookupMap<Partition, LogId>,
     /// By the number of the log.
     opened: Vec<Option<Opened>>,
     /// Cores of other nodes that are linked to this one.
     peers: BTreeMap<Peer, Process>,
+    /// The protocol version of the link to each of them.
+    pub versions: BTreeMap<Peer, u16>,
+    pub log_limit: LogLimit,
     /// Logs with holes.
     pub repairs: Repairs,
     /// What replicas and control plane want, until the replicator has done it.
@@ -51,7 +47,11 @@ pub(crate) struct Local {
 }
 
 /// A process as a member of the cluster, if it is the one that has registered last for its node.
-fn member_of<M>(step: &Step<'_, M>, node: NodeId, process: Process) -> Option<Incarnation> {
+pub(crate) fn member_of<M>(
+    step: &Step<'_, M>,
+    node: NodeId,
+    process: Process,
+) -> Option<Incarnation> {
     let known = step.cluster.node(node)?;
     let registered = Process {
         disk: known.registration.disk,
@@ -71,6 +71,8 @@ impl Local {
             logs: LookupMap::default(),
             opened: Vec::new(),
             peers: BTreeMap::new(),
+            versions: BTreeMap::new(),
+            log_limit: LogLimit::default(),
             repairs: Repairs::default(),
             out: highwater_control::Outbox::default(),
         }
@@ -234,6 +236,7 @@ impl Local {
 
     pub fn peer_down<M>(&mut self, step: &mut Step<'_, M>, peer: Peer) {
         self.peers.remove(&peer);
+        self.versions.remove(&peer);
         if let Some(control) = self.control.as_mut().filter(|_| peer.core == CoreId(0)) {
             control.peer_down(step.now, step.store, peer.node, false);
         }
@@ -315,102 +318,5 @@ impl Local {
         }
         let out = &mut self.out.replication;
         self.replicas.handle(step.store, event, out);
-    }
-
-    /// Another node has sent this. What is about partitions that are not here is left out: their leaders
-    /// ask again until they are.
-    pub fn receive<M>(
-        &mut self,
-        step: &mut Step<'_, M>,
-        sender: Sender,
-        entry: Entry<'_>,
-    ) -> Result<(), DamagedBatch> {
-        match entry {
-            // The connection has begun long since.
-            Entry::Hello(_) => {}
-            Entry::InSync(_)
-            | Entry::Ask(_)
-            | Entry::Answer(_)
-            | Entry::Missing { .. }
-            | Entry::Found { .. } => unreachable!("the replicator takes them"),
-            Entry::Digest(partition, digest) => self.compare(step, partition, digest),
-            Entry::Ballot(ballot) => self.control_message(step, sender, Message::Ballot(ballot)),
-            Entry::Voters(voters) => self.control_message(step, sender, Message::Voters(voters)),
-            Entry::Report(report) => self.control_message(step, sender, Message::Report(report)),
-            Entry::Order(order) => self.control_message(step, sender, Message::Order(order)),
-            Entry::Request { ticket, body } => step.effects.push(Effect::Request {
-                from: sender.peer.node,
-                ticket,
-                body: body.to_vec(),
-            }),
-            Entry::Reply { ticket, body } => {
-                let body = body.to_vec();
-                step.effects.push(Effect::Reply { ticket, body });
-            }
-            Entry::Message(partition, message) => {
-                let (now, store) = (step.now, &mut *step.store);
-                if partition != self.metadata {
-                    if let Some((from, log)) = self.replica_for(step, sender, partition) {
-                        let out = &mut self.out.replication;
-                        self.replicas.receive(step.store, log, from, message, out);
-                    }
-                } else if let Some(control) = &mut self.control {
-                    let from = as_voter(sender);
-                    control.receive_replica(now, store, from, message, &mut self.out);
-                }
-            }
-            Entry::Batches {
-                partition,
-                epoch,
-                committed,
-                bytes,
-            } => {
-                let batches = |leader| Batches {
-                    leader,
-                    epoch,
-                    committed,
-                    bytes,
-                };
-                if partition != self.metadata {
-                    if let Some((from, log)) = self.replica_for(step, sender, partition) {
-                        let (batches, out) = (batches(from), &mut self.out.replication);
-                        let (now, store) = (step.now, &mut *step.store);
-                        return self.replicas.take(now, store, log, batches, out);
-                    }
-                } else if let Some(control) = &mut self.control {
-                    let batches = batches(as_voter(sender));
-                    return control.take(step.now, step.store, batches, &mut self.out);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Who speaks about a partition, and the log here that it concerns.
-    fn replica_for<M>(
-        &self,
-        step: &Step<'_, M>,
-        sender: Sender,
-        partition: Partition,
-    ) -> Option<(Incarnation, LogId)> {
-        self.member?;
-        let from = member_of(step, sender.peer.node, sender.process)?;
-        Some((from, *self.logs.get(&partition)?))
-    }
-
-    fn control_message<M>(&mut self, step: &mut Step<'_, M>, sender: Sender, message: Message) {
-        if let Some(control) = &mut self.control {
-            let message = (sender.peer.node, message);
-            control.receive(step.now, step.store, step.cluster, message, &mut self.out);
-        }
-    }
-}
-
-/// Replicas of the metadata log know each other by the starts of their processes: they speak before
-/// anybody has registered.
-fn as_voter(sender: Sender) -> Incarnation {
-    Incarnation {
-        node: sender.peer.node,
-        registration: sender.process.starts,
     }
 }

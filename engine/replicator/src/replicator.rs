@@ -3,9 +3,8 @@
 use highwater_base::{CoreId, NodeId, Now, Offset};
 use highwater_cluster::{Change, Record, Recovery, Standing};
 use highwater_control::Control;
-use highwater_links::{Event, Identity, Links, Peer, Received};
-use highwater_peer::Entry;
-use highwater_port::{CloseReason, ConnectError, ConnectionId, FrameVerdict};
+use highwater_links::{Event, Identity, Links, Peer};
+use highwater_port::{ConnectError, ConnectionId};
 use highwater_replica::{Incarnation, Partition, QuorumState, VoterSet};
 use highwater_replication::{Limits, Replicas};
 use highwater_store::{LogId, StoreEvent};
@@ -13,7 +12,7 @@ use highwater_store::{LogId, StoreEvent};
 use crate::fitness::Fitness;
 use crate::in_sync::InSync;
 use crate::isolation::{Isolation, Ties};
-use crate::local::{Local, Sender};
+use crate::local::Local;
 use crate::repair::Repaired;
 use crate::rumours::Rumours;
 use crate::step::{Effect, Mail, Step};
@@ -43,7 +42,7 @@ pub struct Replicator {
     /// What core 0 knows of this core's replicas: see [`Mail::Behind`].
     are_behind: bool,
     /// What the links have to say; empty between calls.
-    heard: Vec<Event>,
+    pub(crate) heard: Vec<Event>,
     /// What is being carried out; empty between calls.
     pub(crate) under_way: highwater_control::Outbox,
 }
@@ -266,79 +265,16 @@ impl Replicator {
         self.heed_links(step);
     }
 
-    /// A frame of another node has arrived, without its length.
-    pub fn receive<M: From<Mail>>(
-        &mut self,
-        step: &mut Step<'_, M>,
-        connection: ConnectionId,
-        frame: &[u8],
-    ) -> FrameVerdict {
-        let (now, heard) = (step.now, &mut self.heard);
-        let received = self.links.receive(now, connection, frame, step.out, heard);
-        let (mut asked, mut missing) = (None, None);
-        let verdict = match received {
-            Ok(Received::Greeting) => FrameVerdict::Continue,
-            Ok(Received::Elsewhere(core)) => {
-                step.out
-                    .hand_over(connection, core, Mail::Connection.into());
-                FrameVerdict::Defer
-            }
-            Ok(Received::Entries {
-                from: peer,
-                process,
-                mut entries,
-            }) => loop {
-                let refuse = |why: String| FrameVerdict::Close(CloseReason::new(why));
-                match entries.take_next() {
-                    Ok(None) => break FrameVerdict::Continue,
-                    Ok(Some(Entry::Ask(question))) => asked = Some((peer, question)),
-                    // Whoever asks for a piece waits for the answer.
-                    Ok(Some(Entry::Missing { partition, from })) => {
-                        missing = Some((peer, partition, from));
-                    }
-                    Ok(Some(Entry::Found {
-                        partition,
-                        from,
-                        batches,
-                    })) => self
-                        .local
-                        .take_found(step, (peer, partition, from), batches),
-                    Ok(Some(Entry::Answer(question))) => {
-                        step.effects.push(Effect::Answered(peer.node, question));
-                    }
-                    Ok(Some(Entry::InSync(is_in_sync))) => {
-                        tell_cores(step, self.local.me.cores, (peer.node, is_in_sync));
-                    }
-                    Ok(Some(entry)) => {
-                        let sender = Sender { peer, process };
-                        if let Err(damaged) = self.local.receive(step, sender, entry) {
-                            break refuse(damaged.to_string());
-                        }
-                    }
-                    Err(error) => break refuse(error.to_string()),
-                }
-            },
-            Err(reason) => FrameVerdict::Close(reason),
-        };
-        if let Some((peer, question)) = asked
-            && let Some(link) = self.links.to(peer)
-        {
-            link.frame().answer(question);
-        }
-        if let Some(missing) = missing {
-            self.answer_missing(step, missing);
-        }
-        self.heed_links(step);
-        verdict
-    }
-
     /// Links have come or gone.
-    fn heed_links<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+    pub(crate) fn heed_links<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
         for event in self.heard.drain(..) {
             match event {
                 Event::Up { peer, process } => {
                     if !self.local.reaches(peer.node) {
                         step.effects.push(Effect::Reached(peer.node));
+                    }
+                    if let Some(link) = self.links.to(peer) {
+                        self.local.versions.insert(peer, link.version);
                     }
                     self.local.peer_up(step, peer, process);
                     if self.local.me.core == peer.core
@@ -552,7 +488,7 @@ impl Replicator {
 }
 
 /// On core 0: every core learns whether the replicas of a node are in sync.
-fn tell_cores<M: From<Mail>>(
+pub(crate) fn tell_cores<M: From<Mail>>(
     step: &mut Step<'_, M>,
     cores: u16,
     (node, is_in_sync): (NodeId, bool),

@@ -2,6 +2,7 @@
 //! to more. In the end only messages for others and effects for the host are left.
 
 use highwater_base::{CoreId, NodeId};
+use highwater_cluster::version::{CORRUPTION_REPORTS, PRODUCER_STATE};
 use highwater_cluster::{Fence, Report};
 use highwater_control::{Message, Output};
 use highwater_links::Peer;
@@ -48,7 +49,15 @@ impl Replicator {
             let link = peer.and_then(|peer| self.links.to(peer));
             match (sent, link) {
                 (Sent::Message(message), Some(link)) => link.message(partition, &message),
-                (Sent::Message(_), None) => {}
+                (Sent::Corrupt(offset), Some(link)) if link.version >= CORRUPTION_REPORTS => {
+                    link.frame().corrupt(partition, offset);
+                }
+                (Sent::ProducersRequest(offset), Some(link)) if link.version >= PRODUCER_STATE => {
+                    link.frame().request_producers(partition, offset);
+                }
+                (Sent::Producers(offset, state), Some(link)) if link.version >= PRODUCER_STATE => {
+                    link.frame().producers(partition, offset, &state);
+                }
                 (
                     Sent::Batches {
                         first,
@@ -61,12 +70,20 @@ impl Replicator {
                     let batches = pieces.by_ref().take(of_batches.len()).map(to_send);
                     match link {
                         Some(link) => {
+                            if link.version >= CORRUPTION_REPORTS {
+                                link.frame().first_offset(first);
+                            }
                             link.batches(partition, (committed, first), batches, step.out);
                         }
                         None => batches.for_each(drop),
                     }
                 }
+                (_, _) => {}
             }
+        }
+        for (log, node, reason) in out.rejected.drain(..) {
+            let partition = self.local.partition_of(log);
+            self.local.reject(step, (node, partition), reason);
         }
     }
 

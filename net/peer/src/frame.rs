@@ -20,6 +20,10 @@ pub(crate) const ANSWER: u8 = 18;
 pub(crate) const MISSING: u8 = 22;
 pub(crate) const FOUND: u8 = 23;
 pub(crate) const DIGEST: u8 = 24;
+const FIRST_OFFSET: u8 = 25;
+const CORRUPT: u8 = 26;
+const PRODUCERS_REQUEST: u8 = 27;
+const PRODUCERS: u8 = 28;
 
 /// Entries that go out together. Its buffer is used again and again.
 #[derive(Debug, Default)]
@@ -68,31 +72,55 @@ impl Frame {
         put(&mut self.entries, question.to_le_bytes());
     }
 
+    /// Begins an entry about a place in a log.
+    fn place(&mut self, kind: u8, partition: Partition, offset: Offset) {
+        self.entries.push(kind);
+        put_partition(&mut self.entries, partition);
+        put(&mut self.entries, offset.0.to_le_bytes());
+    }
+
     /// Asks for committed batches that the log of this node had at an offset and behind it.
     pub fn missing(&mut self, partition: Partition, from: Offset) {
-        self.entries.push(MISSING);
-        put_partition(&mut self.entries, partition);
-        put(&mut self.entries, from.0.to_le_bytes());
+        self.place(MISSING, partition, from);
+    }
+
+    /// The base offset of the batches that are announced next. Their own CRCs do not cover it.
+    pub fn first_offset(&mut self, first: Offset) {
+        self.entries.push(FIRST_OFFSET);
+        put(&mut self.entries, first.0.to_le_bytes());
+    }
+
+    /// Reports to the leader that the batch at `offset` arrived corrupt.
+    pub fn corrupt(&mut self, partition: Partition, offset: Offset) {
+        self.place(CORRUPT, partition, offset);
+    }
+
+    /// Asks the leader for the producer state of the batches before `offset`.
+    pub fn request_producers(&mut self, partition: Partition, offset: Offset) {
+        self.place(PRODUCERS_REQUEST, partition, offset);
+    }
+
+    /// The response.
+    pub fn producers(&mut self, partition: Partition, offset: Offset, state: &[u8]) {
+        self.place(PRODUCERS, partition, offset);
+        put(&mut self.entries, (state.len() as u32).to_le_bytes());
+        self.entries.extend_from_slice(state);
     }
 
     /// The answer: so many bytes of batches, which the sender puts behind the frame. None are there at the
     /// moment where it is 0, and never where it is `None`: they are damaged here, too.
     pub fn found(&mut self, partition: Partition, from: Offset, bytes: Option<usize>) {
         self.batch_bytes += bytes.unwrap_or(0);
+        self.place(FOUND, partition, from);
         let out = &mut self.entries;
-        out.push(FOUND);
-        put_partition(out, partition);
-        put(out, from.0.to_le_bytes());
         out.push(u8::from(bytes.is_some()));
         put(out, (bytes.unwrap_or(0) as u32).to_le_bytes());
     }
 
     /// What this node has of a partition, for the other one to compare.
     pub fn digest(&mut self, partition: Partition, digest: Digest) {
+        self.place(DIGEST, partition, digest.from);
         let out = &mut self.entries;
-        out.push(DIGEST);
-        put_partition(out, partition);
-        put(out, digest.from.0.to_le_bytes());
         put(out, digest.to.0.to_le_bytes());
         put(out, digest.checksum.to_le_bytes());
     }
@@ -129,8 +157,16 @@ pub enum Entry<'a> {
         epoch: Epoch,
         /// What was committed when they were sent.
         committed: Offset,
+        /// The base offset of the first one. Leaders send it from version 4 on.
+        first: Option<Offset>,
         bytes: &'a [u8],
     },
+    /// A follower received a corrupt batch at this offset.
+    Corrupt(Partition, Offset),
+    /// A follower asks for the producer state of the batches before this offset.
+    ProducersRequest(Partition, Offset),
+    /// The response, which only the store can read.
+    Producers(Partition, Offset, &'a [u8]),
     /// The first of a connection.
     Hello(Hello),
     Report(Report),
@@ -193,13 +229,52 @@ impl<'a> Entries<'a> {
         let of = "an entry";
         let mut fields = Fields { rest, of };
         let entry = match *kind {
+            LEAD | ACKNOWLEDGEMENT | COMMIT | OUTBID | CONFIRM | CONFIRMED => {
+                self.message(*kind, version, &mut fields)?
+            }
+            BATCHES => self.batches(None, &mut fields)?,
+            FIRST_OFFSET => match (fields.offset()?, fields.take()?) {
+                (first, [BATCHES]) => self.batches(Some(first), &mut fields)?,
+                (_, [kind]) => return Err(FrameError::Kind(kind)),
+            },
+            REQUEST => {
+                let ticket = fields.u64()?;
+                let body = fields.bytes()?;
+                Entry::Request { ticket, body }
+            }
+            REPLY => {
+                let ticket = fields.u64()?;
+                let body = fields.bytes()?;
+                Entry::Reply { ticket, body }
+            }
+            IN_SYNC => Entry::InSync(fields.take()? != [0]),
+            ASK => Entry::Ask(fields.u64()?),
+            ANSWER => Entry::Answer(fields.u64()?),
+            MISSING | FOUND | DIGEST => self.of_damage(*kind, &mut fields)?,
+            CORRUPT => Entry::Corrupt(fields.partition()?, fields.offset()?),
+            PRODUCERS_REQUEST => Entry::ProducersRequest(fields.partition()?, fields.offset()?),
+            PRODUCERS => Entry::Producers(fields.partition()?, fields.offset()?, fields.bytes()?),
+            kind => election::decode(kind, version, &mut fields)?,
+        };
+        self.entries = fields.rest;
+        Ok(Some(entry))
+    }
+
+    /// A message between two replicas.
+    fn message(
+        &mut self,
+        kind: u8,
+        version: u32,
+        fields: &mut Fields<'_>,
+    ) -> Result<Entry<'a>, FrameError> {
+        Ok(match kind {
             LEAD => {
-                let (alias, partition, lead) = decode_lead(&mut fields, version)?;
+                let (alias, partition, lead) = decode_lead(fields, version)?;
                 self.lane.note_lead(alias, partition, lead.epoch)?;
                 Entry::Message(partition, Message::Lead(lead))
             }
             ACKNOWLEDGEMENT => {
-                let (alias, ack) = decode_acknowledgement(&mut fields, version)?;
+                let (alias, ack) = decode_acknowledgement(fields, version)?;
                 Entry::Message(self.lane.led_here(alias)?, Message::Ack(ack))
             }
             COMMIT => {
@@ -232,25 +307,8 @@ impl<'a> Entries<'a> {
                 };
                 Entry::Message(partition, confirmed)
             }
-            BATCHES => self.batches(&mut fields)?,
-            REQUEST => {
-                let ticket = fields.u64()?;
-                let body = fields.bytes()?;
-                Entry::Request { ticket, body }
-            }
-            REPLY => {
-                let ticket = fields.u64()?;
-                let body = fields.bytes()?;
-                Entry::Reply { ticket, body }
-            }
-            IN_SYNC => Entry::InSync(fields.take()? != [0]),
-            ASK => Entry::Ask(fields.u64()?),
-            ANSWER => Entry::Answer(fields.u64()?),
-            MISSING | FOUND | DIGEST => self.of_damage(*kind, &mut fields)?,
-            kind => election::decode(kind, version, &mut fields)?,
-        };
-        self.entries = fields.rest;
-        Ok(Some(entry))
+            kind => return Err(FrameError::Kind(kind)),
+        })
     }
 
     /// What stands in front of an entry.
@@ -295,18 +353,24 @@ impl<'a> Entries<'a> {
         })
     }
 
-    fn batches(&mut self, fields: &mut Fields<'_>) -> Result<Entry<'a>, FrameError> {
+    fn batches(
+        &mut self,
+        first: Option<Offset>,
+        fields: &mut Fields<'_>,
+    ) -> Result<Entry<'a>, FrameError> {
         let (partition, epoch) = self.lane.led_there(fields.u32()?)?;
         let bytes = fields.u32()? as usize;
         let behind = i32::from_le_bytes(fields.take()?);
         let bytes = self.take_batches(bytes)?;
-        let first = bytes.first_chunk::<8>();
-        let first = first.ok_or(FrameError::Truncated("a batch"))?;
-        let committed = i64::from_be_bytes(*first).saturating_add(i64::from(behind));
+        let base = bytes.first_chunk::<8>();
+        let base = base.ok_or(FrameError::Truncated("a batch"))?;
+        let base = first.map_or(i64::from_be_bytes(*base), |first| first.0);
+        let committed = base.saturating_add(i64::from(behind));
         Ok(Entry::Batches {
             partition,
             epoch,
             committed: Offset(committed),
+            first,
             bytes,
         })
     }

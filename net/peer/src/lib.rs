@@ -9,7 +9,7 @@
 //!          record batches that entries tell of, back to back, each with its own CRC
 //! ```
 //!
-//! All other numbers are little endian. A single record of 1 KiB costs 25 bytes beside itself.
+//! All other numbers are little endian. A single record of 1 KiB costs 34 bytes beside itself.
 //!
 //! | kind | entry | fields |
 //! |---|---|---|
@@ -33,6 +33,10 @@
 //! | 22 | missing | topic id 16, partition i32, offset i64: the sender's log is damaged from there on |
 //! | 23 | found | topic id 16, partition i32, offset i64, u8: 0 where it is damaged as well, bytes u32 |
 //! | 24 | digest | since version 3: topic id 16, partition i32, from i64, to i64, checksum u32 |
+//! | 25 | first offset | since version 4: offset i64, then a *batches* entry that begins there |
+//! | 26 | corrupt | since version 4: topic id 16, partition i32, offset i64 of a batch that arrived corrupt |
+//! | 27 | producers request | since version 4: topic id 16, partition i32, the leader's first offset i64 |
+//! | 28 | producers | since version 4: the same, then bytes u32: the producer state before that offset |
 //!
 //! A *position* is an epoch u32 and an end i64, a *version* a term u32 and a number u32. A connection
 //! begins with one table from each side, a [`Hello`].

@@ -68,7 +68,8 @@ fn speak(prng: &mut Prng, leads: bool, epoch: Epoch) -> Message {
 /// What one end has put into a frame.
 enum Said {
     Message(Partition, Message),
-    Batches(Partition, Epoch, Offset, Vec<u8>),
+    Batches(Partition, Epoch, (Offset, Option<Offset>), Vec<u8>),
+    Other(Entry<'static>),
     Found(Partition, Offset, Vec<u8>),
 }
 
@@ -76,10 +77,12 @@ impl Said {
     fn entry(&self) -> Entry<'_> {
         match self {
             Said::Message(partition, message) => Entry::Message(*partition, message.clone()),
-            Said::Batches(partition, epoch, committed, bytes) => Entry::Batches {
+            Said::Other(entry) => entry.clone(),
+            Said::Batches(partition, epoch, (committed, first), bytes) => Entry::Batches {
                 partition: *partition,
                 epoch: *epoch,
                 committed: *committed,
+                first: *first,
                 bytes,
             },
             Said::Found(partition, from, bytes) => Entry::Found {
@@ -121,8 +124,10 @@ impl Connection {
                 let first = Offset(prng.below(1 << 40) as i64);
                 let bytes = batch(first, 61 + prng.below(500) as usize);
                 let committed = first.plus(prng.below(200) as i64 - 100);
+                let sent = prng.chance(1, 2).then_some(first);
+                sent.into_iter().for_each(|first| frame.first_offset(first));
                 self.lanes[from].announce(&mut frame, of, committed, (first, bytes.len()));
-                all.push(Said::Batches(of, epoch, committed, bytes));
+                all.push(Said::Batches(of, epoch, (committed, sent), bytes));
             }
         }
         if prng.chance(1, 3) {
@@ -130,6 +135,18 @@ impl Connection {
             let bytes = batch(from, 61 + prng.below(500) as usize);
             frame.found(of, from, Some(bytes.len()));
             all.push(Said::Found(of, from, bytes));
+        }
+        if prng.chance(1, 3) {
+            let (of, at) = (partition(3), Offset(prng.below(1 << 40) as i64));
+            frame.corrupt(of, at);
+            frame.request_producers(of, at);
+            frame.producers(of, at, b"state");
+            let entries = [
+                Entry::Corrupt(of, at),
+                Entry::ProducersRequest(of, at),
+                Entry::Producers(of, at, b"state"),
+            ];
+            all.extend(entries.map(Said::Other));
         }
         let (said_bytes, mut bytes) = (frame.bytes(), Vec::new());
         frame.finish(&mut bytes);
@@ -175,7 +192,7 @@ fn no_changed_or_missing_byte_of_the_entries_goes_unnoticed() {
         let (bytes, all) = connection.speak(&mut prng, 0);
         let batches = all.iter().map(|said| match said {
             Said::Batches(_, _, _, bytes) | Said::Found(_, _, bytes) => bytes.len(),
-            Said::Message(..) => 0,
+            Said::Message(..) | Said::Other(_) => 0,
         });
         let upto = bytes.len() - batches.sum::<usize>();
         for at in 4..upto {

@@ -239,6 +239,12 @@ impl Shard {
         };
         match serde_json::from_slice(body) {
             Ok(Reply::NotHere) => self.calls().waiting.push(one),
+            Ok(Reply::Done { outcome, .. }) if outcome.len() != one.change.entries() => {
+                let message = "the controller's response does not have one result for each entry";
+                tracing::error!(ticket, "{message}");
+                let outcome = failed(&one.change, ErrorCode::UnknownServerError, message);
+                self.deliver_change(now, one.origin, outcome, out);
+            }
             Ok(Reply::Done { upto, outcome }) => {
                 let known = (Offset(upto), one.origin, outcome);
                 self.calls().known.push(known);

@@ -118,6 +118,9 @@ impl Node {
             let (lane, frame) = (&mut self.lanes[to], &mut self.frames[to]);
             match sent.sent {
                 Sent::Message(message) => lane.encode(frame, PARTITION, &message),
+                Sent::Corrupt(_) | Sent::ProducersRequest(_) | Sent::Producers(..) => {
+                    panic!("{:?}", sent.sent)
+                }
                 Sent::Batches {
                     committed,
                     pieces: of_batches,
@@ -133,6 +136,7 @@ impl Node {
                     }
                     let header = BatchHeader::parse(&batches[start..]).expect("whole batches");
                     let first = (Offset(header.base_offset), batches.len() - start);
+                    frame.first_offset(first.0);
                     lane.announce(frame, PARTITION, committed, first);
                 }
             }
@@ -151,6 +155,7 @@ impl Node {
                 Entry::Batches {
                     epoch,
                     committed,
+                    first,
                     bytes,
                     ..
                 } => {
@@ -158,6 +163,7 @@ impl Node {
                         leader,
                         epoch,
                         committed,
+                        first,
                         bytes,
                     };
                     let taken = self.replicas.take(now, store, log, batches, out);

@@ -30,6 +30,17 @@ pub fn of_client(value: u64) -> Vec<u8> {
     batch(value, payload, 1 + prng.below(3) as i32)
 }
 
+/// One record of an idempotent producer.
+pub fn of_producer(producer_id: i64, sequence: i32) -> Vec<u8> {
+    let mut bytes = batch(0, 10, 1);
+    bytes[43..51].copy_from_slice(&producer_id.to_be_bytes());
+    bytes[51..53].fill(0);
+    bytes[53..57].copy_from_slice(&sequence.to_be_bytes());
+    let crc = highwater_base::crc::crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    bytes
+}
+
 /// One record of the metadata log: the number says which.
 pub fn of_metadata(number: usize) -> Vec<u8> {
     batch(number as u64, 20, 1)

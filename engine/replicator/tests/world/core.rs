@@ -27,6 +27,9 @@ const RETRY_NS: u64 = 1_000_000;
 /// The records that were ever written, by their numbers.
 pub type Records = Rc<RefCell<Vec<Record>>>;
 
+/// Gets a frame without its length.
+pub type Tamper = Box<dyn FnMut(&mut [u8])>;
+
 /// Between the cores of a node.
 pub enum Message {
     Replicator(Mail),
@@ -82,6 +85,12 @@ pub struct Core {
     pub halted: Vec<Partition>,
     /// Rejections of other nodes' input, and their reports of corruption.
     pub faults: Vec<Effect>,
+    /// How often another node was lost.
+    pub losses: u64,
+    /// Changes frames as they arrive.
+    pub tamper: Option<Tamper>,
+    /// Other nodes send what no correct node does, so replicas may diverge.
+    pub has_faulty_peers: bool,
     /// What clients wait for.
     waiting: Vec<(Partition, BatchHeader)>,
     pub news: News,
@@ -104,6 +113,9 @@ impl Core {
             in_sync: BTreeSet::new(),
             halted: Vec::new(),
             faults: Vec::new(),
+            losses: 0,
+            tamper: None,
+            has_faulty_peers: false,
             waiting: Vec::new(),
             news: News::default(),
             effects: Vec::new(),
@@ -166,17 +178,28 @@ impl Core {
                 metadata.to_write.push_back(number);
                 self.write_records(now);
             }
+            Effect::Conflict { .. }
+            | Effect::Unfit { .. }
+            | Effect::Stranger(_)
+            | Effect::Answered(..)
+            | Effect::Request { .. }
+            | Effect::Reply { .. }
+                if self.has_faulty_peers => {}
             Effect::Conflict { log, leader, at } => {
                 panic!("{leader:?} lacks what {log:?} has committed from {at} on")
             }
             Effect::InSync(node, true) => drop(self.in_sync.insert(node)),
             Effect::InSync(node, false) => drop(self.in_sync.remove(&node)),
-            Effect::Reached(_) | Effect::Lost(_) | Effect::Isolated(_) => {}
+            Effect::Lost(_) => self.losses += 1,
+            Effect::Reached(_) | Effect::Isolated(_) => {}
             Effect::Confirmed(_) => panic!("nobody asks for it"),
             Effect::Answered(..) | Effect::Request { .. } | Effect::Reply { .. } => {
                 panic!("nobody asks for anything")
             }
-            Effect::Rejected(_) | Effect::CorruptionReported { .. } => self.faults.push(effect),
+            Effect::Rejected(_) | Effect::CorruptionReported { .. } => {
+                assert!(self.tamper.is_some() || self.has_faulty_peers, "{effect:?}");
+                self.faults.push(effect);
+            }
             Effect::Stranger(why) => panic!("{why}"),
             Effect::Lacks(log) => self.halted.push(self.partition(log)),
             Effect::Unfit { why, .. } => panic!("replicas are equal: {why}"),
@@ -283,6 +306,7 @@ impl Core {
         });
         if let Some(standing @ (Standing::Replaced | Standing::Refused(_))) =
             self.replicator.standing()
+            && !self.has_faulty_peers
         {
             panic!("{standing:?}");
         }
@@ -290,12 +314,21 @@ impl Core {
 
     /// A client appends a batch, where its partition is led: what it is as the log has it.
     pub fn append(&mut self, now: Now, partition: Partition, value: u64) -> Option<BatchHeader> {
+        self.append_bytes(now, partition, batch::of_client(value))
+    }
+
+    /// The same for any batch.
+    pub fn append_bytes(
+        &mut self,
+        now: Now,
+        partition: Partition,
+        mut bytes: Vec<u8>,
+    ) -> Option<BatchHeader> {
         let log = *self.logs.get(&partition)?;
         if !self.replicator.leads(log) {
             return None;
         }
         let epoch = self.store.last_epoch(log).expect("it has begun its epoch");
-        let mut bytes = batch::of_client(value);
         let header = BatchHeader::parse(&bytes).expect("valid");
         let appended = self.store.append(log, now, &header, &bytes, None);
         let base = appended.ok()?.base_offset;
@@ -368,8 +401,12 @@ impl Service for Core {
         frame: &Frame<'_>,
         out: &mut Outbox<Message>,
     ) -> FrameVerdict {
+        let mut bytes = frame.bytes().to_vec();
+        if let Some(tamper) = &mut self.tamper {
+            tamper(&mut bytes);
+        }
         self.replicate(now, out, |replicator, step| {
-            replicator.receive(step, connection, frame.bytes())
+            replicator.receive(step, connection, &bytes)
         })
     }
 

@@ -5,12 +5,15 @@
 //!
 //! The protocol of one partition alone is tried with many more seeds in `highwater-replica`.
 
+mod arbitrary;
 mod batch;
 mod core;
+mod corruption;
 mod failover;
 mod in_sync;
 mod node;
 mod repair;
+mod reset;
 mod run;
 #[path = "../../../replica/tests/world/seeds.rs"]
 mod seeds;

@@ -22,7 +22,7 @@ use crate::core::{Core, Metadata, Records};
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 /// The metadata log as a partition.
-const METADATA: Partition = (TopicId([0xff; 16]), PartitionIndex(0));
+pub const METADATA: Partition = (TopicId([0xff; 16]), PartitionIndex(0));
 
 pub struct Node {
     id: NodeId,

@@ -13,10 +13,10 @@ use crate::run::World;
 
 const NODES: usize = 3;
 const WAY_NS: (u64, u64) = (50_000, 150_000);
-const PARTITION: Partition = (TopicId([1; 16]), PartitionIndex(0));
+pub const PARTITION: Partition = (TopicId([1; 16]), PartitionIndex(0));
 
 /// Three replicas of one log, of which several segments are committed everywhere.
-fn world(seed: u64) -> World {
+pub fn world(seed: u64) -> World {
     let mut world = World::with(Prng::new(seed), NODES, NODES, 1, WAY_NS);
     (0..NODES).for_each(|node| world.start(node));
     wait(&mut world, |world| {
@@ -35,7 +35,7 @@ fn world(seed: u64) -> World {
 }
 
 /// The core that has the replica of a node.
-fn replica(world: &World, node: usize) -> Place {
+pub fn replica(world: &World, node: usize) -> Place {
     let mut services = world.machines.services();
     let has_it = |(place, core): &(Place, &crate::core::Core)| {
         place.machine == node && core.logs.contains_key(&PARTITION)
@@ -44,7 +44,7 @@ fn replica(world: &World, node: usize) -> Place {
 }
 
 /// A bit flips in a batch of the first segment.
-fn damage(world: &mut World, node: usize, batch: usize) {
+pub fn damage(world: &mut World, node: usize, batch: usize) {
     world.nodes[node].is_damaged = true;
     let directory = partition_directory("topic-1", PARTITION.0, PARTITION.1);
     let disk = world.machines.disk(node);
@@ -72,7 +72,7 @@ fn scrub(world: &mut World, node: usize) {
     });
 }
 
-fn repaired(world: &World, node: usize) -> u64 {
+pub fn repaired(world: &World, node: usize) -> u64 {
     let core = world.machines.service(replica(world, node));
     core.expect("it runs").replicator.repaired().batches
 }

@@ -152,6 +152,11 @@ impl World {
             self.pass(until_ns);
             self.fail_somehow();
         }
+        self.finish()
+    }
+
+    /// The faults end. Every replica must come to have the same log, with all that was acknowledged.
+    pub fn finish(mut self) -> Counts {
         self.machines.network.heal();
         for written in self.written.values_mut() {
             written.left = LAST_BATCHES;
