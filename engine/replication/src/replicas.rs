@@ -78,7 +78,10 @@ impl Replicas {
         promised: Epoch,
         vouches: bool,
     ) {
-        let replica = Replica::new(me, promised, &view(store, log), vouches);
+        let mut replica = Replica::new(me, promised, &view(store, log), vouches);
+        if store.is_tail_in_doubt(log) {
+            replica.doubt_tail();
+        }
         self.behind += usize::from(replica.is_behind());
         let at = log.0 as usize;
         if self.entries.len() <= at {
@@ -204,9 +207,9 @@ impl Replicas {
             return;
         };
         let replica = &mut entry.replica;
-        let (vouched, was_behind) = (replica.vouches(), replica.is_behind());
+        let (was_verified, was_behind) = (replica.is_verified(), replica.is_behind());
         ask(replica, &view(store, log), &mut self.outputs);
-        if replica.vouches() && !vouched {
+        if replica.is_verified() && !was_verified {
             store.vouch(log);
         }
         self.behind = self.behind - usize::from(was_behind) + usize::from(replica.is_behind());

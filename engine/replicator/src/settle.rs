@@ -153,7 +153,10 @@ impl Replicator {
         let core = CoreId(0);
         if let Some(link) = self.links.to(Peer { node, core }) {
             match message {
-                Message::Ballot(ballot) => link.frame().ballot(ballot),
+                Message::Ballot(ballot) => {
+                    let version = link.version;
+                    link.frame().ballot_in_version(ballot, version);
+                }
                 Message::Voters(voters) => link.frame().voters(&voters),
                 Message::Report(report) => link.frame().report(&report),
                 Message::Order(order) => link.frame().order(&order),
