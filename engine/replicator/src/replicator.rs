@@ -1,7 +1,7 @@
 //! See the crate.
 
 use highwater_base::{CoreId, NodeId, Now, Offset};
-use highwater_cluster::{Change, Record, Recovery, Standing};
+use highwater_cluster::{Change, Cluster, Record, Recovery, Standing};
 use highwater_control::Control;
 use highwater_links::{Event, Identity, Links, Peer};
 use highwater_port::{ConnectError, ConnectionId};
@@ -68,6 +68,13 @@ impl Replicator {
     /// core 0: all others learn of nodes by their registrations.
     pub fn know_voters(&mut self, now: Now, voters: &VoterSet) {
         self.links.know_voters(now, voters);
+    }
+
+    /// On core 0: see [`Links::know_history`].
+    pub fn know_history(&mut self, founders: impl Iterator<Item = NodeId>, cluster: &Cluster) {
+        let registrations = cluster.nodes().map(|node| &node.registration);
+        let disks = registrations.map(|it| (it.node, it.disk));
+        self.links.know_history(founders, disks);
     }
 
     /// What this process is to its cluster. Only core 0 knows.
@@ -343,7 +350,11 @@ impl Replicator {
             control.applied(step.now, step.cluster, record, change, out);
         }
         match change {
-            Some(Change::Registered(node)) if node == self.local.me.node => self.local.join(step),
+            Some(Change::Registered(node)) if node == self.local.me.node => {
+                let known = step.cluster.node(node).expect("it has registered");
+                self.links.know_disk(node, known.registration.disk);
+                self.local.join(step);
+            }
             Some(Change::Registered(node)) => {
                 let known = step.cluster.node(node).expect("it has registered");
                 let registration = &known.registration;

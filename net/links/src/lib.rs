@@ -19,9 +19,12 @@
 //! arrived, and on the next one everything begins anew ([`highwater_peer::Lane`]). Whoever has nothing to
 //! say sends an empty frame now and then; a node that is silent for half a second is taken for gone, and
 //! dialled until it answers.
+//!
+//! Nodes are linked only if they belong to the same history of the cluster: see `admission`.
 
 #![forbid(unsafe_code)]
 
+mod admission;
 mod link;
 mod links;
 mod redial;

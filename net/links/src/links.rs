@@ -1,6 +1,5 @@
 //! See the crate.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use highwater_base::prng::Prng;
@@ -11,11 +10,14 @@ use highwater_port::{
 };
 use highwater_replica::VoterSet;
 
+use crate::admission::{Admission, Rejection};
 use crate::link::Link;
 use crate::redial::Redial;
 
 /// A connection on which nobody has said who he is by then is closed.
 const GREETING_MS: u64 = 5_000;
+/// Nodes whose last rejection is remembered. Beyond that, the oldest one may be reported again.
+const REPORTED_MAX: usize = 64;
 
 /// Who this core greets others as.
 #[derive(Clone, Debug)]
@@ -72,10 +74,6 @@ pub enum Received<'a> {
     },
 }
 
-const ANOTHER_DISK: &str = "comes with another data directory than the one that it joined the cluster \
-     with, and lacks what it acknowledged there: start it on that one, or see \"A lost disk\" in \
-     docs/cluster.md";
-
 #[derive(Debug)]
 struct Known {
     peer: Peer,
@@ -102,10 +100,9 @@ pub struct Links {
     /// A few; they are searched.
     known: Vec<Known>,
     greetings: Vec<Greeting>,
-    /// The nodes that keep the cluster's metadata, each with the disk that it votes with.
-    voters: Vec<(NodeId, Option<DiskId>)>,
-    /// The disk that each node has joined with.
-    disks: BTreeMap<NodeId, DiskId>,
+    admission: Admission,
+    /// The last rejection that was reported for a node, until that node is linked.
+    reported: Vec<(NodeId, String)>,
     prng: Prng,
 }
 
@@ -113,11 +110,11 @@ impl Links {
     #[must_use]
     pub fn new(me: Identity, seed: u64) -> Links {
         Links {
+            admission: Admission::new(me.node, me.disk),
             me,
             known: Vec::new(),
             greetings: Vec::new(),
-            voters: Vec::new(),
-            disks: BTreeMap::new(),
+            reported: Vec::new(),
             prng: Prng::new(seed),
         }
     }
@@ -150,7 +147,7 @@ impl Links {
 
     /// A node has left for good: it is dialled no more, and may come back with another disk.
     pub fn forget(&mut self, node: NodeId) {
-        self.disks.remove(&node);
+        self.admission.forget(node);
         let known = self
             .known
             .iter_mut()
@@ -161,7 +158,18 @@ impl Links {
     /// A node has joined with this disk. With another one it lacks what it has acknowledged: nobody may
     /// count on it, and it is turned away.
     pub fn know_disk(&mut self, node: NodeId, disk: DiskId) {
-        self.disks.insert(node, disk);
+        self.admission.know_disk(node, disk);
+    }
+
+    /// Core 0 compares histories from now on. `founders` are the voters that this node was formatted with,
+    /// `registered` the disks of the nodes in the committed metadata.
+    pub fn know_history(
+        &mut self,
+        founders: impl Iterator<Item = NodeId>,
+        registered: impl Iterator<Item = (NodeId, DiskId)>,
+    ) {
+        self.admission
+            .know_history(founders.collect(), registered.collect());
     }
 
     fn known_or_new(&mut self, peer: Peer) -> &mut Known {
@@ -188,8 +196,8 @@ impl Links {
     /// disk lacks what it has voted and acknowledged: it is turned away. Who was not known yet is dialled:
     /// it may be the one that lets this node in.
     pub fn know_voters(&mut self, now: Now, voters: &VoterSet) {
+        self.admission.know_voters(voters);
         let (me, voters) = (self.me.node, voters.voters.iter());
-        self.voters = voters.clone().map(|it| (it.node, it.disk)).collect();
         for voter in voters.filter(|voter| voter.node != me) {
             let mut known = self.known.iter();
             let is_dialled = known.any(|it| it.peer.node == voter.node && it.address.is_some());
@@ -206,9 +214,9 @@ impl Links {
             let mut known = self.known.iter();
             known.any(|known| known.peer.node == node && known.link.is_some())
         };
-        let voters = self.voters.iter().map(|voter| voter.0);
+        let voters = self.admission.voters();
         let there = voters.filter(|node| *node == self.me.node || is_linked(*node));
-        2 * there.count() > self.voters.len()
+        2 * there.count() > self.admission.voters().count()
     }
 
     /// The turn ends.
@@ -307,10 +315,16 @@ impl Links {
         let peer = peer_of(ticket);
         match connected {
             Ok(connection) => {
+                if self.admission.reached(peer.node)
+                    && self.reported.iter().all(|it| it.0 != peer.node)
+                {
+                    self.report(peer.node, Rejection::Silent(peer.node).to_string(), events);
+                }
                 self.say_hello(connection, peer, out);
                 self.greet(now, connection, Some(peer));
             }
             Err(error) => {
+                self.admission.unreachable(peer.node);
                 if let Some(known) = self.dial_again(now, peer)
                     && error.cause == ConnectFailure::Refused
                     && peer.core == CoreId(0)
@@ -337,8 +351,8 @@ impl Links {
             protocol: PROTOCOL,
             features: 0,
             credentials: Vec::new(),
-            recorded_disks: Vec::new(),
-            history: None,
+            recorded_disks: self.admission.recorded_disks(to.node),
+            history: self.admission.history(to.node),
         }
     }
 
@@ -385,12 +399,46 @@ impl Links {
         }
     }
 
-    fn comes_with_another_disk(&self, theirs: &Hello) -> bool {
-        let joined_with = self.disks.get(&theirs.node).copied();
-        let mut voters = self.voters.iter().filter(|voter| voter.0 == theirs.node);
-        let votes_with = voters.find_map(|voter| voter.1);
-        let is_other = |disk: Option<DiskId>| disk.is_some_and(|disk| disk != theirs.disk);
-        is_other(joined_with) || is_other(votes_with)
+    /// Reports why there is no link to a node, unless the reason is the same as last time.
+    fn report(&mut self, node: NodeId, why: String, events: &mut Vec<Event>) -> CloseReason {
+        if !self.reported.iter().any(|it| it.0 == node && it.1 == why) {
+            self.reported.retain(|it| it.0 != node);
+            if self.reported.len() == REPORTED_MAX {
+                self.reported.remove(0);
+            }
+            self.reported.push((node, why.clone()));
+            events.push(Event::Stranger(why.clone()));
+        }
+        CloseReason::new(why)
+    }
+
+    /// Checks the disk and the history of a node that has the right cluster id.
+    fn admit<M>(
+        &mut self,
+        greeting: &Greeting,
+        (peer, theirs): (Peer, &Hello),
+        out: &mut Outbox<M>,
+        events: &mut Vec<Event>,
+    ) -> Result<(), CloseReason> {
+        let had_history = self.admission.knows_history();
+        let admitted = self.admission.admit(&self.hello(peer), theirs);
+        if !had_history && self.admission.knows_history() {
+            // These links were admitted when no history was known. They are checked again when redialled.
+            for link in self.known.iter().filter_map(|known| known.link.as_ref()) {
+                out.close(link.connection, lost("the cluster is founded already"));
+            }
+        }
+        admitted.map_err(|rejection| {
+            if greeting.dialled.is_none() && theirs.understands_rejection() {
+                // The other node derives the same reason from this greeting, and logs it.
+                self.say_hello(greeting.connection, peer, out);
+            }
+            match rejection {
+                // Normal for a moment whenever founders start. A founder that stays silent is reported.
+                Rejection::Waiting { .. } => lost(&rejection.to_string()),
+                _ => self.report(peer.node, rejection.to_string(), events),
+            }
+        })
     }
 
     /// The other end says who it is. Another core of this node, if it is for that.
@@ -425,20 +473,16 @@ impl Links {
                 // It has the same reason in its log then.
                 self.say_hello(greeting.connection, peer, out);
             }
-            events.push(Event::Stranger(stranger.to_string()));
-            CloseReason::new(stranger.to_string())
+            self.report(mine.to, stranger.to_string(), events)
         })?;
-        if self.comes_with_another_disk(&theirs) {
-            let why = format!("node {} {ANOTHER_DISK}", theirs.node.0);
-            events.push(Event::Stranger(why.clone()));
-            return Err(CloseReason::new(why));
-        }
         if theirs.to_core != self.me.core || greeting.dialled.is_some_and(|it| it != peer) {
             let is_here = greeting.dialled.is_none() && theirs.to_core.0 < self.me.cores;
             // A node that starts may have fewer cores than its last registration says.
             let missing = || CloseReason::new("it is for a core that this node does not have");
             return is_here.then_some(Some(theirs.to_core)).ok_or_else(missing);
         }
+        self.admit(greeting, (peer, &theirs), out, events)?;
+        self.reported.retain(|it| it.0 != peer.node);
         let dialled_by = greeting.dialled.map_or(theirs.node, |_| self.me.node);
         let process = Process {
             disk: theirs.disk,

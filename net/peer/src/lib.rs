@@ -70,7 +70,7 @@ mod hello;
 mod lane;
 
 pub use frame::{Entries, Entry, Frame};
-pub use hello::{Hello, PROTOCOL, Stranger};
+pub use hello::{Hello, History, PROTOCOL, Stranger};
 pub use lane::Lane;
 
 /// Bytes in front of the entries.
