@@ -167,6 +167,7 @@ fn check_ballot(now: Now, ballot: &Ballot) -> Checked {
         }
         Ballot::Would { term, .. }
         | Ballot::Voted { term, .. }
+        | Ballot::Abstains { term }
         | Ballot::Alive { term, .. }
         | Ballot::Late { term, .. } => epochs([term]),
     }

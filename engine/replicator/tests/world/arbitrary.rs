@@ -177,7 +177,7 @@ impl Generator<'_> {
     fn ballot(&mut self) -> Ballot {
         self.partition = METADATA;
         let (term, position, voters) = (self.epoch(), self.position(), self.set_version());
-        let sent_at_ns = self.number();
+        let (sent_at_ns, in_doubt) = (self.number(), self.prng.chance(1, 4));
         self.pick(&[
             Ballot::Ask {
                 term,
@@ -195,8 +195,9 @@ impl Generator<'_> {
                 voters,
             },
             Ballot::Alive { term, sent_at_ns },
-            Ballot::Would { term },
-            Ballot::Voted { term },
+            Ballot::Would { term, in_doubt },
+            Ballot::Voted { term, in_doubt },
+            Ballot::Abstains { term },
             Ballot::Late { term },
         ])
     }
@@ -227,6 +228,7 @@ impl Generator<'_> {
                     position: self.position(),
                     vouches: self.prng.chance(3, 4),
                     has_damaged_tail: self.prng.chance(1, 4),
+                    is_tail_in_doubt: self.prng.chance(1, 4),
                 };
                 Report::Fenced(partition, fenced)
             }
