@@ -1,7 +1,9 @@
 """The broker under test as kafka-python sees it: create, produce, read, and group members."""
 
 import contextlib
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition, errors
 from kafka.consumer.subscription_state import ConsumerRebalanceListener
@@ -65,6 +67,47 @@ class Member(ConsumerRebalanceListener):
 
     def close(self):
         self.consumer.close(autocommit=False)
+
+
+class GroupMember(Member):
+    """A member whose polls never end in the middle of a rebalance.
+
+    kafka-python drops an assignment that arrives after the poll that asked for it has timed out.
+    So a join gets the whole time limit of a check. Each member polls on a thread of its own,
+    because its join waits for the other members, which the check must go on polling.
+    """
+
+    def __init__(self, topic: str, **config: object) -> None:
+        super().__init__(topic, **config)
+        self.thread, self.polling = ThreadPoolExecutor(1), None
+        self.joining = threading.Event()
+        # The client has no setting for this: it gives the join what is left of the poll's timeout.
+        coordinator = self.consumer._coordinator
+        join = coordinator.ensure_active_group
+
+        def join_to_the_end(timeout_ms: float) -> bool:
+            self.joining.set()
+            try:
+                return join(timeout_ms=max(timeout_ms, TIMEOUT_S * 1000))
+            finally:
+                self.joining.clear()
+
+        coordinator.ensure_active_group = join_to_the_end
+
+    def poll(self, wait_ms: int) -> list[Read]:
+        """Returns nothing while the member is joining; a later call has the result of that poll."""
+        self.polling = self.polling or self.thread.submit(super().poll, wait_ms)
+        while not wait([self.polling], SHORTEST_POLL_MS / 1000).done:
+            if self.joining.is_set():
+                return []
+        done, self.polling = self.polling, None
+        return done.result()
+
+    def close(self) -> None:
+        self.thread.shutdown()
+        super().close()
+        if self.polling:
+            self.polling.result()
 
 
 class Broker(AdminRequests):
@@ -153,7 +196,7 @@ class Broker(AdminRequests):
         return END if found is None else found.offset
 
     def join(self, group, topic, strategy="range", instance=None):
-        return Member(
+        return GroupMember(
             topic,
             bootstrap_servers=self.bootstrap,
             group_id=group,
