@@ -194,14 +194,20 @@ class Bench:
             server, lambda: self.load(subcommand, protocol, server, *arguments).result()
         )
 
-    def costed(self, server, subcommand, protocol, *arguments, prepare=lambda: None):
-        """The same, and its `costs`; `prepare` runs before each attempt."""
+    def costed(self, server, subcommand, protocol, *arguments, prepare=lambda: None, repeats=True):
+        """The same, and its `costs`; `prepare` runs before each attempt.
+
+        Without `repeats` there is one attempt, for a load that changes what it measures.
+        """
         def run():
             prepare()
             with self.costs(server) as costs:
                 return self.load(subcommand, protocol, server, *arguments).result(), costs
 
-        return self.quietly(server, run)
+        if repeats:
+            return self.quietly(server, run)
+        self.noise.settle()
+        return self.noise.once(lambda: ended_ticks() + server.cpu_ticks(), run)
 
     def fill(self, broker, topic, total_bytes, partition=0):
         """Produces `total_bytes` in batches of 1 MiB."""

@@ -4,19 +4,20 @@ import dataclasses
 from collections import defaultdict
 
 from .bench import Line, median
+from .consume import HOT_BYTES
 from .load_generator import PRODUCE, LoadGenerator, produce_arguments, series_of
 from .machine import say
 
 HELP = """\
 Holds this build against another one, on one core: durable produce with one request in flight, with
-64 connections, and pipelined on one connection.
+64 connections, and pipelined on one connection; and hot consume.
 
 Each round has both builds for a second a figure, and the one that begins changes. A line shows the
 median of the rounds' ratios, and in how many rounds this build had the greater figure: about half
 of them is noise.
 
 example:
-  perf/run against /tmp/highwater-before      twenty rounds: about three minutes
+  perf/run against /tmp/highwater-before      twenty rounds: about four minutes
 """
 ROUNDS, SECONDS, WARM_UP_S = 20, 1.0, 0.2
 FIGURES = {
@@ -24,6 +25,7 @@ FIGURES = {
     "single_p99_ratio": ("1 KiB, one in flight, p99", "us"),
     "connections_rate_ratio": ("1 KiB, 64 connections", "/s"),
     "pipelined_rate_ratio": ("1 KiB, 256 in flight on one connection", "/s"),
+    "hot_consume_rate_ratio": ("hot consume, 1 MiB a fetch", "GB/s"),
 }
 HEAD = ("measured", "unit", "other (min..max)", "this (min..max)", "value", "target", "met")
 PIPELINED = ("--closed-loop", "--in-flight", 256, "--batch-bytes-max", 1200)
@@ -38,8 +40,12 @@ def figures_of(bench, generator):
         many = bench.steady(broker, "durable-load", "kafka", *timing, "--connections", 64)
         words = produce_arguments(1024, 1, PIPELINED, WARM_UP_S)
         told = generator.run("produce", broker.address, "floor", *words, seconds=SECONDS, what="")
+        bench.create_topic(broker, "hot")
+        bench.fill(broker, "hot", HOT_BYTES)
+        hot = bench.fetch("kafka", broker, *timing, "--topic", "hot")
     pipelined = series_of(told, PRODUCE)
-    return single["p50_us"], single["p99_us"], many["rate_per_s"], pipelined["records_per_s"]
+    rates = many["rate_per_s"], pipelined["records_per_s"], hot["gb_per_s"]
+    return single["p50_us"], single["p99_us"], *rates
 
 
 def measure(bench, other):

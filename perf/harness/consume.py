@@ -55,16 +55,21 @@ def measure_cold(bench):
     """Reads a log with nothing cached, against a sendfile of an equally cold file.
 
     The first reader after a start has every byte checked, by direct I/O, which caches no page. The
-    second is served by sendfile from the disk, and the third from the page cache.
+    second is served by sendfile from the disk, and the third from the page cache. The
+    broker verifies the pages of these two before it sends them.
     """
     first, second, cached = defaultdict(list), defaultdict(list), defaultdict(list)
 
     def read(side, protocol, server, arguments, files):
         drop = partial(drop_page_cache, files)
-        for samples in (first, second):
-            figures, costs = bench.costed(server, "fetch-load", protocol, *arguments, prepare=drop)
+        # A second attempt on the same broker would not be a first read.
+        for samples, repeats in ((first, False), (second, True)):
+            figures, costs = bench.costed(
+                server, "fetch-load", protocol, *arguments, prepare=drop, repeats=repeats
+            )
             samples[side].append(figures | {"busy": 100 * costs.cpu_s / figures["seconds"]})
-        cached[side].append(bench.fetch(protocol, server, *arguments))
+        figures, costs = bench.costed(server, "fetch-load", protocol, *arguments)
+        cached[side].append(figures | {"cpu_ms": costs.cpu_s * 1000 / (bench.fill_bytes / 1e9)})
 
     say("writing the log that is read cold")
     with bench.start_broker() as broker:
@@ -82,6 +87,8 @@ def measure_cold(bench):
         *compared("cold_consume_ratio", "cold consume, 1 MiB a fetch", "GB/s", first, "gb_per_s",
                   (at_least, 0.8)),
         *compared("", "  the same, how busy the server's core is", "%", first, "busy"),
-        *compared("", "  again, checked already and cold", "GB/s", second, "gb_per_s"),
+        *compared("", "  again, by sendfile and cold", "GB/s", second, "gb_per_s"),
+        *compared("", "  the same, how busy the server's core is", "%", second, "busy"),
         *compared("", "  again, pages cached", "GB/s", cached, "gb_per_s"),
+        *compared("", "  the same, CPU for a GB", "ms", cached, "cpu_ms"),
     ]

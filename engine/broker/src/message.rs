@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::{CoreId, ErrorCode, Offset, SharedSlice, Timestamp, TopicId};
 use highwater_groups::{GroupAnswer, GroupRequest};
 use highwater_meta::{Change, ChangeOutcome, MetadataRecord};
-use highwater_store::{ExpectedBatch, FileName, Hole};
+use highwater_store::{FileName, Hole};
 use highwater_wire::Acks;
 use highwater_wire::produce_response::RecordError;
 
@@ -164,7 +165,7 @@ pub enum ForeignPiece {
         offset: u64,
         len: usize,
         readable_end: u64,
-        first: ExpectedBatch,
+        expected: ExpectedBatches,
     },
 }
 

@@ -467,9 +467,12 @@ impl<S: Service> Machines<S> {
         match command {
             Command::Send(id, piece) => {
                 let bytes = sent.entry(id).or_default();
-                append_piece(bytes, &piece, disk, |file| {
-                    process.queue.file(place.core, file)
-                });
+                let name = |file| process.queue.file(place.core, file);
+                if let Err((file, position)) = append_piece(bytes, &piece, disk, name) {
+                    self.arrive(place, Input::BadRange(file, position));
+                    let reason = CloseReason::of(CloseKind::Network, "a file range is corrupt");
+                    self.carry_out(place, Command::Close(id, reason), sent);
+                }
             }
             Command::Close(id, _) => {
                 if let Some(bytes) = sent.remove(&id) {
@@ -509,12 +512,13 @@ impl<S: Service> Machines<S> {
     }
 }
 
+/// Fails with the file and position of a corrupt batch, as the reactor does.
 fn append_piece(
     bytes: &mut Vec<u8>,
     piece: &SendPiece,
     disk: &mut SimDisk,
     name: impl Fn(FileId) -> Option<FileId>,
-) {
+) -> Result<(), (FileId, u64)> {
     match piece {
         SendPiece::Bytes(more) => bytes.extend_from_slice(more),
         SendPiece::Memory(slice) => bytes.extend_from_slice(slice.bytes()),
@@ -522,8 +526,12 @@ fn append_piece(
         SendPiece::File {
             file, offset, len, ..
         } => {
-            let file = name(*file).expect("a file that is sent was not given up");
-            bytes.extend(disk.file_bytes(file, *offset, *len));
+            let on_disk = name(*file).expect("a file that is sent was not given up");
+            let range = disk.file_bytes(on_disk, *offset, *len);
+            let verified = piece.verify_file_bytes(&range);
+            verified.map_err(|position| (*file, position))?;
+            bytes.extend(range);
         }
     }
+    Ok(())
 }

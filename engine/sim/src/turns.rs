@@ -154,11 +154,7 @@ impl World {
             SendPiece::Memory(slice) => slice.bytes().to_vec(),
             SendPiece::Shared(slice) => slice.bytes().to_vec(),
             SendPiece::File {
-                file,
-                offset,
-                len,
-                head,
-                ..
+                file, offset, len, ..
             } => {
                 let process = self.node.process.as_ref().expect("one of its cores runs");
                 let attached = process.queue.file(core, *file);
@@ -166,10 +162,8 @@ impl World {
                     panic!("{core:?} sends from {file:?}, which it has given up");
                 };
                 let bytes = self.node.disk.file_bytes(file, *offset, *len);
-                if let Some(head) = head {
-                    let accepted = (head.accepts)(&bytes[..head.bytes], head.facts);
-                    assert!(accepted, "a range begins with what the store expects");
-                }
+                let verified = piece.verify_file_bytes(&bytes);
+                assert_eq!(verified, Ok(()), "a range holds what the store expects");
                 bytes
             }
         }

@@ -5,8 +5,8 @@
 //! the segment's epoch, the base offset, a length that leads to the next one), each CRC must be
 //! right, and the last batch must end at the second boundary. Before the first one of a segment its
 //! header block is held against the file's name. What passes is noted ([`Unchecked`]) and goes out by
-//! sendfile from then on; what does not becomes a hole (`damage`). Who waits reads again on
-//! [`StoreEvent::Located`].
+//! sendfile from then on, verified by the sender; what does not becomes a hole (`damage`). Who waits
+//! reads again on [`StoreEvent::Located`].
 //!
 //! The bytes that were checked are kept for a while, so that the reader who waited is given them
 //! and the disk is read once. Of a topic with `verify.on.fetch` nothing else is ever given out.
@@ -224,6 +224,9 @@ impl Store {
             let Some(stretch) = state.stretch_at(log, offset, bytes) else {
                 return;
             };
+            if state.tail.find(offset).is_some() {
+                return;
+            }
             let segment = state.segments.holding(offset);
             let is_unchecked = segment.is_some_and(|it| state.is_unchecked(it, offset));
             if is_unchecked
@@ -338,7 +341,7 @@ impl Store {
     pub(crate) fn finish_check(&mut self, slot: u32, result: Result<usize, DiskError>) {
         let check = self.lookups.checks.under_way.take(slot);
         let stretch = check.request.stretch;
-        if self.log_has_file(stretch.log, stretch.segment_base, stretch.file) {
+        if self.is_of_log(&stretch) {
             match &check.stage {
                 Stage::Header => self.header_read(slot, check, result),
                 Stage::Batches => self.batches_read(slot, check, result),
@@ -499,9 +502,10 @@ impl Store {
         self.checked(request, found);
     }
 
-    /// Whether the log still has the file that a stretch is of.
+    /// Whether the log still has all of a stretch. Bytes that were truncated during a read are not corrupt.
     pub(crate) fn is_of_log(&mut self, stretch: &Stretch) -> bool {
         self.log_has_file(stretch.log, stretch.segment_base, stretch.file)
+            && (stretch.to.0 <= self.logs.segment_of(stretch).end_position || mutant("S89"))
     }
 
     /// Whether what was read of a stretch is what must be there; what is not becomes a hole.

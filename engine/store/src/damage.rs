@@ -178,19 +178,15 @@ impl Store {
         }
     }
 
-    /// The batches around a position of a segment are to be checked, again.
+    /// Checks the batches around a position now, and the rest of the segment when it is next read: the
+    /// corruption may be in an earlier batch than the one that failed, and in more than one.
     pub(crate) fn suspect_in(&mut self, log: LogId, segment_base: Offset, position: u64) {
         let segment = self.logs[log].segments.at_base(segment_base);
         let segment = segment.expect("the log still has it");
         let before = segment.index.floor_position(position);
         let first = (HEADER_BLOCK_BYTES, segment_base);
         let from = before.map_or(first, |at| segment.boundary(at));
-        let next = before.map_or(0, |before| before + 1);
-        let to = match next < segment.index.entries().len() {
-            true => segment.boundary(next).0,
-            false => segment.end_position,
-        };
-        segment.unchecked.add(from.0..to);
+        segment.unchecked.add_all();
         self.check(log, from.1);
     }
 }

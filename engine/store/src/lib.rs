@@ -71,7 +71,7 @@ pub use ledger::{
 pub use log::{Hole, LogConfig, LogId, PartitionSpec, Quorum};
 pub use lookup::Lookup;
 pub use marks::{Mark, PartitionKey};
-pub use read::{ExpectedBatch, ReadError, ReadOutcome, ReadPiece};
+pub use read::{ReadError, ReadOutcome, ReadPiece};
 pub use recovery::{RecoverError, RecoveryReport};
 pub use repair::RepairError;
 pub use scrub::{ScrubConfig, ScrubProgress};

@@ -8,13 +8,14 @@
 //! an index entry. No piece crosses a hole or the end of what may be read, and no file piece the settled
 //! end.
 //!
-//! What was taken on trust at the start is checked before it is given out (`check`): until then a
-//! read is told to wait, and it is given the checked bytes. A file piece says what its first batch
-//! has to be ([`ExpectedBatch`]), for whoever sends it to look.
+//! The store checks the bytes of a file before it gives them out for the first time (`check`), whoever wrote
+//! them: the read is told to wait, and is then given the checked bytes. A file piece says which batches it
+//! must hold ([`ExpectedBatches`]): the sender verifies them for a consumer, a follower verifies them itself.
 
+use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::disk::{DiskError, FileId};
 use highwater_base::mutants::mutant;
-use highwater_base::{BatchHeader, BufferSlice, Epoch, Offset};
+use highwater_base::{BufferSlice, Offset};
 
 use crate::log::{Log, LogEnd, LogId};
 use crate::segment::{HEADER_BLOCK_BYTES, Segment};
@@ -33,32 +34,8 @@ pub enum ReadPiece {
         /// Up to where the file holds readable batches, which a reader that goes on will want
         /// next: the bound of reading ahead.
         readable_end: u64,
-        first: ExpectedBatch,
+        expected: ExpectedBatches,
     },
-}
-
-/// What the batch at the front of a file piece has to be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ExpectedBatch {
-    /// An offset that it holds.
-    pub holds: Offset,
-    pub epoch: Epoch,
-    /// Bytes of the piece: it ends within.
-    pub bytes_max: usize,
-}
-
-impl ExpectedBatch {
-    /// Whether `head`, the first bytes of the piece, is that of such a batch.
-    #[must_use]
-    pub fn is_met_by(&self, head: &[u8]) -> bool {
-        let Ok(header) = BatchHeader::parse(head) else {
-            return false;
-        };
-        (header.base_offset <= self.holds.0 || mutant("S55"))
-            && self.holds < header.next_offset()
-            && header.partition_leader_epoch == self.epoch.as_leader_epoch()
-            && header.total_bytes() <= self.bytes_max
-    }
 }
 
 /// Who reads.
@@ -480,9 +457,10 @@ impl Log {
 
     /// The last boundary that the index knows in front of what is still to be checked.
     fn checked_bound(&self, segment: &Segment, start: u64, bound: Boundary) -> Boundary {
-        let Some(unchecked) = segment.unchecked.first_from(start) else {
+        let unchecked = segment.unchecked.first_from(start);
+        if unchecked >= bound.0 || mutant("S88") {
             return bound;
-        };
+        }
         let entry = segment.index.floor_position(unchecked);
         entry.map_or(bound, |at| segment.boundary(at).min(bound))
     }
@@ -580,10 +558,10 @@ fn file_piece(segment: &Segment, cursor: &Cursor, start: u64, bound: Boundary) -
         offset: start,
         len: len as usize,
         readable_end: bound.0,
-        first: ExpectedBatch {
+        expected: ExpectedBatches {
             holds: cursor.offset,
+            next_offset: end.1,
             epoch: segment.epoch,
-            bytes_max: len as usize,
         },
     };
     Some((piece, len, end))

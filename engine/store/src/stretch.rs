@@ -112,9 +112,6 @@ impl Log {
         if self.config.verify_on_fetch || segment.unchecked.has_header() {
             return true;
         }
-        if segment.unchecked.is_empty() {
-            return false;
-        }
         let before = segment.index.floor_offset(segment.base_offset, offset);
         let from = before.map_or(HEADER_BLOCK_BYTES, |at| segment.boundary(at).0);
         let next = before.map_or(0, |before| before + 1);
@@ -122,6 +119,6 @@ impl Log {
             true => segment.boundary(next).0,
             false => segment.end_position,
         };
-        segment.unchecked.touches(&(from..to))
+        segment.unchecked.touches(&(from..to)) && !mutant("S88")
     }
 }

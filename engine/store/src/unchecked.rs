@@ -1,9 +1,9 @@
-//! Which bytes of a segment nobody has looked at since this process began.
+//! Which bytes of a segment this process has not yet read back from the device and verified.
 //!
-//! What this process wrote, and what recovery, a fetch or the scrubber walked (headers and CRC), is
-//! checked; what was taken from a checkpoint or on the word of a sidecar is not, until somebody
-//! does. A range is checked as a whole, between two batch boundaries. The list is bounded: where it
-//! would grow beyond, two ranges become one again, and what lies between them is checked once more.
+//! Every byte starts unchecked, also one that this process wrote or that recovery scanned. A fetch, a lookup
+//! or the scrubber checks a range between two batch boundaries. A checked range may go out by sendfile, which
+//! verifies it again but can only close the connection on failure. The list is bounded: the shortest checked
+//! range is forgotten, and checked again when somebody reads it.
 
 use highwater_base::mutants::mutant;
 use std::ops::Range;
@@ -13,32 +13,24 @@ use crate::segment::HEADER_BLOCK_BYTES;
 /// Ranges kept of one segment.
 const RANGES_MAX: usize = 64;
 
-/// Bytes of one segment that are to be checked before they are sent.
+/// Bytes of one segment that are to be checked before they are sent: all but the listed ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unchecked {
-    /// Ascending, with checked bytes between them.
-    ranges: Vec<Range<u64>>,
+    /// Ascending, with unchecked bytes between them.
+    checked: Vec<Range<u64>>,
     /// The header block was not held against the file's name.
     header: bool,
 }
 
 impl Unchecked {
-    /// A segment with batches up to `end_position` that were taken on trust.
+    /// A segment with batches up to `end_position` whose header block nobody has read.
     pub fn upto(end_position: u64) -> Unchecked {
-        let mut unchecked = Unchecked {
-            ranges: Vec::new(),
-            header: true,
-        };
-        if mutant("S54") {
-            return Unchecked::default();
+        let mut unchecked = Unchecked::default();
+        match mutant("S54") {
+            true => unchecked.remove(HEADER_BLOCK_BYTES..end_position),
+            false => unchecked.header = true,
         }
-        unchecked.add(HEADER_BLOCK_BYTES..end_position);
         unchecked
-    }
-
-    /// Whether everything was checked.
-    pub fn is_empty(&self) -> bool {
-        self.ranges.is_empty() && !self.header
     }
 
     pub fn has_header(&self) -> bool {
@@ -49,76 +41,63 @@ impl Unchecked {
         self.header = false;
     }
 
-    /// The first byte at or behind `position` that is to be checked.
-    pub fn first_from(&self, position: u64) -> Option<u64> {
-        let after = self.ranges.partition_point(|range| range.end <= position);
-        self.ranges
-            .get(after)
-            .map(|range| range.start.max(position))
+    /// The first byte at or after `position` that is to be checked.
+    pub fn first_from(&self, position: u64) -> u64 {
+        let after = self.checked.partition_point(|range| range.end <= position);
+        let range = self.checked.get(after);
+        let range = range.filter(|range| range.start <= position);
+        range.map_or(position, |range| range.end)
     }
 
     /// Whether any byte of a range is to be checked.
     pub fn touches(&self, range: &Range<u64>) -> bool {
-        self.first_from(range.start)
-            .is_some_and(|first| first < range.end)
+        self.first_from(range.start) < range.end
     }
 
     /// The bytes of `range` are checked.
     pub fn remove(&mut self, range: Range<u64>) {
-        if !self.touches(&range) {
-            return;
-        }
-        let mut left = Vec::with_capacity(self.ranges.len() + 1);
-        let mut cut_at = 0;
-        for known in &self.ranges {
-            for part in [
-                known.start..known.end.min(range.start),
-                known.start.max(range.end)..known.end,
-            ] {
-                if part.start < part.end {
-                    cut_at += usize::from(part.end <= range.start);
-                    left.push(part);
-                }
-            }
-        }
-        if left.len() > RANGES_MAX {
-            join_closest(&mut left, cut_at);
-        }
-        self.ranges = left;
-    }
-
-    /// The bytes of `range` are to be checked, again perhaps.
-    pub fn add(&mut self, range: Range<u64>) {
-        if range.start >= range.end {
+        if range.is_empty() {
             return;
         }
         let mut joined = range;
-        self.ranges.retain(|known| {
+        self.checked.retain(|known| {
             let apart = known.end < joined.start || joined.end < known.start;
             if !apart {
                 joined = joined.start.min(known.start)..joined.end.max(known.end);
             }
             apart
         });
-        let at = self
-            .ranges
-            .partition_point(|known| known.end < joined.start);
-        self.ranges.insert(at, joined);
-        if self.ranges.len() > RANGES_MAX {
-            join_closest(&mut self.ranges, 0);
+        self.insert(joined);
+    }
+
+    /// The bytes of `range` are to be checked again.
+    pub fn add(&mut self, range: Range<u64>) {
+        let overlaps = |known: &Range<u64>| known.start.max(range.start) < known.end.min(range.end);
+        while let Some(at) = self.checked.iter().position(overlaps) {
+            let known = self.checked.remove(at);
+            for part in [known.start..range.start, range.end..known.end] {
+                if !part.is_empty() {
+                    self.insert(part);
+                }
+            }
         }
     }
-}
 
-/// Makes one of the two ranges with the least between them, but not of those on both sides of the
-/// range that begins at index `fresh`: what was just checked has to be read.
-fn join_closest(ranges: &mut Vec<Range<u64>>, fresh: usize) {
-    let closest = (1..ranges.len())
-        .filter(|&at| at != fresh)
-        .min_by_key(|&at| ranges[at].start - ranges[at - 1].end);
-    if let Some(at) = closest {
-        ranges[at - 1].end = ranges[at].end;
-        ranges.remove(at);
+    /// All batches are to be checked again.
+    pub fn add_all(&mut self) {
+        self.checked.clear();
+    }
+
+    /// Inserts a range that overlaps no other. The new range always stays: a reader waits for it.
+    fn insert(&mut self, range: Range<u64>) {
+        let len = |at: &usize| self.checked[*at].end - self.checked[*at].start;
+        if self.checked.len() == RANGES_MAX
+            && let Some(shortest) = (0..RANGES_MAX).min_by_key(len)
+        {
+            self.checked.remove(shortest);
+        }
+        let at = self.checked.partition_point(|it| it.start < range.start);
+        self.checked.insert(at, range);
     }
 }
 
@@ -129,20 +108,20 @@ mod tests {
     #[test]
     fn what_is_checked_is_taken_out_and_comes_back() {
         let mut unchecked = Unchecked::upto(100_000);
-        assert!(unchecked.has_header() && !unchecked.is_empty());
-        unchecked.header_checked();
+        assert!(unchecked.has_header());
         unchecked.remove(20_000..30_000);
-        assert_eq!(unchecked.first_from(4096), Some(4096));
-        assert_eq!(unchecked.first_from(20_000), Some(30_000));
+        assert_eq!(unchecked.first_from(4096), 4096);
+        assert_eq!(unchecked.first_from(20_000), 30_000);
         assert!(!unchecked.touches(&(20_000..30_000)));
         assert!(unchecked.touches(&(19_999..30_000)));
         unchecked.remove(4096..20_000);
         unchecked.remove(30_000..100_000);
-        assert!(unchecked.is_empty());
+        assert_eq!(unchecked.first_from(4096), 100_000, "later appends");
         unchecked.add(5000..6000);
         unchecked.add(6000..7000);
-        assert_eq!(unchecked.ranges, vec![5000..7000]);
-        assert_eq!(unchecked.first_from(7000), None);
+        assert_eq!(unchecked.checked, [4096..5000, 7000..100_000]);
+        unchecked.add_all();
+        assert_eq!(unchecked.first_from(7000), 7000);
     }
 
     #[test]
@@ -151,12 +130,11 @@ mod tests {
         let mut at = 4096;
         while at + 1000 < 10_000_000 {
             unchecked.remove(at..at + 1000);
-            assert!(unchecked.ranges.len() <= RANGES_MAX);
+            assert!(unchecked.checked.len() <= RANGES_MAX);
             assert!(!unchecked.touches(&(at..at + 1000)), "at {at}");
             at += 3000;
         }
-        // Backwards and forwards it ends.
         unchecked.remove(4096..10_000_000);
-        assert!(unchecked.ranges.is_empty());
+        assert_eq!(unchecked.checked.len(), 1);
     }
 }

@@ -494,46 +494,6 @@ fn a_time_lost_with_its_whole_segment_is_looked_for_behind_it() {
     assert_eq!(first.base_offset, before * RECORDS + lost(&holes));
 }
 
-/// Rot under a running node, in bytes that were checked before: whoever sends a range looks at its
-/// head, and what does not fit is checked again.
-#[test]
-fn the_head_of_a_range_is_not_what_it_was() {
-    let mut stopped = stopped(true);
-    let log = stopped.start();
-    survey(&mut stopped.world, log, &stopped.written);
-    let path = stopped.segments(0)[0].clone();
-    let place = stopped.batches(&path)[0].start + 7;
-    stopped.world.disk.damage(&path, |bytes| bytes[place] ^= 1);
-    let mut pieces = Vec::new();
-    let read = stopped
-        .world
-        .store
-        .read(log, Offset(0), 9000, true, &mut pieces);
-    read.expect("nobody knows yet");
-    let ReadPiece::File {
-        file,
-        offset,
-        len,
-        first,
-        ..
-    } = &pieces[0]
-    else {
-        panic!("{pieces:?} is in memory");
-    };
-    let bytes = stopped.world.disk.file_bytes(*file, *offset, *len);
-    assert!(!first.is_met_by(&bytes[..61]), "a wrong offset is noticed");
-    let name = stopped
-        .world
-        .store
-        .file_name(*file)
-        .expect("it has one")
-        .clone();
-    assert!(stopped.world.store.suspect(&name.path, *offset));
-    stopped.world.settle();
-    let (_, holes) = survey(&mut stopped.world, log, &stopped.written);
-    assert_eq!(holes, vec![0..RECORDS]);
-}
-
 #[test]
 fn a_topic_that_verifies_on_fetch_never_sends_from_a_file() {
     let mut stopped = stopped(true);

@@ -2,7 +2,8 @@
 //! what it wants done is in an [`Outbox`], facts about the surroundings are data.
 //!
 //! No socket, file, thread or clock is here. `net/reactor` carries an outbox out with io_uring;
-//! tests and simulations run services in a [`MemoryHost`]. Nothing here depends on Kafka.
+//! tests and simulations run services in a [`MemoryHost`]. Of Kafka the port knows only that a file
+//! range holds record batches.
 
 #![forbid(unsafe_code)]
 
@@ -21,5 +22,5 @@ pub use frame::{Frame, FrameVerdict};
 pub use gauges::{BoundCounts, ClassCounts, CoreCounts, CoreGauges};
 pub use machine::{MemoryLimit, VolumeGauge, VolumeSpace};
 pub use memory_host::{Input, MemoryHost};
-pub use outbox::{Command, DATAGRAM_BYTES_MAX, HeadCheck, Outbox, SendPiece};
+pub use outbox::{Command, DATAGRAM_BYTES_MAX, Outbox, SendPiece};
 pub use service::{Service, UserSignal};

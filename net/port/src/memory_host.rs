@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use highwater_base::disk::DiskCompletion;
+use highwater_base::disk::{DiskCompletion, FileId};
 use highwater_base::{CoreId, Now};
 
 use crate::connect::ConnectError;
@@ -28,6 +28,8 @@ pub enum Input<M> {
     /// Everything sent so far is with the kernel.
     Drained(ConnectionId),
     Closed(ConnectionId, CloseReason),
+    /// A file range was not sent, because it is corrupt at this position.
+    BadRange(FileId, u64),
     /// From another core, with what was not read there.
     Adopted(ConnectionId, ConnectionInfo, Vec<u8>, M),
     Shutdown,
@@ -155,6 +157,7 @@ impl<S: Service> MemoryHost<S> {
                 self.sockets.remove(&id);
                 service.on_closed(now, id, &reason, out);
             }
+            Input::BadRange(file, position) => service.on_bad_range(now, file, position, out),
             Input::Adopted(id, info, received, message) => {
                 self.sockets.insert(id, Socket::new(received));
                 service.on_adopted(now, id, &info, message, out);

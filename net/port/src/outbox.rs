@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use highwater_base::batch_verifier::{BatchVerifier, ExpectedBatches};
 use highwater_base::disk::{DiskRequest, FileId};
 use highwater_base::{BufferSlice, CoreId, SharedSlice};
 
@@ -32,19 +33,10 @@ pub enum SendPiece {
         len: usize,
         /// Up to where the file may be read ahead for what is sent next; at least the range's end.
         readable_end: u64,
-        /// What has to be there, if anything in particular.
-        head: Option<HeadCheck>,
+        /// The batches that the range must hold. The host verifies each batch before it sends any byte of
+        /// it. `None` when the receiver verifies them.
+        head: Option<ExpectedBatches>,
     },
-}
-
-/// What the first bytes of a range have to be, or none of it is sent.
-#[derive(Clone, Copy, Debug)]
-pub struct HeadCheck {
-    /// So many bytes are looked at.
-    pub bytes: usize,
-    /// What the service knows of them.
-    pub facts: [u64; 3],
-    pub accepts: fn(head: &[u8], facts: [u64; 3]) -> bool,
 }
 
 impl SendPiece {
@@ -71,14 +63,16 @@ impl SendPiece {
     /// The file position of the corrupt batch. The host must not send the range: it reports the position to
     /// [`crate::Service::on_bad_range`] and closes the connection.
     pub fn verify_file_bytes(&self, bytes: &[u8]) -> Result<(), u64> {
-        match self {
-            SendPiece::File {
-                offset,
-                head: Some(head),
-                ..
-            } if !(head.accepts)(&bytes[..head.bytes], head.facts) => Err(*offset),
-            _ => Ok(()),
-        }
+        let SendPiece::File {
+            offset,
+            head: Some(expected),
+            ..
+        } = self
+        else {
+            return Ok(());
+        };
+        let verified = BatchVerifier::new(*expected, bytes.len()).update(bytes);
+        verified.map_err(|corrupt| offset + corrupt.at as u64)
     }
 
     /// The file that it is a range of.

@@ -119,7 +119,7 @@ pub trait Service: Sized + 'static {
     );
 
     /// A range of a file could not be sent, and its connection was closed for it: at `position` the
-    /// device cannot read it, the file has ended, or its head is not what it has to be.
+    /// device cannot read it, the file has ended, or a batch is corrupt.
     fn on_bad_range(
         &mut self,
         _now: Now,

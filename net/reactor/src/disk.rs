@@ -3,6 +3,7 @@
 //! A fixed set of worker tasks takes requests from a queue, so that no task is made per write.
 //! Zeroing has a worker of its own, one chunk at a time, so that it never starves appends, and so
 //! have reads that nobody waits for: one at a time, in the gaps between writes ([`DurableWrites`]).
+//! Large reads for consumers and followers use the same gaps while the core writes.
 //!
 //! [`DurableWrites`]: crate::durable_writes::DurableWrites
 
@@ -29,12 +30,17 @@ use crate::stable_write::{Piece, PrivateCopy};
 
 /// Bytes zeroed by one write.
 const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
+/// A larger read makes way for durable writes.
+const HOT_READ_BYTES_MAX: usize = 64 * 1024;
+/// Large reads under way at once on a core that does not write.
+const BULK_READS_MAX: usize = 16;
 
 /// Requests that wait for a worker.
 #[derive(Debug, Default)]
 pub(crate) struct DiskQueues {
     hot: Queue,
     zero: Queue,
+    bulk: Queue,
     aside: Queue,
 }
 
@@ -96,9 +102,12 @@ pub(crate) fn dispatch<S: Service>(core: &Rc<Core<S>>, requests: &mut Vec<DiskRe
                 core.files.borrow_mut().hold(file);
                 core.disk.aside.push(request);
             }
-            DiskOperation::Read { file, .. } => {
+            DiskOperation::Read { file, len, .. } => {
                 core.files.borrow_mut().hold(file);
-                core.disk.hot.push(request);
+                match len > HOT_READ_BYTES_MAX {
+                    true => core.disk.bulk.push(request),
+                    false => core.disk.hot.push(request),
+                }
             }
             DiskOperation::Zero { file, .. } => {
                 core.files.borrow_mut().hold(file);
@@ -170,16 +179,20 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>) {
     }
     let zeroing = Rc::clone(core);
     monoio::spawn(async move { zero_work(&zeroing).await });
+    for _ in 0..BULK_READS_MAX {
+        let core = Rc::clone(core);
+        monoio::spawn(async move { read_in_gaps(&core, &core.disk.bulk).await });
+    }
     let core = Rc::clone(core);
-    monoio::spawn(async move { aside_work(&core).await });
+    monoio::spawn(async move { read_in_gaps(&core, &core.disk.aside).await });
 }
 
-/// Reads that nobody waits for, in the gaps that cold reads wait for too.
-async fn aside_work<S: Service>(core: &Rc<Core<S>>) {
+/// Serves a queue of reads in the gaps that cold file ranges wait for too.
+async fn read_in_gaps<S: Service>(core: &Rc<Core<S>>, queue: &Queue) {
     let turn = Rc::new(Signal::default());
     let mut private = PrivateCopy::default();
     loop {
-        let request = core.disk.aside.next().await;
+        let request = queue.next().await;
         let gap = core.durable_writes.gap(&turn).await;
         serve(core, request, &mut private).await;
         drop(gap);

@@ -19,6 +19,8 @@ pub(crate) struct FileTurns {
     taken: Cell<usize>,
     /// Those in line, the next one first.
     line: RefCell<VecDeque<Rc<Signal>>>,
+    /// Idle buffers for verifying a chunk; at most one for each turn.
+    buffers: RefCell<Vec<Vec<u8>>>,
 }
 
 /// A turn; dropping it passes it on.
@@ -33,6 +35,7 @@ impl FileTurns {
             turns_max: turns_max.max(1),
             taken: Cell::new(0),
             line: RefCell::new(VecDeque::new()),
+            buffers: RefCell::default(),
         }
     }
 
@@ -51,6 +54,17 @@ impl FileTurns {
     /// How many send or want to.
     pub fn wanted(&self) -> usize {
         self.taken.get() + self.line.borrow().len()
+    }
+}
+
+impl Turn<'_> {
+    /// A buffer with the memory of an earlier turn.
+    pub fn take_buffer(&self) -> Vec<u8> {
+        self.turns.buffers.borrow_mut().pop().unwrap_or_default()
+    }
+
+    pub fn return_buffer(&self, buffer: Vec<u8>) {
+        self.turns.buffers.borrow_mut().push(buffer);
     }
 }
 

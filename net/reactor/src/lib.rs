@@ -74,6 +74,7 @@ mod signal;
 mod stable_write;
 mod timer;
 mod turn;
+mod verified_range;
 mod volume;
 mod watchdog;
 mod writer;

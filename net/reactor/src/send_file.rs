@@ -11,8 +11,7 @@
 //! window, and take turns ([`FileTurns`]): of many, each reads no further than its next chunk, and
 //! so does each while the core makes records durable ([`DurableWrites`]).
 //!
-//! Before the first byte of a range leaves, its head is held against what the service knows of it
-//! ([`HeadCheck`]): the very bytes that are sent, from the page cache.
+//! Each batch is read from the page cache and verified before any byte of it is sent ([`VerifiedRange`]).
 
 use highwater_base::mutants::mutant;
 use std::io;
@@ -20,16 +19,18 @@ use std::ops::Range;
 use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
 
+use monoio::buf::IoBufMut;
 use monoio::fs::File;
 use monoio::net::TcpStream;
 
-use highwater_port::HeadCheck;
+use highwater_base::batch_verifier::ExpectedBatches;
 
 use crate::config::ReactorConfig;
 use crate::counters::{self, Count};
 use crate::durable_writes::DurableWrites;
-use crate::file_turns::FileTurns;
+use crate::file_turns::{FileTurns, Turn};
 use crate::signal::{Signal, yield_now};
+use crate::verified_range::VerifiedRange;
 
 /// Bytes handed to one sendfile call, after which other connections get their turn: less than the
 /// core needs a third of a millisecond for.
@@ -41,6 +42,9 @@ const CHUNK_BESIDE_WRITES_BYTES: u64 = 128 * 1024;
 const READ_AHEAD_STEP_BYTES: u64 = 512 * 1024;
 /// The least that one call requests, however little the device is set to read ahead.
 const WILL_NEED_BYTES_MIN: usize = 128 * 1024;
+/// How often verified pages may be evicted before one chunk is sent. Then the range is reported as
+/// unreadable, and the store serves its batches from its own memory.
+const EVICTIONS_MAX: usize = 16;
 
 /// The number of cachestat(2) on every architecture that the engine runs on; libc does not have it
 /// for all of them.
@@ -60,6 +64,10 @@ pub(crate) struct Sender {
     /// Descriptor and end of what was requested ahead.
     ahead: Option<(RawFd, u64)>,
     probe: Vec<u8>,
+    /// The range being sent, unless its receiver verifies it.
+    verified: Option<VerifiedRange>,
+    /// A page was seen in the page cache. Some filesystems, such as ZFS, never show one.
+    sees_page_cache: bool,
     /// Set when its turn to send has come.
     turn: Rc<Signal>,
 }
@@ -79,18 +87,31 @@ impl Sender {
             sent: None,
             ahead: None,
             probe: Vec::new(),
+            verified: None,
+            sees_page_cache: false,
             turn: Rc::default(),
         }
     }
 
-    /// Sends from the front of `range`, whose head must pass; returns how many bytes, at least one.
-    /// Pages up to `readable_end` may be read ahead.
+    /// The following calls of [`Sender::send`] are for this range, which must hold the `expected` batches.
+    pub fn begin_range(&mut self, range: &Range<u64>, expected: Option<ExpectedBatches>) {
+        let expected = expected.filter(|_| !mutant("R50"));
+        self.verified = expected.map(|expected| VerifiedRange::new(range, expected));
+    }
+
+    /// Where the file is corrupt or unreadable, after a failed send from `position`.
+    pub fn failed_at(&self, position: u64) -> u64 {
+        self.verified.as_ref().map_or(position, VerifiedRange::end)
+    }
+
+    /// Sends from the front of `range`; returns how many bytes, at least one. Pages up to
+    /// `readable_end` may be read ahead.
     pub async fn send(
         &mut self,
         (turns, writes): (&FileTurns, &DurableWrites),
         source: &Rc<File>,
         socket: Socket<'_>,
-        (range, head): (Range<u64>, Option<HeadCheck>),
+        range: Range<u64>,
         readable_end: u64,
     ) -> io::Result<usize> {
         let file = source.as_raw_fd();
@@ -100,46 +121,129 @@ impl Sender {
         } else {
             CHUNK_BYTES
         };
-        let chunk_end = range.end.min(at + chunk_bytes);
+        let chunk_at = |start: u64| start..range.end.min(start + chunk_bytes);
         let ahead_end = if self.sent == Some((file, at)) {
             readable_end.max(range.end)
         } else {
             range.end
         };
+        let mut evictions = 0;
         let count = loop {
             let turn = turns.take(&self.turn).await;
-            let cold = !is_resident(file, at) || !is_resident(file, chunk_end - 1);
-            let gap = if cold {
-                writes.gap(&self.turn).await
-            } else {
-                None
+            // A turn reads one chunk at most: the next one to verify, or the one to send unverified.
+            let to_read = match &self.verified {
+                Some(verified) if verified.end() > at => None,
+                Some(verified) => Some(chunk_at(verified.next_read())),
+                None => Some(chunk_at(at)),
             };
-            let share = if writes.are_recent() {
-                0
-            } else {
-                self.window_bytes / turns.wanted().max(1) as u64
-            };
-            if cold || share > 0 {
-                self.read_ahead(file, at, ahead_end, share.max(chunk_bytes));
+            if let Some(chunk) = to_read {
+                let ahead = (ahead_end, chunk_bytes);
+                self.load((turns, writes), source, &chunk, ahead).await?;
+                self.verify(&turn, source, chunk, at).await?;
             }
-            if cold {
-                self.wait_for_chunk(source, at..chunk_end).await?;
+            let verified_end = self.verified.as_ref().map(VerifiedRange::end);
+            let end = chunk_at(at).end.min(verified_end.unwrap_or(range.end));
+            if end <= at {
+                continue;
             }
-            drop(gap);
-            if let Some(head) = head {
-                self.check_head(source, at, head).await?;
+            if self.rewind_if_evicted(file, at..end) {
+                evictions += 1;
+                if evictions < EVICTIONS_MAX {
+                    continue;
+                }
+                let reason = "verified pages are evicted before they can be sent";
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
-            let sent = send_chunk(socket.fd, file, at, (chunk_end - at) as usize)?;
+            let sent = send_chunk(socket.fd, file, at, (end - at) as usize)?;
             drop(turn);
             match sent {
                 Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Some(count) => break count,
                 None => socket.stream.writable(true).await?,
             }
+            evictions = 0;
+            if let Some(verified) = &mut self.verified {
+                verified.rewind_if_expired();
+            }
         };
         yield_now().await;
         self.sent = Some((file, at + count as u64));
         Ok(count)
+    }
+
+    /// Brings a chunk into the page cache, and reads ahead up to `ahead_end`.
+    async fn load(
+        &mut self,
+        (turns, writes): (&FileTurns, &DurableWrites),
+        source: &Rc<File>,
+        chunk: &Range<u64>,
+        (ahead_end, chunk_bytes): (u64, u64),
+    ) -> io::Result<()> {
+        let file = source.as_raw_fd();
+        let cold = !is_resident(file, chunk.start) || !is_resident(file, chunk.end - 1);
+        let _gap = if cold {
+            writes.gap(&self.turn).await
+        } else {
+            None
+        };
+        let share = if writes.are_recent() {
+            0
+        } else {
+            self.window_bytes / turns.wanted().max(1) as u64
+        };
+        if cold || share > 0 {
+            self.read_ahead(file, chunk.start, ahead_end, share.max(chunk_bytes));
+        }
+        if cold {
+            self.wait_for_chunk(source, chunk.clone()).await?;
+        }
+        self.sees_page_cache = self.sees_page_cache || is_resident(file, chunk.start);
+        Ok(())
+    }
+
+    /// Reads a chunk through the page cache and verifies it. After a failure the file's pages leave the page
+    /// cache, in case the device has the right bytes.
+    async fn verify(
+        &mut self,
+        turn: &Turn<'_>,
+        source: &Rc<File>,
+        chunk: Range<u64>,
+        sent: u64,
+    ) -> io::Result<()> {
+        let Some(verified) = &mut self.verified else {
+            return Ok(());
+        };
+        let mut buffer = turn.take_buffer();
+        buffer.clear();
+        buffer.reserve_exact(CHUNK_BYTES as usize);
+        let into = buffer.slice_mut(..(chunk.end - chunk.start) as usize);
+        let (read, into) = source.read_at(into, chunk.start).await;
+        let buffer = into.into_inner();
+        let result = read.and_then(|count| match count {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => verified.update(&buffer[..count], sent),
+        });
+        turn.return_buffer(buffer);
+        if result.is_err() {
+            // SAFETY: no memory is involved.
+            unsafe { libc::posix_fadvise(source.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+        }
+        result
+    }
+
+    /// Whether verified pages have left the page cache, so that sendfile would read them from the device.
+    /// They are then verified again.
+    fn rewind_if_evicted(&mut self, file: RawFd, chunk: Range<u64>) -> bool {
+        let Some(verified) = self.verified.as_mut().filter(|_| self.sees_page_cache) else {
+            return false;
+        };
+        let is_present = cached(file, &chunk)
+            .unwrap_or_else(|| is_resident(file, chunk.start) && is_resident(file, chunk.end - 1));
+        if is_present || mutant("R20") {
+            return false;
+        }
+        verified.rewind();
+        true
     }
 
     /// Requests the pages of the window from `at` on that were not requested yet, never beyond
@@ -194,35 +298,6 @@ impl Sender {
         Ok(())
     }
 
-    /// Looks at the first bytes of a range. What does not pass leaves the page cache, in case it is
-    /// only there that it is wrong.
-    async fn check_head(&mut self, source: &Rc<File>, at: u64, head: HeadCheck) -> io::Result<()> {
-        let mut bytes = std::mem::take(&mut self.probe);
-        bytes.clear();
-        bytes.resize(head.bytes, 0);
-        let file = source.as_raw_fd();
-        let mut passes = read_cached(file, at, &mut bytes) == head.bytes;
-        if !passes {
-            let result;
-            (result, bytes) = source.read_at(bytes, at).await;
-            passes = result? == head.bytes;
-        }
-        passes = passes && (head.accepts)(&bytes, head.facts) || mutant("R50");
-        self.probe = bytes;
-        if passes {
-            return Ok(());
-        }
-        // SAFETY: no memory is involved.
-        unsafe {
-            let at = at as libc::off_t;
-            libc::posix_fadvise(file, at, 1, libc::POSIX_FADV_DONTNEED);
-        }
-        Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "the file holds something else than what was to be sent",
-        ))
-    }
-
     /// Waits in the ring until the page at `at` is in memory.
     async fn wait_for(&mut self, source: &Rc<File>, at: u64) -> io::Result<()> {
         let mut probe = std::mem::take(&mut self.probe);
@@ -235,7 +310,8 @@ impl Sender {
 
 /// Whether the page at `at` can be read without waiting.
 fn is_resident(file: RawFd, at: u64) -> bool {
-    if !is_cached(file, at) {
+    // Comes first, because looking at a missing page with RWF_NOWAIT starts a read of that page alone.
+    if cached(file, &(at..at + 1)) == Some(false) {
         return false;
     }
     let read = read_cached(file, at, &mut [0]);
@@ -263,17 +339,18 @@ pub(crate) fn is_of_file(error: &io::Error) -> bool {
         || kind == io::ErrorKind::InvalidData
 }
 
-/// Whether the page cache holds the page at `at`, read already or not. Comes first, because looking
-/// at a missing page with RWF_NOWAIT starts a read of that page alone.
-fn is_cached(file: RawFd, at: u64) -> bool {
-    let range = [at, 1];
+/// Whether the page cache holds all pages of a range, read already or not. `None` before Linux 6.5.
+fn cached(file: RawFd, range: &Range<u64>) -> Option<bool> {
+    // SAFETY: no memory is involved.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64;
+    let pages = range.end.div_ceil(page_bytes) - range.start / page_bytes;
+    let range = [range.start, range.end - range.start];
     let mut found = [0u64; CACHESTAT_FIELDS];
     // SAFETY: cachestat(2), Linux 6.5: both arrays have the layout of its structures, which consist
     // of 64-bit numbers only, and live for the call.
     let result =
         unsafe { libc::syscall(SYS_CACHESTAT, file, range.as_ptr(), found.as_mut_ptr(), 0) };
-    // An older kernel does not know the call; the look with RWF_NOWAIT then decides alone.
-    result != 0 || found[0] > 0
+    (result == 0).then_some(found[0] >= pages)
 }
 
 /// One sendfile on a socket made non-blocking for its duration. `None` when the socket is full.

@@ -233,16 +233,18 @@ async fn send_all<S: Service>(
                 let source = core.files.borrow_mut().for_send(file);
                 let source = source.inspect_err(|_| bad_range(core, file, position))?;
                 let range = position..offset + len as u64;
-                let head = head.filter(|_| done == 0);
+                if done == 0 {
+                    sender.begin_range(&range, head);
+                }
                 let socket = Socket {
                     fd: connection.fd,
                     stream,
                 };
                 let places = (&core.file_turns, &core.durable_writes);
-                let sent = sender.send(places, &source, socket, (range, head), readable_end);
+                let sent = sender.send(places, &source, socket, range, readable_end);
                 let count = match sent.await {
                     Err(error) if send_file::is_of_file(&error) => {
-                        bad_range(core, file, position);
+                        bad_range(core, file, sender.failed_at(position));
                         return Err(error);
                     }
                     sent => sent?,

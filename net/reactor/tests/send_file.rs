@@ -4,12 +4,17 @@
 mod support;
 
 use std::fs;
+use std::io::Read;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileExt;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 
+use highwater_base::batch_verifier::ExpectedBatches;
+use highwater_base::crc::crc32c;
 use highwater_base::disk::{DiskCompletion, DiskOperation, FileId};
-use highwater_port::{
-    CloseReason, ConnectionId, Frame, FrameVerdict, HeadCheck, Outbox, SendPiece,
-};
+use highwater_base::{Epoch, Offset};
+use highwater_port::{CloseReason, ConnectionId, Frame, FrameVerdict, Outbox, SendPiece};
 use support::disk::attach;
 use support::{Client, Node, Script, answer, heard, pattern, request_disk};
 
@@ -17,27 +22,28 @@ use support::{Client, Node, Script, answer, heard, pattern, request_disk};
 const FILE_BYTES: usize = 32 * 1024 * 1024;
 const RANGE: std::ops::Range<usize> = 1001..FILE_BYTES - 77;
 const FILE: FileId = FileId(7);
+/// Where the batches of the range begin, with one record each. The last is larger than a socket's buffers.
+const BATCHES: [usize; 5] = [RANGE.start, 1100, 200_000, 900_000, 1_000_000];
 
 /// Sends a range of the file between two pieces of memory; does things to the file.
 #[derive(Clone)]
 struct Sends {
     client: Option<ConnectionId>,
-    accepts: bool,
     reasons: Sender<String>,
 }
 
 impl Sends {
-    fn send(&self, to: ConnectionId, out: &mut Outbox<()>) {
+    fn send(to: ConnectionId, out: &mut Outbox<()>) {
         out.send(to, SendPiece::Bytes(b"head".to_vec()));
         let file = SendPiece::File {
             file: FILE,
             offset: RANGE.start as u64,
             len: RANGE.len(),
             readable_end: FILE_BYTES as u64,
-            head: Some(HeadCheck {
-                bytes: 61,
-                facts: [u64::from(self.accepts), 0, 0],
-                accepts: |head, facts| head == &pattern(3, 2000)[1001..1062] && facts[0] == 1,
+            head: Some(ExpectedBatches {
+                holds: Offset(0),
+                next_offset: Offset(BATCHES.len() as i64),
+                epoch: Epoch(0),
             }),
         };
         out.send(to, file);
@@ -60,8 +66,7 @@ impl Script for Sends {
                 b"attach" => {
                     request_disk(out, 0, attach(FILE.0, "some.file"));
                 }
-                b"send" => self.send(from, out),
-                b"expect" => self.accepts = false,
+                b"send" => Sends::send(from, out),
                 b"detach" => request_disk(out, 0, DiskOperation::Detach { file: FILE }),
                 b"rename" => {
                     let (from, to) = ("some.file".to_string(), "deep/other.file".to_string());
@@ -99,11 +104,20 @@ fn node() -> (Node, Vec<u8>, Receiver<String>) {
     let (reasons, heard_reasons) = channel();
     let sends = Sends {
         client: None,
-        accepts: true,
         reasons,
     };
     let node = Node::start(1, move |_| sends.clone());
-    let content = pattern(3, FILE_BYTES);
+    let mut content = pattern(3, FILE_BYTES);
+    for (offset, start) in BATCHES.into_iter().enumerate() {
+        let end = BATCHES.get(offset + 1).copied().unwrap_or(RANGE.end);
+        let batch = &mut content[start..end];
+        batch[..61].fill(0);
+        batch[7] = offset as u8;
+        batch[8..12].copy_from_slice(&((end - start - 12) as u32).to_be_bytes());
+        batch[16] = 2;
+        let crc = crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    }
     fs::write(node.directory.join("some.file"), &content).expect("the file is written");
     (node, content, heard_reasons)
 }
@@ -206,20 +220,80 @@ fn a_missing_file_ends_the_connection_with_a_reason() {
     node.stop();
 }
 
+/// Flips a bit of the file, in the page cache and on the device.
+fn corrupt(node: &Node, content: &[u8], position: usize) -> fs::File {
+    let path = node.directory.join("some.file");
+    let file = fs::File::options().write(true).open(path).expect("opens");
+    file.write_all_at(&[content[position] ^ 1], position as u64)
+        .expect("written");
+    file
+}
+
+/// Reads `wanted` until the connection is closed for the corrupt `batch`; returns how many bytes arrived.
+fn check_cut_off(
+    client: &Client,
+    wanted: &[u8],
+    reasons: &Receiver<String>,
+    batch: usize,
+) -> usize {
+    let mut received = Vec::new();
+    // A reset ends the read as well as a close does.
+    let _ = (&client.0)
+        .take(wanted.len() as u64)
+        .read_to_end(&mut received);
+    assert!(wanted.starts_with(&received), "corrupt bytes were sent");
+    assert_eq!(heard(reasons), format!("FileId(7) at {}", BATCHES[batch]));
+    let reason = heard(reasons);
+    assert!(reason.contains("corrupt record batch"), "{reason}");
+    received.len()
+}
+
 #[test]
-fn nothing_is_sent_of_a_range_with_another_head_than_expected() {
-    let (node, _, reasons) = node();
+fn no_byte_of_a_corrupt_batch_is_sent_though_it_passed_before() {
+    for (batch, position) in [(0, RANGE.start + 7), (2, 899_999), (4, RANGE.end - 1)] {
+        let (node, content, reasons) = node();
+        let mut client = node.client(0);
+        client.send(b"attach send");
+        check_answer(&mut client, &content, 1 << 20, || {});
+        corrupt(&node, &content, position);
+        client.send(b"send");
+        let wanted = [b"head", &content[RANGE]].concat();
+        let sent = check_cut_off(&client, &wanted, &reasons, batch);
+        assert!(sent <= 4 + BATCHES[batch] - RANGE.start, "{sent} bytes");
+        node.stop();
+    }
+}
+
+fn check_stalled_client_gets_no_corrupt_byte(while_stalled: impl FnOnce(&Node, &[u8])) {
+    let (node, content, reasons) = node();
+    let file = fs::File::open(node.directory.join("some.file")).expect("opens");
+    file.sync_all().expect("synced");
     let mut client = node.client(0);
-    client.send(b"attach expect send");
-    let received = client.receive_to_end();
-    assert!(received.is_empty() || received == b"head");
-    assert_eq!(heard(&reasons), "FileId(7) at 1001");
-    let reason = heard(&reasons);
-    assert!(
-        reason.ends_with("something else than what was to be sent"),
-        "{reason}"
-    );
+    client.send(b"attach send");
+    // One byte of the last batch arrives, so all of that batch has passed.
+    client.receive_raw(&mut vec![0; 4 + BATCHES[4] - RANGE.start + 1]);
+    while_stalled(&node, &content);
+    check_cut_off(&client, &content[BATCHES[4] + 1..RANGE.end], &reasons, 4);
     node.stop();
+}
+
+#[test]
+fn verified_pages_that_are_evicted_are_verified_again() {
+    check_stalled_client_gets_no_corrupt_byte(|node, content| {
+        let file = corrupt(node, content, RANGE.end - 1);
+        file.sync_data().expect("synced");
+        // SAFETY: no memory is involved.
+        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    });
+}
+
+/// The corrupt page is in the page cache, as after an eviction and a read by another process.
+#[test]
+fn verified_pages_that_wait_for_a_slow_client_are_verified_again() {
+    check_stalled_client_gets_no_corrupt_byte(|node, content| {
+        corrupt(node, content, RANGE.end - 1);
+        std::thread::sleep(Duration::from_millis(1100));
+    });
 }
 
 #[test]
@@ -229,7 +303,7 @@ fn a_file_that_ends_early_is_reported() {
     let mut client = node.client(0);
     client.send(b"attach send");
     client.receive_to_end();
-    assert_eq!(heard(&reasons), "FileId(7) at 300000");
+    assert_eq!(heard(&reasons), "FileId(7) at 200000");
     node.stop();
 }
 

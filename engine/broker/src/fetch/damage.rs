@@ -1,42 +1,15 @@
-//! Bytes of a file that are not what they must be: how the sender of a range notices, and who has to know.
+//! Bytes of a file that are not what they must be: who has to know.
 
 use std::sync::Arc;
 
+use highwater_base::CoreId;
 use highwater_base::disk::FileId;
-use highwater_base::record_batch::HEADER_BYTES;
-use highwater_base::{CoreId, Epoch, Offset};
-use highwater_port::{HeadCheck, Outbox};
-use highwater_store::{ExpectedBatch, Hole, LogId};
+use highwater_port::Outbox;
+use highwater_store::{Hole, LogId};
 
 use super::table::Fetches;
 use crate::message::Message;
 use crate::shard::core::Core;
-
-/// What the reactor looks at before it sends a range that begins with this batch.
-pub(super) fn head_check(first: ExpectedBatch) -> HeadCheck {
-    HeadCheck {
-        bytes: HEADER_BYTES,
-        facts: [
-            first.holds.0 as u64,
-            u64::from(first.epoch.0),
-            first.bytes_max as u64,
-        ],
-        accepts: |head, facts| expected(facts).is_met_by(head),
-    }
-}
-
-/// The batch that a check looks for.
-pub(super) fn expected_by(check: &HeadCheck) -> ExpectedBatch {
-    expected(check.facts)
-}
-
-fn expected([holds, epoch, bytes_max]: [u64; 3]) -> ExpectedBatch {
-    ExpectedBatch {
-        holds: Offset(holds as i64),
-        epoch: Epoch(epoch as u32),
-        bytes_max: bytes_max as usize,
-    }
-}
 
 impl Fetches {
     /// A range of a file could not be sent: the core whose log it is of checks it.

@@ -7,7 +7,6 @@ use highwater_port::{Outbox, SendPiece};
 use highwater_wire::fetch_response::NO_REPLICA;
 
 use super::bounds::ReadBounds;
-use super::damage::expected_by;
 use super::pending::PartitionRead;
 use super::session::FetchTarget;
 use super::table::Fetches;
@@ -130,7 +129,7 @@ impl Fetches {
                 offset,
                 len,
                 readable_end,
-                first: expected_by(&head?),
+                expected: head?,
             }),
             SendPiece::Bytes(_) | SendPiece::Shared(_) => {
                 unreachable!("the store gives memory slices and file ranges only")

@@ -3,13 +3,13 @@
 
 use std::cmp::Reverse;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Epoch, ErrorCode, Now, Offset};
 use highwater_port::{ConnectionId, Outbox, SendPiece};
 use highwater_store::{LogId, ReadError, ReadPiece};
 
 use super::answer::answer;
 use super::bounds::{ReadBounds, Shares};
-use super::damage::head_check;
 use super::foreign_files::ForeignFiles;
 use super::nearest::Source;
 use super::pending::{FetchState, PartitionRead, PendingFetch};
@@ -445,13 +445,13 @@ impl Fetches {
                         offset,
                         len,
                         readable_end,
-                        first,
+                        expected,
                     } => SendPiece::File {
                         file: self.foreign_files.id_of(now, &name, out.disk()),
                         offset,
                         len,
                         readable_end,
-                        head: Some(head_check(first)),
+                        head: Some(expected).filter(|_| !mutant("B36")),
                     },
                 };
                 read.bytes += piece.len();
@@ -480,13 +480,13 @@ fn sent(piece: ReadPiece) -> SendPiece {
             offset,
             len,
             readable_end,
-            first,
+            expected,
         } => SendPiece::File {
             file,
             offset,
             len,
             readable_end,
-            head: Some(head_check(first)),
+            head: Some(expected).filter(|_| !mutant("B35")),
         },
     }
 }

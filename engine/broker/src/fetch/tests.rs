@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_base::limits::FOREIGN_COPY_BYTES_MAX;
 use highwater_base::{CoreId, ErrorCode};
-use highwater_port::{Command, ConnectionId, FrameVerdict, MemoryHost, Outbox, Service};
+use highwater_port::{Command, ConnectionId, FrameVerdict, Input, MemoryHost, Outbox, Service};
 use highwater_wire::ApiKey;
 use highwater_wire::array::Array;
 use highwater_wire::fetch::{
@@ -218,6 +218,38 @@ fn a_cold_fetch_begins_with_the_batch_asked_for() {
         }
     }
     assert!(node.cores[0].file_bytes > 0, "they were cold");
+}
+
+#[test]
+fn a_corrupt_range_fails_verification_and_becomes_a_hole_on_either_core() {
+    for core in 0..2 {
+        let mut node = TestNode::with_cache(2, &[("orders", 2)], 64 << 10);
+        for _ in 0..400 {
+            node.append("orders", 0, &batch(300));
+        }
+        let id = node.connect(core);
+        node.fetch_at_once(core, id, &Ask::of(&[(0, 0)]));
+        for _ in 0..2 {
+            node.pass_ms(2000);
+        }
+        let paths = node.paths(0, "topics/orders");
+        let path = paths.iter().find(|path| path.ends_with(".log"));
+        let path = path.expect("a segment");
+        node.damage(0, path, |bytes| bytes[4096 + 200] ^= 1);
+
+        node.cores[core].file_ranges.clear();
+        node.fetch_at_once(core, id, &Ask::of(&[(0, 0)]));
+        let range = node.cores[core].file_ranges.remove(0);
+        let bytes = &node.read_file(0, path)[4096..][..range.len()];
+        assert_eq!(range.verify_file_bytes(bytes), Err(4096), "core {core}");
+
+        let failure = Input::BadRange(range.file().expect("a file"), 4096);
+        node.cores[core].host.step(node.now, failure);
+        node.settle();
+        let answer = node.fetch_at_once(core, id, &Ask::of(&[(0, 0)]));
+        let error = ErrorCode::KafkaStorageError.code();
+        assert_eq!((answer.partitions[0].error, answer.bytes()), (error, 0));
+    }
 }
 
 /// What broke: it was answered without records when the read of another consumer ended before its own.

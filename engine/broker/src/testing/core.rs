@@ -38,6 +38,8 @@ pub(crate) struct TestCore {
     pub resumed: Vec<ConnectionId>,
     /// Bytes sent as ranges of files.
     pub file_bytes: usize,
+    /// Those ranges, oldest first.
+    pub file_ranges: Vec<SendPiece>,
 }
 
 fn metadata_leader(node: &NodeIdentity, log: LogId) -> MetadataLeader {
@@ -120,6 +122,7 @@ impl TestCore {
             detaching: Vec::new(),
             resumed: Vec::new(),
             file_bytes: 0,
+            file_ranges: Vec::new(),
         }
     }
 
@@ -139,7 +142,7 @@ impl TestCore {
         let busy = !commands.is_empty() || !out.disk().is_empty();
         for command in commands {
             match command {
-                Command::Send(id, piece) => self.send(id, &piece),
+                Command::Send(id, piece) => self.send(id, piece),
                 Command::Mail(to, message) => mail.push((to, message)),
                 Command::Resume(id) => self.resumed.push(id),
                 Command::Hold(file) => {
@@ -195,9 +198,9 @@ impl TestCore {
         }
     }
 
-    fn send(&mut self, id: ConnectionId, piece: &SendPiece) {
+    fn send(&mut self, id: ConnectionId, piece: SendPiece) {
         let sent = self.sent.entry(id).or_default();
-        match piece {
+        match &piece {
             SendPiece::Bytes(bytes) => sent.extend_from_slice(bytes),
             SendPiece::Memory(slice) => sent.extend_from_slice(slice.bytes()),
             SendPiece::Shared(slice) => sent.extend_from_slice(slice.bytes()),
@@ -208,6 +211,7 @@ impl TestCore {
                 }
                 self.file_bytes += len;
                 sent.resize(sent.len() + len, 0);
+                self.file_ranges.push(piece);
             }
         }
     }

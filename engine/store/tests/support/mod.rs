@@ -388,6 +388,14 @@ impl World {
         }
     }
 
+    /// Lets the store drop the verified bytes that it keeps for readers.
+    pub fn expire_chunks(&mut self) {
+        for _ in 0..2 {
+            self.settle();
+            self.pass_ms(2000);
+        }
+    }
+
     /// How many positions were looked up so far.
     pub fn located(&self) -> usize {
         let located = |event: &&StoreEvent| matches!(event, StoreEvent::Located { .. });
