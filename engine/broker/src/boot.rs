@@ -261,9 +261,12 @@ pub fn recover_shard(
     begun.map_err(|error| error.to_string())?;
     scrubbing::begin(&mut store, boot, config, &image);
     let member = facts.member(core, (&store, boot), start, &metadata, recovered.ahead);
-    let member = member
+    let mut member = member
         .zip(doubts)
         .map(|(it, doubts)| it.with_doubts(doubts));
+    if let Some(member) = &mut member {
+        member.load_history(facts, &image, &known);
+    }
     let parts = ShardParts {
         core,
         node: facts.identity.clone(),

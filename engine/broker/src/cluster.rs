@@ -25,6 +25,7 @@ mod moving;
 mod nodes;
 mod peer_input;
 mod quorum;
+pub mod recovery;
 mod repair;
 mod snapshots;
 pub mod start;
@@ -41,6 +42,7 @@ use highwater_cluster::Standing;
 use highwater_meta::Topic;
 use highwater_meta::change::Change;
 use highwater_meta::image::is_internal;
+use highwater_meta::record::MetadataRecord;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
 use highwater_replica::{Assignment, Partition};
 use highwater_replicator::{Ailment, Effect, Mail, Replicator, Step};
@@ -73,11 +75,11 @@ pub struct Member {
     pub(crate) metadata: Option<MetadataReplica>,
     /// What core 0 says once clients can connect; nobody listens for them before.
     ready_line: Option<String>,
-    /// The last node that was turned away, in words.
-    last_stranger: String,
     doubts: StartupDoubts,
     /// How many elections in doubt were logged.
     doubts_logged: u64,
+    /// Records that complete a recovery. They precede the first record that this node writes as the leader.
+    takeover: Vec<MetadataRecord>,
 }
 
 impl Member {
@@ -98,9 +100,9 @@ impl Member {
             arriving: BTreeMap::new(),
             metadata,
             ready_line,
-            last_stranger: String::new(),
             doubts: StartupDoubts::default(),
             doubts_logged: 0,
+            takeover: Vec::new(),
         }
     }
 
@@ -252,8 +254,10 @@ impl Shard {
                 metadata.states.write(&mut core.store, state);
             }
             Effect::Write(record) => {
-                let metadata = self.member_mut().metadata.as_mut();
+                let member = self.member_mut();
+                let metadata = member.metadata.as_mut();
                 let metadata = metadata.expect("core 0 writes the metadata");
+                metadata.to_write.extend(member.takeover.drain(..));
                 metadata.to_write.push_back((&record).into());
             }
             Effect::Conflict { log, leader, at } => {
@@ -288,13 +292,7 @@ impl Shard {
                 self.serve_request(now, (from, ticket), &body, out);
             }
             Effect::Reply { ticket, body } => self.take_reply(now, ticket, &body, out),
-            Effect::Stranger(why) => {
-                let member = self.member_mut();
-                if member.last_stranger != why {
-                    tracing::warn!(%why, "a node was turned away");
-                    member.last_stranger = why;
-                }
-            }
+            Effect::Stranger(why) => tracing::warn!(%why, "a node was turned away"),
         }
     }
 

@@ -1,5 +1,5 @@
 //! `highwater cluster format`: makes a data directory one of a cluster, and that of a node alone the one of
-//! a cluster's only node. What is in its file `cluster.toml` holds for as long as the directory does.
+//! a cluster's only node. What is in its file `cluster.toml` changes only with `cluster recover`.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -207,14 +207,27 @@ fn write(args: &FormatArgs) -> Result<String, BootError> {
         formatting::format(&mut disk, &args.data_dir, args.cluster_id, args.node_id)?;
     }
     Ok(format!(
-        "{} {} for node {} of cluster {}; start it with\n  highwater serve --data-dir {} --node-id {}\n",
+        "{} {} for node {} of cluster {}; start it with\n  {}\n\
+         or set cluster_id in its configuration file, which keeps it from starting on an empty volume\n",
         if was_alone { "kept" } else { "formatted" },
         args.data_dir.display(),
         args.node_id,
         args.cluster_id,
-        args.data_dir.display(),
-        args.node_id,
+        start_command(&args.data_dir, args.node_id, &args.cluster_id.to_string()),
     ))
+}
+
+/// The command that starts a member of a cluster.
+pub(crate) fn start_command(data_dir: &Path, node_id: i32, cluster_id: &str) -> String {
+    let data_dir = data_dir.display();
+    format!("highwater serve --data-dir {data_dir} --node-id {node_id} --cluster-id {cluster_id}")
+}
+
+/// Replaces the file with that of a cluster whose only founder is this node.
+pub(crate) fn rewrite(disk: &mut dyn BootDisk, founder: Voter) -> Result<(), DiskError> {
+    // The spare overrides the file. The next startup writes a new one.
+    disk.remove(&Spare::path_of(FILE))?;
+    disk.write_whole(FILE, text_of(&[founder], None).as_bytes())
 }
 
 /// Whether a directory is that of a node alone, which can begin a cluster.
@@ -309,7 +322,8 @@ impl ClusterFile {
         &self,
         node_id: i32,
     ) -> Result<(SocketAddr, Vec<(NodeId, SocketAddr)>), BootError> {
-        Ok((self.own_address(node_id)?, self.addresses()?))
+        let own = resolve(self.own_address(node_id)?, node_id)?;
+        Ok((own, self.addresses()?))
     }
 
     fn addresses(&self) -> Result<Vec<(NodeId, SocketAddr)>, BootError> {
@@ -318,20 +332,19 @@ impl ClusterFile {
         resolved.collect()
     }
 
-    fn own_address(&self, node_id: i32) -> Result<SocketAddr, BootError> {
+    pub(crate) fn own_address(&self, node_id: i32) -> Result<&str, BootError> {
         let voter = self.voters.iter().find(|voter| voter.node_id == node_id);
         let address = voter.map(|voter| &voter.address).or(self.address.as_ref());
-        let address = address.ok_or_else(|| {
+        address.map(String::as_str).ok_or_else(|| {
             BootError(format!(
                 "{FILE} is of another node: {node_id} is none of the voters, and no `address` says where \
                  it listens for them"
             ))
-        })?;
-        resolve(address, node_id)
+        })
     }
 }
 
-fn resolve(address: &str, node_id: i32) -> Result<SocketAddr, BootError> {
+pub(crate) fn resolve(address: &str, node_id: i32) -> Result<SocketAddr, BootError> {
     let mut found = address.to_socket_addrs().ok().into_iter().flatten();
     found.next().ok_or_else(|| {
         BootError(format!(

@@ -9,6 +9,7 @@ mod boot;
 #[cfg(test)]
 mod boot_tests;
 pub mod cluster_format;
+pub mod cluster_recover;
 pub mod configuration;
 pub mod dev;
 pub mod doctor;

@@ -12,6 +12,7 @@ use clap_complete::CompleteEnv;
 use clap_complete::env::Shells;
 use highwater_meta::config;
 use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
+use highwater_node::cluster_recover::{self, RecoverArgs};
 use highwater_node::{configuration, dev, doctor, log_tool, logging, output, serve, watchdog};
 use highwater_reactor::{Ending, Pulse};
 
@@ -94,6 +95,9 @@ enum ClusterCommand {
     Format(FormatArgs),
     /// The same for a node that joins a running cluster, which is asked for its id and its voters.
     Join(JoinArgs),
+    /// Make a stopped node the only node of its cluster, after most voters have lost their disks.
+    #[command(after_help = cluster_recover::HELP)]
+    Recover(RecoverArgs),
     /// Print an id for a new cluster.
     RandomId,
     #[command(flatten)]
@@ -118,6 +122,9 @@ struct ServeArgs {
     /// Identity of this node, also its Kafka broker id.
     #[arg(long, value_name = "ID")]
     node_id: Option<i32>,
+    /// The cluster that this node is a member of. The node then rejects an empty or foreign directory.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    cluster_id: Option<String>,
     /// Any configuration key; `topic.KEY` sets a topic default. May be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_pair)]
     sets: Vec<(String, String)>,
@@ -149,6 +156,7 @@ impl ServeArgs {
         flag("listen", self.listen.clone());
         flag("cores", self.cores.map(|cores| cores.to_string()));
         flag("node_id", self.node_id.map(|id| id.to_string()));
+        flag("cluster_id", self.cluster_id.clone());
         pairs
     }
 }
@@ -236,6 +244,10 @@ fn main() -> ExitCode {
             Err(error) => report(Err(error.to_string())),
         },
         Command::Cluster(ClusterCommand::Join(args)) => match cluster_format::join(args) {
+            Ok(done) => output::print(&done),
+            Err(error) => report(Err(error.to_string())),
+        },
+        Command::Cluster(ClusterCommand::Recover(args)) => match cluster_recover::recover(&args) {
             Ok(done) => output::print(&done),
             Err(error) => report(Err(error.to_string())),
         },

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_base::CoreId;
 use highwater_base::disk::BootDisk;
 use highwater_broker::cluster::copying::COPY_PATH;
+use highwater_broker::cluster::start::check_directory;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::memory_budget::{self, MemoryBudget};
 use highwater_meta::config::{Advertise, NodeConfig};
@@ -119,14 +120,24 @@ fn mark_clean(disk: &mut OsBootDisk) -> Result<(), BootError> {
 fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError> {
     let mut disk = OsBootDisk::new(&config.data_dir, false);
     spares::restore(&mut disk)?;
+    let checked = check_directory(&disk, config.cluster_id());
+    checked.map_err(|why| BootError(format!("{} {why}", config.data_dir.display())))?;
     let Some(file) = ClusterFile::read(&disk, &config.data_dir)? else {
         return Ok(None);
     };
-    if Superblock::open(&disk).is_err_and(|error| matches!(error, SuperblockError::Absent)) {
-        return Err(BootError(format!(
-            "{} was not formatted to its end; run `highwater cluster format` again",
-            config.data_dir.display()
-        )));
+    match Superblock::open(&disk) {
+        Err(SuperblockError::Absent) => {
+            return Err(BootError(format!(
+                "{} was not formatted to its end; run `highwater cluster format` again",
+                config.data_dir.display()
+            )));
+        }
+        Ok(Superblock { cluster_id, .. }) if config.cluster_id().is_none() => tracing::warn!(
+            "cluster_id is not set: on an empty or unmounted volume this node would start as a standalone \
+             node, and acknowledge records that the cluster never gets. Set cluster_id = \"{cluster_id}\" in \
+             the configuration file, or HIGHWATER_CLUSTER_ID, or pass --cluster-id"
+        ),
+        Ok(_) | Err(_) => {}
     }
     if config.advertise == Advertise::Core {
         return Err(BootError(

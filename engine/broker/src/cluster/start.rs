@@ -2,19 +2,51 @@
 
 use std::net::SocketAddr;
 
-use highwater_base::{CoreId, DiskId, NodeId, Now};
+use highwater_base::disk::BootDisk;
+use highwater_base::mutants::mutant;
+use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_cluster::Registration;
 use highwater_control::{Control, Start as ControlStart};
 use highwater_links::Identity;
 use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC_ID};
 use highwater_replica::QuorumState;
 use highwater_replicator::{Replicator, Start};
-use highwater_store::{LogId, Store};
+use highwater_store::{LogId, Store, Superblock, SuperblockError};
 
+use super::recovery::UNFINISHED_PATH;
 use crate::identity::NodeIdentity;
 
 /// A metadata log that is longer gets a snapshot and loses what is before it. These are some megabytes.
 pub const METADATA_RECORDS_MAX: u64 = 10_000;
+
+/// Checks a data directory against `cluster_id` of the configuration, before a startup formats or changes it.
+///
+/// # Errors
+/// The node must not start. The text follows the directory's path in a sentence.
+pub fn check_directory(boot: &dyn BootDisk, configured: Option<ClusterId>) -> Result<(), String> {
+    if boot.read(UNFINISHED_PATH, 0, &mut [0]).is_ok() {
+        return Err(
+            "is half changed: `highwater cluster recover --execute` was interrupted; run it again"
+                .into(),
+        );
+    }
+    let Some(configured) = configured.filter(|_| !mutant("B40")) else {
+        return Ok(());
+    };
+    match Superblock::open(boot).map(|superblock| superblock.cluster_id) {
+        Err(SuperblockError::Absent) => Err(format!(
+            "is not formatted, and cluster_id says that this node is a member of cluster {configured}. Check \
+             that the volume is mounted. For a new node run `highwater cluster format` or `highwater cluster \
+             join`; if the disk was replaced, see \"A lost disk\" in docs/cluster.md"
+        )),
+        Ok(found) if found != configured => Err(format!(
+            "belongs to cluster {found}, but cluster_id is {configured}. Check that the right volume is \
+             mounted, or correct data_dir or cluster_id"
+        )),
+        // The startup reports a corrupt superblock.
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
 
 /// See the module.
 #[derive(Clone, Debug)]
@@ -103,5 +135,34 @@ impl ClusterStart {
             replicator.know_voters(now, &voters);
         }
         replicator
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_sim_disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_configured_cluster_id_rejects_an_empty_or_foreign_directory() {
+        let (mut disk, mine, other) = (SimDisk::default(), ClusterId([1; 16]), ClusterId([2; 16]));
+        assert_eq!(
+            check_directory(&disk, None),
+            Ok(()),
+            "a standalone node formats it"
+        );
+        let error = check_directory(&disk, Some(mine)).expect_err("it is empty");
+        assert!(
+            error.contains("mounted") && error.contains(&mine.to_string()),
+            "{error}"
+        );
+        Superblock::format(&mut disk, mine, NodeId(1), DiskId([3; 16])).expect("written");
+        assert_eq!(check_directory(&disk, Some(mine)), Ok(()));
+        let error = check_directory(&disk, Some(other)).expect_err("it is foreign");
+        assert!(
+            error.contains(&format!("cluster {mine}, but cluster_id is {other}")),
+            "{error}"
+        );
     }
 }

@@ -1,0 +1,299 @@
+//! `highwater cluster recover`: reports what a stopped node has, and makes it the only node of its cluster.
+//! `highwater_broker::cluster::recovery` has the mechanism.
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+use clap::Args;
+use highwater_base::disk::BootDisk;
+use highwater_base::{DiskId, Epoch, NodeId, Offset};
+use highwater_broker::cluster::copying::COPY_PATH;
+use highwater_broker::cluster::recovery::{Survivor, make_only_voter, marked_end};
+use highwater_meta::config::TopicConfig;
+use highwater_meta::record::decode_batch;
+use highwater_meta::{Image, METADATA_TOPIC};
+use highwater_reactor::{OsBootDisk, lock_data_dir};
+use highwater_store::Superblock;
+use highwater_store::inspect::{
+    BatchAt, Finding, Gravity, VerifyHost, find_partitions, verify_node, verify_partition,
+};
+use serde::Serialize;
+
+use crate::boot::BootError;
+use crate::cluster_format::{self, ClusterFile, Voter};
+use crate::spares;
+
+/// Closes the help of the command.
+pub const HELP: &str = "\
+Use it only if most voters have lost their disks for good, or to restore a cluster from the backup of one
+node. Acknowledged records that this node lacks are lost, and the other nodes' data directories can never
+join again. Stop all nodes first. docs/backup.md has the procedure.
+
+Examples:
+  highwater cluster recover --data-dir /var/lib/highwater              what would be kept and lost
+  highwater cluster recover --data-dir /var/lib/highwater --execute";
+
+/// Flags of `highwater cluster recover`.
+#[derive(Debug, Args)]
+pub struct RecoverArgs {
+    /// Data directory of the stopped node that is to be the only one.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Where this node listens for other nodes from now on; by default where it did before.
+    #[arg(long, value_name = "HOST:PORT")]
+    address: Option<String>,
+    /// Do it, and accept the loss of acknowledged records. Without it nothing changes.
+    #[arg(long, conflicts_with = "dry_run")]
+    execute: bool,
+    /// Only report what would be kept and lost. This is the default.
+    #[arg(long)]
+    dry_run: bool,
+    /// Print the report as one JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+/// What may be lost of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Loss {
+    /// The node was a voter: records that the others acknowledged without it.
+    Newest,
+    /// The node was still copying the partition.
+    NotCopied,
+    /// The node has no replica.
+    All,
+}
+
+#[derive(Debug, Serialize)]
+struct PartitionReport {
+    topic: String,
+    partition: u32,
+    /// The log reaches at least this offset.
+    end_offset: i64,
+    may_lose: Loss,
+}
+
+#[derive(Debug, Serialize)]
+struct Report {
+    executed: bool,
+    cluster_id: String,
+    node_id: i32,
+    address: String,
+    /// Of several survivors, the one with the highest term and then offset has the newest metadata.
+    metadata_term: u32,
+    metadata_end_offset: i64,
+    removed_nodes: Vec<i32>,
+    partitions: Vec<PartitionReport>,
+}
+
+/// Folds the whole metadata log, committed or not: the only voter commits all of it.
+struct MetadataReader {
+    image: Image,
+    term: Epoch,
+    end: Offset,
+    corruption: Option<String>,
+}
+
+impl VerifyHost for MetadataReader {
+    fn finding(&mut self, finding: Finding) {
+        if finding.kind.gravity() == Gravity::Damage {
+            self.corruption
+                .get_or_insert(format!("{}: {}", finding.file, finding.detail));
+        }
+    }
+
+    fn batch(&mut self, batch: &BatchAt<'_>) {
+        match decode_batch(batch.header, batch.bytes) {
+            Ok(records) => {
+                for (offset, record) in (batch.header.base_offset as u64..).zip(&records) {
+                    self.image.apply_at(offset, record);
+                }
+            }
+            Err(error) => self.corruption = Some(error.to_string()),
+        }
+        self.term = Epoch(batch.header.partition_leader_epoch as u32);
+        self.end = batch.header.next_offset();
+    }
+
+    fn scanned(&mut self, _bytes: u64) {}
+}
+
+/// Reads the directory as the next startup would find it, and changes nothing.
+fn inspect(disk: &OsBootDisk, superblock: &Superblock, address: String) -> Result<Report, String> {
+    let me = superblock.node_id;
+    let mut reader = MetadataReader {
+        image: Image::new(me.0, TopicConfig::default()),
+        term: Epoch(0),
+        end: Offset::ZERO,
+        corruption: None,
+    };
+    let facts = verify_node(disk, &mut reader);
+    let places = find_partitions(disk, &mut reader);
+    // A startup handles corruption outside the metadata log.
+    reader.corruption = None;
+    for place in places.iter().filter(|place| place.topic == METADATA_TOPIC) {
+        verify_partition(disk, place, &facts, &mut reader);
+    }
+    let image = &reader.image;
+    if let Some(corruption) = &reader.corruption {
+        return Err(format!("its metadata log is corrupt ({corruption})"));
+    } else if disk.read(COPY_PATH, 0, &mut [0]).is_ok() {
+        return Err("the node has set its metadata log aside as corrupt or unverifiable (damaged-metadata/), and has \
+             not finished copying another one".to_owned());
+    } else if image.cluster.node(me).is_none() {
+        return Err(format!(
+            "node {} is not registered in its metadata log",
+            me.0
+        ));
+    }
+    let mut partitions = Vec::new();
+    for topic in image.topics_by_name() {
+        for partition in 0..topic.partitions {
+            let key = topic.partition(partition);
+            let may_lose = match image.cluster.partition(key) {
+                Some(it) if it.quorum.voters().contains(&me) => Loss::Newest,
+                Some(it) if it.has_replica(me) => Loss::NotCopied,
+                _ => Loss::All,
+            };
+            let ledgers = facts.ledgers.as_ref().filter(|_| may_lose != Loss::All);
+            partitions.push(PartitionReport {
+                topic: topic.name.to_string(),
+                partition,
+                end_offset: ledgers.map_or(0, |ledgers| marked_end(ledgers, key).0),
+                may_lose,
+            });
+        }
+    }
+    let nodes = image.cluster.nodes().map(|it| it.incarnation.node);
+    Ok(Report {
+        executed: false,
+        cluster_id: superblock.cluster_id.to_string(),
+        node_id: me.0,
+        address,
+        metadata_term: reader.term.0,
+        metadata_end_offset: reader.end.0,
+        removed_nodes: nodes
+            .filter(|node| *node != me)
+            .map(|node| node.0)
+            .collect(),
+        partitions,
+    })
+}
+
+/// Runs the command, and returns what it prints.
+///
+/// # Errors
+/// The directory is in use, belongs to no cluster, lacks whole metadata, or cannot be written.
+pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
+    let shown = args.data_dir.display();
+    let not_a_member = || {
+        BootError(format!(
+            "{shown} is not the data directory of a cluster's node; check that its volume is mounted. A \
+             standalone node needs no recovery"
+        ))
+    };
+    let mut disk = OsBootDisk::new(&args.data_dir, false);
+    let file = ClusterFile::read(&disk, &args.data_dir)?.ok_or_else(not_a_member)?;
+    let _lock = lock_data_dir(&args.data_dir).map_err(BootError::of)?;
+    let superblock = Superblock::open(&disk).map_err(|error| {
+        BootError(format!(
+            "{shown}: {error}. If spare/superblock is there, start and stop the node once to restore it"
+        ))
+    })?;
+    let NodeId(node_id) = superblock.node_id;
+    let address = args
+        .address
+        .as_deref()
+        .map_or_else(|| file.own_address(node_id), Ok)?;
+    let resolved = cluster_format::resolve(address, node_id).map_err(|_| {
+        BootError(format!(
+            "the address {address:?} does not resolve; give --address HOST:PORT"
+        ))
+    })?;
+    let mut report = inspect(&disk, &superblock, address.to_owned()).map_err(|why| {
+        BootError(format!(
+            "{shown} cannot be recovered: {why}; use another node's directory or a backup"
+        ))
+    })?;
+    if args.execute {
+        spares::restore(&mut disk)?;
+        let survivor = Survivor {
+            address: resolved,
+            term: Epoch(report.metadata_term),
+            new_disk: DiskId(highwater_reactor::random_bytes()),
+        };
+        let address = address.to_owned();
+        let rewrite =
+            |disk: &mut dyn BootDisk| cluster_format::rewrite(disk, Voter { node_id, address });
+        make_only_voter(&mut disk, survivor, rewrite).map_err(|error| {
+            BootError(format!(
+                "{shown} cannot be changed: {error}; fix that and run the command again"
+            ))
+        })?;
+        report.executed = true;
+    }
+    match args.json {
+        true => Ok(serde_json::to_string(&report).map_err(BootError::of)? + "\n"),
+        false => Ok(describe(&report, args)),
+    }
+}
+
+fn describe(report: &Report, args: &RecoverArgs) -> String {
+    let Report {
+        node_id,
+        cluster_id,
+        ..
+    } = report;
+    let mut text = format!(
+        "node {node_id} of cluster {cluster_id}: its metadata log ends at term {}, offset {}\n\n",
+        report.metadata_term, report.metadata_end_offset
+    );
+    let width = report
+        .partitions
+        .iter()
+        .map(|it| it.topic.len())
+        .fold(5, usize::max);
+    let _ = writeln!(
+        text,
+        "{:width$}  PARTITION  KEPT UP TO  MAY BE LOST",
+        "TOPIC"
+    );
+    for PartitionReport {
+        topic,
+        partition,
+        end_offset,
+        may_lose,
+    } in &report.partitions
+    {
+        let loss = match may_lose {
+            Loss::Newest => "later records",
+            Loss::NotCopied => "later records; this replica was still being copied",
+            Loss::All => "ALL records: no replica here; it starts empty",
+        };
+        let _ = writeln!(
+            text,
+            "{topic:width$}  {partition:>9}  {end_offset:>10}  {loss}"
+        );
+    }
+    let _ = writeln!(
+        text,
+        "\nNew records reuse the offsets of lost ones. Changes to topics, settings and committed offsets that\n\
+         this node has not received are lost too. The data directories of nodes {:?} can never join again.\n",
+        report.removed_nodes
+    );
+    let _ = match report.executed {
+        false => writeln!(
+            text,
+            "Nothing was changed. Stop all other nodes, then run this again with --execute."
+        ),
+        true => writeln!(
+            text,
+            "Node {node_id} is the only voter now. Start it with\n  {}\n\
+             Then add nodes with `highwater cluster join`, each on an empty directory, and restore the replicas\n\
+             with `highwater partition balance --replication-factor 3`.",
+            cluster_format::start_command(&args.data_dir, *node_id, cluster_id)
+        ),
+    };
+    text
+}
