@@ -34,10 +34,14 @@ def loopback_places(port):
     return [Place(host, port, f"{host}:{port + 1}") for host in hosts]
 
 
-def format_nodes(binary, directories, places):
+def new_cluster_id(binary: str) -> str:
+    return commands.output(binary, "cluster", "random-id").strip()
+
+
+def format_nodes(binary, directories, places, cluster_id=None):
     """Makes empty directories those of the nodes 1, 2, ... of a new cluster; returns what does the
     same again for one of them, given a directory and the node's id."""
-    cluster_id = commands.output(binary, "cluster", "random-id").strip()
+    cluster_id = cluster_id or new_cluster_id(binary)
     voters = ",".join(f"{node}@{place.peer_address}" for node, place in enumerate(places, 1))
 
     def format_node(directory, node):
@@ -125,7 +129,8 @@ class Cluster(Nodes):
         self.racks = racks
         places = places or loopback_places(machine.free_ports())
         directories = [directory / str(node) for node in range(1, NODES + 1)]
-        self.format_node = format_nodes(binary, directories, places)
+        self.cluster_id = new_cluster_id(binary)
+        self.format_node = format_nodes(binary, directories, places, self.cluster_id)
         super().__init__(directory, places)
 
     def begin(self, node, place, data_dir, cores=None):
@@ -133,7 +138,10 @@ class Cluster(Nodes):
         return Highwater(
             self.binary, data_dir, sets=[*self.sets, *rack], cores=cores or self.cores,
             port=place.port, host=place.host, words=("--node-id", node),
-            environment={"HIGHWATER_OPS_LISTEN": f"{place.host}:0"},
+            # Older releases reject the flag --cluster-id, and ignore the variable.
+            environment={
+                "HIGHWATER_OPS_LISTEN": f"{place.host}:0", "HIGHWATER_CLUSTER_ID": self.cluster_id,
+            },
             command=(*place.prefix, self.binary) if place.prefix else (),
         )
 

@@ -21,6 +21,7 @@ pub const HELP_CLUSTER: &str = "Examples:
   highwater cluster format --data-dir /var/lib/highwater --node-id 1 --cluster-id ID \\
       --voters 1@10.0.0.1:9093,2@10.0.0.2:9093,3@10.0.0.3:9093
   highwater cluster join -b 10.0.0.1:9092 --data-dir /var/lib/highwater --node-id 4 --address 10.0.0.4:9093
+  highwater serve --data-dir /var/lib/highwater --node-id 1 --cluster-id ID
   highwater cluster status -b 10.0.0.1:9092            who is there, who leads, what is missing
   highwater cluster drain 4                            move everything away from node 4
   highwater cluster describe --json";
