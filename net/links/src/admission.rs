@@ -274,14 +274,20 @@ impl Admission {
         })
     }
 
-    /// Compares the greetings, and remembers what the other one shows.
-    pub fn admit(&mut self, mine: &Hello, theirs: &Hello) -> Result<(), Rejection> {
+    /// Compares the greetings, and remembers what the other one shows. `is_conclusive`: the other node admits
+    /// this one if the comparison does.
+    pub fn admit(
+        &mut self,
+        mine: &Hello,
+        theirs: &Hello,
+        is_conclusive: bool,
+    ) -> Result<(), Rejection> {
         let result = compare(mine, theirs);
         let is_foreign = matches!(
             result,
             Err(Rejection::Founders { .. } | Rejection::History(_))
         );
-        if let Some(contact) = self.contact(theirs.node) {
+        if let Some(contact) = self.contact(theirs.node).filter(|_| is_conclusive) {
             *contact = match is_foreign {
                 true => Contact::Pending(0),
                 false => Contact::Agreed,

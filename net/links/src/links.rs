@@ -421,7 +421,14 @@ impl Links {
         events: &mut Vec<Event>,
     ) -> Result<(), CloseReason> {
         let had_history = self.admission.knows_history();
-        let admitted = self.admission.admit(&self.hello(peer), theirs);
+        // An older release dials nodes that it is going to reject, but responds only to those that it admits.
+        let is_conclusive = greeting.dialled.is_some() || theirs.history.is_some();
+        let admitted = self
+            .admission
+            .admit(&self.hello(peer), theirs, is_conclusive);
+        if admitted.is_ok() && (is_conclusive || had_history) {
+            self.reported.retain(|it| it.0 != peer.node);
+        }
         if !had_history && self.admission.knows_history() {
             // These links were admitted when no history was known. They are checked again when redialled.
             for link in self.known.iter().filter_map(|known| known.link.as_ref()) {
@@ -482,7 +489,6 @@ impl Links {
             return is_here.then_some(Some(theirs.to_core)).ok_or_else(missing);
         }
         self.admit(greeting, (peer, &theirs), out, events)?;
-        self.reported.retain(|it| it.0 != peer.node);
         let dialled_by = greeting.dialled.map_or(theirs.node, |_| self.me.node);
         let process = Process {
             disk: theirs.disk,

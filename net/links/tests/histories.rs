@@ -258,26 +258,44 @@ fn registrations_from_before_a_recovery_do_not_admit_an_old_disk() {
     ));
 }
 
-/// It sends no history, and takes any greeting for an acceptance.
+/// A node of an older release dials. It sends no history. Returns whether it is admitted.
+fn older_release_dials(dialler: (i32, u8), acceptor: &mut Node) -> bool {
+    let (mut old, connection) = (
+        formatted(dialler, &[dialler.0]),
+        connection(dialler.0, acceptor.id),
+    );
+    old.dial(acceptor.id, Ok(connection));
+    let (sent, mut lane) = (old.greeting().expect("it greets"), Lane::default());
+    let Ok(Some(Entry::Hello(hello))) = lane.decode(&sent).and_then(|mut it| it.take_next()) else {
+        panic!("it is a greeting");
+    };
+    let (mut frame, mut bytes) = (Frame::default(), Vec::new());
+    frame.hello(&Hello {
+        protocol: (2, 3),
+        history: None,
+        ..hello
+    });
+    frame.finish(&mut bytes);
+    acceptor.links.accepted(NOW, connection);
+    acceptor.receive(connection, &bytes[4..])
+}
+
+/// It takes any greeting for an acceptance.
 #[test]
 fn an_older_release_is_admitted_by_its_disk_and_rejected_without_a_greeting() {
     for (disk, is_admitted) in [(12, true), (22, false)] {
-        let (mut one, mut two) = (member((1, 11), FIRST), formatted((2, disk), &[2]));
-        two.dial(1, Ok(connection(1, 2)));
-        let (sent, mut lane) = (two.greeting().expect("it greets"), Lane::default());
-        let Ok(Some(Entry::Hello(hello))) = lane.decode(&sent).and_then(|mut it| it.take_next())
-        else {
-            panic!("it is a greeting");
-        };
-        let (mut frame, mut bytes) = (Frame::default(), Vec::new());
-        frame.hello(&Hello {
-            protocol: (2, 3),
-            history: None,
-            ..hello
-        });
-        frame.finish(&mut bytes);
-        one.links.accepted(NOW, connection(1, 2));
-        assert_eq!(one.receive(connection(1, 2), &bytes[4..]), is_admitted);
+        let mut one = member((1, 11), FIRST);
+        assert_eq!(older_release_dials((2, disk), &mut one), is_admitted);
         assert_eq!(one.greeting().is_some(), is_admitted);
     }
+}
+
+/// It closes the connection when it sees the new disk in the response.
+#[test]
+fn a_survivor_of_an_older_release_does_not_agree_by_dialling() {
+    let (mut two, mut three) = (formatted((2, 22), FOUNDERS), formatted((3, 23), FOUNDERS));
+    for node in [&mut two, &mut three] {
+        assert!(older_release_dials((1, 11), node) && node.greeting().is_some());
+    }
+    assert!(!meet(&mut two, &mut three));
 }
