@@ -48,7 +48,12 @@ fn hello(node: i32, to: i32) -> Hello {
         features: 0,
         credentials: vec![1, 2, 3],
         recorded_disks: vec![DiskId([to as u8; 16])],
-        history: None,
+        history: Some(highwater_peer::History {
+            founders: vec![NodeId(node), NodeId(to)],
+            disks: vec![(NodeId(to), DiskId([7; 16]))],
+            is_member: true,
+            waits_for: Some(NodeId(0)),
+        }),
     }
 }
 
