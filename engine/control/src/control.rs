@@ -231,8 +231,11 @@ impl Control {
     ) -> Result<(), DamagedBatch> {
         self.hear(now, store, (batches.epoch, batches.leader.node), out);
         let replication = &mut out.replication;
-        self.replicas
-            .take(now, store, self.log, batches, replication)
+        let taken = self
+            .replicas
+            .take(now, store, self.log, batches, replication);
+        self.heed_replica(now, store, out);
+        taken
     }
 
     /// Somebody leads the metadata log.
