@@ -4,6 +4,7 @@
 //! Core 0 recovers the metadata log, passes its records on to the other cores and puts aside what no
 //! topic has; every core recovers its own partitions.
 
+mod advice;
 mod doubts;
 mod metadata_copy;
 pub(crate) mod partitions;
@@ -40,14 +41,10 @@ use crate::quarantine::{DeleteRetention, Entry, Reason};
 use crate::scrubbing;
 use crate::shard::{Shard, ShardParts};
 
-/// What helps when the metadata log is damaged.
-const REMEDY: &str = "restore the data directory from a backup, or move it away to start empty; for a node \
-     of a cluster see \"A lost disk\" in docs/cluster.md instead";
-
 /// Why a start cannot use the metadata log, in a sentence.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unusable {
-    #[error("{0}; {REMEDY}")]
+    #[error("{0}")]
     Damaged(String),
     /// Another copy of it would be no better.
     #[error("{0}")]
@@ -55,6 +52,14 @@ pub(crate) enum Unusable {
 }
 
 impl Unusable {
+    /// The message for the operator, with a remedy where there is one.
+    fn explain(&self, is_member: bool) -> String {
+        match self {
+            Unusable::Damaged(why) => format!("{why}; {}", advice::remedy(is_member)),
+            Unusable::Otherwise(why) => why.clone(),
+        }
+    }
+
     fn of(what: &str, error: &RecoverError) -> Unusable {
         let why = format!("the metadata log cannot be {what}: {error}");
         match error {
@@ -310,7 +315,8 @@ impl BootFacts<'_> {
             Some(cluster) => self.replay_or_copy(cluster, store, boot),
             None => self.replay_metadata(store, boot),
         };
-        let Replayed { start, mut records } = replayed.map_err(|why| why.to_string())?;
+        let Replayed { start, mut records } =
+            replayed.map_err(|why| why.explain(self.cluster.is_some()))?;
         let retention = DeleteRetention::hours(self.identity.config.delete_retention_hours);
         let mut leader = MetadataLeader::new(self.controller(), start.log, retention);
         if self.cluster.is_some() {

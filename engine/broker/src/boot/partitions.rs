@@ -13,7 +13,7 @@ use highwater_meta::{Image, Topic};
 use highwater_replica::Partition;
 use highwater_store::{Hole, LogId, RecoverError, RecoveryReport, Store};
 
-use super::BootFacts;
+use super::{BootFacts, advice};
 use crate::metadata_log::{lead, partition_spec};
 use crate::partition_table::PartitionTable;
 
@@ -123,9 +123,9 @@ impl BootFacts<'_> {
     fn report_offline(&self, topic: &Topic, partition: u32, error: &RecoverError) {
         tracing::error!(topic = %topic.name, partition, %error,
             "the partition is offline: it cannot be read as a log, and its files are left as they are; \
-             everything else is served. {} tells more; mend the disk, or what is said of the file, or \
-             restore the directory from a backup, and restart the node",
-            self.verify_command(topic, partition));
+             everything else is served. {} tells more. Fix the cause and restart the node; if that \
+             is not possible, {}",
+            self.verify_command(topic, partition), advice::remedy(self.cluster.is_some()));
     }
 
     fn verify_command(&self, topic: &Topic, partition: u32) -> String {
