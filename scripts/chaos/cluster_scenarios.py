@@ -3,7 +3,7 @@
 import contextlib
 import json
 import random
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import replicas
 from clocks import Clocks
@@ -36,6 +36,9 @@ SETS = ("group_initial_rebalance_delay_ms=0",)
 # The watchdog of a paused node closes its connections, and clients then often reconnect to the
 # leader as well. A paused machine has no running watchdog either.
 PAUSE_SETS = ("watchdog=false",)
+# Nodes and the relay run before clients, as if on machines of their own. Otherwise the clients'
+# many threads make leases expire on a busy machine, and their retries keep it that way.
+PRIORITY = ("nice", "-n", "-10")
 BEGIN_LIMIT_S = 120
 # Of what each node said.
 LINES_KEPT = 1000
@@ -197,7 +200,7 @@ def use(args, scenario, cluster, rotation, directory, seed):
     }
     roles = SHORT_LIVED_ROLES if scenario.is_short_lived else ROLES
     with Clients(directory, roles, args.clients, seed, common) as clients:
-        until(clients.are_at_work, "all clients have sent or read records", BEGIN_LIMIT_S)
+        until(clients.are_at_work, "all clients have sent or read records", BEGIN_LIMIT_S, 0.25)
         rotation.run(args.seconds)
         clients.check()
         procedures.wait_until_whole(cluster)
@@ -222,9 +225,10 @@ def started(args, directory, scenario, seed):
     sets = (*SETS, *PAUSE_SETS) if scenario.has_pauses else SETS
     with contextlib.ExitStack() as stack:
         network = stack.enter_context(Network(scenario.nodes))
-        places, relay = network.places(), None
+        places = [replace(one, prefix=(*PRIORITY, *one.prefix)) for one in network.places()]
+        relay = None
         if scenario.is_short_lived:
-            relay = stack.enter_context(Relay(f"{network.subnet}.{CLIENTS_HOST}", places))
+            relay = stack.enter_context(Relay(f"{network.subnet}.{CLIENTS_HOST}", places, PRIORITY))
             places = relay.places()
         places = clocks.places(places) if clocks else places
 

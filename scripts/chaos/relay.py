@@ -10,8 +10,10 @@ import asyncio
 import contextlib
 import dataclasses
 import functools
+import json
 import socket
-import threading
+import subprocess
+import sys
 from collections.abc import Iterable
 
 from kit.cluster import Place
@@ -49,69 +51,78 @@ class Connection:
                 await client.drain()
 
 
-class Relay:
-    """Listens on `host`, with one port for each of the nodes 1, 2, ...; a context manager."""
+async def relay(
+    host: str, port: int, gate: asyncio.Event, requests: asyncio.StreamReader,
+    client: asyncio.StreamWriter,
+) -> None:
+    # `asyncio.run` cancels the connections that are still open when the relay stops.
+    ended = contextlib.suppress(OSError, asyncio.TimeoutError, asyncio.CancelledError)
+    with contextlib.closing(client), ended:
+        client.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connecting = asyncio.open_connection(host, port)
+        responses, node = await asyncio.wait_for(connecting, CONNECT_LIMIT_S)
+        one = Connection(gate)
+        await asyncio.gather(one.requests(requests, node), one.responses(responses, client))
 
-    def __init__(self, host: str, places: list[Place]) -> None:
+
+async def serve(host: str, targets: list[tuple[str, int]]) -> None:
+    """Prints its ports. Then each line of standard input lists the nodes to delay, and is confirmed
+    with an empty line. The end of the input ends the relay."""
+    gates, servers = [asyncio.Event() for _ in targets], []
+    for target, gate in zip(targets, gates, strict=True):
+        gate.set()
+        servers.append(await asyncio.start_server(functools.partial(relay, *target, gate), host, 0))
+    print(json.dumps([server.sockets[0].getsockname()[1] for server in servers]), flush=True)
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        for node, gate in enumerate(gates, 1):
+            if node in json.loads(line):
+                gate.clear()
+            else:
+                gate.set()
+        print(flush=True)
+
+
+class Relay:
+    """Listens on `host`, with one port for each of the nodes 1, 2, ...; a context manager.
+
+    It is a process of its own, so that the caller's work does not delay any traffic. `prefix` are
+    words before its command.
+    """
+
+    def __init__(self, host: str, places: list[Place], prefix: tuple[str, ...] = ()) -> None:
         self.host, self.targets = host, dict(enumerate(places, 1))
-        self.listeners = {node: socket.create_server((host, 0)) for node in self.targets}
-        self.gates = {node: asyncio.Event() for node in self.targets}
-        self.running, self.stopping = threading.Event(), asyncio.Event()
-        self.thread = threading.Thread(target=lambda: asyncio.run(self._serve()), daemon=True)
+        targets = json.dumps([(place.host, place.port) for place in places])
+        self.process = subprocess.Popen(
+            [*prefix, sys.executable, "-B", __file__, host, targets],
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+        )
+        self.ports = dict(enumerate(json.loads(self._line()), 1))
 
     def __enter__(self) -> "Relay":
-        self.thread.start()
-        self.running.wait()
-        self.delay([])
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.loop.call_soon_threadsafe(self.stopping.set)
-        self.thread.join()
+        self.process.kill()
+        self.process.communicate()
 
-    def port(self, node: int) -> int:
-        return self.listeners[node].getsockname()[1]
+    def _line(self) -> str:
+        line = self.process.stdout.readline()
+        assert line, f"the relay exited with code {self.process.wait()}"
+        return line
 
     def places(self) -> list[Place]:
         """The same places, for nodes that advertise the relay."""
         host = f"HIGHWATER_ADVERTISED={self.host}"
         return [
-            dataclasses.replace(place, prefix=(*place.prefix, "env", f"{host}:{self.port(node)}"))
+            dataclasses.replace(place, prefix=(*place.prefix, "env", f"{host}:{self.ports[node]}"))
             for node, place in self.targets.items()
         ]
 
     def delay(self, nodes: Iterable[int]) -> None:
         """Holds the responses of these nodes from now on, and releases those of all others."""
+        print(json.dumps(list(nodes)), file=self.process.stdin, flush=True)
+        self._line()
 
-        async def change(delayed: set[int]) -> None:
-            for node, gate in self.gates.items():
-                if node in delayed:
-                    gate.clear()
-                else:
-                    gate.set()
 
-        asyncio.run_coroutine_threadsafe(change(set(nodes)), self.loop).result()
-
-    async def _serve(self) -> None:
-        self.loop = asyncio.get_running_loop()
-        servers = [
-            await asyncio.start_server(functools.partial(self._relay, node), sock=listener)
-            for node, listener in self.listeners.items()
-        ]
-        self.running.set()
-        await self.stopping.wait()
-        for server in servers:
-            server.close()
-
-    async def _relay(
-        self, node: int, requests: asyncio.StreamReader, client: asyncio.StreamWriter
-    ) -> None:
-        target = self.targets[node]
-        # `asyncio.run` cancels the connections that are still open when the relay stops.
-        ended = contextlib.suppress(OSError, asyncio.TimeoutError, asyncio.CancelledError)
-        with contextlib.closing(client), ended:
-            client.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            connecting = asyncio.open_connection(target.host, target.port)
-            responses, broker = await asyncio.wait_for(connecting, CONNECT_LIMIT_S)
-            one = Connection(self.gates[node])
-            await asyncio.gather(one.requests(requests, broker), one.responses(responses, client))
+if __name__ == "__main__":
+    asyncio.run(serve(sys.argv[1], json.loads(sys.argv[2])))

@@ -15,7 +15,7 @@ class Delays(unittest.TestCase):
         with (
             socket.create_server((HOST, 0)) as listener,
             Relay(HOST, [Place(HOST, listener.getsockname()[1], "")]) as relay,
-            socket.create_connection((HOST, relay.port(1)), 30) as client,
+            socket.create_connection((HOST, relay.ports[1]), 30) as client,
         ):
             relay.delay([1])
             with listener.accept()[0] as node:
