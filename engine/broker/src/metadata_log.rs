@@ -3,6 +3,7 @@
 
 pub mod changes;
 pub mod leader;
+mod shared_settings;
 
 use highwater_base::mutants::mutant;
 use std::sync::Arc;
@@ -284,6 +285,7 @@ impl Shard {
                     }
                 }
             }
+            PendingChange::Publication => self.publication_done(now, &outcome, out),
             PendingChange::ProducerIds => {
                 let supply = outcome.into_iter().next();
                 if let Some(Ok(Changed::ProducerIds { first, count })) = supply {
@@ -306,10 +308,14 @@ impl Shard {
         out: &mut Outbox<Message>,
     ) {
         for (offset, record) in (first..).zip(records) {
+            let settings_version = self.core.image.settings_version();
             match self.core.image.apply_at(offset, record) {
                 Effect::None => {}
                 Effect::Cluster(record, change) => {
-                    self.follow_decision(now, decided_ms, (&record, change), out)
+                    self.follow_decision(now, decided_ms, (&record, change), out);
+                    if self.core.image.settings_version() != settings_version {
+                        self.reconfigure_broker(now, out);
+                    }
                 }
                 Effect::Open { topic, from, to } => {
                     let topic = self.core.image.topic(topic).cloned();
@@ -353,6 +359,7 @@ impl Shard {
             }
         }
         self.limit_replication();
+        self.share_settings(now, out);
     }
 
     fn open_partitions(
@@ -380,6 +387,8 @@ impl Shard {
         }
         for (_, (log, _)) in &opened {
             self.open_log(*log, Tenant::Clients);
+            // A log that startup recovered has the configuration of records that were not committed then.
+            self.core.store.set_config(*log, topic.config.log_config());
         }
         let logs: Vec<(u32, LogId)> = opened.iter().map(|it| (it.0, it.1.0)).collect();
         self.core.table.put(&self.core.image, topic, &logs);
@@ -509,21 +518,6 @@ impl Shard {
             self.core.store.forget_marks(now, std::iter::once(key));
         }
         any
-    }
-
-    /// Topics follow the changed defaults, the store the changed expiration.
-    fn reconfigure_broker(&mut self, now: Now, out: &mut Outbox<Message>) {
-        let topics: Vec<Topic> = self.core.image.topics_by_name().cloned().collect();
-        for topic in &topics {
-            self.core.table.put(&self.core.image, topic, &[]);
-            self.reconfigure_partitions(now, topic, out);
-        }
-        let from_file = self.core.node.config.producer_id_expiration_ms;
-        let changed = self.core.image.producer_id_expiration_ms();
-        self.core
-            .store
-            .set_producer_id_expiration_ms(changed.unwrap_or(from_file));
-        self.core.request_scrub();
     }
 
     fn reconfigure_partitions(&mut self, now: Now, topic: &Topic, out: &mut Outbox<Message>) {

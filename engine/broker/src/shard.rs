@@ -135,6 +135,7 @@ impl Shard {
         for log in parts.logs {
             shard.open_log(log, Tenant::Clients);
         }
+        shard.load_settings();
         for log in parts.unvouched {
             shard.core.logs[log].is_unvouched = true;
         }

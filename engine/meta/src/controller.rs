@@ -89,6 +89,8 @@ pub struct Controller {
     lacks_offsets_topic: bool,
     /// Nodes that are gone, or not fit to lead.
     unfit_nodes: Vec<i32>,
+    /// The last warning about the default replication factor: clients retry, the log does not repeat.
+    last_warning: String,
 }
 
 fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Result<T, ChangeError> {
@@ -113,6 +115,7 @@ impl Controller {
             in_flight: None,
             lacks_offsets_topic: false,
             unfit_nodes: Vec::new(),
+            last_warning: String::new(),
         }
     }
 
@@ -282,7 +285,7 @@ impl Controller {
                     topic_id,
                     partitions: 0..partitions,
                     first_slot: *slot,
-                    replication_factor: topic.replication_factor,
+                    replication_factor: self.replication_factor(topic, image)?,
                     assignments: assigned(topic),
                     overrides: &overrides,
                 };

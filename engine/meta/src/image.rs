@@ -4,6 +4,7 @@
 //! do about the change: open partitions, drop them, hand a new configuration to the store.
 
 mod replicas;
+mod settings;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use highwater_replica::Partition;
 use super::METADATA_TOPIC;
 use super::record::MetadataRecord;
 use crate::config::broker::{DynamicConfig, Layer};
+use crate::config::shared::SharedSettings;
 use crate::config::{ReplicaSelector, TopicConfig};
 
 /// Whether a client's topic may have this name, by Kafka's rules.
@@ -95,7 +97,10 @@ pub struct Image {
     node_id: i32,
     file_defaults: TopicConfig,
     dynamic: DynamicConfig,
-    /// The file's defaults with what was changed at run time over them.
+    shared: SharedSettings,
+    /// Grows whenever the defaults are computed again.
+    settings_version: u64,
+    /// The file's defaults, with run-time changes and the cluster's shared settings over them.
     defaults: TopicConfig,
     topics: BTreeMap<TopicId, Topic>,
     by_name: BTreeMap<Arc<str>, TopicId>,
@@ -129,6 +134,8 @@ impl Image {
             node_id,
             file_defaults: defaults.clone(),
             dynamic: DynamicConfig::default(),
+            shared: SharedSettings::new(NodeId(node_id), &defaults),
+            settings_version: 0,
             defaults,
             topics: BTreeMap::new(),
             by_name: BTreeMap::new(),
@@ -218,7 +225,8 @@ impl Image {
     fn configure_broker(&mut self, node_id: Option<i32>, config: &[(String, String)]) -> Effect {
         let layer = node_id.map_or(Layer::Cluster, Layer::Node);
         self.dynamic.put(layer, config);
-        self.follow_dynamic_config();
+        self.shared.resolve(&self.dynamic, &self.cluster);
+        self.apply_defaults();
         Effect::ReconfigureBroker
     }
 
@@ -304,22 +312,6 @@ impl Image {
             self.deleted.insert(Arc::clone(&topic.name));
         }
         Effect::Drop { topic }
-    }
-
-    /// Every topic's configuration starts from the new defaults.
-    fn follow_dynamic_config(&mut self) {
-        self.defaults = self
-            .dynamic
-            .topic_defaults(&self.file_defaults, self.node_id);
-        let configs: Vec<TopicConfig> = self
-            .topics
-            .values()
-            .map(|topic| self.parse_config(&topic.name, &topic.overrides))
-            .collect();
-        for (topic, config) in self.topics.values_mut().zip(configs) {
-            topic.config = Arc::new(config);
-        }
-        self.configure_all_quorums();
     }
 
     fn add_topic(

@@ -24,13 +24,12 @@ fn read(path: &Path) -> Result<ConfigFile, ConfigError> {
              {shown}`"
         )));
     }
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let bytes = std::fs::read(path).map_err(|error| {
         ConfigError::new(format!(
             "configuration file {shown} cannot be read: {error}"
         ))
     })?;
-    let path = path.to_owned();
-    Ok(ConfigFile { path, text })
+    ConfigFile::decode(path.to_owned(), bytes)
 }
 
 /// The environment, without what is no text.

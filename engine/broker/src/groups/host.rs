@@ -48,14 +48,10 @@ pub struct GroupHost {
 }
 
 /// The coordinator's part of the node's configuration.
-pub(super) fn group_config(
-    config: &NodeConfig,
-    cores: usize,
-    offsets_partitions: u32,
-) -> GroupConfig {
+fn group_config(config: &NodeConfig, cores: usize) -> GroupConfig {
     let cache_share = (config.tail_cache_mb << 20) / GROUP_BYTES_SHARES;
     GroupConfig {
-        offsets_partitions,
+        offsets_partitions: config.offsets_topic_partitions,
         session_timeout_min_ms: config.group_session_timeout_min_ms,
         session_timeout_max_ms: config.group_session_timeout_max_ms,
         initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms,
@@ -71,7 +67,7 @@ impl GroupHost {
     /// A host without partitions. `id_seed` is fresh randomness for member ids.
     #[must_use]
     pub fn new(config: &NodeConfig, cores: usize, id_seed: u64) -> GroupHost {
-        let config = group_config(config, cores, config.offsets_topic_partitions);
+        let config = group_config(config, cores);
         GroupHost {
             gathers: Gathers::default(),
             coordinator: Coordinator::new(config, id_seed),
@@ -84,6 +80,13 @@ impl GroupHost {
             accepted: Vec::new(),
             unconfirmed: Unconfirmed::default(),
         }
+    }
+
+    /// Changes the coordinator's configuration.
+    pub(crate) fn configure(&mut self, change: impl FnOnce(&mut GroupConfig)) {
+        let mut config = self.coordinator.config().clone();
+        change(&mut config);
+        self.coordinator.set_config(config);
     }
 
     /// What decides about the groups, to look at.

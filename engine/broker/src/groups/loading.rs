@@ -14,7 +14,7 @@ use highwater_groups::OFFSETS_TOPIC;
 use highwater_port::Outbox;
 use highwater_store::{LogId, Lookup};
 
-use crate::groups::host::{GroupHost, group_config};
+use crate::groups::host::GroupHost;
 use crate::machine_log::MachineLog;
 use crate::message::Message;
 use crate::query::pending::PendingRead;
@@ -35,8 +35,7 @@ impl GroupHost {
         opened: &[(u32, LogId)],
         out: &mut Outbox<Message>,
     ) {
-        let config = group_config(&core.node.config, core.cores, partitions_total);
-        self.coordinator.set_config(config);
+        self.configure(|config| config.offsets_partitions = partitions_total);
         for (partition, log) in opened {
             core.logs[*log].tenant = Tenant::Offsets(*partition);
             core.store.allow_appends_behind_holes(*log);
@@ -55,8 +54,7 @@ impl GroupHost {
     /// In a cluster: replicas of partitions of the topic of offsets are here. Their groups are, once they
     /// are led here.
     pub fn host(&mut self, core: &mut Core, partitions_total: u32, opened: &[(u32, LogId)]) {
-        let config = group_config(&core.node.config, core.cores, partitions_total);
-        self.coordinator.set_config(config);
+        self.configure(|config| config.offsets_partitions = partitions_total);
         for (partition, log) in opened {
             core.logs[*log].tenant = Tenant::Offsets(*partition);
         }

@@ -264,6 +264,12 @@ fn broker_chain(core: &Core, key: &BrokerKey) -> Vec<(String, String, i8)> {
         key.at_start(&core.node.config, core.image.file_defaults())
     };
     chain.extend(file_chain(key.name, at_start));
+    if matches!(key.setting, Setting::ReplicationFactor) {
+        // Clients get the number that 0 stands for.
+        for (_, value, _) in chain.iter_mut().filter(|(_, value, _)| value == "0") {
+            *value = core.image.automatic_replication_factor().to_string();
+        }
+    }
     chain
 }
 

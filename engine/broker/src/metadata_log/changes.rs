@@ -15,6 +15,8 @@ pub enum PendingChange {
     Client(HeldRequest, Encoder<ChangeOutcome>),
     /// For this core's own supply of producer ids.
     ProducerIds,
+    /// For this node's shared settings.
+    Publication,
     /// For clients that delete records of this core's partitions.
     Deletions(Vec<Deletion>),
 }

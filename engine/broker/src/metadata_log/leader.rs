@@ -5,6 +5,7 @@ use std::sync::Arc;
 use highwater_meta::{Controller, MetadataRecord};
 use highwater_store::LogId;
 
+use super::shared_settings::Sharing;
 use crate::machine_log::MachineLog;
 use crate::quarantine::{DeleteRetention, Entry, Removals};
 
@@ -28,6 +29,7 @@ pub struct MetadataLeader {
     pub(super) restored: Vec<(MetadataRecord, Entry)>,
     /// Data in quarantine that goes when its time has come.
     pub removals: Removals,
+    pub(super) sharing: Sharing,
 }
 
 impl MetadataLeader {
@@ -39,6 +41,7 @@ impl MetadataLeader {
             log: MachineLog::new(log),
             restored: Vec::new(),
             removals: Removals::new(retention),
+            sharing: Sharing::default(),
         }
     }
 

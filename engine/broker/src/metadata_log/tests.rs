@@ -95,3 +95,19 @@ fn the_entry_of_a_topic_that_is_put_back_stays_until_its_record_is_durable() {
     let topic = node.shard(0).core.image.topic_by_name("t");
     assert_eq!(topic.expect("the log has it").id, entry.topic_id);
 }
+
+/// Recovery opens logs with the configuration of metadata records that may never be committed.
+#[test]
+fn a_start_replaces_the_retention_that_recovery_assumed() {
+    let mut node = TestNode::new(1, &[("t", 1)]);
+    node.append("t", 0, &batch(39));
+    let (_, log) = node.log_of("t", 0);
+    let mut uncommitted = highwater_meta::config::TopicConfig::default();
+    uncommitted.set("retention.ms", "1").expect("allowed");
+    let shard = node.shard(0);
+    shard.core.store.set_config(log, uncommitted.log_config());
+    shard.load_settings();
+    node.pass_ms(HOUR_MS);
+    node.pass_ms(HOUR_MS);
+    assert_eq!(node.shard(0).core.store.log_start(log), Offset(0));
+}

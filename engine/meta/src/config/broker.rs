@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use highwater_wire::{OPS_LISTENER, SCRUB_REQUESTED};
 
-use super::node::NodeConfig;
+use super::node::{NodeConfig, REPLICATION_FACTOR_ALLOWED};
 use super::replica_selector::{self, ReplicaSelector};
 use super::throttle::{FOLLOWER_RATE, LEADER_RATE};
 use super::topic::{self, ConfigKey, ConfigType, TopicConfig, TopicConfigError};
@@ -23,6 +23,8 @@ pub enum Setting {
     TopicDefault(&'static str),
     /// `producer_id_expiration_ms`.
     ProducerIdExpiration,
+    /// `default_replication_factor`.
+    ReplicationFactor,
     /// A rate for replicas that move, in bytes a second.
     Throttle,
     /// `replica_selector_class`.
@@ -86,14 +88,15 @@ const TOPIC_DEFAULTS: [(&str, &str); 28] = [
 ];
 
 /// Kafka's coarser spellings, which it does not change at run time either.
-const COARSER: [(&str, &str); 4] = [
+pub(super) const COARSER: [(&str, &str); 4] = [
     ("log.retention.hours", "log.retention.ms"),
     ("log.retention.minutes", "log.retention.ms"),
     ("log.roll.hours", "log.roll.ms"),
     ("log.roll.jitter.hours", "log.roll.jitter.ms"),
 ];
 
-const PRODUCER_ID_EXPIRATION: &str = "producer.id.expiration.ms";
+pub(super) const REPLICATION_FACTOR: &str = "default.replication.factor";
+pub(super) const PRODUCER_ID_EXPIRATION: &str = "producer.id.expiration.ms";
 const REPLICA_SELECTOR: &str = "replica.selector.class";
 
 /// A key of the configuration file, with Kafka's name, type and meaning.
@@ -104,7 +107,7 @@ type FixedRow = (
     fn(&NodeConfig) -> String,
 );
 
-const FIXED: [FixedRow; 21] = [
+const FIXED: [FixedRow; 20] = [
     (
         "auto.create.topics.enable",
         ConfigType::Boolean,
@@ -114,12 +117,6 @@ const FIXED: [FixedRow; 21] = [
     ("broker.id", ConfigType::Int, "This node's id.", |node| {
         node.node_id.to_string()
     }),
-    (
-        "default.replication.factor",
-        ConfigType::Int,
-        "Replicas of a new topic.",
-        |_| "1".to_string(),
-    ),
     (
         "delete.topic.enable",
         ConfigType::Boolean,
@@ -277,6 +274,13 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
             setting: Setting::ProducerIdExpiration,
         },
         BrokerKey {
+            name: REPLICATION_FACTOR,
+            kind: ConfigType::Int,
+            documentation: "Replicas of a new topic whose creator names no number. Creation fails \
+                            while the cluster has fewer nodes.",
+            setting: Setting::ReplicationFactor,
+        },
+        BrokerKey {
             name: REPLICA_SELECTOR,
             kind: ConfigType::String,
             documentation: "Which replicas consumers read: the leaders, or with \
@@ -311,7 +315,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
 });
 
 /// The values without a file.
-static BUILT_IN: LazyLock<NodeConfig> = LazyLock::new(|| {
+pub(super) static BUILT_IN: LazyLock<NodeConfig> = LazyLock::new(|| {
     NodeConfig::load(None, [], &[]).expect("the shipped defaults are a valid configuration")
 });
 
@@ -348,6 +352,7 @@ impl BrokerKey {
         match self.setting {
             Setting::TopicDefault(_)
             | Setting::ProducerIdExpiration
+            | Setting::ReplicationFactor
             | Setting::Throttle
             | Setting::ReplicaSelector
             | Setting::ScrubRequested => true,
@@ -372,6 +377,13 @@ impl BrokerKey {
                     "{} is {value:?}; allowed is 1 to {}",
                     self.name,
                     i32::MAX
+                )))),
+            },
+            Setting::ReplicationFactor => match value.parse::<i16>() {
+                Ok(factor @ 0..) => Ok(factor.to_string()),
+                _ => Err(BrokerConfigError::Value(TopicConfigError(format!(
+                    "{} is {value:?}; allowed is {REPLICATION_FACTOR_ALLOWED}",
+                    self.name
                 )))),
             },
             Setting::ReplicaSelector => match ReplicaSelector::parse(value) {
@@ -407,6 +419,10 @@ impl BrokerKey {
             Setting::ProducerIdExpiration => (
                 node.producer_id_expiration_ms.to_string(),
                 BUILT_IN.producer_id_expiration_ms.to_string(),
+            ),
+            Setting::ReplicationFactor => (
+                node.default_replication_factor.to_string(),
+                BUILT_IN.default_replication_factor.to_string(),
             ),
             Setting::Throttle => (i64::MAX.to_string(), i64::MAX.to_string()),
             Setting::ReplicaSelector => (
@@ -533,55 +549,4 @@ impl DynamicConfig {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_table_row_became_a_key_and_every_default_passes_its_rule() {
-        assert_eq!(KEYS.len(), TOPIC_DEFAULTS.len() + FIXED.len() + 8);
-        for key in KEYS.iter().filter(|key| key.is_dynamic()) {
-            let (_, built_in) = key.at_start(&BUILT_IN, &TopicConfig::default());
-            key.parse(&built_in)
-                .unwrap_or_else(|error| panic!("{error}"));
-        }
-        let doubled = KEYS.windows(2).find(|two| two[0].name >= two[1].name);
-        assert!(doubled.is_none(), "{doubled:?}");
-    }
-
-    #[test]
-    fn a_nodes_own_layer_wins_over_the_clusters_and_both_over_the_file() {
-        let mut dynamic = DynamicConfig::default();
-        let pair = |name: &str, value: &str| (name.to_string(), value.to_string());
-        let mut file = TopicConfig::default();
-        file.set("retention.bytes", "77").expect("allowed");
-        let cluster = [
-            pair("log.retention.ms", "5"),
-            pair("log.retention.bytes", "6"),
-        ];
-        dynamic.put(Layer::Cluster, &cluster);
-        dynamic.put(Layer::Node(1), &[pair("log.retention.ms", "7")]);
-        dynamic.put(Layer::Node(2), &[pair("log.retention.ms", "8")]);
-        let of = |dynamic: &DynamicConfig, node_id| {
-            let config = dynamic.topic_defaults(&file, node_id);
-            (config.retention_ms, config.retention_bytes)
-        };
-        assert_eq!(of(&dynamic, 1), (7, 6));
-        assert_eq!(of(&dynamic, 3), (5, 6));
-        dynamic.put(Layer::Cluster, &[]);
-        assert_eq!(of(&dynamic, 1), (7, 77));
-    }
-
-    #[test]
-    fn refusals_have_the_reason_why_a_key_cannot_be_changed() {
-        let refused = |name: &str| find_dynamic(name).expect_err("refused").to_string();
-        assert!(refused("num.partitions").starts_with("cannot update num.partitions dynamically"));
-        assert!(refused("log.retention.hours").contains("log.retention.ms"));
-        assert_eq!(refused("x"), "unknown broker configuration x");
-        let key = find_dynamic("log.segment.bytes").expect("dynamic");
-        let error = key.parse("12").expect_err("too small").to_string();
-        assert!(
-            error.starts_with("log.segment.bytes is \"12\"; allowed is"),
-            "{error}"
-        );
-    }
-}
+mod tests;

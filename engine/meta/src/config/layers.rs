@@ -11,9 +11,8 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::broker::{self, Setting};
 use super::node::{ConfigError, ConfigFile, DEFAULTS_TOML, NodeConfig};
-use super::topic;
+use super::{broker, file, kafka_names, topic};
 
 /// Variables that the command line tools read.
 const CLIENT_VARIABLES: [&str; 2] = ["HIGHWATER_BOOTSTRAP_SERVER", "HIGHWATER_PROFILE"];
@@ -59,47 +58,16 @@ impl fmt::Display for Origin {
 /// Where each key that was written comes from; topic defaults are `topic.` and their name.
 pub type Origins = BTreeMap<String, Origin>;
 
-/// Keys whose names here are not Kafka's with other punctuation.
-const KAFKA_NAMES: [(&str, &str); 15] = [
-    ("advertised.listeners", "advertised"),
-    ("auto.create.topics.enable", "auto_create_topics"),
-    ("broker.id", "node_id"),
-    ("fetch.max.bytes", "fetch_bytes_max"),
-    (
-        "group.max.session.timeout.ms",
-        "group_session_timeout_max_ms",
-    ),
-    ("group.max.size", "group_members_max"),
-    (
-        "group.min.session.timeout.ms",
-        "group_session_timeout_min_ms",
-    ),
-    ("listeners", "listen"),
-    ("log.dirs", "data_dir"),
-    ("max.connections", "connections_max"),
-    (
-        "max.incremental.fetch.session.cache.slots",
-        "fetch_sessions_max",
-    ),
-    ("offset.metadata.max.bytes", "offset_metadata_bytes_max"),
-    ("offsets.topic.num.partitions", "offsets_topic_partitions"),
-    (highwater_wire::OPS_LISTENER, "ops_listen"),
-    ("socket.request.max.bytes", "frame_bytes_max"),
-];
-
 /// Where the value of a key of a broker or a topic, by Kafka's name, was written at the start.
 #[must_use]
 pub fn origin_word(origins: &Origins, kafka_name: &str) -> &'static str {
-    let of_topics = match broker::find(kafka_name).map(|key| key.setting) {
-        Some(Setting::TopicDefault(name)) => Some(name),
-        Some(_) => None,
-        None => Some(kafka_name),
-    };
-    let renamed = KAFKA_NAMES.iter().find(|(name, _)| *name == kafka_name);
-    let key = match (of_topics, renamed) {
-        (Some(name), _) => format!("topic.{name}"),
-        (None, Some((_, key))) => (*key).to_owned(),
-        (None, None) => kafka_name.replace('.', "_"),
+    let key = match (
+        kafka_names::counterpart(kafka_name),
+        broker::find(kafka_name),
+    ) {
+        (Some(key), _) => key,
+        (None, Some(_)) => kafka_name.replace('.', "_"),
+        (None, None) => format!("topic.{kafka_name}"),
     };
     origins.get(&key).map_or("default", Origin::word)
 }
@@ -108,15 +76,11 @@ pub fn origin_word(origins: &Origins, kafka_name: &str) -> &'static str {
 type Values = serde_json::Map<String, Value>;
 
 static DEFAULTS: LazyLock<Values> =
-    LazyLock::new(|| parse_toml(DEFAULTS_TOML).expect("the shipped defaults are valid TOML"));
+    LazyLock::new(|| toml::from_str(DEFAULTS_TOML).expect("the shipped defaults are valid TOML"));
 
-fn parse_toml(text: &str) -> Result<Values, String> {
-    let table: toml::Table = toml::from_str(text).map_err(|error| error.to_string())?;
-    match serde_json::to_value(table) {
-        Ok(Value::Object(values)) => Ok(values),
-        Ok(_) => Err("it is no table".to_owned()),
-        Err(error) => Err(error.to_string()),
-    }
+/// The default of a key that is not below `[topic]`.
+fn node_default(key: &str) -> Option<&'static Value> {
+    DEFAULTS.get(key).filter(|default| !default.is_object())
 }
 
 /// The names that are most like a name that is none, as a question.
@@ -128,12 +92,88 @@ fn did_you_mean<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String 
     }
 }
 
+/// Our key for a name as it was written; topic defaults are `topic.` and their name. In the name of
+/// a node key, dots and dashes read as underscores.
+fn key_of(name: &str, value: &Value) -> Option<String> {
+    if let Some(of_topic) = name.strip_prefix("topic.") {
+        let key = topic::find(of_topic).map(|_| name.to_owned());
+        let by_broker_name = || kafka_names::counterpart(of_topic);
+        return key.or_else(|| by_broker_name().filter(|key| key.starts_with("topic.")));
+    }
+    let key = name.replace(['.', '-'], "_");
+    match node_default(&key) {
+        Some(_) => Some(key),
+        None if kafka_names::advice(name, &text_of(value)).is_some() => None,
+        None => kafka_names::counterpart(name),
+    }
+}
+
+/// The error for a name that [`key_of`] does not know. `place` is where it was written.
+fn unknown_key(name: &str, value: &Value, place: &str) -> ConfigError {
+    let text = text_of(value);
+    let Some(of_topic) = name.strip_prefix("topic.") else {
+        let advice = kafka_names::advice(name, &text).or_else(|| {
+            let as_default =
+                |_| format!("it is a topic key: write topic.{name}, or put it below [topic]");
+            topic::find(name).map(as_default)
+        });
+        let advice = advice
+            .map(|advice| format!("; {advice}"))
+            .unwrap_or_else(|| {
+                let known = DEFAULTS.keys().map(String::as_str);
+                let alike = did_you_mean(&name.replace(['.', '-'], "_"), known);
+                format!("{alike}; `highwater config-template` prints every key")
+            });
+        return ConfigError::new(format!("{name} is no configuration key, {place}{advice}"));
+    };
+    let advice = match (
+        key_of(of_topic, value),
+        kafka_names::advice(of_topic, &text),
+    ) {
+        (Some(_), _) => format!("; {of_topic} is a node key: in a file, put it above [topic]"),
+        (None, Some(advice)) => format!("; {advice}"),
+        (None, None) => did_you_mean(of_topic, topic::KEYS.iter().map(|known| known.name)),
+    };
+    ConfigError::new(format!("{name} is no topic configuration, {place}{advice}"))
+}
+
+/// A value of one source, as it was written.
+struct Written {
+    name: String,
+    value: Value,
+    origin: Origin,
+    /// Only in a file.
+    line: Option<usize>,
+}
+
+impl Written {
+    fn place(&self) -> String {
+        match self.line {
+            Some(line) => format!("{}, line {line}", self.origin),
+            None => self.origin.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Written {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            out,
+            "{} = {} ({})",
+            self.name,
+            text_of(&self.value),
+            self.place()
+        )
+    }
+}
+
 /// All layers, merged so far.
 pub(super) struct Layers {
     values: Values,
     origins: Origins,
     /// `HIGHWATER_*` variables that name no key.
     unknown_variables: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Layers {
@@ -143,20 +183,19 @@ impl Layers {
             values: DEFAULTS.clone(),
             origins: Origins::new(),
             unknown_variables: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 
     /// Puts a file over what there is.
     pub fn file(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
-        let shown = file.path.display();
-        let values = parse_toml(&file.text)
-            .map_err(|error| ConfigError::new(format!("configuration file {shown}: {error}")))?;
-        let mut found = Vec::new();
-        flatten("", Value::Object(values), &mut found);
-        for (key, value) in found {
-            self.put(&key, value, &Origin::File(file.path.clone()))?;
-        }
-        Ok(())
+        let written = file::entries(file)?.into_iter().map(|entry| Written {
+            name: entry.name,
+            value: entry.value,
+            origin: Origin::File(file.path.clone()),
+            line: Some(entry.line),
+        });
+        self.put_source(written)
     }
 
     /// Puts variables over what there is; those of strangers are only noted.
@@ -164,70 +203,74 @@ impl Layers {
         &mut self,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<(), ConfigError> {
+        let mut written = Vec::new();
         for (name, value) in variables {
             match key_of_variable(&name) {
-                VariableKey::Known(key) => {
-                    self.put(&key, Value::String(value), &Origin::Variable(name))?;
+                VariableKey::Known(key) => written.push(Written {
+                    name: key,
+                    value: Value::String(value),
+                    origin: Origin::Variable(name),
+                    line: None,
+                }),
+                VariableKey::Unknown => {
+                    self.warnings.extend(kafka_variable_warning(&name));
+                    self.unknown_variables.push(name);
                 }
-                VariableKey::Unknown => self.unknown_variables.push(name),
                 VariableKey::Foreign => {}
             }
         }
-        Ok(())
+        self.put_source(written)
     }
 
     /// Puts pairs of the command line over what there is.
     pub fn command_line(&mut self, pairs: &[(String, String)]) -> Result<(), ConfigError> {
-        for (key, value) in pairs {
-            self.put(key, Value::String(value.clone()), &Origin::CommandLine)?;
+        self.put_source(pairs.iter().map(|(name, value)| Written {
+            name: name.clone(),
+            value: Value::String(value.clone()),
+            origin: Origin::CommandLine,
+            line: None,
+        }))
+    }
+
+    /// Takes the values of one source in their order. Of two spellings of a key the later one wins,
+    /// with a warning. Repeating one spelling is how a command line overrides a value, and gets none.
+    fn put_source(&mut self, source: impl IntoIterator<Item = Written>) -> Result<(), ConfigError> {
+        let mut seen: BTreeMap<String, Written> = BTreeMap::new();
+        for written in source {
+            let Some(key) = key_of(&written.name, &written.value) else {
+                return Err(unknown_key(&written.name, &written.value, &written.place()));
+            };
+            self.put(&key, written.value.clone(), &written.origin)?;
+            if let Some(earlier) = seen.get(&key)
+                && (&earlier.name, &earlier.origin, earlier.line)
+                    != (&written.name, &written.origin, written.line)
+            {
+                self.warnings.push(format!(
+                    "{key} is set twice: {written} overrides {earlier}; remove one of them"
+                ));
+            }
+            seen.insert(key, written);
         }
         Ok(())
     }
 
-    /// Takes one value. Dots and dashes of a key read as underscores, but for topic defaults.
+    /// Takes the value of a key that [`key_of`] returned.
     fn put(&mut self, key: &str, value: Value, origin: &Origin) -> Result<(), ConfigError> {
-        if let Some(of_topic) = key.strip_prefix("topic.") {
-            return self.put_topic_default(of_topic, &value, origin);
+        if let Some(default) = node_default(key) {
+            let value = by_type(default, value);
+            let mut alone = DEFAULTS.clone();
+            alone.insert(key.to_owned(), value.clone());
+            if let Err(error) = serde_json::from_value::<NodeConfig>(Value::Object(alone)) {
+                let allowed = allowed(default, &error.to_string());
+                return Err(ConfigError::of(key, &value, &allowed).from(Some(origin)));
+            }
+            self.values.insert(key.to_owned(), value);
+        } else if let (Some(name), Some(Value::Object(of_topics))) =
+            (key.strip_prefix("topic."), self.values.get_mut("topic"))
+        {
+            of_topics.insert(name.to_owned(), Value::String(text_of(&value)));
         }
-        let key = key.replace(['.', '-'], "_");
-        let default = DEFAULTS.get(&key).filter(|default| !default.is_object());
-        let Some(default) = default else {
-            let known = DEFAULTS.keys().map(String::as_str);
-            return Err(ConfigError::new(format!(
-                "{key} is no configuration key, {origin}{}; `highwater config-template` prints \
-                 every key",
-                did_you_mean(&key, known)
-            )));
-        };
-        let value = by_type(default, value);
-        let mut alone = DEFAULTS.clone();
-        alone.insert(key.clone(), value.clone());
-        if let Err(error) = serde_json::from_value::<NodeConfig>(Value::Object(alone)) {
-            let allowed = allowed(default, &error.to_string());
-            return Err(ConfigError::of(&key, &value, &allowed).from(Some(origin)));
-        }
-        self.values.insert(key.clone(), value);
-        self.origins.insert(key, origin.clone());
-        Ok(())
-    }
-
-    fn put_topic_default(
-        &mut self,
-        key: &str,
-        value: &Value,
-        origin: &Origin,
-    ) -> Result<(), ConfigError> {
-        if topic::find(key).is_none() {
-            let known = topic::KEYS.iter().map(|known| known.name);
-            return Err(ConfigError::new(format!(
-                "topic.{key} is no topic configuration, {origin}{}",
-                did_you_mean(key, known)
-            )));
-        }
-        if let Some(Value::Object(of_topics)) = self.values.get_mut("topic") {
-            of_topics.insert(key.to_owned(), Value::String(text_of(value)));
-        }
-        self.origins.insert(format!("topic.{key}"), origin.clone());
+        self.origins.insert(key.to_owned(), origin.clone());
         Ok(())
     }
 
@@ -238,24 +281,21 @@ impl Layers {
         Ok(NodeConfig {
             origins: self.origins,
             unknown_variables: self.unknown_variables,
+            warnings: self.warnings,
             ..config
         })
     }
 }
 
-/// The keys of a file: a table in it is a prefix, as in `[topic]` or `retention.ms = 1`.
-fn flatten(prefix: &str, value: Value, found: &mut Vec<(String, Value)>) {
-    let Value::Object(values) = value else {
-        found.push((prefix.to_owned(), value));
-        return;
-    };
-    for (name, value) in values {
-        let key = match prefix {
-            "" => name,
-            prefix => format!("{prefix}.{name}"),
-        };
-        flatten(&key, value, found);
-    }
+/// Names our variable for one that spells a Kafka key. Such a variable stays ignored, as in earlier
+/// releases: an upgrade must not put a forgotten HIGHWATER_LOG_RETENTION_MS into effect.
+fn kafka_variable_warning(name: &str) -> Option<String> {
+    let kafka_name = name.strip_prefix("HIGHWATER_")?.to_ascii_lowercase();
+    let key = kafka_names::counterpart(&kafka_name.replace('_', "."))?;
+    let ours = key.replace('.', "_").to_ascii_uppercase();
+    Some(format!(
+        "{name} has no effect; the variable for this Kafka key is HIGHWATER_{ours}"
+    ))
 }
 
 /// A value as it is written.
@@ -321,126 +361,11 @@ fn key_of_variable(name: &str) -> VariableKey {
             None => VariableKey::Unknown,
         };
     }
-    match DEFAULTS
-        .get(&key)
-        .is_some_and(|default| !default.is_object())
-    {
-        true => VariableKey::Known(key),
-        false => VariableKey::Unknown,
+    match node_default(&key) {
+        Some(_) => VariableKey::Known(key),
+        None => VariableKey::Unknown,
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn pair(key: &str, value: &str) -> (String, String) {
-        (key.to_owned(), value.to_owned())
-    }
-
-    fn refused(variables: &[(String, String)], sets: &[(String, String)]) -> String {
-        let loaded = NodeConfig::load(None, variables.iter().cloned(), sets);
-        loaded.expect_err("refused").to_string()
-    }
-
-    #[test]
-    fn errors_name_key_value_origin_and_what_is_allowed() {
-        let number = refused(&[pair("HIGHWATER_NUM_PARTITIONS", "six")], &[]);
-        assert_eq!(
-            number,
-            "num_partitions is \"six\"; allowed is a whole number, in digits \
-             (from the environment variable HIGHWATER_NUM_PARTITIONS)"
-        );
-        let range = refused(&[pair("HIGHWATER_NUM_PARTITIONS", "0")], &[]);
-        assert!(range.ends_with("(from the environment variable HIGHWATER_NUM_PARTITIONS)"));
-        let choice = refused(&[], &[pair("log_format", "jsn")]);
-        assert_eq!(
-            choice,
-            "log_format is \"jsn\"; allowed is \"auto\", \"human\", \"json\" (from the command line)"
-        );
-        let flag = refused(&[], &[pair("steering", "yes")]);
-        assert!(
-            flag.contains("steering is \"yes\"; allowed is true or false"),
-            "{flag}"
-        );
-        let key = refused(&[], &[pair("num_partition", "1")]);
-        assert!(key.contains("did you mean num_partitions?"), "{key}");
-        let topic = refused(&[], &[pair("topic.retention.msec", "1")]);
-        assert!(topic.contains("did you mean retention.ms?"), "{topic}");
-        let level = refused(&[], &[pair("log_level", "inof")]);
-        assert!(level.contains("log_level is \"inof\""), "{level}");
-        for error in [number, range, choice, flag, key, topic, level] {
-            let leaks = ["i32", "usize", "expected", "struct", "figment", "serde"];
-            assert!(!leaks.iter().any(|word| error.contains(word)), "{error}");
-        }
-    }
-
-    #[test]
-    fn each_key_of_a_broker_knows_where_its_value_was_written() {
-        let variables = [pair("HIGHWATER_GROUP_MEMBERS_MAX", "7")];
-        let sets = [
-            pair("topic.retention.ms", "1000"),
-            pair("num.partitions", "2"),
-        ];
-        let config = NodeConfig::load(None, variables, &sets).expect("valid");
-        for (name, word) in [
-            ("group.max.size", "environment"),
-            ("log.retention.ms", "command line"),
-            ("retention.ms", "command line"),
-            ("num.partitions", "command line"),
-            ("listeners", "default"),
-        ] {
-            assert_eq!(origin_word(&config.origins, name), word, "{name}");
-        }
-        let without = [
-            "default.replication.factor",
-            "delete.topic.enable",
-            highwater_wire::SCRUB_REQUESTED,
-        ];
-        for key in broker::KEYS
-            .iter()
-            .filter(|key| !without.contains(&key.name))
-        {
-            let renamed = KAFKA_NAMES.iter().find(|(name, _)| *name == key.name);
-            let ours =
-                renamed.map_or_else(|| key.name.replace('.', "_"), |(_, key)| key.to_string());
-            let is_of_topics = matches!(key.setting, Setting::TopicDefault(_) | Setting::Throttle);
-            assert!(
-                is_of_topics || DEFAULTS.contains_key(&ours),
-                "{} is not {ours}",
-                key.name
-            );
-        }
-    }
-
-    #[test]
-    fn a_file_may_be_written_as_people_write_it() {
-        let path = PathBuf::from("/etc/highwater.toml");
-        let load = |text: &str| {
-            let file = ConfigFile {
-                path: path.clone(),
-                text: text.to_owned(),
-            };
-            NodeConfig::load(Some(&file), [], &[])
-        };
-        let text =
-            "num.partitions = 6\n[topic]\nretention.ms = 1000\n\"segment.bytes\" = 1048576\n";
-        let config = load(text).expect("valid");
-        let topic = config.topic_defaults().expect("valid");
-        assert_eq!((config.num_partitions, topic.retention_ms), (6, 1000));
-        let from = Some(&Origin::File(path.clone()));
-        assert_eq!(config.origins.get("num_partitions"), from);
-        assert_eq!(config.origins.get("topic.retention.ms"), from);
-        assert_eq!(config.origins.get("cores"), None);
-        let error = load("[topic]\nretention.ms = \"soon\"\n")
-            .expect_err("refused")
-            .to_string();
-        let file = format!("(from {})", path.display());
-        assert!(error.contains("soon") && error.ends_with(&file), "{error}");
-        let error = load("cores = = 1\n").expect_err("refused").to_string();
-        assert!(
-            error.contains(&path.display().to_string()) && error.contains("line 1"),
-            "{error}"
-        );
-    }
-}
+mod tests;

@@ -2,10 +2,13 @@
 
 mod advertised;
 pub mod broker;
+mod file;
+mod kafka_names;
 pub mod layers;
 pub mod log_level;
 pub mod node;
 pub mod replica_selector;
+pub mod shared;
 pub mod throttle;
 pub mod topic;
 

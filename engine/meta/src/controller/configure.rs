@@ -10,6 +10,7 @@ use super::{
     check_not_internal, known_topic, refuse, repeated,
 };
 use crate::config::broker::{self, BrokerConfigError, Layer, Setting};
+use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
 use crate::config::topic::{self, ConfigType};
 use crate::image::Image;
 use crate::record::MetadataRecord;
@@ -142,6 +143,12 @@ fn configure_broker(
         return refuse(ErrorCode::InvalidRequest, message);
     };
     let current = image.dynamic().layer(layer);
+    if let (Layer::Node(node_id), false, [(key, ConfigOperation::Set, Some(value))]) =
+        (layer, change.replace, &change.operations[..])
+        && key == PUBLISHED
+    {
+        return publish(node_id, current, value);
+    }
     let folded = fold_operations(change, current, |name| {
         let key = broker::find_dynamic(name).or_else(|error| {
             let code = match error {
@@ -174,6 +181,9 @@ fn configure_broker(
             Err(error) => return refuse(ErrorCode::InvalidRequest, error.to_string()),
         }
     }
+    if change.replace {
+        config.extend(current.iter().filter(|(key, _)| key == PUBLISHED).cloned());
+    }
     config.sort();
     Ok(MetadataRecord::BrokerConfig {
         node_id: match layer {
@@ -182,6 +192,27 @@ fn configure_broker(
         },
         config,
     })
+}
+
+/// A node publishes the shared settings that it started with; the rest of its layer stays.
+fn publish(
+    node_id: i32,
+    current: &[(String, String)],
+    value: &str,
+) -> Result<MetadataRecord, ChangeError> {
+    if value.len() > PUBLISHED_BYTES_MAX {
+        let message = format!(
+            "{PUBLISHED} has {} bytes; allowed are {PUBLISHED_BYTES_MAX}",
+            value.len()
+        );
+        return refuse(ErrorCode::InvalidRequest, message);
+    }
+    let mut config = current.to_vec();
+    config.retain(|(key, _)| key != PUBLISHED);
+    config.push((PUBLISHED.to_owned(), value.to_owned()));
+    config.sort();
+    let node_id = Some(node_id);
+    Ok(MetadataRecord::BrokerConfig { node_id, config })
 }
 
 /// What the operations leave of `current`. `known` gives a key's type and the list that appending

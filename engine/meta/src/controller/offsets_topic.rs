@@ -37,7 +37,7 @@ impl Controller {
             topic_id,
             partitions: 0..partitions,
             first_slot: image.next_core_slot(),
-            replication_factor: -1,
+            replication_factor: self.default_replication_factor(OFFSETS_TOPIC, image)?,
             assignments: Vec::new(),
             overrides: &config,
         };

@@ -8,13 +8,12 @@ use highwater_base::{ErrorCode, NodeId, TopicId};
 use highwater_cluster::place;
 
 use super::{ChangeError, Controller, NewTopic, refuse};
-use crate::image::{Image, Topic};
+use crate::config::shared::automatic_replication_factor;
+use crate::image::{Image, Topic, is_internal};
 use crate::record::{MetadataRecord, PlacedPartition};
 
 /// Brokers of a refused assignment that its message names.
 const BROKERS_QUOTED_MAX: usize = 8;
-/// Replicas of a partition where its creator leaves that open, as far as there are so many nodes.
-const REPLICATION_FACTOR: usize = 3;
 
 /// Partitions that want a place.
 pub(super) struct Wanted<'a> {
@@ -22,8 +21,7 @@ pub(super) struct Wanted<'a> {
     pub partitions: Range<u32>,
     /// The core slot of the first one.
     pub first_slot: u32,
-    /// -1 for the default.
-    pub replication_factor: i32,
+    pub replication_factor: usize,
     /// The brokers of each partition, where they were chosen by hand.
     pub assignments: Vec<&'a [i32]>,
     pub overrides: &'a [(String, String)],
@@ -52,14 +50,63 @@ impl Controller {
         }
     }
 
-    /// How many replicas -1 stands for. Nodes that keep the metadata count before they have joined: what is
-    /// made while a cluster starts for the first time would have fewer replicas for ever.
-    fn default_replication_factor(&self, image: &Image) -> usize {
-        let joined = self.broker_ids(image).len();
-        let nodes = joined.max(self.config.metadata_nodes.len());
-        match self.config.is_cluster && nodes >= REPLICATION_FACTOR {
-            true => REPLICATION_FACTOR,
+    /// How many nodes keep the cluster's metadata; none on a standalone node.
+    #[must_use]
+    pub fn metadata_voters(&self) -> usize {
+        self.config.metadata_nodes.len()
+    }
+
+    /// Replicas for each partition of a new topic. A manual assignment replaces them afterwards.
+    pub(super) fn replication_factor(
+        &mut self,
+        topic: &NewTopic,
+        image: &Image,
+    ) -> Result<usize, ChangeError> {
+        match usize::try_from(topic.replication_factor) {
+            Ok(factor) => Ok(factor),
+            Err(_) if !topic.assignments.is_empty() => Ok(1),
+            Err(_) => self.default_replication_factor(&topic.name, image),
+        }
+    }
+
+    /// How many replicas -1 stands for. With too few nodes the topic is rejected, because it would keep
+    /// fewer replicas for ever. A low default does not weaken `__consumer_offsets`.
+    pub(super) fn default_replication_factor(
+        &mut self,
+        topic: &str,
+        image: &Image,
+    ) -> Result<usize, ChangeError> {
+        let nodes = match self.config.is_cluster {
+            true => image.cluster.nodes().count(),
             false => 1,
+        };
+        let automatic = automatic_replication_factor(nodes, self.metadata_voters());
+        let mut factor = image.shared().replication_factor(automatic);
+        if is_internal(topic) {
+            factor = factor.max(automatic.min(nodes));
+        }
+        if factor > nodes {
+            let message = format!(
+                "default.replication.factor is {factor}, but only {nodes} of {factor} nodes have \
+                 joined; add the missing nodes, ask for fewer replicas, or lower the default with \
+                 `highwater config set --all-brokers default.replication.factor={nodes}`"
+            );
+            self.warn_once(format!("a topic was not created: {message}"));
+            return refuse(ErrorCode::InvalidReplicationFactor, message);
+        }
+        if self.config.is_cluster && image.shared().replication_factor(0) == 0 && factor == 1 {
+            self.warn_once(format!(
+                "new topics get one replica, because the cluster has only {nodes} of 3 nodes; after \
+                 adding nodes, run `highwater partition balance --replication-factor 3`"
+            ));
+        }
+        Ok(factor)
+    }
+
+    fn warn_once(&mut self, warning: String) {
+        if self.last_warning != warning {
+            tracing::warn!("{warning}");
+            self.last_warning = warning;
         }
     }
 
@@ -163,10 +210,7 @@ impl Controller {
         let nodes: Vec<(NodeId, Option<&str>)> = nodes
             .map(|it| (it.incarnation.node, it.registration.rack.as_deref()))
             .collect();
-        let factor = match usize::try_from(wanted.replication_factor) {
-            Ok(factor) => factor,
-            Err(_) => self.default_replication_factor(image),
-        };
+        let factor = wanted.replication_factor;
         let count = wanted.partitions.len() as u32;
         let slots = (wanted.first_slot, wanted.first_slot.saturating_add(count));
         let mut fit = nodes.clone();
@@ -203,9 +247,9 @@ impl Controller {
 }
 
 /// How many replicas the partitions of a topic are to have.
-pub(super) fn replicas_of(topic: &Topic, image: &Image) -> i32 {
+pub(super) fn replicas_of(topic: &Topic, image: &Image) -> usize {
     let first = image.cluster.partition(topic.partition(0));
-    first.map_or(1, |it| it.target.nodes.len() as i32)
+    first.map_or(1, |it| it.target.nodes.len())
 }
 
 /// `min.insync.replicas` of a topic with these overrides.
@@ -338,10 +382,67 @@ mod tests {
         let outcome = run(&mut controller, &mut image, create("a", -1, &[]));
         let error = outcome[0].as_ref().expect_err("refused");
         assert_eq!(error.code, ErrorCode::InvalidReplicationFactor);
-        let expected = "3 replicas need as many brokers; 2 have joined";
-        assert_eq!(error.message, expected);
+        assert!(error.message.contains("only 2 of 3 nodes"), "{error:?}");
         let outcome = run(&mut controller, &mut image, create("a", 2, &[]));
         assert!(outcome[0].is_ok(), "{outcome:?}");
+    }
+
+    fn set_default(factor: &str) -> Change {
+        let key = "default.replication.factor".to_owned();
+        Change::Configure {
+            changes: vec![ConfigChange {
+                target: ConfigTarget::Broker(String::new()),
+                operations: vec![(key, ConfigOperation::Set, Some(factor.to_owned()))],
+                replace: false,
+            }],
+            validate_only: false,
+        }
+    }
+
+    /// One of three nodes was removed to replace its disk: two nodes, two voters.
+    #[test]
+    fn a_removed_node_does_not_lower_the_default_replication_factor() {
+        let (mut controller, mut image) = cluster_of(2);
+        controller.config.metadata_nodes = vec![1, 2];
+        let mut is_done = |change| run(&mut controller, &mut image, change)[0].is_ok();
+        assert!(!is_done(create("a", -1, &[])));
+        assert!(!is_done(Change::CreateOffsetsTopic));
+        assert!(is_done(create("manual", -1, &[&[2, 1]])));
+        assert!(is_done(set_default("2")));
+        assert!(is_done(create("a", -1, &[])) && is_done(Change::CreateOffsetsTopic));
+        for topic in ["a", "manual", highwater_groups::OFFSETS_TOPIC] {
+            assert_eq!(voters(&image, topic, 0).len(), 2, "{topic}");
+        }
+    }
+
+    #[test]
+    fn the_default_replication_factor_can_be_set() {
+        let (mut controller, mut image) = cluster_of(3);
+        let mut is_done = |change| run(&mut controller, &mut image, change)[0].is_ok();
+        assert!(!is_done(set_default("-2")));
+        assert!(is_done(set_default("4")) && !is_done(create("a", -1, &[])));
+        assert!(is_done(set_default("1")) && is_done(create("a", -1, &[])));
+        assert!(is_done(Change::CreateOffsetsTopic));
+        assert_eq!(voters(&image, "a", 0).len(), 1);
+        assert_eq!(voters(&image, highwater_groups::OFFSETS_TOPIC, 0).len(), 3);
+    }
+
+    #[test]
+    fn published_settings_survive_a_replacement_of_the_layer() {
+        let (mut controller, mut image) = cluster_of(3);
+        let publication = image.shared().publication(image.dynamic(), 3);
+        let publication = publication.expect("nothing is published yet");
+        assert!(run(&mut controller, &mut image, publication)[0].is_ok());
+        let replace = Change::Configure {
+            changes: vec![ConfigChange {
+                target: ConfigTarget::Broker("1".to_owned()),
+                operations: Vec::new(),
+                replace: true,
+            }],
+            validate_only: false,
+        };
+        assert!(run(&mut controller, &mut image, replace)[0].is_ok());
+        assert_eq!(image.shared().publication(image.dynamic(), 3), None);
     }
 
     #[test]

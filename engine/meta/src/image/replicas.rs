@@ -68,6 +68,9 @@ impl Image {
         {
             self.give_topics(node);
         }
+        if let Some(Change::Registered(_) | Change::Removed(_) | Change::Finalized) = change {
+            self.resolve_shared_settings();
+        }
         if let (Record::ElectUncleanly { partition, end, .. }, Some(_)) = (&record, change)
             && let Some(first_kept) = self.first_kept.get_mut(partition)
         {

@@ -1,0 +1,197 @@
+use highwater_base::{DiskId, TopicId};
+use highwater_cluster::{Record, Registration};
+
+use super::*;
+use crate::{Image, MetadataRecord};
+
+const TOPIC: TopicId = TopicId([1; 16]);
+const WEEK_MS: i64 = 604_800_000;
+
+type Sets<'a> = &'a [(&'a str, &'a str)];
+
+fn pairs(sets: Sets<'_>) -> Vec<(String, String)> {
+    let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+    sets.iter().map(owned).collect()
+}
+
+/// The metadata log of three registered nodes and one topic.
+struct Log(Vec<MetadataRecord>);
+
+impl Log {
+    fn new(version: u16) -> Log {
+        let topic = MetadataRecord::Topic {
+            topic_id: TOPIC.0,
+            name: "orders".to_owned(),
+            partitions: 1,
+            core_slot_base: 0,
+            config: Vec::new(),
+        };
+        let register = |node: i32| {
+            let registration = Registration {
+                node: NodeId(node),
+                disk: DiskId([node as u8; 16]),
+                starts: 1,
+                cores: 1,
+                rack: None,
+                address: "127.0.0.1:9093".parse().expect("an address"),
+                client_address: ("localhost".to_owned(), 9092),
+            };
+            let replaces = None;
+            MetadataRecord::from(&Record::Register {
+                registration,
+                replaces,
+            })
+        };
+        let finalize = MetadataRecord::VersionFinalized { version };
+        Log([topic, register(1), register(2), register(3), finalize].into())
+    }
+
+    /// The image of a node that starts with these settings.
+    fn image(&self, node: i32, sets: Sets<'_>) -> Image {
+        let config = NodeConfig::load(None, [], &pairs(sets)).expect("valid");
+        let mut image = Image::new(node, config.topic_defaults().expect("valid"));
+        image.configure_node(&config);
+        for (offset, record) in (0..).zip(&self.0) {
+            image.apply_at(offset, record);
+        }
+        image
+    }
+
+    fn set(&mut self, node: Option<i32>, sets: Sets<'_>) {
+        let image = self.image(1, &[]);
+        let mut config = image
+            .dynamic()
+            .layer(node.map_or(Layer::Cluster, Layer::Node))
+            .to_vec();
+        config.retain(|(key, _)| sets.iter().all(|(name, _)| name != key));
+        config.extend(pairs(sets));
+        self.0.push(MetadataRecord::BrokerConfig {
+            node_id: node,
+            config,
+        });
+    }
+
+    fn publish(&mut self, node: i32, sets: Sets<'_>) {
+        let image = self.image(node, sets);
+        let Some(Change::Configure { changes, .. }) =
+            image.shared().publication(image.dynamic(), 3)
+        else {
+            panic!("node {node} has nothing new to publish");
+        };
+        let (key, _, value) = &changes[0].operations[0];
+        self.set(Some(node), &[(key, value.as_deref().expect("a value"))]);
+    }
+
+    fn published(version: u16) -> Log {
+        let mut log = Log::new(version);
+        (1..=3).for_each(|node| log.publish(node, &[]));
+        log
+    }
+}
+
+fn retention_ms(image: &Image) -> i64 {
+    let topic = image.topic(TOPIC).expect("created");
+    topic.config.log_config().retention_ms
+}
+
+#[test]
+fn a_mistake_on_one_node_changes_nothing_and_is_reported() {
+    let mistakes = [
+        ("log.retention.ms", "1"),
+        ("log.retention.bytes", "1"),
+        ("unclean.leader.election.enable", "true"),
+        ("offsets.retention.minutes", "1"),
+        ("producer.id.expiration.ms", "1"),
+        ("default.replication.factor", "1"),
+    ];
+    for version in [3, 4] {
+        let mut log = Log::published(version);
+        let before_publishing = log.image(2, &mistakes);
+        log.publish(2, &mistakes);
+        for image in [
+            before_publishing,
+            log.image(2, &mistakes),
+            log.image(3, &[]),
+        ] {
+            let (config, shared) = (&image.topic(TOPIC).expect("created").config, image.shared());
+            assert_eq!(config.log_config(), TopicConfig::default().log_config());
+            assert!(!config.allows_unclean());
+            assert_eq!(shared.offsets_retention_ms(), WEEK_MS as u64);
+            assert_eq!(shared.producer_id_expiration_ms(), 86_400_000);
+            assert_eq!(shared.replication_factor(3), 3);
+            assert_eq!(shared.differences().len(), mistakes.len());
+        }
+    }
+}
+
+#[test]
+fn a_node_that_lacks_the_others_settings_follows_them() {
+    let safer = [("log.cleanup.policy", ""), ("min.insync.replicas", "3")];
+    let mut log = Log::new(4);
+    log.publish(1, &safer);
+    let image = log.image(2, &[]);
+    assert_eq!(
+        (retention_ms(&image), image.defaults().min_insync()),
+        (-1, 3)
+    );
+    let reported = image.shared().differences()[1].to_string();
+    assert_eq!(
+        reported,
+        r#"min.insync.replicas is "3" on node 1, "1" on node 2"#
+    );
+}
+
+#[test]
+fn a_rolling_restart_shortens_retention_with_the_last_node() {
+    let (mut log, shorter) = (Log::published(4), [("log.retention.ms", "5")]);
+    for (node, expected) in [(1, WEEK_MS), (2, WEEK_MS), (3, 5)] {
+        log.publish(node, &shorter);
+        assert_eq!(retention_ms(&log.image(1, &shorter)), expected);
+    }
+    assert_eq!(log.image(1, &shorter).shared().differences(), []);
+}
+
+#[test]
+fn a_setting_for_all_brokers_applies_at_once_and_one_for_a_single_broker_does_not() {
+    for mut log in [Log::new(3), Log::published(3), Log::published(4)] {
+        log.set(Some(2), &[("log.retention.ms", "5")]);
+        assert_eq!(retention_ms(&log.image(2, &[])), WEEK_MS);
+        log.set(None, &[("log.retention.ms", "7")]);
+        assert_eq!(retention_ms(&log.image(2, &[])), 7);
+    }
+}
+
+#[test]
+fn nothing_is_deleted_until_a_second_node_has_published() {
+    let (mut log, short) = (Log::new(4), [("log.retention.ms", "5")]);
+    assert_eq!(retention_ms(&log.image(1, &short)), -1);
+    log.publish(2, &short);
+    assert_eq!(retention_ms(&log.image(1, &short)), 5);
+    let among_earlier_releases = Log::new(3).image(1, &short);
+    assert_eq!(retention_ms(&among_earlier_releases), 5);
+}
+
+#[test]
+fn a_removed_node_stops_counting_and_a_snapshot_keeps_the_others() {
+    let mut log = Log::published(4);
+    log.publish(3, &[("log.retention.ms", "-1")]);
+    let from_snapshot = Log(log.image(1, &[]).snapshot());
+    assert_eq!(retention_ms(&from_snapshot.image(1, &[])), -1);
+    log.0.push(MetadataRecord::NodeRemoved {
+        node_id: 3,
+        registration: 3,
+    });
+    let image = log.image(1, &[]);
+    assert_eq!(retention_ms(&image), WEEK_MS);
+    assert_eq!(image.automatic_replication_factor(), 3);
+}
+
+#[test]
+fn malformed_published_values_are_ignored() {
+    let mut log = Log::published(4);
+    log.set(
+        Some(2),
+        &[(PUBLISHED, "=;;log.retention.ms=soon;log.retention.bytes")],
+    );
+    assert_eq!(retention_ms(&log.image(1, &[])), WEEK_MS);
+}

@@ -1,0 +1,60 @@
+//! The defaults in force: the node's file, run-time changes over it, and the cluster's shared settings
+//! over both.
+
+use std::sync::Arc;
+
+use super::Image;
+use crate::config::shared::{SharedSettings, automatic_replication_factor};
+use crate::config::{NodeConfig, TopicConfig};
+
+impl Image {
+    /// Takes the shared settings that are no topic defaults from the node's configuration.
+    pub fn configure_node(&mut self, config: &NodeConfig) {
+        self.shared.configure(config, &self.file_defaults);
+        self.resolve_shared_settings();
+    }
+
+    /// Computes the shared settings again, and the topics' configurations if one has changed.
+    pub(super) fn resolve_shared_settings(&mut self) {
+        if self.shared.resolve(&self.dynamic, &self.cluster) {
+            self.apply_defaults();
+        }
+    }
+
+    /// Every topic's configuration starts from the new defaults.
+    pub(super) fn apply_defaults(&mut self) {
+        self.settings_version += 1;
+        self.defaults = self
+            .dynamic
+            .topic_defaults(&self.file_defaults, self.node_id);
+        self.shared.apply_to(&mut self.defaults);
+        let configs: Vec<TopicConfig> = self
+            .topics
+            .values()
+            .map(|topic| self.parse_config(&topic.name, &topic.overrides))
+            .collect();
+        for (topic, config) in self.topics.values_mut().zip(configs) {
+            topic.config = Arc::new(config);
+        }
+        self.configure_all_quorums();
+    }
+
+    /// The settings that all nodes of a cluster share.
+    #[must_use]
+    pub fn shared(&self) -> &SharedSettings {
+        &self.shared
+    }
+
+    /// Grows when the defaults may have changed, which a record about nodes can cause too.
+    #[must_use]
+    pub fn settings_version(&self) -> u64 {
+        self.settings_version
+    }
+
+    /// The number that a `default.replication.factor` of 0 stands for.
+    #[must_use]
+    pub fn automatic_replication_factor(&self) -> usize {
+        let voters = self.shared.metadata_voters(&self.dynamic);
+        automatic_replication_factor(self.cluster.nodes().count(), voters)
+    }
+}
