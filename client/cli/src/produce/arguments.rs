@@ -112,7 +112,7 @@ pub(super) struct DeliveryArguments {
     #[arg(short = 'z', long, value_enum)]
     compression: Option<Compression>,
     /// When a record counts as written: `all` when it is committed (each exactly once), 1 when the
-    /// leader has it, 0 when it was sent [default: all]
+    /// leader has it (a cluster can still lose it), 0 when it was sent [default: all]
     #[arg(short, long, value_enum, allow_hyphen_values = true)]
     acks: Option<AcksArgument>,
     /// Largest record before compression; the topic's max.message.bytes has to allow it [default: 1000000]

@@ -111,7 +111,8 @@ kinds! {
         "starts as long as enough copies agree, and writes all four anew"
     SuperblockUnreadable "superblock-unreadable" Damage
         "the superblock does not say whose directory this is"
-        "refuses to start; restore the directory from a backup"
+        "refuses to start; on a standalone node, restore the directory from a backup; on a cluster \
+         member, replace the disk"
     LedgerBlock "ledger-block" Damage
         "a block of the marks ledger is bad in one copy; the other copy has it"
         "reads the other copy, and writes both anew"

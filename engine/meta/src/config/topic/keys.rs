@@ -62,14 +62,14 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::Long,
         "1",
         Rule::Range(1, LONG_MAX),
-        "No effect: every acknowledged record is on disk.",
+        "No effect: a node syncs every record before it acknowledges it.",
     ),
     key(
         "flush.ms",
         ConfigType::Long,
         "0",
         Rule::Range(0, LONG_MAX),
-        "No effect: every acknowledged record is on disk.",
+        "No effect: a node syncs every record before it acknowledges it.",
     ),
     key(
         "index.interval.bytes",
@@ -127,8 +127,8 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::Int,
         "1",
         Rule::Range(1, INT_MAX),
-        "Replicas that must have a record on disk before it is acknowledged, but never more than \
-         there are: one.",
+        "Replicas that must have a record on disk before acks=all is acknowledged. A majority is \
+         needed anyway; a value above the number of replicas counts as that number.",
     ),
     key(
         "preallocate",
