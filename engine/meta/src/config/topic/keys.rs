@@ -193,9 +193,8 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::Boolean,
         "false",
         Rule::Boolean,
-        "Whether each fetch that reads from files checks the CRC of every batch and sends them from \
-         memory. Costs CPU and the zero-copy path; damage is found by every read instead of by the \
-         client.",
+        "Whether every fetch from a file reads the device and sends from memory, instead of verifying the \
+         page cache and using sendfile. Slower, but corruption never closes a connection.",
     ),
     key(
         "min.cleanable.dirty.ratio",
