@@ -17,6 +17,7 @@ from damage_reading import READY_AGAIN_S, READY_S, Reader
 from damage_reports import CHANNELS, Reports
 from kit import kafka
 from kit.commands import log_verify
+from kit.protocol import Error
 from kit.records import record_batch
 from storage_reader import group_partition
 
@@ -314,6 +315,9 @@ class Case:
         """The last batch once more: it must be known, or refused."""
         batch, original = producer.last
         error, offset = kafka.produce(connection, key[0], batch, key[1])
+        if error == Error.NOT_ENOUGH_REPLICAS:
+            # A partition that has forgotten the producer accepts the retry.
+            error, offset = kafka.produce(connection, key[0], batch, key[1])
         if error == 0 and offset != original and not self.damage.rolled_back:
             self.result.accuse("duplicate", f"{key}: resent batch of {original} is now at {offset}")
             self.appended.setdefault(key, []).append((offset, batch))
