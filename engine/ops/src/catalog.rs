@@ -43,6 +43,8 @@ metrics! {
         "The version of the cluster that is finalized; 0 on a node alone."
     CLUSTER_VERSION_KNOWN Gauge "highwater_cluster_version_known"
         "The newest version of a cluster that this release knows; 0 on a node alone."
+    SETTINGS_DIFFERING Gauge "highwater_settings_differing"
+        "Settings that decide what is kept and are not the same on all nodes."
     NODE_UNFIT Gauge "highwater_node_unfit"
         "1 while this node asks others to lead in its place."
     DEADLOCKED Gauge "highwater_partitions_deadlocked"

@@ -95,7 +95,15 @@ pub fn lacks(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<Lack> {
     });
     let ailment = known(cores).and_then(|it| it.ailment);
     let leaders = ailment.map(|because| lack("leaders on this node".to_owned(), because));
-    nodes.chain(under_replicated).chain(leaders).collect()
+    let differing = known(cores)
+        .into_iter()
+        .flat_map(|it| &it.differing_settings);
+    let settings = differing.map(|it| lack("the same setting on all nodes".to_owned(), it));
+    nodes
+        .chain(under_replicated)
+        .chain(leaders)
+        .chain(settings)
+        .collect()
 }
 
 type ReplicaValue = fn(&ReplicaFigures) -> u64;
@@ -125,6 +133,10 @@ pub(crate) fn expose(
     for (family, value) in [
         (metric::CLUSTER_VERSION, cluster.version.into()),
         (metric::CLUSTER_VERSION_KNOWN, cluster.version_known.into()),
+        (
+            metric::SETTINGS_DIFFERING,
+            cluster.differing_settings.len() as u64,
+        ),
         (metric::NODE_UNFIT, cluster.ailment.is_some().into()),
         (metric::DEADLOCKED, cluster.deadlocked),
         (metric::ELECTIONS_IN_DOUBT, cluster.elections_in_doubt),
@@ -224,6 +236,23 @@ mod tests {
             r#"highwater_partitions_under_replicated{core="1"} 0"#,
         ];
         assert_lines(&exposed(&cores, replicas), &lines);
+    }
+
+    #[test]
+    fn a_setting_that_differs_between_nodes_is_reported() {
+        let cores = cores(ClusterFigures {
+            differing_settings: vec!["log.retention.ms differs".to_owned()],
+            ..ClusterFigures::default()
+        });
+        let replicas = ReplicaFigures::default();
+        assert_eq!(
+            lacks(&cores, &replicas)[0].because,
+            "log.retention.ms differs"
+        );
+        assert_lines(
+            &exposed(&cores, replicas),
+            &["highwater_settings_differing 1"],
+        );
     }
 
     #[test]

@@ -328,6 +328,8 @@ pub struct ClusterFigures {
     pub version_known: u16,
     /// Why this node asks others to lead in its place.
     pub ailment: Option<&'static str>,
+    /// Shared settings whose values differ between nodes, each with the values by node.
+    pub differing_settings: Vec<String>,
     /// On the coordinator: partitions for which no election can end.
     pub deadlocked: u64,
     /// Elections that this node ended without all voters although they depended on a tail in doubt.

@@ -30,7 +30,9 @@ impl Shard {
         let applied = member.metadata.as_ref()?.settled();
         let farthest = said.clone().fold(applied, |far, it| far.max(it.applied));
         let in_office = member.replicator.control()?.coordinator();
+        let differences = self.core.image.shared().differences();
         Some(ClusterFigures {
+            differing_settings: differences.iter().map(ToString::to_string).collect(),
             version: self.core.image.cluster.version(),
             version_known: version::NEWEST,
             ailment: member.replicator.ailment().map(Ailment::words),
