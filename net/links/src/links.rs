@@ -435,6 +435,7 @@ impl Links {
                 out.close(link.connection, lost("the cluster is founded already"));
             }
         }
+        let are_first = self.me.core == CoreId(0) && peer.core == CoreId(0);
         admitted.map_err(|rejection| {
             if greeting.dialled.is_none() && theirs.understands_rejection() {
                 // The other node derives the same reason from this greeting, and logs it.
@@ -443,6 +444,8 @@ impl Links {
             match rejection {
                 // Normal for a moment whenever founders start. A founder that stays silent is reported.
                 Rejection::Waiting { .. } => lost(&rejection.to_string()),
+                // Only the greeting between the cores 0 stops a founding, so only that one is reported.
+                Rejection::MyDisk(_) if !are_first => lost(&rejection.to_string()),
                 _ => self.report(peer.node, rejection.to_string(), events),
             }
         })

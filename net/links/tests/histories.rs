@@ -299,3 +299,24 @@ fn a_survivor_of_an_older_release_does_not_agree_by_dialling() {
     }
     assert!(!meet(&mut two, &mut three));
 }
+
+#[test]
+fn a_greeting_with_the_own_id_or_an_impossible_one_is_rejected() {
+    for (id, why) in [
+        (1, "uses this node's id 1"),
+        (NodeId::LIMIT, "no node can be"),
+    ] {
+        let (mut one, mut other) = (member((1, 11), FIRST), formatted((id, 11), &[id]));
+        let (ticket, connection) = (1 << 16, connection(1, 1));
+        other.links.connected(
+            NOW,
+            ticket,
+            Ok(connection),
+            &mut other.out,
+            &mut other.events,
+        );
+        one.links.accepted(NOW, connection);
+        assert!(!one.receive(connection, &other.greeting().expect("it greets")));
+        assert_eq!(one.logged(why), 1);
+    }
+}

@@ -65,6 +65,12 @@ pub enum Stranger {
     )]
     Node { wanted: i32, me: i32 },
     #[error(
+        "another process uses this node's id {0}, or an address in the configuration leads back to this node"
+    )]
+    SameId(i32),
+    #[error("no node can be core {core} of {cores} on node {node}")]
+    Invalid { node: i32, core: u16, cores: u16 },
+    #[error(
         "node {node} speaks versions {theirs:?} of the protocol between nodes, this one {mine:?}"
     )]
     Protocol {
@@ -94,6 +100,13 @@ impl Hello {
                 theirs: theirs.cluster,
                 mine: self.cluster,
             });
+        }
+        if theirs.node == self.node {
+            return Err(Stranger::SameId(node));
+        }
+        let (core, cores) = (theirs.core.0, theirs.cores);
+        if !(0..NodeId::LIMIT).contains(&node) || core >= cores {
+            return Err(Stranger::Invalid { node, core, cores });
         }
         if theirs.to != self.node || theirs.node != self.to {
             return Err(Stranger::Node {
