@@ -16,7 +16,7 @@ SUITE = "bookworm"
 TRIAL_S = 300
 DESCRIPTION = """event-streaming broker that speaks the Kafka protocol
  Producers append records to partitioned topics, and consumers read them back by
- offset. An acknowledged record is on disk. Needs Linux 6.1 or later."""
+ offset. A record acknowledged with acks=all is on disk. Needs Linux 6.1 or later."""
 TRIAL_UNIT = """[Unit]
 After=multi-user.target
 SuccessAction=poweroff

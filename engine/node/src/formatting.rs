@@ -101,9 +101,9 @@ pub fn require_empty(boot: &OsBootDisk, data_dir: &Path) -> Result<(), BootError
         .find(|entry| OF_A_NODE.contains(&entry.name.as_str()));
     if let Some(entry) = ours {
         return Err(BootError(format!(
-            "the superblock of {} is gone or blank, and {}/ is there: a node has run here; restore the \
-             file \"superblock\" from a backup of this directory, or move the directory away to start \
-             empty",
+            "the superblock of {} is gone or blank, and {}/ is there: a node has run here. On a \
+             standalone node, restore the file \"superblock\" from a backup of this directory, or move \
+             the directory away to start empty; on a cluster member, replace the disk (docs/cluster.md)",
             data_dir.display(),
             entry.name
         )));

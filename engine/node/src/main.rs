@@ -26,8 +26,9 @@ static ALLOCATOR: highwater_reactor::CountingAllocator = highwater_reactor::Coun
 
 /// An event-streaming broker that speaks the Kafka protocol.
 ///
-/// Producers append records to partitioned topics; Highwater keeps them durably (an acknowledged
-/// record is on disk) and consumers read them back by offset. Any Kafka client works unchanged.
+/// Producers append records to partitioned topics, and consumers read them back by offset. A record
+/// acknowledged with acks=all is on disk, in a cluster on a majority of its replicas. Kafka clients
+/// work unchanged unless they need transactions, compaction, TLS or SASL.
 #[derive(Debug, Parser)]
 #[command(
     name = "highwater",
@@ -169,6 +170,9 @@ fn run_serve(args: &ServeArgs) -> Result<(), String> {
     let pulse = watchdog::or_without(watchdog);
     for name in &config.unknown_variables {
         tracing::warn!(%name, "environment variable ignored: it names no configuration key");
+    }
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
     }
     let ready = |_, line: Option<&str>| line.into_iter().for_each(logging::print);
     match serve::serve(config, pulse, ready).map_err(|error| error.to_string())? {

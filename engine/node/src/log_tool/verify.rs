@@ -379,7 +379,8 @@ fn recovery_of(finding: &Finding) -> &'static str {
     );
     match Content::of(&finding.file) {
         Content::Metadata if loses_records => {
-            "refuses to start: the metadata log has to be whole; restore the directory from a backup"
+            "refuses to start as a standalone node: restore the directory from a backup. A cluster \
+             member copies the metadata log from the others; never restore a backup there"
         }
         _ => finding.kind.recovery(),
     }
