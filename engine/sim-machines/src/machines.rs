@@ -1,8 +1,11 @@
 //! See the crate: machines, and the time that passes on them.
 
+mod faults;
+
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use highwater_base::disk::FileId;
+use highwater_base::disk::{DiskRequest, FileId};
 use highwater_base::prng::Prng;
 use highwater_base::{CoreId, Now};
 use highwater_port::{
@@ -10,7 +13,6 @@ use highwater_port::{
     MemoryHost, Outbox, SendPiece, Service,
 };
 use highwater_sim_disk::SimDisk;
-use highwater_sim_disk::fate::Fate;
 
 use crate::clock::Clock;
 use crate::network::{Arrival, Network};
@@ -34,6 +36,16 @@ pub struct Place {
     pub core: CoreId,
 }
 
+thread_local! {
+    static LAST_TURN: Cell<Option<(u64, Place)>> = const { Cell::new(None) };
+}
+
+/// The true time and the core of the latest turn or start on this thread, to label log lines with.
+#[must_use]
+pub fn last_turn() -> Option<(u64, Place)> {
+    LAST_TURN.get()
+}
+
 struct Core<S: Service> {
     host: MemoryHost<S>,
     /// The moment of its next turn.
@@ -43,12 +55,18 @@ struct Core<S: Service> {
     has_stopped: bool,
     /// It alone does nothing before this moment.
     stands_still_until_ns: u64,
+    /// Units of work that have arrived for its next turn.
+    work: u64,
+    /// Its last turn ends at this moment.
+    busy_until_ns: u64,
 }
 
 struct Process<S: Service> {
     cores: Vec<Core<S>>,
     queue: Queue,
     is_stopping: bool,
+    /// It has reported that it is ready for clients.
+    is_ready: bool,
     /// When the last message from one core to another arrives.
     mail_at_ns: BTreeMap<(CoreId, CoreId), u64>,
 }
@@ -61,6 +79,9 @@ struct Machine<S: Service> {
     process: Option<Process<S>>,
     /// Its process does nothing before this moment.
     stands_still_until_ns: u64,
+    /// How long a unit of work takes in a turn.
+    work_ns: u64,
+    may_exit: bool,
 }
 
 /// An event and its machine.
@@ -88,6 +109,14 @@ pub struct Machines<S: Service> {
     for_guests: Vec<Arrival>,
     /// The machines whose processes have stopped, and are to be started again.
     pub ended: Vec<usize>,
+    /// The machines whose processes have exited with a fatal error that was allowed, and the message.
+    pub exited: Vec<(usize, String)>,
+    /// Whether a service may close a connection.
+    pub allows_closing: bool,
+    /// Connections that have moved to another core.
+    pub hand_overs: u64,
+    /// All wall clocks stop when the true one shows this.
+    pub wall_ms_max: i64,
 }
 
 impl<S: Service> Machines<S> {
@@ -107,6 +136,8 @@ impl<S: Service> Machines<S> {
             disk_stalls_until_ns: 0,
             process: None,
             stands_still_until_ns: 0,
+            work_ns: 0,
+            may_exit: false,
         };
         Machines {
             now: Now {
@@ -120,6 +151,10 @@ impl<S: Service> Machines<S> {
             next: 0,
             for_guests: Vec::new(),
             ended: Vec::new(),
+            exited: Vec::new(),
+            allows_closing: true,
+            hand_overs: 0,
+            wall_ms_max: i64::MAX,
         }
     }
 
@@ -167,6 +202,20 @@ impl<S: Service> Machines<S> {
         self.machines[machine].process.is_some()
     }
 
+    /// Whether the process of a machine has reported that it is ready for clients.
+    #[must_use]
+    pub fn is_ready(&self, machine: usize) -> bool {
+        let process = self.machines[machine].process.as_ref();
+        process.is_some_and(|it| it.is_ready)
+    }
+
+    /// The disk of a machine, for a process to recover from.
+    pub fn disk_for_start(&mut self, machine: usize) -> &mut SimDisk {
+        let core = CoreId(0);
+        LAST_TURN.set(Some((self.now.monotonic_ns, Place { machine, core })));
+        self.disk(machine)
+    }
+
     /// A process starts: what its cores run has recovered from the disk.
     ///
     /// # Panics
@@ -179,6 +228,8 @@ impl<S: Service> Machines<S> {
             turns_due: 0,
             has_stopped: false,
             stands_still_until_ns: 0,
+            work: 0,
+            busy_until_ns: 0,
         });
         let cores: Vec<Core<S>> = cores.collect();
         let count = cores.len() as u16;
@@ -186,6 +237,7 @@ impl<S: Service> Machines<S> {
             cores,
             queue: Queue::default(),
             is_stopping: false,
+            is_ready: false,
             mail_at_ns: BTreeMap::new(),
         });
         self.machines[machine].stands_still_until_ns = 0;
@@ -193,65 +245,6 @@ impl<S: Service> Machines<S> {
         for core in (0..count).map(CoreId) {
             self.wake(Place { machine, core }, 0);
         }
-    }
-
-    /// The process of a machine is killed. What it wrote is in the device's cache.
-    pub fn kill(&mut self, machine: usize) {
-        let Some(process) = self.machines[machine].process.take() else {
-            return;
-        };
-        self.network.end_process(self.now.monotonic_ns, machine);
-        self.events.retain(|_, event| event.machine != machine);
-        let mut queue = process.queue;
-        let disk = &mut self.machines[machine].disk;
-        disk.die(&queue.take_requests(), &mut self.prng);
-    }
-
-    /// The process of a machine gets SIGTERM.
-    pub fn shut_down(&mut self, machine: usize) {
-        if let Some(process) = &mut self.machines[machine].process {
-            process.is_stopping = true;
-            for core in (0..process.cores.len() as u16).map(CoreId) {
-                self.arrive(Place { machine, core }, Input::Shutdown);
-            }
-        }
-    }
-
-    /// Whether any process has got it, and still runs.
-    #[must_use]
-    pub fn is_any_stopping(&self) -> bool {
-        self.machines
-            .iter()
-            .flat_map(|it| &it.process)
-            .any(|it| it.is_stopping)
-    }
-
-    /// A machine loses its power, whether a process runs or not.
-    pub fn lose_power(&mut self, machine: usize) {
-        self.network.lose_power(machine);
-        self.events.retain(|_, event| event.machine != machine);
-        let process = self.machines[machine].process.take();
-        let requests = process.map_or_else(Vec::new, |mut it| it.queue.take_requests());
-        let (disk, prng) = (&mut self.machines[machine].disk, &mut self.prng);
-        disk.lose_power(&requests, |at_risk| Fate::random(prng, at_risk.sectors));
-    }
-
-    /// The process of a machine does nothing for a while; the machine keeps its connections.
-    pub fn stop_for(&mut self, machine: usize, ns: u64) {
-        self.machines[machine].stands_still_until_ns = self.now.monotonic_ns + ns;
-    }
-
-    /// One core does nothing for a while; whether there is such a core.
-    pub fn stop_core_for(&mut self, place: Place, ns: u64) -> bool {
-        let until_ns = self.now.monotonic_ns + ns;
-        self.core(place)
-            .map(|core| core.stands_still_until_ns = until_ns)
-            .is_some()
-    }
-
-    /// Requests that a machine's disk gets from now on end after this time at the earliest.
-    pub fn stall_disk_for(&mut self, machine: usize, ns: u64) {
-        self.machines[machine].disk_stalls_until_ns = self.now.monotonic_ns + ns;
     }
 
     /// The service of a core, if its process runs.
@@ -308,7 +301,9 @@ impl<S: Service> Machines<S> {
         let Some(core) = self.core(place) else {
             return;
         };
-        let at_ns = at_ns.max(core.stands_still_until_ns);
+        let at_ns = at_ns
+            .max(core.stands_still_until_ns)
+            .max(core.busy_until_ns);
         if core.turn_at_ns.is_none_or(|planned_ns| at_ns < planned_ns) {
             core.turn_at_ns = Some(at_ns);
             self.push(at_ns, place.machine, Event::Turn(place.core));
@@ -322,6 +317,10 @@ impl<S: Service> Machines<S> {
 
     fn arrive(&mut self, place: Place, input: Input<S::Message>) {
         if let Some(core) = self.core(place) {
+            core.work += match &input {
+                Input::Bytes(_, bytes) => 1 + bytes.len() as u64 / 1024,
+                _ => 1,
+            };
             core.host.arrive(input);
             self.wake(place, WAKE_NS);
         }
@@ -382,6 +381,7 @@ impl<S: Service> Machines<S> {
             }
             Arrival::Datagram(from, bytes) => Input::Datagram(from, bytes),
             Arrival::Bytes(id, bytes) => Input::Bytes(id, bytes),
+            Arrival::Drained(id) => Input::Drained(id),
             Arrival::Closed(id) => {
                 let reason = CloseReason::of(CloseKind::Network, "the connection has ended");
                 Input::Closed(id, reason)
@@ -391,38 +391,30 @@ impl<S: Service> Machines<S> {
 
     fn pass(&mut self, to_ns: u64) {
         self.now.monotonic_ns = self.now.monotonic_ns.max(to_ns);
-        self.now.wall_ms = WALL_MS + (self.now.monotonic_ns / MS) as i64;
+        let wall_ms = WALL_MS + (self.now.monotonic_ns / MS) as i64;
+        self.now.wall_ms = wall_ms.min(self.wall_ms_max);
     }
 
     /// A turn, if it was not run since it was planned.
     fn turn(&mut self, place: Place) -> bool {
-        let Machine {
-            clock,
-            disk_stalls_until_ns,
-            ..
-        } = self.machines[place.machine];
+        let Machine { clock, work_ns, .. } = self.machines[place.machine];
         let now = self.now;
         let core = self.core(place).expect("turns end with their process");
         if core.has_stopped || core.turn_at_ns.is_none_or(|at_ns| at_ns > now.monotonic_ns) {
             return false;
         }
         core.turn_at_ns = None;
+        LAST_TURN.set(Some((now.monotonic_ns, place)));
         core.host.turn(clock.read(now));
         let out = &mut core.host.out;
         if let Some(reason) = out.take_fatal() {
-            panic!("{place:?} ends its process: {reason}");
+            self.exit(place, reason);
+            return false;
         }
         let (commands, requests) = (out.take_commands(), std::mem::take(out.disk()));
-        for request in requests {
-            let Machine { disk, process, .. } = &mut self.machines[place.machine];
-            let process = process.as_mut().expect("one of its cores runs");
-            let request = (place.core, request);
-            if let Some((number, took_ns)) = process.queue.issue(disk, &mut self.prng, now, request)
-            {
-                let at_ns = now.monotonic_ns.max(disk_stalls_until_ns) + took_ns;
-                self.push(at_ns, place.machine, Event::Disk(number));
-            }
-        }
+        let work = std::mem::take(&mut core.work) + (commands.len() + requests.len()) as u64;
+        let ends_ns = now.monotonic_ns + work * work_ns;
+        self.issue(place, requests, ends_ns);
         let mut sent: BTreeMap<ConnectionId, Vec<u8>> = BTreeMap::new();
         for command in commands {
             self.carry_out(place, command, &mut sent);
@@ -444,14 +436,45 @@ impl<S: Service> Machines<S> {
             core.turns_due < TURNS_DUE_MAX,
             "the timer of {place:?} is due whatever it does"
         );
+        let kib = sent.values().map(|it| it.len() as u64 / 1024).sum::<u64>();
+        let ends_ns = ends_ns + kib * work_ns;
+        core.busy_until_ns = ends_ns;
         for (id, bytes) in sent {
-            self.network.send(now.monotonic_ns, id, bytes);
-            self.arrive(place, Input::Drained(id));
+            self.network.send(ends_ns, id, bytes);
+            if !self.network.report_drained_later(ends_ns, id) {
+                self.arrive(place, Input::Drained(id));
+            }
         }
         if let Some(deadline_ns) = deadline_ns {
             self.plan_turn(place, deadline_ns.max(now.monotonic_ns + 1_000));
         }
         true
+    }
+
+    /// Hands the disk requests of a turn to the device when the turn ends.
+    fn issue(&mut self, place: Place, requests: Vec<DiskRequest>, ends_ns: u64) {
+        for request in requests {
+            let machine = &mut self.machines[place.machine];
+            let process = machine.process.as_mut().expect("one of its cores runs");
+            let (disk, request) = (&mut machine.disk, (place.core, request));
+            let issued = process.queue.issue(disk, &mut self.prng, self.now, request);
+            if let Some((number, took_ns)) = issued {
+                let at_ns = ends_ns.max(machine.disk_stalls_until_ns) + took_ns;
+                self.push(at_ns, place.machine, Event::Disk(number));
+            }
+        }
+    }
+
+    /// A core reports a fatal error.
+    fn exit(&mut self, place: Place, reason: String) {
+        let machine = &self.machines[place.machine];
+        let has_io_error = machine.process.iter().any(|it| it.queue.has_failed);
+        assert!(
+            has_io_error || machine.may_exit,
+            "{place:?} ends its process: {reason}"
+        );
+        self.kill(place.machine);
+        self.exited.push((place.machine, reason));
     }
 
     fn carry_out(
@@ -474,7 +497,12 @@ impl<S: Service> Machines<S> {
                     self.carry_out(place, Command::Close(id, reason), sent);
                 }
             }
-            Command::Close(id, _) => {
+            Command::Close(id, reason) => {
+                assert!(
+                    self.allows_closing,
+                    "connection {} is closed: {reason}",
+                    id.0
+                );
                 if let Some(bytes) = sent.remove(&id) {
                     self.network.send(now_ns, id, bytes);
                 }
@@ -488,6 +516,7 @@ impl<S: Service> Machines<S> {
             Command::Release(file) => process.queue.release((place.core, file)),
             Command::HandOver(id, core, message) => {
                 let unread = host.give_away(id);
+                self.hand_overs += 1;
                 self.network.hand_over(id, core);
                 let adopted = Input::Adopted(id, self.info(id), unread, message);
                 self.arrive(Place { core, ..place }, adopted);
@@ -502,7 +531,8 @@ impl<S: Service> Machines<S> {
                 self.push(at_ns, place.machine, event);
             }
             // In this world whoever connects is served, or closed.
-            Command::Listen | Command::Report(_) => {}
+            Command::Listen => process.is_ready = true,
+            Command::Report(_) => {}
             Command::Datagram(to, bytes) => {
                 self.network.send_datagram(now_ns, place.machine, to, bytes)
             }

@@ -27,6 +27,8 @@ pub enum Arrival {
     Accepted(ConnectionId),
     Dialled(u64, Result<ConnectionId, ConnectError>),
     Bytes(ConnectionId, Vec<u8>),
+    /// Everything sent on the connection has left a link of limited bandwidth.
+    Drained(ConnectionId),
     Closed(ConnectionId),
     Datagram(SocketAddr, Vec<u8>),
 }
@@ -38,6 +40,7 @@ impl Arrival {
             Arrival::Accepted(id)
             | Arrival::Dialled(_, Ok(id))
             | Arrival::Bytes(id, _)
+            | Arrival::Drained(id)
             | Arrival::Closed(id) => Some(*id),
             Arrival::Dialled(_, Err(_)) | Arrival::Datagram(..) => None,
         }
@@ -62,6 +65,15 @@ struct End {
     other_machine: usize,
     /// When the last bytes arrive at the other end: none overtake others.
     arrives_ns: u64,
+    /// When the last bytes have left this machine.
+    leaves_ns: u64,
+}
+
+/// The outgoing link of a machine, which all its connections share.
+#[derive(Clone, Copy, Debug, Default)]
+struct Uplink {
+    bytes_per_second: Option<u64>,
+    busy_until_ns: u64,
 }
 
 /// What a machine answers.
@@ -82,10 +94,13 @@ pub struct Network {
     /// Shortest and longest way from one machine to another.
     way_ns: (u64, u64),
     listeners: Vec<Listener>,
+    uplinks: Vec<Uplink>,
     ends: BTreeMap<ConnectionId, End>,
     arrivals: BTreeMap<(u64, u64), (Place, Arrival)>,
     /// Nothing gets from one machine to another before this moment.
     cuts: BTreeMap<(usize, usize), u64>,
+    /// The key in `arrivals` of the latest [`Arrival::Drained`] of each connection.
+    drains: BTreeMap<ConnectionId, (u64, u64)>,
     next: u64,
     pub datagrams: Datagrams,
     /// So many of a hundred packets are lost.
@@ -100,9 +115,11 @@ impl Network {
             prng: Prng::new(seed),
             way_ns,
             listeners: vec![Listener::Refuses; machines],
+            uplinks: vec![Uplink::default(); machines],
             ends: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             cuts: BTreeMap::new(),
+            drains: BTreeMap::new(),
             next: 0,
             datagrams: Datagrams::Arrive,
             loss_percent: 0,
@@ -190,6 +207,7 @@ impl Network {
 
     fn forget(&mut self, machine: usize, listener: Listener) {
         self.listeners[machine] = listener;
+        self.uplinks[machine].busy_until_ns = 0;
         self.arrivals.retain(|_, it| it.0.machine != machine);
     }
 
@@ -198,9 +216,48 @@ impl Network {
         self.cuts.insert((from, to), until_ns);
     }
 
+    /// Delays what one machine sends to another on the connections that are open now. New connections are
+    /// not affected.
+    pub fn hold_back(&mut self, from: usize, to: usize, until_ns: u64) {
+        let ends = self.ends.values_mut();
+        for end in ends.filter(|it| (it.place.machine, it.other_machine) == (from, to)) {
+            end.arrives_ns = end.arrives_ns.max(until_ns);
+        }
+    }
+
+    /// Limits what a machine sends on its connections from now on; `None` lifts the limit.
+    pub fn limit_bandwidth(&mut self, machine: usize, bytes_per_second: Option<u64>) {
+        self.uplinks[machine].bytes_per_second = bytes_per_second;
+    }
+
+    /// When so many bytes have left a machine, after those that are queued there.
+    fn leaves_ns(&mut self, now_ns: u64, machine: usize, bytes: usize) -> u64 {
+        let uplink = &mut self.uplinks[machine];
+        let Some(rate) = uplink.bytes_per_second else {
+            return now_ns;
+        };
+        uplink.busy_until_ns = uplink.busy_until_ns.max(now_ns) + bytes as u64 * 1_000 * MS / rate;
+        uplink.busy_until_ns
+    }
+
+    /// If bytes of a connection are still queued, [`Arrival::Drained`] follows when they have left. Returns
+    /// whether they are.
+    pub(crate) fn report_drained_later(&mut self, now_ns: u64, id: ConnectionId) -> bool {
+        let Some(end) = self.ends.get(&id).filter(|end| end.leaves_ns > now_ns) else {
+            return false;
+        };
+        let (at_ns, place) = (end.leaves_ns, end.place);
+        if let Some(former) = self.drains.insert(id, (at_ns, self.next + 1)) {
+            self.arrivals.remove(&former);
+        }
+        self.push(at_ns, place, Arrival::Drained(id));
+        true
+    }
+
     /// All ways are free from now on.
     pub fn heal(&mut self) {
         self.cuts.clear();
+        self.uplinks.fill(Uplink::default());
         self.loss_percent = 0;
     }
 
@@ -259,6 +316,7 @@ impl Network {
                 other,
                 other_machine,
                 arrives_ns: back_ns,
+                leaves_ns: 0,
             };
             self.ends.insert(id, end);
         }
@@ -272,8 +330,10 @@ impl Network {
             return;
         };
         let (machine, other_machine) = (end.place.machine, end.other_machine);
-        let arrives_ns = self.arrives_ns(now_ns, machine, other_machine);
+        let leaves_ns = self.leaves_ns(now_ns, machine, bytes.len());
+        let arrives_ns = self.arrives_ns(leaves_ns, machine, other_machine);
         let end = self.ends.get_mut(&id).expect("it was there just now");
+        end.leaves_ns = end.leaves_ns.max(leaves_ns);
         end.arrives_ns = end.arrives_ns.max(arrives_ns);
         let (at_ns, place, other) = (end.arrives_ns, end.place, end.other);
         if let Some(there) = self.ends.get(&other) {

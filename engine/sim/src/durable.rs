@@ -1,7 +1,7 @@
-//! What recovery must leave as it is: every batch below the durable end that the marks ledgers tell of its
-//! partition. Before a start these bytes are looked up, which shows that no mark is ahead of its data, and
-//! the disk is told to refuse their change.
+//! The batches in the files of a disk, read without the store; and the bytes that recovery must leave as
+//! they are: every batch below the durable end that the marks ledgers have for its partition.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use highwater_base::disk::BootDisk;
@@ -9,29 +9,39 @@ use highwater_base::limits::FRAME_BYTES_MAX;
 use highwater_base::record_batch::HEADER_BYTES;
 use highwater_base::{BatchHeader, Offset};
 use highwater_sim_disk::SimDisk;
+use highwater_store::LedgerImage;
 use highwater_store::segment::HEADER_BLOCK_BYTES;
-use highwater_store::{LedgerImage, PartitionKey};
 
-/// Batches at the front of one segment's file.
+use crate::client::recycler;
+
+/// The intact batches at the front of one segment file. There is at least one.
 pub struct Stretch {
     pub path: String,
     pub offsets: Range<i64>,
+    pub batches: Vec<BatchHeader>,
     pub end_position: u64,
 }
 
-/// Protects every batch that is durable and not deleted.
+/// Looks up every batch that is durable and not deleted, which shows that no mark is ahead of its data, and
+/// makes the disk reject any change to them.
 ///
 /// # Panics
-/// When a mark tells of records that are not on the disk.
+/// When a mark covers records that are not on the disk.
 pub fn protect(disk: &mut SimDisk, ledgers: &LedgerImage) {
-    let keys: Vec<&PartitionKey> = ledgers.keys().collect();
-    for key in keys {
+    let all = disk.paths("topics/");
+    let is_recycled = |path: &String| path["topics/".len()..].starts_with(recycler::PREFIX);
+    for key in ledgers.keys() {
         let marks = ledgers.get(key).expect("the key is from there");
         let (start, end) = (marks.log_start, marks.persisted_end);
         let directory = format!("/{}/{}/", key.topic_id, key.partition.0);
-        let paths = disk.paths("topics/").into_iter();
-        let paths = paths.filter(|path| path.contains(&directory) && path.ends_with(".log"));
-        let stretches = paths.filter_map(|path| stretch_of(disk, path, end));
+        let paths = all.iter().filter(|path| path.contains(&directory));
+        let paths: Vec<&String> = paths.filter(|path| path.ends_with(".log")).collect();
+        // The marks of a deleted topic may outlive its files. The final read finds a log that has vanished.
+        if paths.iter().all(|path| is_recycled(path)) {
+            continue;
+        }
+        let stretches = paths.into_iter();
+        let stretches = stretches.filter_map(|path| stretch_of(disk, path.clone(), end));
         let mut stretches: Vec<Stretch> = stretches.collect();
         stretches.retain(|stretch| stretch.offsets.end > start.0);
         stretches.sort_by_key(|stretch| stretch.offsets.start);
@@ -55,25 +65,27 @@ pub fn protect(disk: &mut SimDisk, ledgers: &LedgerImage) {
     }
 }
 
-/// How far behind the beginning of its batch a byte of a segment is.
-pub fn place_in_batch(disk: &SimDisk, path: &str, position: u64) -> u64 {
-    let mut begins_at = HEADER_BLOCK_BYTES;
-    loop {
-        let mut bytes = [0; HEADER_BYTES];
-        let read = disk.read(path, begins_at, &mut bytes);
-        let header = BatchHeader::parse(&bytes[..read.expect("the file is there")]);
-        let ends_at = begins_at + header.expect("a batch has the byte").total_bytes() as u64;
-        if position < ends_at {
-            return position - begins_at;
+/// The segments of a topic that have batches, by partition directory and in the order of their offsets.
+pub fn logs_of(disk: &SimDisk, topic: &str) -> BTreeMap<String, Vec<Stretch>> {
+    let mut logs: BTreeMap<String, Vec<Stretch>> = BTreeMap::new();
+    for path in disk.paths(&format!("topics/{topic}/")) {
+        let directory = path.rsplit_once('/').map_or("", |it| it.0).to_owned();
+        if path.ends_with(".log")
+            && let Some(stretch) = stretch_of(disk, path, Offset(i64::MAX))
+        {
+            logs.entry(directory).or_default().push(stretch);
         }
-        begins_at = ends_at;
     }
+    for stretches in logs.values_mut() {
+        stretches.sort_by_key(|stretch| stretch.offsets.start);
+    }
+    logs
 }
 
 /// The batches of a segment that end at or below `end`, if there are any.
 pub fn stretch_of(disk: &SimDisk, path: String, end: Offset) -> Option<Stretch> {
     let mut position = HEADER_BLOCK_BYTES;
-    let mut offsets: Option<Range<i64>> = None;
+    let mut batches: Vec<BatchHeader> = Vec::new();
     loop {
         let mut bytes = [0; HEADER_BYTES];
         let read = disk.read(&path, position, &mut bytes);
@@ -81,9 +93,8 @@ pub fn stretch_of(disk: &SimDisk, path: String, end: Offset) -> Option<Stretch> 
         let Ok(header) = BatchHeader::parse(&bytes[..read]) else {
             break;
         };
-        let follows = offsets
-            .as_ref()
-            .is_none_or(|it| it.end == header.base_offset);
+        let last = batches.last();
+        let follows = last.is_none_or(|it| it.next_offset().0 == header.base_offset);
         if !follows || header.next_offset() > end || header.total_bytes() > FRAME_BYTES_MAX {
             break;
         }
@@ -94,13 +105,13 @@ pub fn stretch_of(disk: &SimDisk, path: String, end: Offset) -> Option<Stretch> 
         if is_whole.is_err() {
             break;
         }
-        let from = offsets.map_or(header.base_offset, |it| it.start);
-        offsets = Some(from..header.next_offset().0);
         position += header.total_bytes() as u64;
+        batches.push(header);
     }
     Some(Stretch {
         path,
-        offsets: offsets?,
+        offsets: batches.first()?.base_offset..batches.last()?.next_offset().0,
+        batches,
         end_position: position,
     })
 }

@@ -1,25 +1,22 @@
-//! One simulated world: a node made of production shards, the disk below them, and clients that talk to it.
+//! The simulated world: one, three or five nodes made of production shards, their disks, the network and
+//! clients, on one thread in virtual time.
 //!
-//! Everything that happens is an event at a moment of virtual time, drawn from one seed, so that a run
-//! repeats itself exactly. The process dies, the power fails, connections break and cores stall while
-//! producers write, consumers read and groups share partitions; in the end the faults stop, everything that
-//! is under way has to come to its end, and the [`oracle`] holds what is stored against what clients were
-//! promised.
+//! Every event is drawn from one seed, so a run repeats exactly. Faults happen while clients work. Then the
+//! faults stop, all work has to finish, and the [`oracle`] compares what is stored with what clients were
+//! told.
 //!
 //! | file | what |
 //! |---|---|
-//! | `plan` | what is run, and what is left out of it |
-//! | `world` | who takes part, and what happens when an event is due |
-//! | `events` | what happens next |
-//! | `faults` | what goes wrong |
-//! | `turns`, `core` | the turns of a shard with its sockets: what the reactor does, in memory |
-//! | `network` | connections between clients and cores |
-//! | `node`, `durable` | starts and crashes of a process; what a start must leave as it is |
-//! | `rot` | damage that comes by itself |
-//! | `cluster` | a world of its own: three nodes, and clients as programs are |
-//! | `client` | producers, consumers and others over the client crate's state machines |
+//! | `plan` | the seed, the profile, and what is left out of a run |
+//! | `shape` | what a seed decides before the run: nodes, topic, clients, which faults are allowed |
+//! | `world` | the run: time, faults, directed situations, final checks |
+//! | `node`, `durable` | the startup of a process; the bytes that it must not change |
+//! | `corruption` | changes to the files of a disk |
+//! | `client` | clients on raw connections, which pipeline requests and check each response |
+//! | `programs` | clients that use the client library's driver, as applications do |
+//! | `lan` | the tasks, timers and sockets of all clients |
 //! | `scene` | what the world and its clients share |
-//! | `oracle` | what must hold |
+//! | `oracle` | the guarantees |
 //! | `counts` | what has happened, so that nothing stays untried |
 //! | `parallel` | runs many plans |
 //! | `shrink` | makes a failing run small |
@@ -27,19 +24,16 @@
 #![forbid(unsafe_code)]
 
 mod client;
-pub mod cluster;
-mod core;
+mod corruption;
 pub mod counts;
 mod durable;
-mod events;
-mod faults;
-mod network;
+mod lan;
 mod node;
 pub mod oracle;
 pub mod parallel;
 pub mod plan;
-mod rot;
+mod programs;
 mod scene;
+mod shape;
 pub mod shrink;
-mod turns;
 pub mod world;

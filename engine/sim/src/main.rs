@@ -12,47 +12,48 @@ use std::thread::available_parallelism;
 use std::time::Instant;
 
 use clap::Parser;
-use highwater_sim::cluster;
-use highwater_sim::cluster::profile::Profile;
 use highwater_sim::counts::Counts;
 use highwater_sim::parallel::run_all;
-use highwater_sim::plan::{Kind, Plan};
+use highwater_sim::plan::{Kind, Plan, Profile};
 use highwater_sim::shrink::shrink;
 use highwater_sim::world::run;
+use tracing_subscriber::fmt::format::Writer;
 
-/// In so many seeds everything happens that can.
-const SEEDS_OF_ALL_KINDS: u64 = 50;
+/// In so many seeds of the profile `mixed` everything happens that can.
+const SEEDS_OF_ALL_KINDS: u64 = 1_000;
 /// Runs that have failed once, each with its cause.
 const KEPT_SEEDS: &str = include_str!("../kept-seeds.txt");
 
-/// Runs a node, its disk and its clients in a simulated world, once for each seed. The same seed is the
+/// Runs nodes, their disks and their clients in a simulated world, once for each seed. The same seed is the
 /// same run: one that fails is repeated with --seeds N, followed with --trace and made small with --shrink,
 /// which prints the arguments that repeat the smallest run that still fails.
 #[derive(Debug, Parser)]
 #[command(name = "cargo sim --")]
 struct Arguments {
-    /// Seeds to run: one number, or a range without its end, as in 1..300. In front of a range all runs
-    /// are repeated that have ever failed (engine/sim/kept-seeds.txt).
+    /// Seeds to run: one number, or a range without its end, as in 1..300. Before a range the runs of
+    /// its profile in engine/sim/kept-seeds.txt are repeated.
     #[arg(long, default_value = "1..100", value_parser = seeds)]
     seeds: Range<u64>,
-    /// No fault begins from this moment of virtual time on, and no new record is sent.
+    /// Random faults last for so many milliseconds of virtual time at most.
     #[arg(long, value_name = "N")]
     until_ms: Option<u64>,
-    /// Leaves out a kind of faults or clients; may be given several times. All other faults happen when
-    /// they did before.
-    #[arg(long, value_name = "KIND")]
+    /// Leaves out kinds of faults or clients, separated by commas; may be given several times. All other
+    /// faults happen when they did before.
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
     without: Vec<Kind>,
     /// Looks for the smallest run that still fails, for each seed that does.
     #[arg(long)]
     shrink: bool,
-    /// Three nodes and their clients instead of one. Of the other options --seeds, --trace, --quiet and
-    /// --fail-fast go with it.
-    #[arg(long, conflicts_with_all = ["until_ms", "without", "shrink"])]
+    /// 1 for a standalone node, 3 or 5 for a cluster. Without it each seed chooses, mostly 3.
+    #[arg(long, value_name = "N", value_parser = nodes)]
+    nodes: Option<usize>,
+    /// The same as --nodes 3.
+    #[arg(long, conflicts_with = "nodes")]
     cluster: bool,
-    /// What runs of three nodes have most of.
-    #[arg(long, default_value_t, requires = "cluster")]
+    /// What the runs have most of.
+    #[arg(long, default_value_t)]
     profile: Profile,
-    /// Prints every event, and what nodes log.
+    /// Prints faults, the responses that raw clients get, and what nodes log.
     #[arg(long)]
     trace: bool,
     /// Prints only seeds that fail, and the sum.
@@ -75,10 +76,17 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     }
 }
 
+fn nodes(text: &str) -> Result<usize, String> {
+    let nodes = text.parse().ok().filter(|it| [1, 3, 5].contains(it));
+    nodes.ok_or_else(|| "the number of nodes is 1, 3 or 5".to_owned())
+}
+
 impl Arguments {
     fn plans(&self) -> impl Iterator<Item = Plan> {
         self.seeds.clone().map(|seed| Plan {
             seed,
+            profile: self.profile,
+            nodes: self.nodes.or(self.cluster.then_some(3)),
             until_ms: self.until_ms,
             without: self.without.iter().copied().collect::<BTreeSet<Kind>>(),
             prints: self.trace,
@@ -88,7 +96,8 @@ impl Arguments {
     /// Whether everything has to happen that can.
     fn has_all_kinds(&self) -> bool {
         let seeds = self.seeds.end.saturating_sub(self.seeds.start);
-        seeds >= SEEDS_OF_ALL_KINDS && self.until_ms.is_none() && self.without.is_empty()
+        let whole = Plan::of(self.seeds.start);
+        seeds >= SEEDS_OF_ALL_KINDS && self.plans().next() == Some(whole)
     }
 }
 
@@ -100,11 +109,10 @@ fn kept_runs() -> impl Iterator<Item = Arguments> {
     lines.map(|line| Arguments::parse_from(once("").chain(line.split(' '))))
 }
 
-/// Those of them that ran one node.
-fn kept_plans() -> Vec<Plan> {
-    let of_one = kept_runs().filter(|run| !run.cluster);
-    of_one
-        .flat_map(|run| run.plans().collect::<Vec<_>>())
+/// Those of one profile.
+fn kept_plans(profile: Profile) -> Vec<Plan> {
+    let runs = kept_runs().filter(|run| run.profile == profile);
+    runs.flat_map(|run| run.plans().collect::<Vec<_>>())
         .collect()
 }
 
@@ -117,66 +125,27 @@ fn print_smallest(plan: &Plan) {
     println!("the smallest run that fails: cargo sim -- {smallest}");
 }
 
-/// Runs seeds of three nodes.
-fn run_clusters(arguments: &Arguments) -> ExitCode {
-    let profile = arguments.profile;
-    let mut seeds: Vec<u64> = arguments.seeds.clone().collect();
-    if seeds.len() > 1 {
-        let kept = kept_runs().filter(|run| run.cluster && run.profile == profile);
-        seeds.splice(0..0, kept.flat_map(|run| run.seeds));
-    }
-    let (started, mut failed, mut counts) = (
-        Instant::now(),
-        Vec::new(),
-        cluster::counts::Counts::default(),
-    );
-    let at_once = available_parallelism().map_or(1, NonZero::get);
-    let run_one = |seed: &u64| cluster::world::run(profile, *seed, arguments.trace);
-    run_all(&seeds, at_once, run_one, |seed, ended| match ended {
-        Some(ended) => {
-            counts += ended;
-            if !arguments.quiet {
-                println!("seed {seed}: {ended}");
-            }
-            true
-        }
-        None => {
-            println!(
-                "seed {seed}: FAILED; repeat it: cargo sim -- --cluster --profile {profile} \
-                 --seeds {seed}"
-            );
-            failed.push(*seed);
-            !arguments.fail_fast
-        }
-    });
-    let (runs, seconds) = (seeds.len(), started.elapsed().as_secs());
-    println!("{runs} runs of three nodes in {seconds} s: {counts}");
-    let untried = counts.missing();
-    let is_tried = untried.is_empty() || !arguments.has_all_kinds() || profile != Profile::Mixed;
-    if !is_tried {
-        println!("never happened: {}", untried.join(", "));
-    }
-    if !failed.is_empty() {
-        println!("{} failed: {failed:?}", failed.len());
-    }
-    ExitCode::from(u8::from(!failed.is_empty() || !is_tried))
+/// Begins a log line with the virtual time and the core that writes it.
+fn label(out: &mut Writer<'_>) -> std::fmt::Result {
+    let Some((ns, place)) = highwater_sim_machines::last_turn() else {
+        return Ok(());
+    };
+    let (us, node, core) = (ns / 1000, place.machine + 1, place.core.0);
+    write!(out, "{us:>10} us  node {node} core {core}")
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.trace {
         tracing_subscriber::fmt()
-            .without_time()
+            .with_timer(label as fn(&mut Writer<'_>) -> std::fmt::Result)
             .with_ansi(false)
             .with_target(false)
             .init();
     }
-    if arguments.cluster {
-        return run_clusters(&arguments);
-    }
     let mut plans: Vec<Plan> = arguments.plans().collect();
     if plans.len() > 1 {
-        plans.splice(0..0, kept_plans());
+        plans.splice(0..0, kept_plans(arguments.profile));
     }
     let (started, mut failed) = (Instant::now(), Vec::new());
     let mut counts = Counts::default();
@@ -195,9 +164,8 @@ fn main() -> ExitCode {
             !arguments.fail_fast
         }
     });
-    let events_per_second = counts.events as f64 / started.elapsed().as_secs_f64().max(0.001);
-    let runs = plans.len();
-    println!("{runs} runs, {events_per_second:.0} events a second: {counts}");
+    let (runs, seconds) = (plans.len(), started.elapsed().as_secs_f64());
+    println!("{runs} runs in {seconds:.1} s: {counts}");
     let untried = match arguments.has_all_kinds() && failed.is_empty() {
         true => counts.missing(),
         false => Vec::new(),

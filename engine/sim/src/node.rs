@@ -1,167 +1,197 @@
-//! The node: a data directory on a disk, and at times a process that serves it. Starts as a real one does:
-//! superblock, marks ledgers, then each core its share.
+//! A node: its configuration, and the startup of a process on its disk, in the order of a real one:
+//! superblock, marks ledgers, journals, then each core.
 
 use std::cell::RefCell;
 use std::error::Error;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_broker::boot::{BootFacts, LoggedMetadata, Metadata, recover_shard};
+use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX};
+use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::shard::Shard;
 use highwater_meta::config::NodeConfig;
 use highwater_port::VolumeGauge;
 use highwater_sim_disk::fate::Fate;
-use highwater_sim_disk::{Device as Cache, SimDisk};
-use highwater_sim_machines::queue::Queue;
+use highwater_sim_disk::{Device, SimDisk};
+use highwater_sim_machines::network::Network;
 use highwater_store::{Barrier, LedgerImage, Superblock, forget_former_process, journal};
 
-use crate::core::Core;
 use crate::durable;
+use crate::shape::{Shape, pick};
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
-
-/// How a process ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
-    /// It is killed; what it wrote is in the device's cache.
-    Kill,
-    /// The machine loses power.
-    PowerLoss,
-}
-
-/// A process that serves.
-pub struct Process {
-    pub cores: Vec<Core>,
-    pub queue: Queue,
-    /// Cores that have stopped cleanly.
-    pub stopped: usize,
-}
+/// The default `retention.ms` of a node that differs from the others.
+const SHORT_RETENTION_MS: &str = "100";
 
 /// See the module.
 pub struct Node {
-    identity: NodeIdentity,
-    barrier: Barrier,
-    pub disk: SimDisk,
-    pub process: Option<Process>,
-    /// How often the last start changed the disk.
+    machine: usize,
+    config: NodeConfig,
+    device: (Barrier, Device),
+    /// The machines that it was formatted with as voters; none for a standalone node.
+    pub founders: Vec<usize>,
+    /// Disks that it has had.
+    disks: u8,
+    /// Whether each startup checks the disk against the marks. Replicas truncate and drop logs, so only a
+    /// standalone node does, until its disk is corrupted.
+    pub checks_durable_bytes: bool,
+    /// How often the last startup changed the disk.
     pub start_steps: usize,
-    /// Durable bytes were changed behind its back.
-    pub is_damaged: bool,
-    /// What its starts have found in journals.
+    /// Bytes that its startups have found in journals.
     pub replayed_bytes: u64,
 }
 
-/// A configuration with so little memory and such small segments that everything wraps around soon.
-fn config(prng: &mut Prng) -> NodeConfig {
-    let offsets_topic_partitions = (1 + prng.below(4)).to_string();
-    let sets = [
+/// Node ids begin with 1.
+pub fn id_of(machine: usize) -> NodeId {
+    NodeId(machine as i32 + 1)
+}
+
+/// The inverse of [`id_of`].
+pub fn machine_of(id: i32) -> usize {
+    id as usize - 1
+}
+
+/// Every node is in a rack of its own.
+pub fn rack_of(machine: usize) -> String {
+    format!("rack-{machine}")
+}
+
+/// So little memory and such small segments that everything wraps around soon.
+fn config(machine: usize, shape: &Shape) -> NodeConfig {
+    let id = id_of(machine).0.to_string();
+    let offsets_partitions = shape.offsets_partitions.to_string();
+    let mut sets = vec![
+        ("node_id", id.as_str()),
         ("tail_cache_mb", "16"),
         ("first_segment_bytes", "65536"),
         ("zero_ahead_bytes", "65536"),
-        ("offsets_topic_partitions", &offsets_topic_partitions),
+        ("offsets_topic_partitions", &offsets_partitions),
         ("log_retention_check_interval_ms", "50"),
         ("group_session_timeout_min_ms", "100"),
         ("group_initial_rebalance_delay_ms", "20"),
+        ("scrub_mb_per_second", "1000"),
+        ("replica_selector_class", "RackAwareReplicaSelector"),
     ];
-    let sets = sets.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let config = NodeConfig::load(None, [], &sets).expect("the settings are valid");
-    with_any_write_path(config, prng)
+    if shape.scrubs {
+        sets.push(("scrub_interval_hours", "0"));
+    }
+    if shape.short_default == Some(machine) {
+        sets.push(("topic.retention.ms", SHORT_RETENTION_MS));
+    }
+    let sets = sets.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
+    NodeConfig::load(None, [], &sets.collect::<Vec<_>>()).expect("the settings are valid")
 }
 
 /// No journal, a tiny one or one that lasts; for every append or for those of many logs.
-pub(crate) fn with_any_write_path(config: NodeConfig, prng: &mut Prng) -> NodeConfig {
+fn with_any_write_path(config: NodeConfig, prng: &mut Prng) -> NodeConfig {
     NodeConfig {
-        journal_bytes: [0, 32 << 10, 64 << 10, 256 << 10][prng.below(4) as usize],
-        journal_logs_min: [1, 1, 2, 3][prng.below(4) as usize],
-        journal_settle_ms: [5, 200, 10_000][prng.below(3) as usize],
+        journal_bytes: pick(prng, &[0, 32 << 10, 64 << 10, 256 << 10]),
+        journal_logs_min: pick(prng, &[1, 1, 2, 3]),
+        journal_settle_ms: pick(prng, &[5, 200, 10_000]),
         large_write_bytes: 8 << 10,
         ..config
     }
 }
 
 impl Node {
-    /// A formatted directory without a process.
-    #[must_use]
-    pub fn new(prng: &mut Prng) -> Node {
-        let (barrier, cache) = [
-            (Barrier::DeviceFlush, Cache::Cached),
-            (Barrier::PerWrite, Cache::ForcedUnitAccess),
-            (Barrier::WriteThrough, Cache::WriteThrough),
-        ][prng.below(3) as usize];
-        let mut disk = SimDisk::default();
-        disk.media.device = cache;
-        Superblock::format(&mut disk, CLUSTER, NodeId(1), DiskId([2; 16])).expect("it is empty");
+    /// A node without a disk.
+    pub fn new(machine: usize, shape: &Shape, prng: &mut Prng) -> Node {
+        let devices = [
+            (Barrier::DeviceFlush, Device::Cached),
+            (Barrier::PerWrite, Device::ForcedUnitAccess),
+            (Barrier::WriteThrough, Device::WriteThrough),
+        ];
+        let founders = (0..shape.founders).filter(|_| !shape.is_standalone());
         Node {
-            identity: NodeIdentity {
-                cluster_id: CLUSTER,
-                config: Arc::new(config(prng)),
-                advertised: ("broker".to_owned(), 9092),
-                cores: 1,
-                volume: VolumeGauge::default(),
-            },
-            barrier,
-            disk,
-            process: None,
+            machine,
+            config: config(machine, shape),
+            device: pick(prng, &devices),
+            founders: founders.collect(),
+            disks: 0,
+            checks_durable_bytes: shape.is_standalone(),
             start_steps: 0,
-            is_damaged: false,
             replayed_bytes: 0,
         }
     }
 
-    /// A process starts, with any number of cores. Power may be lost at one of the changes it makes to the
-    /// disk, counted from 0; whether it serves now.
+    /// A new disk, formatted for this node.
+    pub fn format(&mut self) -> SimDisk {
+        self.disks += 1;
+        let node = id_of(self.machine);
+        let disk_id = DiskId([10 * self.disks + node.0 as u8; 16]);
+        let mut disk = SimDisk::default();
+        disk.media.device = self.device.1;
+        Superblock::format(&mut disk, CLUSTER, node, disk_id).expect("it is empty");
+        disk
+    }
+
+    /// A process starts, with any number of cores. Power may be lost at one of its changes to the disk,
+    /// counted from 0; then there are no shards.
     ///
     /// # Panics
-    /// When it does not start for another reason.
-    pub fn start(&mut self, now: Now, prng: &mut Prng, power_loss: Option<(usize, Fate)>) -> bool {
-        assert!(self.process.is_none(), "one process serves a directory");
-        self.identity.cores = 1 + prng.below(4) as usize;
+    /// When the startup fails for another reason.
+    pub fn start(
+        &mut self,
+        now: Now,
+        disk: &mut SimDisk,
+        prng: &mut Prng,
+        power_loss: Option<(usize, Fate)>,
+    ) -> Option<Vec<Shard>> {
         let lost_at = power_loss.as_ref().map(|it| it.0);
-        (self.disk.steps, self.disk.crash_at) = (0, power_loss);
-        let recovered = self.recover(now, prng);
-        let is_interrupted = lost_at.is_some_and(|step| self.disk.steps > step);
-        self.disk.crash_at = None;
-        self.disk.unprotect();
+        (disk.steps, disk.crash_at) = (0, power_loss);
+        let recovered = self.recover(now, disk, prng);
+        let is_interrupted = lost_at.is_some_and(|step| disk.steps > step);
+        disk.crash_at = None;
+        disk.unprotect();
         match recovered {
-            Ok(_) if is_interrupted => panic!("a process serves without power"),
-            Err(error) if !is_interrupted => panic!("a start fails: {error}"),
-            Err(_) => false,
+            Ok(_) if is_interrupted => panic!("node {} serves without power", self.config.node_id),
+            Err(error) if !is_interrupted => {
+                panic!("node {} does not start: {error}", self.config.node_id)
+            }
+            Err(_) => None,
             Ok(shards) => {
-                self.start_steps = self.disk.steps;
-                let cores = shards.into_iter().map(|shard| Core::start(now, shard));
-                self.process = Some(Process {
-                    cores: cores.collect(),
-                    queue: Queue::default(),
-                    stopped: 0,
-                });
-                true
+                self.start_steps = disk.steps;
+                Some(shards)
             }
         }
     }
 
-    fn recover(&mut self, now: Now, prng: &mut Prng) -> Result<Vec<Shard>, Box<dyn Error>> {
-        let cores = self.identity.cores;
-        let disk = &mut self.disk;
+    fn recover(
+        &mut self,
+        now: Now,
+        disk: &mut SimDisk,
+        prng: &mut Prng,
+    ) -> Result<Vec<Shard>, Box<dyn Error>> {
+        let cores = 1 + prng.below(if self.founders.is_empty() { 4 } else { 3 }) as usize;
         let mut superblock = Superblock::open(disk)?;
         let mut ledgers = LedgerImage::read_of(disk, superblock.runs())?;
-        assert!(ledgers.is_readable(), "no ledger was damaged");
         self.replayed_bytes += journal::replay(disk, &ledgers)?.bytes;
-        if !self.is_damaged {
+        if self.checks_durable_bytes {
+            assert!(ledgers.is_readable(), "no ledger was corrupted");
             durable::protect(disk, &ledgers);
         }
         let has_served = superblock.served_run > 0;
         let run = superblock.mark_running(disk, ledgers.newest_run())?;
         ledgers.begin_run(run);
+        let address = Network::address(self.machine);
         let facts = BootFacts {
-            identity: self.identity.clone(),
+            identity: NodeIdentity {
+                cluster_id: CLUSTER,
+                config: Arc::new(with_any_write_path(self.config.clone(), prng)),
+                advertised: (address.ip().to_string(), address.port()),
+                cores,
+                volume: VolumeGauge::default(),
+            },
             ledgers: &ledgers,
             has_served,
-            barrier: self.barrier,
+            barrier: self.device.0,
             now,
             seeds: [prng.next_u64(), prng.next_u64()],
-            cluster: None,
+            cluster: self.cluster_start(disk, &mut superblock)?,
         };
         let records = RefCell::new(LoggedMetadata::default());
         let pass_on = |read| *records.borrow_mut() = read;
@@ -178,27 +208,31 @@ impl Node {
         Ok(shards)
     }
 
-    /// The process ends without having a say in it.
-    pub fn crash(&mut self, end: End, prng: &mut Prng) {
-        let process = self.process.take();
-        let requests = process.expect("a process ends").queue.take_requests();
-        match end {
-            End::Kill => self.disk.die(&requests, prng),
-            End::PowerLoss => self
-                .disk
-                .lose_power(&requests, |at_risk| Fate::random(prng, at_risk.sectors)),
+    fn cluster_start(
+        &self,
+        disk: &mut SimDisk,
+        superblock: &mut Superblock,
+    ) -> Result<Option<ClusterStart>, String> {
+        if self.founders.is_empty() {
+            return Ok(None);
         }
+        let founder = |machine: &usize| (id_of(*machine), Network::address(*machine));
+        let founders: Vec<(NodeId, SocketAddr)> = self.founders.iter().map(founder).collect();
+        Ok(Some(ClusterStart {
+            address: Network::address(self.machine),
+            rack: Some(rack_of(self.machine)),
+            disk: superblock.disk_id,
+            starts: superblock.sequence,
+            state: recover_state(disk, superblock, &founders)?,
+            founders,
+            metadata_records_max: [3, METADATA_RECORDS_MAX][self.machine % 2],
+            ready_line: String::new(),
+        }))
     }
+}
 
-    /// All cores have stopped: the process notes it and ends.
-    pub fn end_cleanly(&mut self, prng: &mut Prng) {
-        let process = self.process.take();
-        let requests = process.expect("a process ends").queue.take_requests();
-        let superblock = Superblock::open(&self.disk);
-        let mut superblock = superblock.expect("the superblock is there");
-        superblock
-            .mark_clean(&mut self.disk)
-            .expect("the disk is well");
-        self.disk.die(&requests, prng);
-    }
+/// All cores of a process have stopped in order, and the process records that before it exits.
+pub fn mark_clean(disk: &mut SimDisk) {
+    let mut superblock = Superblock::open(disk).expect("the superblock is intact");
+    superblock.mark_clean(disk).expect("the disk works");
 }

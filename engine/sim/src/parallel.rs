@@ -7,7 +7,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::{Builder, Scope, scope};
 use std::time::Duration;
 
-/// A run takes about a second. One that takes so long is named, again and again: it may never end.
+/// A run takes less than a second. One that takes so long is named, again and again: it may never end.
 const OVERDUE: Duration = Duration::from_secs(60);
 
 /// Runs all plans, `at_once` of them at a time, and hands their reports over in order: none for one that

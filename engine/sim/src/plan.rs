@@ -1,41 +1,82 @@
-//! What is run: a seed, and what of its world is left out, so that a failure can be told in few words.
+//! What is run: a seed, a profile, and what is left out, so that a failure can be repeated from a short
+//! command line.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use clap::ValueEnum;
 
-/// Faults and clients that a run can do without.
+/// What a run has most of. Processes and the network fail in all profiles.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Profile {
+    /// Some of everything.
+    #[default]
+    Mixed,
+    /// Two operators reassign partitions and elect leaders all the time.
+    Reconfiguration,
+    /// Disks fill up, stall and fail, and one is corrupted or lost.
+    Disks,
+    /// Clocks run at a quarter to four times their rate, and the time of day jumps.
+    Clocks,
+}
+
+/// Faults, situations and clients that a run can do without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Kind {
-    /// The process is killed.
+    /// A process is killed.
     Kills,
-    /// The machine loses power.
+    /// One machine loses power, or all of them do.
     PowerLosses,
-    /// The machine loses power while the process starts.
+    /// A machine loses power during startup.
     InterruptedStarts,
-    /// The process is stopped as an operator stops it.
+    /// A process gets SIGTERM.
     CleanStops,
+    /// A process does not run for a while.
+    Pauses,
     /// One core does not run for a while.
     Stalls,
-    /// The device takes long for every request for a while.
+    /// Turns take long in proportion to their work.
+    SlowTurns,
+    /// A disk is slow, or completes nothing for a while.
     SlowDisks,
     /// No file can be created for a while.
     FullDisks,
-    /// A write ends with an input/output error.
+    /// A write ends with an I/O error.
     FailedWrites,
-    /// The wall clock jumps.
+    /// A wall clock jumps, or a clock runs at the wrong rate.
     ClockJumps,
-    /// The connection of a client breaks.
+    /// Connections are reset.
     Disconnects,
-    /// A member of a group dies without a word and comes back later.
+    /// The network is partitioned.
+    NetworkPartitions,
+    /// A node has little bandwidth.
+    NarrowLinks,
+    /// A group member dies without leaving, and comes back later.
     Deaths,
-    /// Records are deleted when they are too old.
+    /// Records expire.
     Retention,
-    /// In the end a bit flips in a segment.
+    /// One node has a much shorter default retention than the others.
+    MixedDefaults,
+    /// The topic has hundreds of partitions.
+    ManyPartitions,
+    /// Segments and journals of a stopped node are corrupted below the marks.
     Rot,
-    /// Clients that write records. The one that creates the topic stays.
+    /// The last records of a crashed node are corrupted.
+    CorruptTails,
+    /// The marks of a crashed node are corrupted.
+    CorruptMarks,
+    /// The metadata log or the vote of a crashed node is corrupted or removed.
+    CorruptMetadata,
+    /// Segments are corrupted under a running process, and the page cache is dropped.
+    LiveCorruption,
+    /// A node loses its disk, and an operator replaces it.
+    LostDisks,
+    /// The directed situation of the seed.
+    Situation,
+    /// Producers of our client library. The first one stays.
     Producers,
+    /// Producers that behave as librdkafka and the Java client do.
+    StockProducers,
     /// Clients that read all partitions.
     Consumers,
     /// Clients that commit offsets without being members of their group.
@@ -44,22 +85,28 @@ pub enum Kind {
     Members,
     /// Clients that delete records and create topics.
     Administrators,
+    /// Operators that reassign partitions.
+    Movers,
+    /// A client that deletes a topic and creates it again.
+    Recyclers,
 }
 
 /// One run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     pub seed: u64,
-    /// No fault begins from this moment on, nor any new record. The seed has a moment of its own, which
-    /// counts when it is earlier.
+    pub profile: Profile,
+    /// 1, 3 or 5; without it the seed chooses.
+    pub nodes: Option<usize>,
+    /// Random faults last this long at most. The seed has a limit of its own, which counts when it is lower.
     pub until_ms: Option<u64>,
     pub without: BTreeSet<Kind>,
-    /// Every event is printed.
+    /// Faults, requests and responses are printed.
     pub prints: bool,
 }
 
 impl Plan {
-    /// A seed with everything that is in it.
+    /// A seed of the default profile with everything that is in it.
     #[must_use]
     pub fn of(seed: u64) -> Plan {
         Plan {
@@ -75,17 +122,34 @@ impl Plan {
     }
 }
 
+fn write_name(value: &impl ValueEnum, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let name = value.to_possible_value();
+    out.write_str(name.expect("every value has a name").get_name())
+}
+
+/// As the command line names it.
+impl fmt::Display for Profile {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_name(self, out)
+    }
+}
+
 /// The arguments of `cargo sim` that repeat it.
 impl fmt::Display for Plan {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.profile != Profile::default() {
+            write!(out, "--profile {} ", self.profile)?;
+        }
+        if let Some(nodes) = self.nodes {
+            write!(out, "--nodes {nodes} ")?;
+        }
         write!(out, "--seeds {}", self.seed)?;
         if let Some(until_ms) = self.until_ms {
             write!(out, " --until-ms {until_ms}")?;
         }
-        for kind in &self.without {
-            let name = kind.to_possible_value();
-            let name = name.expect("every kind has a name");
-            write!(out, " --without {}", name.get_name())?;
+        for (at, kind) in self.without.iter().enumerate() {
+            out.write_str(if at == 0 { " --without " } else { "," })?;
+            write_name(kind, out)?;
         }
         Ok(())
     }

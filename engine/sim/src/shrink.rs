@@ -4,7 +4,7 @@
 use clap::ValueEnum;
 
 use crate::plan::{Kind, Plan};
-use crate::world::FAULTS_MS_MAX;
+use crate::shape::FAULTS_MS_MAX;
 
 /// The time with faults is found up to this exactness.
 const STEP_MS_MIN: u64 = 5;

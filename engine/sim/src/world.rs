@@ -1,315 +1,377 @@
-//! A run: a node, clients and faults until a moment, then only what has to come to its end.
+//! A run: nodes and clients start, faults happen for a while, then all work has to finish and the oracle
+//! checks what is stored.
+//!
+//! | file | what |
+//! |---|---|
+//! | `cast` | starts the clients |
+//! | `faults` | random faults of processes, clocks, disks and the network |
+//! | `disks` | corrupted and lost disks |
+//! | `situations` | directed sequences of faults |
+//! | `ending` | the final checks |
 
+mod cast;
+mod disks;
+mod ending;
+mod faults;
+#[cfg(test)]
+mod scenarios;
+mod situations;
+
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::rc::Rc;
 
 use highwater_base::prng::Prng;
-use highwater_base::{CoreId, Now};
-use highwater_client::calls::CreateTopic;
-use highwater_client::group::Assignor;
-use highwater_port::ConnectionId;
+use highwater_base::{CoreId, Epoch};
+use highwater_broker::cluster::copying::COPY_PATH;
+use highwater_broker::shard::Shard;
+use highwater_replica::Partition;
+use highwater_sim_disk::fate::Fate;
+use highwater_sim_machines::{Machines, Place};
 
-use crate::client::administrator::Administrator;
-use crate::client::committer::{Committer, group_of};
-use crate::client::member::{GROUP, Member};
-use crate::client::producer::Writer;
-use crate::client::reader::Follower;
-use crate::client::{Client, Role, TOPIC, new_topic};
-use crate::core::Input;
 use crate::counts::Counts;
-use crate::events::{Event, Events};
-use crate::network::Link;
-use crate::node::Node;
-use crate::oracle::Oracle;
+use crate::lan::{Tasks, Wanted};
+use crate::node::{Node, machine_of, mark_clean};
 use crate::oracle::records::Totals;
 use crate::plan::{Kind, Plan};
-use crate::scene::Scene;
+use crate::scene::{Scene, Shared};
+use crate::shape::{DiskFate, Shape};
 
 const MS: u64 = 1_000_000;
-/// The wall clock in the beginning.
-const WALL_MS: i64 = 1_700_000_000_000;
-/// Faults happen until this moment at the latest.
-pub const FAULTS_MS_MAX: u64 = 4_000;
-/// So long after the last fault everything has come to its end.
-const SETTLE_MS: u64 = 120_000;
-/// The node has deleted by then what is too old.
-const RETENTION_LAG_MS: u64 = 500;
-/// `retention.ms` of the topic is less, where records get too old.
-const RETENTION_MS_MAX: u64 = 500;
+/// Shortest and longest latency between two machines.
+const WAY_NS: (u64, u64) = (20_000, 400_000);
+/// How long a unit of work takes on a healthy core.
+const WORK_NS: u64 = 500;
+/// Once the faults are over, each thing that has to happen does so within this time.
+const SETTLE_MS: u64 = 60_000;
+/// How often a condition is evaluated while time passes.
+const POLL_MS: u64 = 5;
+/// The invariants of a shard are checked every so many turns for each four partitions.
+const CHECK_EVERY: u64 = 16;
 
-/// The end of a run.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
+    pub nodes: usize,
     pub totals: Totals,
     pub counts: Counts,
-    /// Of everything that happened: the same seed has the same.
+    /// Of the times and places of all turns: the same plan has the same.
     pub trace_hash: u64,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report {
+            nodes,
             totals,
             counts,
             trace_hash,
         } = self;
-        write!(out, "{totals}; {counts}; trace {trace_hash:016x}")
+        write!(
+            out,
+            "{nodes} nodes; {totals}; {counts}; trace {trace_hash:016x}"
+        )
     }
 }
 
-/// See the module.
-pub struct World {
-    pub(crate) plan: Plan,
-    pub(crate) scene: Scene,
-    /// How long things take.
-    pub(crate) prng: Prng,
-    /// What goes wrong, and when.
-    pub(crate) faults: Prng,
-    pub(crate) starts: Prng,
-    pub(crate) events: Events,
-    pub(crate) node: Node,
-    /// Those that are left out have their places.
-    pub(crate) clients: Vec<Option<Client>>,
-    pub(crate) links: BTreeMap<ConnectionId, Link>,
-    pub(crate) next_link: u64,
-    pub(crate) mail_at_ns: BTreeMap<(CoreId, CoreId), u64>,
-    /// How far the wall clock is off.
-    pub(crate) clock_error_ms: i64,
-    /// No fault begins from here on, and no new record is sent.
-    pub(crate) quiet_at_ns: u64,
-    partitions: i32,
+/// The planned end of a fault of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Recovery {
+    Start,
+    FreeSpace,
+    FullSpeed,
+    FullBandwidth,
+}
+
+struct World {
+    plan: Plan,
+    shape: Shape,
+    /// For startups and for the network of the clients.
+    prng: Prng,
+    /// For faults only: a run without one kind has the others at the same moments.
+    faults: Prng,
+    machines: Machines<Shard>,
+    nodes: Vec<Node>,
+    tasks: Tasks,
+    scene: Shared,
+    recoveries: BTreeMap<(u64, usize), Recovery>,
+    /// The only node whose disk is ever corrupted.
+    corrupted: Option<usize>,
+    /// The node that has lost its disk, and whether the operator has yet to remove it from the cluster.
+    replaced: Option<(usize, bool)>,
+    turns: u64,
     trace_hash: u64,
 }
 
-/// Runs a seed.
+/// Runs a plan.
 ///
 /// # Panics
-/// When something that has to hold does not.
+/// When a guarantee is broken.
 #[must_use]
 pub fn run(plan: &Plan) -> Report {
-    let mut world = World::new(plan);
-    world.run_for_settling(World::is_settled);
-    let deleted_at_ns = world.scene.now.monotonic_ns + RETENTION_LAG_MS * MS;
-    world.run_for_settling(|world| world.scene.now.reached(deleted_at_ns));
-    // Everything that is stored, read by somebody who knows of no promise.
-    let fresh = world.scene.oracle.records.afresh();
-    let promised = std::mem::replace(&mut world.scene.oracle.records, fresh);
-    world.clients.fill_with(|| None);
-    let mut prng = Prng::new(plan.seed);
-    let reader = Box::new(Follower::new(&mut prng));
-    world.add_client(Some(Client::new(None, reader, prng)));
-    world.run_for_settling(|world| world.unfinished().is_empty());
-    let totals = world.scene.oracle.records.verify(&promised);
-    world.scene.counts.replayed_bytes = world.node.replayed_bytes;
-    world.scene.counts.expired_records += totals.expired as u64;
-    world.survive_rot(plan.seed);
+    let mut prng = Prng::new(plan.seed ^ (plan.profile as u64) << 56);
+    let shape = Shape::draw(plan, &mut prng);
+    let mut world = World::new(plan, shape, &mut prng);
+    world.note(|| format!("{:?}", world.shape));
+    world.invite(&mut prng);
+    (0..world.shape.nodes).for_each(|node| world.start_or_lose_power(node));
+    let (faults_ms, mut detail) = (world.shape.faults_ms, Prng::new(prng.next_u64()));
+    world.fail_for(faults_ms / 2);
+    if let Some(situation) = world.shape.situation {
+        world.play(situation, &mut detail);
+    }
+    if world.shape.disk_fate == DiskFate::Lost && plan.has(Kind::LostDisks) {
+        world.lose_disk(&mut detail);
+    }
+    world.fail_for(faults_ms / 2);
+    let totals = world.end();
+    world.corrupt_standalone(&mut detail);
+    let counts = *world.counts();
     Report {
+        nodes: world.shape.nodes,
         totals,
-        counts: world.scene.counts,
+        counts,
         trace_hash: world.trace_hash,
     }
 }
 
 impl World {
-    fn new(plan: &Plan) -> World {
-        let mut prng = Prng::new(plan.seed);
-        let node = Node::new(&mut prng);
-        let quiet_at_ms = 500 + prng.below(FAULTS_MS_MAX - 500);
-        let quiet_at_ms = plan.until_ms.map_or(quiet_at_ms, |it| it.min(quiet_at_ms));
-        let mut world = World {
+    fn new(plan: &Plan, shape: Shape, prng: &mut Prng) -> World {
+        let mut machines = Machines::with_guests(shape.nodes, 1, WAY_NS, prng.next_u64());
+        machines.network.datagrams = shape.datagrams;
+        machines.allows_closing = !shape.is_standalone();
+        let mut nodes = Vec::new();
+        for machine in 0..shape.nodes {
+            let mut node = Node::new(machine, &shape, prng);
+            *machines.disk(machine) = node.format();
+            machines.set_work_ns(machine, WORK_NS);
+            nodes.push(node);
+        }
+        let scene = Scene::new(machines.now(), shape.clone(), plan.prints);
+        World {
             plan: plan.clone(),
-            scene: Scene {
-                now: Now {
-                    monotonic_ns: MS,
-                    wall_ms: WALL_MS,
-                },
-                is_busy: true,
-                calm_from_ns: 0,
-                oracle: Oracle::default(),
-                counts: Counts::default(),
-            },
+            shape,
             prng: Prng::new(prng.next_u64()),
             faults: Prng::new(prng.next_u64()),
-            starts: Prng::new(prng.next_u64()),
-            events: Events::default(),
-            node,
-            clients: Vec::new(),
-            links: BTreeMap::new(),
-            next_link: 0,
-            mail_at_ns: BTreeMap::new(),
-            clock_error_ms: 0,
-            quiet_at_ns: quiet_at_ms * MS,
-            partitions: 1 + prng.below(6) as i32,
+            machines,
+            nodes,
+            tasks: Tasks::default(),
+            scene: Rc::new(RefCell::new(scene)),
+            recoveries: BTreeMap::new(),
+            corrupted: None,
+            replaced: None,
+            turns: 0,
             trace_hash: 0xcbf2_9ce4_8422_2325,
+        }
+    }
+
+    fn now_ns(&self) -> u64 {
+        self.machines.now().monotonic_ns
+    }
+
+    /// The machine that all clients share.
+    fn guest(&self) -> usize {
+        self.shape.nodes
+    }
+
+    fn counts(&self) -> RefMut<'_, Counts> {
+        RefMut::map(self.scene.borrow_mut(), |scene| &mut scene.counts)
+    }
+
+    fn note(&self, what: impl FnOnce() -> String) {
+        if self.plan.prints {
+            println!("{:>10} us  WORLD {}", self.now_ns() / 1000, what());
+        }
+    }
+
+    /// Responses may be slow for so long.
+    fn disturb(&self, ns: u64) {
+        let calm_from_ns = &mut self.scene.borrow_mut().calm_from_ns;
+        *calm_from_ns = (self.now_ns() + ns).max(*calm_from_ns);
+    }
+
+    fn recover_in(&mut self, ns: u64, node: usize, recovery: Recovery) {
+        let mut key = (self.now_ns() + ns, node);
+        while self.recoveries.contains_key(&key) {
+            key.0 += 1;
+        }
+        self.recoveries.insert(key, recovery);
+    }
+
+    fn recover(&mut self, node: usize, recovery: Recovery) {
+        match recovery {
+            Recovery::Start => self.start_or_lose_power(node),
+            Recovery::FreeSpace => self.machines.disk(node).full = false,
+            Recovery::FullSpeed => self.machines.set_work_ns(node, WORK_NS),
+            Recovery::FullBandwidth => self.machines.network.limit_bandwidth(node, None),
+        }
+    }
+
+    fn start(&mut self, node: usize) {
+        self.start_until(node, None);
+    }
+
+    fn start_or_lose_power(&mut self, node: usize) {
+        let step = self.prng.below(self.nodes[node].start_steps as u64 + 20) as usize;
+        let power_loss = (step, Fate::random(&mut self.prng, 16));
+        let is_due = self.prng.chance(1, 4) && self.plan.has(Kind::InterruptedStarts);
+        self.start_until(node, is_due.then_some(power_loss));
+    }
+
+    fn start_until(&mut self, node: usize, power_loss: Option<(usize, Fate)>) {
+        if self.machines.is_running(node) || self.replaced == Some((node, true)) {
+            return;
+        }
+        self.disturb(0);
+        let now = self.machines.now_on(node);
+        let disk = self.machines.disk_for_start(node);
+        // The operator frees space before starting a node.
+        disk.full = false;
+        let Some(shards) = self.nodes[node].start(now, disk, &mut self.prng, power_loss) else {
+            self.note(|| format!("node {} loses power during startup", node + 1));
+            self.counts().interrupted_starts += 1;
+            let down_ns = self.prng.below(100 * MS);
+            return self.recover_in(down_ns, node, Recovery::Start);
         };
-        world.add_clients(&mut prng);
-        world.events.push(MS, Event::Start);
-        world.plan_fault();
-        world
+        let is_copying = disk.exists(COPY_PATH);
+        self.counts().metadata_copies += u64::from(is_copying);
+        self.note(|| format!("node {} starts with {} cores", node + 1, shards.len()));
+        self.machines.start(node, shards);
     }
 
-    /// Draws who takes part. Whoever is left out is drawn as well, so that the others stay the same.
-    fn add_clients(&mut self, prng: &mut Prng) {
-        let assignors = match prng.below(3) {
-            0 => vec![Assignor::Range],
-            1 => vec![Assignor::CooperativeSticky],
-            _ => vec![Assignor::RoundRobin, Assignor::Range],
+    /// Restarts processes that have ended by themselves, as a service manager does.
+    fn supervise(&mut self) {
+        while let Some(node) = self.machines.ended.pop() {
+            self.note(|| format!("node {} has stopped", node + 1));
+            mark_clean(self.machines.disk(node));
+            let down_ns = self.prng.below(50 * MS);
+            self.disturb(down_ns);
+            self.recover_in(down_ns, node, Recovery::Start);
+        }
+        while let Some((node, reason)) = self.machines.exited.pop() {
+            self.note(|| format!("node {} exits: {reason}", node + 1));
+            self.counts().fatal_exits += 1;
+            self.disturb(200 * MS);
+            self.recover_in(200 * MS, node, Recovery::Start);
+        }
+        let now_ns = self.now_ns();
+        while let Some(due) = self
+            .recoveries
+            .first_entry()
+            .filter(|it| it.key().0 <= now_ns)
+        {
+            let ((_, node), recovery) = due.remove_entry();
+            self.recover(node, recovery);
+        }
+    }
+
+    /// Clients do what they can, and the network carries it out.
+    fn run_clients(&mut self) {
+        for arrival in self.machines.take_for_guests() {
+            self.tasks.arrive(arrival);
+        }
+        let now = self.machines.now();
+        self.scene.borrow_mut().now = now;
+        let place = Place {
+            machine: self.guest(),
+            core: CoreId(0),
         };
-        let mut kinds = Vec::new();
-        for kind in [Kind::Producers, Kind::Consumers, Kind::Committers] {
-            kinds.extend(vec![kind; prng.below(3) as usize]);
+        let (now_ns, network) = (now.monotonic_ns, &mut self.machines.network);
+        for wanted in self.tasks.run(now) {
+            match wanted {
+                Wanted::Connect(to, ticket) => network.connect(now_ns, place, to, ticket),
+                // Frames arrive in pieces.
+                Wanted::Send(id, mut bytes) if self.prng.chance(1, 4) => {
+                    let rest = bytes.split_off(self.prng.below(bytes.len() as u64 + 1) as usize);
+                    network.send(now_ns, id, bytes);
+                    network.send(now_ns, id, rest);
+                }
+                Wanted::Send(id, bytes) => network.send(now_ns, id, bytes),
+                Wanted::Close(id) => network.close(now_ns, id),
+            }
         }
-        kinds.extend(vec![Kind::Members; prng.below(4) as usize]);
-        kinds.extend(vec![Kind::Administrators; prng.below(2) as usize]);
-        let mut own = Prng::new(prng.next_u64());
-        let creator = Box::new(Writer::new(0, &mut own));
-        let topic = self.draw_topic(prng);
-        self.add_client(Some(Client::new(Some(topic), creator, own)));
-        // Committers look at the offsets of each other, and at those of the members.
-        let committers = (1..).zip(&kinds).filter(|it| *it.1 == Kind::Committers);
-        let mut groups: Vec<String> = committers.map(|it| group_of(it.0, 0)).collect();
-        groups.push(GROUP.to_owned());
-        for (number, kind) in (1..).zip(kinds) {
-            let mut own = Prng::new(prng.next_u64());
-            let role: Box<dyn Role> = match kind {
-                Kind::Producers => Box::new(Writer::new(number, &mut own)),
-                Kind::Consumers => Box::new(Follower::new(&mut own)),
-                Kind::Committers => Box::new(Committer::new(number, groups.clone(), &mut own)),
-                Kind::Members => Box::new(Member::new(number, assignors.clone(), &mut own)),
-                _ => Box::new(Administrator::new(number)),
-            };
-            let client = Client::new(None, role, own);
-            self.add_client(Some(client).filter(|_| self.plan.has(kind)));
+        if std::mem::take(&mut self.scene.borrow_mut().may_rejoin) {
+            self.rejoin();
         }
     }
 
-    /// The topic of everybody. In one run of three its records get too old.
-    fn draw_topic(&mut self, prng: &mut Prng) -> CreateTopic {
-        let mut topic = new_topic(TOPIC, self.partitions);
-        let retention_ms = 1 + prng.below(RETENTION_MS_MAX) as i64;
-        if prng.chance(1, 3) && self.plan.has(Kind::Retention) {
-            self.scene.oracle.records.retention_ms = Some(retention_ms);
-            let config = ("retention.ms".to_owned(), retention_ms.to_string());
-            topic.configs.push(config);
+    /// Lets time pass.
+    fn pass(&mut self, ns: u64) {
+        let (until_ns, mut events) = (self.now_ns() + ns, 0);
+        loop {
+            self.supervise();
+            self.run_clients();
+            let recovery_ns = self.recoveries.keys().next().map(|key| key.0);
+            let timers = [self.tasks.next_ns(), recovery_ns].into_iter().flatten();
+            events += 1;
+            match self.machines.next(timers.fold(until_ns, u64::min)) {
+                Some(Some(place)) => self.after_turn(place),
+                None if self.now_ns() >= until_ns => break,
+                Some(None) | None => {}
+            }
         }
-        topic
+        self.counts().events += events;
     }
 
-    /// A client takes its place, which is empty when it is left out.
-    pub(crate) fn add_client(&mut self, client: Option<Client>) {
-        let at_ns = self.scene.now.monotonic_ns + self.prng.below(5 * MS);
-        if client.is_some() {
-            self.events.push(at_ns, Event::Client(self.clients.len()));
+    /// Lets time pass until a condition holds, for `ns` at most. Returns whether it holds.
+    fn pass_until(&mut self, ns: u64, is_so: impl Fn(&World) -> bool) -> bool {
+        let until_ns = self.now_ns() + ns;
+        while !is_so(self) {
+            if self.now_ns() >= until_ns {
+                return false;
+            }
+            self.pass(POLL_MS * MS);
         }
-        self.clients.push(client);
+        true
     }
 
-    fn unfinished(&self) -> Vec<usize> {
-        let clients = self.clients.iter().enumerate();
-        let unfinished = clients.filter(|(_, it)| it.as_ref().is_some_and(|it| !it.is_done()));
-        unfinished.map(|(number, _)| number).collect()
+    /// Waits for something that has to happen when no fault is going on.
+    fn settle(&mut self, what: &str, is_so: impl Fn(&World) -> bool) {
+        let is_so = self.pass_until(SETTLE_MS * MS, is_so);
+        assert!(is_so, "it never happens that {what}:\n{self}");
+        self.note(|| what.to_owned());
     }
 
-    /// Whether everything that was begun has come to its end.
-    fn is_settled(&self) -> bool {
-        self.scene.now.monotonic_ns > self.quiet_at_ns
-            && self.unfinished().is_empty()
-            && self
-                .scene
-                .oracle
-                .groups
-                .are_settled(self.partitions as usize)
-    }
-
-    /// Lets things happen until all is done, which it is in time.
-    pub(crate) fn run_for_settling(&mut self, is_done: impl Fn(&World) -> bool) {
-        let from_ns = self.scene.now.monotonic_ns.max(self.quiet_at_ns);
-        let deadline_ns = from_ns + SETTLE_MS * MS;
-        while !is_done(self) {
-            let (at_ns, event) = self.events.pop().expect("clients always have plans");
-            assert!(
-                at_ns <= deadline_ns,
-                "it does not come to its end: clients {:?} have not finished, {:?}",
-                self.unfinished(),
-                self.scene.oracle.groups
-            );
-            self.scene.now.monotonic_ns = at_ns;
-            // In the end the wall clock stands still: what is there then does not get too old any more.
-            let clock_ns = at_ns.min(self.quiet_at_ns);
-            self.scene.now.wall_ms = WALL_MS + self.clock_error_ms + (clock_ns / MS) as i64;
-            self.scene.oracle.records.age(self.scene.now.wall_ms);
-            self.scene.is_busy = at_ns < self.quiet_at_ns;
-            self.note(&event);
-            self.happen(event);
-        }
-    }
-
-    /// Remembers an event in the run's hash.
-    fn note(&mut self, event: &Event) {
-        self.scene.counts.events += 1;
-        let at_ns = self.scene.now.monotonic_ns;
-        let (kind, detail) = match event {
-            Event::Turn(core) => (0, u64::from(core.0)),
-            Event::Disk(number) => (1, *number),
-            Event::Mail { from, to, .. } => (2, u64::from(from.0) << 16 | u64::from(to.0)),
-            Event::ToBroker(_, bytes) => (3, bytes.len() as u64),
-            Event::ToClient(_, bytes) => (4, bytes.len() as u64),
-            Event::ClosedByClient(id) | Event::ClosedByBroker(id) => (5, id.0),
-            Event::Client(client) => (6, *client as u64),
-            Event::Fault => (7, 0),
-            Event::Start => (8, 0),
-            Event::DiskHasRoom => (9, 0),
-        };
-        for word in [at_ns, kind, detail] {
+    fn after_turn(&mut self, place: Place) {
+        for word in [self.now_ns(), place.machine as u64, u64::from(place.core.0)] {
             self.trace_hash = (self.trace_hash ^ word).wrapping_mul(0x0100_0000_01b3);
         }
-        if self.plan.prints {
-            let mut text = format!("{event:?}");
-            text.truncate(160);
-            println!("{:>10} us  {text}", at_ns / 1000);
+        self.turns += 1;
+        let every = CHECK_EVERY * (self.shape.partitions as u64).div_ceil(4);
+        if self.turns.is_multiple_of(every) {
+            let shard = self.machines.service(place);
+            shard.expect("it has run just now").check_invariants();
         }
     }
 
-    pub(crate) fn happen(&mut self, event: Event) {
-        match event {
-            Event::Turn(core) => self.turn(core),
-            Event::Disk(number) => {
-                let Some(process) = &mut self.node.process else {
-                    unreachable!("requests end with their process");
-                };
-                let ended = process.queue.end(&mut self.node.disk, number);
-                if let Some((core, completion)) = ended {
-                    self.arrive(core, Input::Disk(completion));
-                }
-            }
-            Event::Mail { from, to, message } => self.arrive(to, Input::Mail(from, *message)),
-            Event::ToBroker(id, bytes) => {
-                // The connection may have ended while they were on their way.
-                if let Some(core) = self.links.get(&id).and_then(|link| link.core) {
-                    self.arrive(core, Input::Bytes(id, bytes));
-                }
-            }
-            Event::ToClient(id, bytes) => {
-                let client = self.links.get(&id).map(|link| link.client);
-                if let Some(client) = client.and_then(|it| self.clients[it].as_mut()) {
-                    client.receive(&mut self.scene, &bytes);
-                }
-            }
-            Event::ClosedByClient(id) => {
-                if let Some(core) = self.links.remove(&id).and_then(|link| link.core) {
-                    self.close_at(core, id, "the client has closed it");
-                }
-            }
-            Event::ClosedByBroker(id) => {
-                let client = self.links.remove(&id).map(|link| link.client);
-                if let Some(client) = client.and_then(|it| self.clients[it].as_mut()) {
-                    client.disconnect(&mut self.scene);
-                }
-            }
-            Event::Client(client) => self.step_client(client),
-            Event::Fault => self.fail_somehow(),
-            Event::DiskHasRoom => self.node.disk.full = false,
-            Event::Start => self.start(),
+    /// The latest leader of a partition that any core knows, and its epoch.
+    fn leader_of(&self, partition: Partition) -> Option<(usize, Epoch)> {
+        let shards = self.machines.services();
+        let known = shards.filter_map(|it| it.1.assignment(partition));
+        let led = known.filter_map(|it| Some((machine_of(it.leader?.node.0), it.epoch)));
+        led.max_by_key(|it| it.1)
+    }
+}
+
+/// The state of clients and nodes, for a run that fails.
+impl fmt::Display for World {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scene = self.scene.borrow();
+        let (unfinished, groups) = (&scene.unfinished, &scene.oracle.groups);
+        writeln!(
+            out,
+            "unfinished clients: {unfinished:?}; members: {groups:?}"
+        )?;
+        for (place, shard) in self.machines.services() {
+            writeln!(out, "{place:?}: {}", shard.describe_membership())?;
         }
+        for (partition, replicas) in self.logs() {
+            writeln!(out, "{partition:?}")?;
+            for (place, ends) in replicas {
+                writeln!(out, "  {place:?} {ends:?}")?;
+            }
+        }
+        Ok(())
     }
 }

@@ -1,74 +1,85 @@
-//! The simulated world for a moment; `cargo sim` runs it for as many seeds as anybody wants.
+//! A few seeds of the simulated world; `cargo sim` runs any number of them.
 
 use std::collections::BTreeSet;
 
 use clap::ValueEnum;
-use highwater_sim::cluster;
-use highwater_sim::cluster::profile::Profile;
 use highwater_sim::counts::Counts;
 use highwater_sim::parallel::run_all;
-use highwater_sim::plan::{Kind, Plan};
+use highwater_sim::plan::{Kind, Plan, Profile};
 use highwater_sim::world::run;
 
-#[test]
-fn promises_hold_whatever_fails() {
-    let plans: Vec<Plan> = (1..30).map(Plan::of).collect();
+fn on(nodes: usize, seed: u64) -> Plan {
+    Plan {
+        nodes: Some(nodes),
+        ..Plan::of(seed)
+    }
+}
+
+fn counts_of(plans: &[Plan]) -> Counts {
     let mut counts = Counts::default();
-    run_all(&plans, 2, run, |plan, report| {
-        counts += report.unwrap_or_else(|| panic!("{plan}")).counts;
+    run_all(plans, 2, run, |plan, report| {
+        counts += report
+            .unwrap_or_else(|| panic!("cargo sim -- {plan}"))
+            .counts;
         true
     });
-    assert_eq!(counts.missing(), Vec::<&str>::new(), "everything was tried");
+    counts
+}
+
+#[test]
+fn guarantees_hold_in_every_profile() {
+    let seeds = |profile| {
+        (1..=40).map(move |seed| Plan {
+            profile,
+            ..Plan::of(seed)
+        })
+    };
+    let plans: Vec<Plan> = Profile::value_variants()
+        .iter()
+        .copied()
+        .flat_map(seeds)
+        .collect();
+    assert_eq!(
+        counts_of(&plans).missing(),
+        Vec::<&str>::new(),
+        "everything was tried"
+    );
 }
 
 #[test]
 fn a_seed_repeats_itself() {
-    let first = run(&Plan::of(3));
-    assert!(first.totals.acknowledged > 0);
-    assert_eq!(first, run(&Plan::of(3)));
-    assert_ne!(first.trace_hash, run(&Plan::of(4)).trace_hash);
+    for nodes in [1, 3, 5] {
+        let first = run(&on(nodes, 3));
+        assert_eq!(first.nodes, nodes);
+        assert!(first.totals.acknowledged > 0);
+        assert_eq!(first, run(&on(nodes, 3)));
+        assert_ne!(first.trace_hash, run(&on(nodes, 4)).trace_hash);
+    }
 }
 
 #[test]
-fn a_world_without_faults_and_guests_comes_to_its_end() {
-    let without: BTreeSet<Kind> = Kind::value_variants().iter().copied().collect();
-    let until_ms = Some(50);
-    let report = run(&Plan {
-        without,
-        until_ms,
-        ..Plan::of(3)
-    });
-    assert!(report.totals.acknowledged > 0);
-    assert_eq!(report.counts.kills + report.counts.flipped_bits, 0);
+fn a_run_without_faults_and_other_clients_ends() {
+    for nodes in [1, 3, 5] {
+        let without: BTreeSet<Kind> = Kind::value_variants().iter().copied().collect();
+        let report = run(&Plan {
+            without,
+            ..on(nodes, 3)
+        });
+        assert!(report.totals.acknowledged > 0);
+        assert_eq!(report.counts.kills + report.counts.corrupt_segments, 0);
+    }
 }
 
 #[test]
 fn what_is_left_out_does_not_happen() {
-    let plan = Plan {
-        without: BTreeSet::from([Kind::Kills, Kind::Members]),
-        ..Plan::of(3)
-    };
-    let counts = run(&plan).counts;
-    assert_eq!((counts.kills, counts.assignments), (0, 0));
-}
-
-#[test]
-fn three_nodes_keep_their_promises_whatever_fails() {
-    let seeds: Vec<u64> = (1..=20).collect();
-    let mut counts = cluster::counts::Counts::default();
-    for &profile in Profile::value_variants() {
-        let run_one = |seed: &u64| cluster::world::run(profile, *seed, false);
-        run_all(&seeds, 2, run_one, |seed, ended| {
-            let again = format!("cargo sim -- --cluster --profile {profile} --seeds {seed}");
-            counts += ended.expect(&again);
-            true
-        });
-    }
-    assert_eq!(counts.missing(), Vec::<&str>::new(), "everything was tried");
-}
-
-#[test]
-fn a_seed_of_three_nodes_repeats_itself() {
-    let run = || cluster::world::run(Profile::Mixed, 3, false);
-    assert_eq!(run(), run());
+    let without = BTreeSet::from([Kind::PowerLosses, Kind::Members]);
+    let [with, without] = [BTreeSet::new(), without].map(|without| {
+        let plan = |seed| Plan {
+            without: without.clone(),
+            ..on(1, seed)
+        };
+        counts_of(&Vec::from_iter((1..=10).map(plan)))
+    });
+    assert!(with.power_losses > 0 && with.assignments > 0);
+    assert_eq!((without.power_losses, without.assignments), (0, 0));
 }

@@ -1,5 +1,5 @@
-//! An administrator who deletes records and creates topics. He asks for the outcome at once, behind the
-//! request that is to bring it about.
+//! An administrator that deletes records and creates topics. After each change it asks for the result on the
+//! same connection, without waiting for the first response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,12 @@ use highwater_client::calls::{
 use highwater_client::connection::Response;
 
 use super::line::Line;
-use super::{Role, TOPIC, new_topic};
+use super::{Role, TOPIC, new_topic, recycler};
 use crate::scene::Scene;
 
 /// Topics that one administrator creates.
-const TOPICS_MAX: usize = 6;
+const TOPICS_MAX: usize = 3;
+const WAITING_MAX: usize = 8;
 
 #[derive(Debug)]
 enum Waiting {
@@ -49,42 +50,60 @@ impl Administrator {
         let Some((partition, before)) = records.some_offset(&mut line.prng) else {
             return;
         };
+        let Ok((broker, _)) = line.topics.leader(TOPIC, partition) else {
+            return line.wanted.push(TOPIC.to_owned());
+        };
         records.deletion_begins(partition, before);
         let delete = DeleteRecords {
             topic: TOPIC.to_owned(),
             partition,
             before,
         };
-        let tag = line.call(scene.now, &delete);
+        let tag = line.call(scene.now, broker, &delete);
         self.waiting.insert(tag, Waiting::Deletion(delete));
         let starts = ListOffsets {
             topic: TOPIC.to_owned(),
             partitions: vec![partition],
             spec: OffsetSpec::Beginning,
         };
-        let tag = line.call(scene.now, &starts);
+        let tag = line.call(scene.now, broker, &starts);
         self.waiting.insert(tag, Waiting::Starts(starts, 0));
     }
 
     fn create_topic(&mut self, scene: &Scene, line: &mut Line) {
         self.created += 1;
         let name = format!("topic-{}-{}", self.number, self.created);
-        let create = new_topic(&name, 1);
-        let tag = line.call(scene.now, &create);
+        let create = new_topic(scene, &name, 1);
+        let broker = line.any_broker();
+        let tag = line.call(scene.now, broker, &create);
         self.waiting.insert(tag, Waiting::Creation(create));
-        self.request_topics(scene, line);
+        self.request_topics(scene, line, broker);
     }
 
-    fn request_topics(&mut self, scene: &Scene, line: &mut Line) {
-        let tag = line.call(scene.now, &FetchMetadata { topics: None });
-        let expected = scene.oracle.topics.clone();
+    fn request_topics(&mut self, scene: &Scene, line: &mut Line, broker: i32) {
+        let tag = line.call(scene.now, broker, &FetchMetadata { topics: None });
+        // A node of a cluster may lag; the auditor asks each one in the end.
+        let known = scene
+            .oracle
+            .topics
+            .names()
+            .filter(|name| !name.starts_with(recycler::PREFIX));
+        let expected = known
+            .filter(|_| scene.shape.is_standalone())
+            .cloned()
+            .collect();
         self.waiting.insert(tag, Waiting::Topics(expected));
     }
 
-    fn deleted(&mut self, scene: &mut Scene, delete: &DeleteRecords, response: &Response) {
-        // It may be refused for a while: the partition's core is starting.
+    fn deleted(
+        &mut self,
+        scene: &mut Scene,
+        line: &mut Line,
+        delete: &DeleteRecords,
+        response: &Response,
+    ) {
         let Ok(log_start) = delete.decode(response.version, &response.body) else {
-            return;
+            return line.wanted.push(TOPIC.to_owned());
         };
         assert!(log_start >= delete.before, "what was deleted is gone");
         scene
@@ -98,10 +117,10 @@ impl Administrator {
     }
 
     fn created(&mut self, scene: &mut Scene, create: &CreateTopic, response: &Response) {
-        if create.decode(response.version, &response.body).is_err() {
+        let Ok(created) = create.decode(response.version, &response.body) else {
             return;
-        }
-        scene.oracle.topics.insert(create.name.clone());
+        };
+        scene.oracle.topics.exists(&create.name, created.id);
         if let Some(Waiting::Topics(expected)) = self.waiting.get_mut(&(response.tag + 1)) {
             expected.insert(create.name.clone());
         }
@@ -125,38 +144,41 @@ fn check_starts(scene: &mut Scene, call: &ListOffsets, start: i64, response: &Re
 fn check_topics(scene: &mut Scene, expected: &BTreeSet<String>, response: &Response) {
     let answer = FetchMetadata::default().decode(response.version, &response.body);
     let topics = answer.expect("metadata are answered").topics;
-    let ours = topics.into_iter().filter(|topic| !topic.is_internal);
-    let found: BTreeSet<String> = ours.map(|topic| topic.name).collect();
+    let found: BTreeSet<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     let missing: Vec<&String> = expected.difference(&found).collect();
     assert!(missing.is_empty(), "topics are gone: {missing:?}");
-    scene.oracle.topics.extend(found);
+    super::learn_topics(scene, &topics);
     scene.counts.ordered_answers += 1;
 }
 
 impl Role for Administrator {
     fn step(&mut self, scene: &mut Scene, line: &mut Line) {
-        if !scene.is_busy {
+        if !scene.is_busy || self.waiting.len() >= WAITING_MAX {
             return;
         }
-        match line.prng.below(120) {
+        match line.prng.below(50) {
             0..3 => self.delete_records(scene, line),
             3..6 if self.created < TOPICS_MAX => self.create_topic(scene, line),
-            6..9 => self.request_topics(scene, line),
+            6..9 => {
+                let broker = line.any_broker();
+                self.request_topics(scene, line, broker);
+            }
             _ => {}
         }
     }
 
-    fn answer(&mut self, scene: &mut Scene, _: &mut Line, response: &Response) {
+    fn answer(&mut self, scene: &mut Scene, line: &mut Line, response: &Response) {
         let waiting = self.waiting.remove(&response.tag);
         match waiting.expect("it waits for an answer") {
-            Waiting::Deletion(delete) => self.deleted(scene, &delete, response),
+            Waiting::Deletion(delete) => self.deleted(scene, line, &delete, response),
             Waiting::Starts(call, start) => check_starts(scene, &call, start, response),
             Waiting::Creation(create) => self.created(scene, &create, response),
             Waiting::Topics(expected) => check_topics(scene, &expected, response),
         }
     }
 
-    fn lose(&mut self, _: &mut Scene, _: &mut Line, tag: u64) {
+    fn lose(&mut self, _: &mut Scene, line: &mut Line, tag: u64) {
+        line.wanted.push(TOPIC.to_owned());
         self.waiting.remove(&tag);
     }
 

@@ -4,20 +4,19 @@
 use std::collections::BTreeMap;
 
 use highwater_base::prng::Prng;
-use highwater_client::calls::{
-    Call, CommittedOffset, FindCoordinator, GENERATION_NONE, OffsetCommit,
-};
+use highwater_client::calls::{CommittedOffset, GENERATION_NONE, OffsetCommit};
 use highwater_client::connection::Response;
 use highwater_client::group::TopicPartition;
 
+use super::coordinators::Coordinators;
 use super::line::Line;
-use super::offsets::{OffsetRequests, may_pass};
-use super::{Role, TOPIC};
+use super::offsets::OffsetRequests;
+use super::{PARTITIONS_MAX, Role, TOPIC};
 use crate::scene::Scene;
 
 /// How many groups a committer has, and how much metadata goes with each offset: little, or so much that
 /// the log of offsets is written anew from time to time, in several parts.
-const SIZES: [(u64, usize); 3] = [(1, 0), (8, 4_000), (64, 4_000)];
+const SIZES: [(u64, usize); 4] = [(1, 0), (2, 0), (8, 4_000), (64, 4_000)];
 
 /// See the module.
 #[derive(Debug)]
@@ -27,9 +26,7 @@ pub struct Committer {
     groups: u64,
     /// Groups that others commit to.
     others: Vec<String>,
-    /// The first request makes the topic that offsets are in.
-    finding: Option<u64>,
-    is_found: bool,
+    coordinators: Coordinators,
     /// The offset last sent.
     sent: i64,
     requests: OffsetRequests,
@@ -50,18 +47,23 @@ impl Committer {
             number,
             groups,
             others,
-            finding: None,
-            is_found: false,
+            coordinators: Coordinators::default(),
             sent: 0,
             requests: OffsetRequests::new(metadata_bytes),
         }
     }
 
     fn commit(&mut self, scene: &mut Scene, line: &mut Line, group: &str) {
+        let Some(broker) = self.coordinators.of(scene, line, group) else {
+            return;
+        };
         let partitions = line.topics.partition_count(TOPIC);
         let partitions = partitions.expect("the topic is known");
         let mut offsets = BTreeMap::new();
-        for partition in (0..partitions).filter(|_| line.prng.chance(1, 2)) {
+        for partition in (0..partitions)
+            .take(PARTITIONS_MAX)
+            .filter(|_| line.prng.chance(1, 2))
+        {
             self.sent += 1;
             let at = TopicPartition::new(TOPIC, partition);
             offsets.insert(at, CommittedOffset::at(self.sent));
@@ -73,35 +75,40 @@ impl Committer {
             instance_id: None,
             offsets,
         };
-        self.requests.commit(scene, line, call);
+        self.requests.commit(scene, line, broker, call);
+    }
+
+    fn fetch(&mut self, scene: &Scene, line: &mut Line, group: &str) {
+        if let Some(broker) = self.coordinators.of(scene, line, group) {
+            self.requests.fetch(scene, line, broker, group);
+        }
     }
 }
 
 impl Role for Committer {
     fn step(&mut self, scene: &mut Scene, line: &mut Line) {
-        if self.finding.is_some() || !self.requests.is_idle() {
+        if !self.coordinators.is_idle() || !self.requests.is_idle() {
             return;
         }
         let group = group_of(self.number, line.prng.below(self.groups));
-        if !self.is_found {
-            let group = group_of(self.number, 0);
-            self.finding = Some(line.call(scene.now, &FindCoordinator { group }));
-            return;
+        // Two nodes may name different coordinators, and the former one must not return old offsets.
+        if line.prng.chance(1, 30) {
+            self.coordinators.forget();
         }
         // In the end it only looks, now and then, whether everything stays as it is.
         if !scene.is_busy && !line.prng.chance(1, 50) {
             return;
         }
         match line.prng.below(6) {
-            0 => self.requests.fetch(scene, line, &group),
+            0 => self.fetch(scene, line, &group),
             1 => {
                 let other = line.prng.below(self.others.len() as u64) as usize;
-                self.requests.fetch(scene, line, &self.others[other]);
+                self.fetch(scene, line, &self.others[other].clone());
             }
-            _ if !scene.is_busy => self.requests.fetch(scene, line, &group),
+            _ if !scene.is_busy => self.fetch(scene, line, &group),
             2 => {
                 self.commit(scene, line, &group);
-                self.requests.fetch(scene, line, &group);
+                self.fetch(scene, line, &group);
             }
             3 => {
                 self.commit(scene, line, &group);
@@ -113,20 +120,18 @@ impl Role for Committer {
     }
 
     fn answer(&mut self, scene: &mut Scene, _: &mut Line, response: &Response) {
-        if self.finding.take_if(|tag| *tag == response.tag).is_some() {
-            let group = group_of(self.number, 0);
-            let found = FindCoordinator { group }.decode(response.version, &response.body);
-            self.is_found = may_pass(found).is_ok();
-            return;
+        if !self.coordinators.answer(response) {
+            let answered = self.requests.answer(scene, response);
+            if !answered.expect("it waits for a response").is_success() {
+                self.coordinators.forget();
+            }
         }
-        let answered = self.requests.answer(scene, response);
-        assert!(answered.is_some(), "it waits for an answer");
     }
 
     fn lose(&mut self, _: &mut Scene, _: &mut Line, tag: u64) {
-        if self.finding.take_if(|it| *it == tag).is_none() {
-            self.requests.lose(tag);
-        }
+        self.coordinators.lose(tag);
+        self.requests.lose(tag);
+        self.coordinators.forget();
     }
 
     fn is_done(&self) -> bool {

@@ -14,8 +14,8 @@ use highwater_client::group::{
     TopicPartition,
 };
 
-use super::line::{Line, connection_lost};
-use super::offsets::{Answered, OffsetRequests, may_pass};
+use super::line::{Line, connection_lost, may_pass};
+use super::offsets::{Answered, OffsetRequests};
 use super::reader::Reader;
 use super::{Role, TOPIC};
 use crate::scene::Scene;
@@ -36,6 +36,8 @@ pub struct Member {
     number: usize,
     settings: GroupSettings,
     membership: Membership,
+    /// The broker that was last named as the coordinator.
+    coordinator: i32,
     reader: Reader,
     offsets: OffsetRequests,
     /// What the membership wants to know, by tag.
@@ -68,6 +70,7 @@ impl Member {
             number,
             membership: Membership::new(settings.clone(), &[TOPIC.to_owned()]),
             settings,
+            coordinator: 1,
             reader: Reader::new(prng),
             offsets: OffsetRequests::new(0),
             waiting: BTreeMap::new(),
@@ -88,10 +91,11 @@ impl Member {
 
     fn leave(&mut self, scene: &mut Scene, line: &mut Line) {
         if let Some(leave) = self.membership.leave("it has read enough") {
-            line.call(scene.now, &leave);
+            line.call(scene.now, self.coordinator, &leave);
             scene.counts.leaves += 1;
         }
         self.begin_anew(scene.now, line);
+        self.report(scene);
     }
 
     /// Gives up and takes on partitions, as the group has decided.
@@ -114,23 +118,23 @@ impl Member {
             scene.counts.assignments += 1;
             let is_late = |commit: &mut OffsetCommit| commit.generation < generation;
             if let Some(late) = self.last_commit.take_if(is_late) {
-                self.offsets.commit(scene, line, late);
+                self.offsets.commit(scene, line, self.coordinator, late);
             }
         }
     }
 
     fn send(&mut self, scene: &Scene, line: &mut Line, command: GroupCommand) {
-        let now = scene.now;
+        let (now, any, coordinator) = (scene.now, line.any_broker(), self.coordinator);
         let tag = match &command.what {
-            GroupRequest::FindCoordinator(call) => line.call(now, call),
+            GroupRequest::FindCoordinator(call) => line.call(now, any, call),
             GroupRequest::Metadata { topics } => {
                 let topics = Some(topics.clone());
-                line.call(now, &FetchMetadata { topics })
+                line.call(now, any, &FetchMetadata { topics })
             }
-            GroupRequest::Join(call) => line.call(now, call),
-            GroupRequest::Sync(call) => line.call(now, call),
-            GroupRequest::Heartbeat(call) => line.call(now, call),
-            GroupRequest::Leave(call) => line.call(now, call),
+            GroupRequest::Join(call) => line.call(now, coordinator, call),
+            GroupRequest::Sync(call) => line.call(now, coordinator, call),
+            GroupRequest::Heartbeat(call) => line.call(now, coordinator, call),
+            GroupRequest::Leave(call) => line.call(now, coordinator, call),
         };
         self.waiting.insert(tag, command);
     }
@@ -151,7 +155,7 @@ impl Member {
         }
         if let Ok(call) = self.membership.commit(offsets) {
             self.last_commit = Some(call.clone());
-            self.offsets.commit(scene, line, call);
+            self.offsets.commit(scene, line, self.coordinator, call);
         }
     }
 
@@ -178,7 +182,7 @@ impl Member {
         let membership = &mut self.membership;
         match command.what {
             GroupRequest::FindCoordinator(call) => {
-                let found = outcome(&call, answer).map(|_| ());
+                let found = outcome(&call, answer).map(|it| self.coordinator = it.id);
                 membership.handle_coordinator(now, request, found);
             }
             GroupRequest::Metadata { topics } => {
@@ -225,17 +229,23 @@ fn outcome<C: Call>(call: &C, answer: Option<&Response>) -> Result<C::Answer, Cl
 
 impl Role for Member {
     fn step(&mut self, scene: &mut Scene, line: &mut Line) {
+        if std::mem::take(&mut scene.deaths_due) > 0 {
+            scene.counts.deaths += 1;
+            line.close_all();
+            self.begin_anew(scene.now, line);
+            return self.report(scene);
+        }
         let absent_until_ns = self.absent_until_ns;
         if absent_until_ns.is_some_and(|until_ns| !scene.now.reached(until_ns)) {
             return;
         }
         // When it has slept, before anything else: it does not know yet that the group has gone on.
         let has_slept = self.absent_until_ns.take().is_some();
-        if self.offsets.is_idle() && (has_slept || line.prng.chance(1, 20)) {
+        if self.offsets.is_idle() && (has_slept || line.prng.chance(1, 8)) {
             self.commit(scene, line);
         }
         if scene.is_busy {
-            match line.prng.below(500) {
+            match line.prng.below(200) {
                 0 => return self.leave(scene, line),
                 1 => {
                     let absence_ms = line.prng.below(ABSENCE_MS_MAX);
@@ -247,13 +257,13 @@ impl Role for Member {
         }
         self.membership.polled(scene.now);
         self.follow_group(scene, line);
-        while line.has_room()
+        while line.has_room(self.coordinator)
             && let Some(command) = self.membership.poll_request(scene.now)
         {
             self.send(scene, line, command);
         }
         if !self.added.is_empty() && self.offsets.is_idle() {
-            self.offsets.fetch(scene, line, GROUP);
+            self.offsets.fetch(scene, line, self.coordinator, GROUP);
         }
         self.reader.step(scene, line);
         self.check_failure(scene, line);
@@ -295,14 +305,5 @@ impl Role for Member {
 
     fn is_done(&self) -> bool {
         self.membership.is_stable() && self.added.is_empty()
-    }
-
-    fn can_die(&self) -> bool {
-        true
-    }
-
-    fn die(&mut self, scene: &mut Scene, line: &mut Line) {
-        self.begin_anew(scene.now, line);
-        self.report(scene);
     }
 }

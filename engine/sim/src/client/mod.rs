@@ -1,196 +1,161 @@
-//! A client over the client crate's own state machines. It keeps one connection, makes a new one when that
-//! breaks, and sends again what was not answered. It never gives up: an answer that does not come shows as
-//! something that never ends.
+//! Clients on raw connections. They choose the version of each request, pipeline requests, and see every
+//! response and every broken connection.
 //!
-//! What all clients do is here; what each is there for is its [`Role`], in a file of its own.
+//! What all of them do is here and in [`line`]. What each is there for is its [`Role`]. To add a client,
+//! implement that trait and start it in `world/cast.rs`.
 
 pub mod administrator;
+pub mod auditor;
 pub mod committer;
+mod coordinators;
 pub mod line;
 pub mod member;
 mod offsets;
 pub mod producer;
 pub mod reader;
+pub mod recycler;
 
-use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::collections::BTreeSet;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::task::Context;
+use std::time::Duration;
 
 use highwater_base::prng::Prng;
 use highwater_client::calls::{Call, CreateTopic, FetchMetadata};
 use highwater_client::connection::Response;
+use highwater_client::driver::Runtime;
+use highwater_client::metadata::TopicMetadata;
 
-use crate::scene::Scene;
-use line::Line;
+use crate::lan::Lan;
+use crate::scene::{Scene, Shared};
+use line::{Line, Outcome};
 
-/// The topic that everybody uses.
+/// The topic that most clients use.
 pub const TOPIC: &str = "orders";
-/// Wait before metadata is requested again.
+/// Requests beside Produce and Fetch name at most so many partitions.
+const PARTITIONS_MAX: usize = 6;
+/// The wait between two metadata requests.
 const METADATA_BACKOFF_MS: u64 = 50;
 
 /// What a client is there for.
-pub trait Role: Debug {
-    /// Does what is due. The topic is known.
+pub trait Role {
+    /// Does what is due. The metadata have had the topic.
     fn step(&mut self, scene: &mut Scene, line: &mut Line);
 
-    /// A request of its own was answered.
+    /// One of its requests has a response.
     fn answer(&mut self, scene: &mut Scene, line: &mut Line, response: &Response);
 
-    /// A request of its own will not be answered.
+    /// One of its requests will get no response: the connection has ended or timed out.
     fn lose(&mut self, scene: &mut Scene, line: &mut Line, tag: u64);
 
-    /// Whether all that it has begun has come to its end.
+    /// Whether all that it has begun has finished.
     fn is_done(&self) -> bool;
-
-    /// Whether others notice when it dies.
-    fn can_die(&self) -> bool {
-        false
-    }
-
-    /// Dies without a word, and comes back some time later.
-    fn die(&mut self, _scene: &mut Scene, _line: &mut Line) {}
-}
-
-/// Requests that every client makes.
-#[derive(Debug)]
-enum Waiting {
-    Creation(CreateTopic),
-    Metadata,
 }
 
 /// See the module.
-#[derive(Debug)]
 pub struct Client {
-    /// Makes the topic.
-    creates: Option<CreateTopic>,
+    number: usize,
+    name: &'static str,
     role: Box<dyn Role>,
     line: Line,
-    waiting: BTreeMap<u64, Waiting>,
+    /// The tags of its metadata requests.
+    waiting: BTreeSet<u64>,
     metadata_at_ns: u64,
-    /// An answer behind this one says that the topic is there.
-    has_created: bool,
 }
 
 impl Client {
     /// A client that has done nothing yet.
-    #[must_use]
-    pub fn new(creates: Option<CreateTopic>, role: Box<dyn Role>, prng: Prng) -> Client {
+    pub fn new(scene: &mut Scene, name: &'static str, role: Box<dyn Role>, prng: Prng) -> Client {
         Client {
-            creates,
+            number: scene.new_client(name),
+            name,
             role,
-            line: Line::new(prng),
-            waiting: BTreeMap::new(),
+            line: Line::new(scene.shape.nodes, prng),
+            waiting: BTreeSet::new(),
             metadata_at_ns: 0,
-            has_created: false,
         }
     }
 
-    /// Whether all that it has begun has come to its end.
-    #[must_use]
-    pub fn is_done(&self) -> bool {
-        self.knows_topic() && self.role.is_done()
-    }
-
-    /// Whether it has found the topic.
-    #[must_use]
-    pub fn knows_topic(&self) -> bool {
-        self.line.topics.topic(TOPIC).is_some()
-    }
-
-    /// Does what is due. The bytes for the broker.
-    pub fn step(&mut self, scene: &mut Scene) -> Vec<u8> {
-        if !self.knows_topic() {
-            self.look_for_topic(scene);
-        } else {
-            self.role.step(scene, &mut self.line);
-        }
-        let wanted = std::mem::take(&mut self.line.wanted);
-        if !wanted.is_empty() {
-            self.request_metadata(scene, wanted);
-        }
-        self.line.take_output()
-    }
-
-    fn look_for_topic(&mut self, scene: &mut Scene) {
-        if !scene.now.reached(self.metadata_at_ns) {
-            return;
-        }
-        self.metadata_at_ns = scene.now.plus_ms(METADATA_BACKOFF_MS);
-        if let Some(create) = &self.creates {
-            let tag = self.line.call(scene.now, create);
-            self.waiting.insert(tag, Waiting::Creation(create.clone()));
-        }
-        self.request_metadata(scene, vec![TOPIC.to_owned()]);
-    }
-
-    fn request_metadata(&mut self, scene: &Scene, topics: Vec<String>) {
-        let topics = Some(topics);
-        let tag = self.line.call(scene.now, &FetchMetadata { topics });
-        self.waiting.insert(tag, Waiting::Metadata);
-    }
-
-    /// Bytes of the broker have arrived.
-    pub fn receive(&mut self, scene: &mut Scene, bytes: &[u8]) {
-        self.line.handle_bytes(bytes);
-        while let Some(response) = self.line.poll_response(scene) {
-            match self.waiting.remove(&response.tag) {
-                Some(waiting) => self.answer(scene, &waiting, &response),
-                None => self.role.answer(scene, &mut self.line, &response),
-            }
-        }
-    }
-
-    fn answer(&mut self, scene: &mut Scene, waiting: &Waiting, response: &Response) {
-        match waiting {
-            // Refused where an earlier attempt without an answer has created it.
-            Waiting::Creation(create) => {
-                let answer = create.decode(response.version, &response.body);
-                self.has_created |= answer.is_ok();
-            }
-            Waiting::Metadata => {
-                let answer = FetchMetadata::default().decode(response.version, &response.body);
-                self.line
-                    .topics
-                    .update(answer.expect("metadata are answered"));
-                if std::mem::take(&mut self.has_created) {
-                    assert!(
-                        self.knows_topic(),
-                        "metadata miss the topic that was made before them"
-                    );
-                    scene.counts.ordered_answers += 1;
+    /// Runs until the world dismisses it.
+    pub async fn run(mut self, scene: Shared) {
+        let pace_us = scene.borrow().shape.pace_ms * 1_000;
+        let is_dismissed = |number| number < scene.borrow().dismissed_below;
+        while !is_dismissed(self.number) {
+            self.step(&mut scene.borrow_mut());
+            let pause_us = 100 + self.line.prng.below(pace_us);
+            let mut pause = pin!(Lan::sleep(Duration::from_micros(pause_us)));
+            poll_fn(|context| {
+                if !is_dismissed(self.number) {
+                    self.receive(&mut scene.borrow_mut(), context);
                 }
-            }
+                pause.as_mut().poll(context)
+            })
+            .await;
         }
     }
 
-    /// The connection is gone, and with it whatever was not answered.
-    pub fn disconnect(&mut self, scene: &mut Scene) {
-        self.has_created = false;
-        for tag in self.line.disconnect() {
-            match self.waiting.remove(&tag) {
-                Some(_) => self.metadata_at_ns = 0,
-                None => self.role.lose(scene, &mut self.line, tag),
-            }
+    fn knows_topic(&self) -> bool {
+        self.line.topics.partition_count(TOPIC).is_ok()
+    }
+
+    fn step(&mut self, scene: &mut Scene) {
+        self.line.close_overdue(scene);
+        match self.knows_topic() {
+            true => self.role.step(scene, &mut self.line),
+            false => self.line.wanted.push(TOPIC.to_owned()),
+        }
+        if !self.line.wanted.is_empty() && scene.now.reached(self.metadata_at_ns) {
+            self.metadata_at_ns = scene.now.plus_ms(METADATA_BACKOFF_MS);
+            let topics = BTreeSet::from_iter(self.line.wanted.drain(..));
+            let topics = Some(topics.into_iter().collect());
+            let broker = self.line.any_broker();
+            let tag = self.line.call(scene.now, broker, &FetchMetadata { topics });
+            self.waiting.insert(tag);
         }
     }
 
-    /// Whether others notice when it dies.
-    #[must_use]
-    pub fn can_die(&self) -> bool {
-        self.role.can_die()
-    }
-
-    /// Dies without a word, and comes back some time later. Its connection is gone already.
-    pub fn die(&mut self, scene: &mut Scene) {
-        self.role.die(scene, &mut self.line);
+    fn receive(&mut self, scene: &mut Scene, context: &mut Context<'_>) {
+        while let Some(outcome) = self.line.poll(scene, self.number, context) {
+            match outcome {
+                Outcome::Response(response) if self.waiting.remove(&response.tag) => {
+                    let answer = FetchMetadata::default().decode(response.version, &response.body);
+                    let mut answer = answer.expect("metadata decode");
+                    learn_topics(scene, &answer.topics);
+                    // A node that lags may not have heard of the topic, which is never deleted.
+                    answer.topics.retain(|topic| topic.error_code == 0);
+                    self.line.topics.update(answer);
+                }
+                Outcome::Response(response) => self.role.answer(scene, &mut self.line, &response),
+                Outcome::Lost(tag) if self.waiting.remove(&tag) => {
+                    self.line.wanted.push(TOPIC.to_owned());
+                }
+                Outcome::Lost(tag) => self.role.lose(scene, &mut self.line, tag),
+            }
+        }
+        match self.knows_topic() && self.role.is_done() {
+            true => scene.unfinished.remove(&self.number),
+            false => scene.unfinished.insert(self.number, self.name),
+        };
     }
 }
 
-/// A topic as all of them are made.
-pub fn new_topic(name: &str, partitions: i32) -> CreateTopic {
+/// Tells the oracle of the topics in a metadata response. A node may lag behind the recycler, so its topics
+/// are left out.
+fn learn_topics(scene: &mut Scene, topics: &[TopicMetadata]) {
+    for topic in topics {
+        if topic.error_code == 0 && !topic.name.starts_with(recycler::PREFIX) {
+            scene.oracle.topics.exists(&topic.name, topic.id);
+        }
+    }
+}
+
+/// A topic with small segments and the replication factor of the run.
+pub fn new_topic(scene: &Scene, name: &str, partitions: i32) -> CreateTopic {
     CreateTopic {
         name: name.to_owned(),
         partitions,
-        replication_factor: 1,
+        replication_factor: scene.shape.replication_factor,
         configs: vec![("segment.bytes".to_owned(), "1048576".to_owned())],
     }
 }

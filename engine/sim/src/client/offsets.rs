@@ -1,14 +1,14 @@
-//! Commits and what is read of them, over one connection. Offsets may be asked for behind a commit that is
-//! not answered yet: they are those of the commit.
+//! Commits and what is read of them, at the coordinator of each group. Offsets may be requested after a commit
+//! that has no response yet: on the same connection they are those of the commit.
 
 use std::collections::BTreeMap;
 
 use highwater_client::ClientError;
-use highwater_client::calls::{AnswerError, Call, CommittedOffset, OffsetCommit, OffsetFetch};
+use highwater_client::calls::{Call, CommittedOffset, OffsetCommit, OffsetFetch};
 use highwater_client::connection::Response;
 use highwater_client::group::TopicPartition;
 
-use super::line::{Line, is_fence};
+use super::line::{Line, is_fence, may_pass};
 use crate::oracle::offsets::{Expected, metadata_of};
 use crate::scene::Scene;
 
@@ -39,10 +39,20 @@ pub enum Answered {
     Offsets(Option<BTreeMap<TopicPartition, CommittedOffset>>),
 }
 
+impl Answered {
+    pub fn is_success(&self) -> bool {
+        matches!(
+            self,
+            Answered::Commit { result: Ok(()), .. } | Answered::Offsets(Some(_))
+        )
+    }
+}
+
 /// See the module.
 #[derive(Debug)]
 pub struct OffsetRequests {
-    waiting: BTreeMap<u64, Waiting>,
+    /// By tag, with the broker.
+    waiting: BTreeMap<u64, (i32, Waiting)>,
     metadata_bytes: usize,
 }
 
@@ -63,7 +73,13 @@ impl OffsetRequests {
     }
 
     /// Commits offsets in the name of whoever is in `call`.
-    pub fn commit(&mut self, scene: &mut Scene, line: &mut Line, mut call: OffsetCommit) {
+    pub fn commit(
+        &mut self,
+        scene: &mut Scene,
+        line: &mut Line,
+        broker: i32,
+        mut call: OffsetCommit,
+    ) {
         let offsets = call.offsets.iter().map(|(at, it)| (at.clone(), it.offset));
         let oracle = &mut scene.oracle;
         let is_fenced = call.generation >= 0 && oracle.groups.is_over(&call.group, call.generation);
@@ -73,38 +89,37 @@ impl OffsetRequests {
         for committed in call.offsets.values_mut() {
             committed.metadata = Some(metadata_of(number, self.metadata_bytes));
         }
-        let tag = line.call(scene.now, &call);
+        let tag = line.call(scene.now, broker, &call);
         let waiting = Waiting::Commit {
             number,
             call,
             is_fenced,
         };
-        self.waiting.insert(tag, waiting);
+        self.waiting.insert(tag, (broker, waiting));
     }
 
     /// Asks for all offsets of a group.
-    pub fn fetch(&mut self, scene: &Scene, line: &mut Line, group: &str) {
+    pub fn fetch(&mut self, scene: &Scene, line: &mut Line, broker: i32, group: &str) {
         let call = OffsetFetch {
             group: group.to_owned(),
             partitions: None,
             require_stable: true,
         };
-        let is_commit = |it: &Waiting| matches!(it, Waiting::Commit { .. });
+        let is_commit =
+            |it: &(i32, Waiting)| it.0 == broker && matches!(it.1, Waiting::Commit { .. });
+        let tag = line.call(scene.now, broker, &call);
         let waiting = Waiting::Offsets {
             expected: scene.oracle.offsets.expected(group),
             is_behind: self.waiting.values().any(is_commit),
             call,
         };
-        let Waiting::Offsets { call, .. } = &waiting else {
-            unreachable!("it was made a moment ago");
-        };
-        let tag = line.call(scene.now, call);
-        self.waiting.insert(tag, waiting);
+        self.waiting.insert(tag, (broker, waiting));
     }
 
     /// Takes an answer, if it is one to a request made here.
     pub fn answer(&mut self, scene: &mut Scene, response: &Response) -> Option<Answered> {
-        match self.waiting.remove(&response.tag)? {
+        let (broker, waiting) = self.waiting.remove(&response.tag)?;
+        match waiting {
             Waiting::Commit {
                 number,
                 call,
@@ -112,7 +127,7 @@ impl OffsetRequests {
             } => {
                 let generation = call.generation;
                 let answer = call.decode(response.version, &response.body);
-                let result = self.committed(scene, number, &call, may_pass(answer));
+                let result = self.committed(scene, (broker, number), &call, may_pass(answer));
                 if is_fenced {
                     assert!(
                         result.is_err(),
@@ -141,7 +156,7 @@ impl OffsetRequests {
     fn committed(
         &mut self,
         scene: &mut Scene,
-        number: u64,
+        (broker, number): (i32, u64),
         call: &OffsetCommit,
         answer: Result<BTreeMap<TopicPartition, Result<(), ClientError>>, ClientError>,
     ) -> Result<(), ClientError> {
@@ -158,7 +173,7 @@ impl OffsetRequests {
         for at in results.iter().filter(|it| it.1.is_ok()).map(|it| it.0) {
             oracle.stored(&call.group, at, number);
             // Whoever asked behind the commit sees it.
-            for waiting in self.waiting.values_mut() {
+            for (_, waiting) in self.waiting.values_mut().filter(|it| it.0 == broker) {
                 if let Waiting::Offsets {
                     call: of, expected, ..
                 } = waiting
@@ -174,17 +189,5 @@ impl OffsetRequests {
     /// A request will not be answered; whether it was one made here.
     pub fn lose(&mut self, tag: u64) -> bool {
         self.waiting.remove(&tag).is_some()
-    }
-}
-
-/// The answer, or why the broker has refused.
-///
-/// # Panics
-/// When the answer makes no sense.
-pub fn may_pass<T>(answer: Result<T, AnswerError>) -> Result<T, ClientError> {
-    match answer {
-        Ok(answer) => Ok(answer),
-        Err(AnswerError::Refused(error @ ClientError::Broker { .. })) => Err(error),
-        Err(error) => panic!("an answer about a group makes no sense: {error}"),
     }
 }

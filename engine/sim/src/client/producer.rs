@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use highwater_base::prng::Prng;
+use highwater_client::RecordToSend;
 use highwater_client::calls::{Call, InitProducerId, ListOffsets, OffsetSpec};
 use highwater_client::connection::Response;
 use highwater_client::producer::{PRODUCE_VERSION_MAX, Producer, ProducerSettings};
-use highwater_client::{ClientError, RecordToSend};
 use highwater_wire::ApiKey;
 
-use super::line::{Line, connection_lost};
-use super::{Role, TOPIC};
+use super::line::{Line, connection_lost, may_pass};
+use super::{PARTITIONS_MAX, Role, TOPIC};
 use crate::oracle::records::value_of;
 use crate::scene::Scene;
 
@@ -23,8 +23,9 @@ const OUTSTANDING_MAX: usize = 200;
 #[derive(Debug)]
 enum Waiting {
     Identity,
-    Produce(u64),
-    Ends(ListOffsets),
+    /// With the broker, as is the next one.
+    Produce(i32, u64),
+    Ends(i32, ListOffsets),
 }
 
 /// See the module.
@@ -36,8 +37,8 @@ pub struct Writer {
     version: i16,
     producer: Producer,
     waiting: BTreeMap<u64, Waiting>,
-    /// By partition: the end of what was acknowledged.
-    ends: BTreeMap<i32, i64>,
+    /// By broker and partition: the end of what that broker has acknowledged.
+    ends: BTreeMap<(i32, i32), i64>,
 }
 
 /// A version that a client may be of.
@@ -45,16 +46,22 @@ pub fn some_version(prng: &mut Prng, first: i16, last: i16) -> i16 {
     first + prng.below((last - first + 1) as u64) as i16
 }
 
+/// The length of a value: small, and now and then enough to fill the first segment.
+pub fn some_length(prng: &mut Prng) -> usize {
+    let longest = if prng.chance(1, 60) { 80_000 } else { 300 };
+    prng.below(longest) as usize
+}
+
 impl Writer {
-    /// The producer with this number among all clients.
+    /// A producer whose tokens count from this one.
     #[must_use]
-    pub fn new(number: usize, prng: &mut Prng) -> Writer {
+    pub fn new(first_token: u64, prng: &mut Prng) -> Writer {
         let settings = ProducerSettings {
             delivery_timeout_ms: u64::from(u32::MAX),
             ..ProducerSettings::default()
         };
         Writer {
-            first_token: (number as u64) << 32,
+            first_token,
             sent: 0,
             version: some_version(prng, PRODUCE_VERSION_MIN, PRODUCE_VERSION_MAX),
             producer: Producer::new(settings),
@@ -66,17 +73,13 @@ impl Writer {
     fn write(&mut self, scene: &mut Scene, line: &mut Line) {
         let partitions = line.topics.partition_count(TOPIC);
         let partitions = partitions.expect("the topic is known") as u64;
-        for _ in 0..line.prng.below(20) {
+        for _ in 0..line.prng.below(12) {
             if self.producer.outstanding_records() >= OUTSTANDING_MAX {
                 break;
             }
             let token = self.first_token + self.sent;
             let partition = line.prng.below(partitions) as i32;
-            let length = match line.prng.below(50) {
-                0 => line.prng.below(100_000),
-                _ => line.prng.below(400),
-            };
-            let value = value_of(token, length as usize);
+            let value = value_of(token, some_length(&mut line.prng));
             let record = RecordToSend {
                 value: Some(&value),
                 partition: Some(partition),
@@ -84,7 +87,7 @@ impl Writer {
             };
             let sent = self
                 .producer
-                .send(scene.now, &line.topics, TOPIC, &record, token);
+                .send(scene.now, &line.topics, TOPIC, &record, self.sent);
             sent.expect("there is room, and the partition exists");
             let timestamp_ms = scene.now.wall_ms;
             scene.oracle.records.sent(token, partition, timestamp_ms);
@@ -92,29 +95,31 @@ impl Writer {
         }
     }
 
-    fn request_ends(&mut self, scene: &Scene, line: &mut Line) {
+    fn request_ends(&mut self, scene: &Scene, line: &mut Line, broker: i32) {
         let partitions = line.topics.partition_count(TOPIC);
         let ends = ListOffsets {
             topic: TOPIC.to_owned(),
-            partitions: (0..partitions.expect("the topic is known")).collect(),
+            partitions: (0..partitions.expect("the topic is known"))
+                .take(PARTITIONS_MAX)
+                .collect(),
             spec: OffsetSpec::End,
         };
-        let tag = line.call(scene.now, &ends);
-        self.waiting.insert(tag, Waiting::Ends(ends));
+        let tag = line.call(scene.now, broker, &ends);
+        self.waiting.insert(tag, Waiting::Ends(broker, ends));
     }
 
-    fn take_deliveries(&mut self, scene: &mut Scene) {
+    fn take_deliveries(&mut self, scene: &mut Scene, broker: i32) {
         while let Some(delivery) = self.producer.poll_delivery() {
-            scene.oracle.records.delivered(&delivery);
+            scene.oracle.records.delivered(self.first_token, &delivery);
             let receipt = delivery.outcome.as_ref().ok();
             if let Some(base_offset) = receipt.and_then(|it| it.base_offset) {
-                let end = self.ends.entry(delivery.partition).or_default();
+                let end = self.ends.entry((broker, delivery.partition)).or_default();
                 *end = (*end).max(base_offset + delivery.tokens.len() as i64);
             }
         }
     }
 
-    fn check_ends(&self, scene: &mut Scene, call: &ListOffsets, response: &Response) {
+    fn check_ends(&self, scene: &mut Scene, broker: i32, call: &ListOffsets, response: &Response) {
         let found = call.decode(response.version, &response.body);
         for found in found.expect("the answer decodes") {
             // A partition may refuse for a while.
@@ -122,7 +127,11 @@ impl Writer {
                 continue;
             };
             let partition = found.partition;
-            let end = self.ends.get(&partition).copied().unwrap_or_default();
+            let end = self
+                .ends
+                .get(&(broker, partition))
+                .copied()
+                .unwrap_or_default();
             assert!(
                 offset >= end,
                 "partition {partition} ends at {offset}, behind an acknowledgement up to {end}"
@@ -138,21 +147,22 @@ impl Role for Writer {
             self.write(scene, line);
         }
         if self.producer.poll_identity(scene.now) {
-            let tag = line.call(scene.now, &InitProducerId);
+            let broker = line.any_broker();
+            let tag = line.call(scene.now, broker, &InitProducerId);
             self.waiting.insert(tag, Waiting::Identity);
         }
-        while line.has_room()
-            && let Some(plan) = self
-                .producer
-                .poll_request(scene.now, &line.topics, &mut |_| true)
+        while let Some(plan) = self
+            .producer
+            .poll_request(scene.now, &line.topics, &mut |it| line.has_room(it))
         {
             let mut body = Vec::new();
             let encoded = self.producer.encode_request(&plan, self.version, &mut body);
             encoded.expect("it fits");
-            let tag = line.send(scene.now, ApiKey::Produce, self.version, &body);
-            self.waiting.insert(tag, Waiting::Produce(plan.request));
+            let tag = line.send(scene.now, plan.broker, ApiKey::Produce, self.version, &body);
+            self.waiting
+                .insert(tag, Waiting::Produce(plan.broker, plan.request));
             if line.prng.chance(1, 3) {
-                self.request_ends(scene, line);
+                self.request_ends(scene, line, plan.broker);
             }
         }
         line.wanted.extend(self.producer.take_metadata_wanted());
@@ -164,20 +174,16 @@ impl Role for Writer {
         match waiting.expect("it waits for an answer") {
             Waiting::Identity => {
                 let answer = InitProducerId.decode(version, body);
-                let answer = answer.map_err(|error| ClientError::Disconnected {
-                    address: String::new(),
-                    reason: error.to_string(),
-                });
-                self.producer.handle_identity(scene.now, answer);
+                self.producer.handle_identity(scene.now, may_pass(answer));
             }
-            Waiting::Produce(request) => {
+            Waiting::Produce(broker, request) => {
                 let handled = self
                     .producer
                     .handle_response(scene.now, request, version, body);
                 handled.expect("the answer decodes");
-                self.take_deliveries(scene);
+                self.take_deliveries(scene, broker);
             }
-            Waiting::Ends(call) => self.check_ends(scene, &call, response),
+            Waiting::Ends(broker, call) => self.check_ends(scene, broker, &call, response),
         }
     }
 
@@ -187,8 +193,8 @@ impl Role for Writer {
                 let lost = Err(connection_lost());
                 self.producer.handle_identity(scene.now, lost);
             }
-            Some(Waiting::Produce(request)) => self.producer.handle_failure(scene.now, request),
-            Some(Waiting::Ends(_)) | None => {}
+            Some(Waiting::Produce(_, request)) => self.producer.handle_failure(scene.now, request),
+            Some(Waiting::Ends(..)) | None => {}
         }
     }
 

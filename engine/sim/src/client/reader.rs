@@ -28,8 +28,8 @@ enum Waiting {
 #[derive(Debug)]
 pub struct Reader {
     version: i16,
-    /// Bytes on the disk have changed by themselves: a partition may end in an error.
-    expects_damage: bool,
+    /// The only copy is corrupt, so a partition may end in an error.
+    expects_errors: bool,
     pub consumer: Consumer,
     waiting: BTreeMap<u64, Waiting>,
 }
@@ -40,7 +40,7 @@ impl Reader {
     pub fn new(prng: &mut Prng) -> Reader {
         Reader {
             version: some_version(prng, FETCH_VERSION_MIN, FETCH_VERSION_MAX),
-            expects_damage: false,
+            expects_errors: false,
             consumer: Consumer::new(ConsumerSettings {
                 out_of_range: Some(OffsetSpec::Beginning),
                 ..ConsumerSettings::default()
@@ -51,21 +51,24 @@ impl Reader {
 
     /// Sends what is due.
     pub fn step(&mut self, scene: &mut Scene, line: &mut Line) {
-        while line.has_room()
-            && let Some(request) = self
-                .consumer
-                .poll_request(scene.now, &line.topics, &mut |_| true)
+        while let Some(request) = self
+            .consumer
+            .poll_request(scene.now, &line.topics, &mut |it| line.has_room(it))
         {
             let (tag, waiting) = match request {
-                ConsumerRequest::Offsets { request, call, .. } => {
-                    let tag = line.call(scene.now, &call);
+                ConsumerRequest::Offsets {
+                    request,
+                    broker,
+                    call,
+                } => {
+                    let tag = line.call(scene.now, broker, &call);
                     (tag, Waiting::Offsets(request, call))
                 }
-                ConsumerRequest::Fetch { request, .. } => {
+                ConsumerRequest::Fetch { request, broker } => {
                     let mut body = Vec::new();
                     let encoded = self.consumer.encode_fetch(request, self.version, &mut body);
                     encoded.expect("it fits");
-                    let tag = line.send(scene.now, ApiKey::Fetch, self.version, &body);
+                    let tag = line.send(scene.now, broker, ApiKey::Fetch, self.version, &body);
                     (tag, Waiting::Fetch(request))
                 }
             };
@@ -95,7 +98,7 @@ impl Reader {
             match self.consumer.poll() {
                 Ok(Some(fetched)) => scene.oracle.records.read(&fetched),
                 Ok(None) => return true,
-                Err(error) => assert!(self.expects_damage, "a record cannot be read: {error}"),
+                Err(error) => assert!(self.expects_errors, "a record cannot be read: {error}"),
             }
         }
     }
@@ -129,11 +132,11 @@ impl Follower {
         }
     }
 
-    /// A follower on whose way bytes have changed by themselves.
+    /// A follower that may meet corruption which cannot be repaired.
     #[must_use]
-    pub fn through_damage(prng: &mut Prng) -> Follower {
+    pub fn through_corruption(prng: &mut Prng) -> Follower {
         let mut follower = Follower::new(prng);
-        follower.reader.expects_damage = true;
+        follower.reader.expects_errors = true;
         follower
     }
 }

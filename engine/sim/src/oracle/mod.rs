@@ -1,14 +1,14 @@
-//! What must hold, whatever happens to the node. Clients tell what they send and what they are answered.
+//! What must hold, whatever happens to the nodes. Clients report what they send and what they are told.
 
 pub mod groups;
 pub mod offsets;
 pub mod records;
-
-use std::collections::BTreeSet;
+pub mod topics;
 
 use groups::Groups;
 use offsets::Offsets;
 use records::Records;
+use topics::Topics;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -16,6 +16,5 @@ pub struct Oracle {
     pub records: Records,
     pub offsets: Offsets,
     pub groups: Groups,
-    /// Topics that were made, or seen: they stay.
-    pub topics: BTreeSet<String>,
+    pub topics: Topics,
 }

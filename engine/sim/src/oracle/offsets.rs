@@ -3,7 +3,7 @@
 //! followed only by later ones: by those sent after it was known, and by those of later generations. One
 //! that was refused for its member or generation is never read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_client::calls::CommittedOffset;
 use highwater_client::group::TopicPartition;
@@ -112,6 +112,12 @@ impl Offsets {
             "commit {number} of group {group} is there for {at}, and refused"
         );
         commit.state = State::Refused;
+    }
+
+    /// The groups that are known to have committed.
+    #[must_use]
+    pub fn groups(&self) -> BTreeSet<String> {
+        self.latest.keys().map(|(group, _)| group.clone()).collect()
     }
 
     /// What somebody finds who asks now.

@@ -1,7 +1,7 @@
-//! What must hold of records, whatever happens to the node: a record that was acknowledged, or that anybody
+//! What must hold of records, whatever happens to the nodes: a record that was acknowledged, or that anybody
 //! has read, is at its offset until it is deleted or too old; none is there twice; those of one producer
-//! in one partition are in the order in which they were sent; and nothing is missing between two that are
-//! there.
+//! in one partition are in the order in which they were sent; nothing is missing between two that are
+//! there; and a record that was definitely rejected is never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -39,6 +39,7 @@ struct Record {
     partition: i32,
     timestamp_ms: i64,
     is_acknowledged: bool,
+    is_rejected: bool,
     offset: Option<i64>,
 }
 
@@ -54,6 +55,7 @@ pub struct Records {
     pub retention_ms: Option<i64>,
     /// Records with earlier timestamps may be gone.
     expired_before_ms: i64,
+    acknowledged: u64,
 }
 
 /// What a run has seen.
@@ -88,6 +90,7 @@ impl Records {
             partition,
             timestamp_ms,
             is_acknowledged: false,
+            is_rejected: false,
             offset: None,
         };
         let former = self.records.insert(token, record);
@@ -101,6 +104,10 @@ impl Records {
         assert_eq!(
             record.partition, partition,
             "record {token:#x} is elsewhere"
+        );
+        assert!(
+            !record.is_rejected,
+            "record {token:#x} was rejected, and is stored at {offset}"
         );
         let before = record.offset.replace(offset);
         assert!(
@@ -132,7 +139,7 @@ impl Records {
         *are_gone = before.max(*are_gone);
     }
 
-    /// The node's clock shows this time.
+    /// The clock of a node shows this time.
     pub fn age(&mut self, wall_ms: i64) {
         if let Some(retention_ms) = self.retention_ms {
             self.expired_before_ms = self.expired_before_ms.max(wall_ms - retention_ms);
@@ -156,17 +163,68 @@ impl Records {
         offset >= are_gone && (offset <= may_be_gone || self.retention_ms.is_some())
     }
 
-    /// The fate of a batch.
-    pub fn delivered(&mut self, delivery: &Delivery) {
+    /// The producer is told that a record is stored, and perhaps where.
+    pub fn acknowledged(&mut self, token: u64, offset: Option<i64>) {
+        let record = self.records.get_mut(&token);
+        let record = record.expect("an acknowledged record was sent");
+        record.is_acknowledged = true;
+        self.acknowledged += 1;
+        let partition = record.partition;
+        if let Some(offset) = offset {
+            self.learn(token, partition, offset);
+        }
+    }
+
+    /// How many records were sent so far.
+    #[must_use]
+    pub fn sent_count(&self) -> u64 {
+        self.records.len() as u64
+    }
+
+    /// How many records were acknowledged so far.
+    #[must_use]
+    pub fn acknowledged_count(&self) -> u64 {
+        self.acknowledged
+    }
+
+    /// The producer is told that a record is definitely not stored.
+    ///
+    /// # Panics
+    /// When it has been read.
+    pub fn rejected(&mut self, token: u64) {
+        let record = self.records.get_mut(&token);
+        let record = record.expect("a rejected record was sent");
+        assert_eq!(
+            record.offset, None,
+            "record {token:#x} is stored, and was rejected"
+        );
+        record.is_rejected = true;
+    }
+
+    /// Our client reports a batch. Its tokens count from `first_token`.
+    pub fn delivered(&mut self, first_token: u64, delivery: &Delivery) {
         let receipt = delivery.outcome.as_ref();
         let receipt = receipt.expect("a producer that never gives up delivers everything");
-        for (at, token) in delivery.tokens.iter().enumerate() {
-            if let Some(base_offset) = receipt.base_offset {
-                self.learn(*token, delivery.partition, base_offset + at as i64);
-            }
-            let record = self.records.get_mut(token);
-            record.expect("what is delivered was sent").is_acknowledged = true;
+        for (at, token) in (0..).zip(&delivery.tokens) {
+            self.acknowledged(
+                first_token + token,
+                receipt.base_offset.map(|base| base + at),
+            );
         }
+    }
+
+    /// Whether a consumer that wants one offset may get another one, because records were deleted.
+    #[must_use]
+    pub fn may_skip(&self, partition: i32, wanted: i64, offset: i64) -> bool {
+        let is_deleted = |offset| self.may_be_deleted(partition, Some(offset));
+        self.retention_ms.is_some() || (is_deleted(wanted) && is_deleted(offset - 1))
+    }
+
+    /// The tokens that are known to be stored, by partition and in the order of their offsets.
+    #[must_use]
+    pub fn stored(&self) -> Vec<(i32, u64)> {
+        let known = self.known.iter();
+        known.map(|(at, token)| (at.0, *token)).collect()
     }
 
     /// A consumer has read records.
@@ -215,6 +273,13 @@ impl Records {
             );
             totals.acknowledged += 1;
         }
+        for (token, _) in promised.records.iter().filter(|(_, it)| it.is_rejected) {
+            let stored = self.records.get(token).and_then(|it| it.offset);
+            assert_eq!(
+                stored, None,
+                "record {token:#x} was rejected, and is stored"
+            );
+        }
         self.check_order(promised);
         totals
     }
@@ -223,13 +288,17 @@ impl Records {
         let mut next: BTreeMap<i32, i64> = BTreeMap::new();
         let mut newest: BTreeMap<(i32, u64), u64> = BTreeMap::new();
         for ((partition, offset), token) in &self.known {
-            let first = || match promised.may_start_at(*partition, *offset) {
-                true => *offset,
-                false => 0,
+            let is_next = match next.insert(*partition, offset + 1) {
+                None => promised.may_start_at(*partition, *offset),
+                // A deletion whose connection broke may take effect while the partition is read.
+                Some(next) => {
+                    next == *offset || promised.may_be_deleted(*partition, Some(offset - 1))
+                }
             };
-            let expected = next.entry(*partition).or_insert_with(first);
-            assert_eq!(offset, expected, "partition {partition} has a gap");
-            *expected += 1;
+            assert!(
+                is_next,
+                "partition {partition} has a gap or deleted records before {offset}"
+            );
             let producer = token >> 32;
             let before = newest.insert((*partition, producer), *token);
             assert!(

@@ -1,15 +1,14 @@
 //! An operator of a node whose disk is gone: the others do without it, and it joins anew with an empty one.
 
-use std::rc::Rc;
-
 use highwater_base::prng::Prng;
 use highwater_client::calls::{
     FetchMetadata, ListReassignments, ReassignPartitions, Reassignment, Target, UnregisterBroker,
 };
 use highwater_client::driver::any_runtime::Client;
 
-use super::guests::{Scene, connect, pause, reconnect_sometimes};
-use super::lan::Lan;
+use super::{connect, pause, reconnect_sometimes};
+use crate::lan::Lan;
+use crate::scene::Shared;
 
 /// Moves every partition for which `wanted` has other brokers than it has; whether there were any. What is
 /// refused or lost is tried again.
@@ -38,7 +37,7 @@ async fn move_all(client: &Client<Lan>, wanted: impl Fn(&[i32]) -> Vec<i32>) -> 
 }
 
 /// Takes the node off the list, says that it may start anew, and gives partitions back what they had there.
-pub async fn replace_disk(scene: Rc<Scene>, node: i32, mut prng: Prng) {
+pub async fn replace_disk(scene: Shared, node: i32, mut prng: Prng) {
     let mut client = connect(&scene).await;
     loop {
         let without = |replicas: &[i32]| {
@@ -55,8 +54,8 @@ pub async fn replace_disk(scene: Rc<Scene>, node: i32, mut prng: Prng) {
         }
         reconnect_sometimes(&scene, &mut client, &mut prng).await;
     }
-    *scene.may_join.borrow_mut() = Some(node);
-    let all: Vec<i32> = (1..=scene.nodes as i32).collect();
+    scene.borrow_mut().may_rejoin = true;
+    let all: Vec<i32> = (1..=scene.borrow().shape.nodes as i32).collect();
     loop {
         let with = |replicas: &[i32]| {
             let missing = all.iter().copied().filter(|it| !replicas.contains(it));
@@ -70,5 +69,4 @@ pub async fn replace_disk(scene: Rc<Scene>, node: i32, mut prng: Prng) {
         pause(&mut prng, 100).await;
         reconnect_sometimes(&scene, &mut client, &mut prng).await;
     }
-    scene.end_one();
 }

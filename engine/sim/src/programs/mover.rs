@@ -1,7 +1,5 @@
 //! An operator who moves partitions while everything else goes on: to more nodes, fewer, others, and back.
 
-use std::rc::Rc;
-
 use highwater_base::prng::Prng;
 use highwater_client::calls::{
     AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, ElectPreferredLeaders,
@@ -10,8 +8,10 @@ use highwater_client::calls::{
 use highwater_client::driver::any_runtime::Client;
 use highwater_client::{ClientError, ErrorKind};
 
-use super::guests::{Scene, TOPIC, connect, pause, reconnect_sometimes};
-use super::lan::Lan;
+use super::{connect, is_busy, pause, reconnect_sometimes};
+use crate::client::TOPIC;
+use crate::lan::Lan;
+use crate::scene::Shared;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Bytes a second: a run stores a few megabytes at most.
@@ -42,7 +42,7 @@ fn some_nodes(prng: &mut Prng, count: usize) -> Vec<i32> {
 }
 
 /// Bounds how fast partitions move.
-async fn throttle(client: &Client<Lan>, scene: &Scene, prng: &mut Prng) {
+async fn throttle(client: &Client<Lan>, scene: &Shared, prng: &mut Prng) {
     let topic = ConfigResource::Topic(TOPIC.to_owned());
     for (resource, name, value) in [
         (topic, "leader.replication.throttled.replicas", "*"),
@@ -61,35 +61,36 @@ async fn throttle(client: &Client<Lan>, scene: &Scene, prng: &mut Prng) {
             }],
             validate_only: false,
         };
-        while !scene.is_over() && client.call(Target::Any, &call).await.is_err() {
+        while is_busy(scene) && client.call(Target::Any, &call).await.is_err() {
             pause(prng, 50).await;
         }
     }
 }
 
 /// Moves partitions for as long as it may, and waits until none moves any more.
-pub async fn move_partitions(scene: Rc<Scene>, mut prng: Prng) {
+pub async fn move_partitions(scene: Shared, mut prng: Prng) {
     let mut client = connect(&scene).await;
-    if scene.partitions % 2 == 0 {
+    let shape = scene.borrow().shape.clone();
+    if shape.partitions % 2 == 0 {
         throttle(&client, &scene, &mut prng).await;
     }
-    while !scene.is_over() {
+    while is_busy(&scene) {
         pause(&mut prng, 600).await;
         if prng.chance(1, 4) {
             match client.call(Target::Any, &ElectPreferredLeaders).await {
-                Ok(elected) => scene.promises.borrow_mut().handed_over += elected as u64,
+                Ok(elected) => scene.borrow_mut().counts.leadership_transfers += elected as u64,
                 Err(error) => assert!(may_fail(&error), "who elects leaders is told {error}"),
             }
         }
         let is_of_offsets = prng.chance(1, 4);
         let partition = match is_of_offsets {
             true => 0,
-            false => prng.below(scene.partitions as u64) as i32,
+            false => prng.below(shape.partitions as u64) as i32,
         };
         let wanted = Reassignment {
             topic: if is_of_offsets { OFFSETS_TOPIC } else { TOPIC }.to_owned(),
             partition,
-            brokers: (!prng.chance(1, 8)).then(|| some_nodes(&mut prng, scene.nodes)),
+            brokers: (!prng.chance(1, 8)).then(|| some_nodes(&mut prng, shape.nodes)),
         };
         let call = ReassignPartitions {
             partitions: vec![wanted],
@@ -98,7 +99,7 @@ pub async fn move_partitions(scene: Rc<Scene>, mut prng: Prng) {
             Ok(results) => {
                 for result in results {
                     match result {
-                        Ok(()) => scene.promises.borrow_mut().moves += 1,
+                        Ok(()) => scene.borrow_mut().counts.reassignments += 1,
                         Err(error) => assert!(may_fail(&error), "who moves is told {error}"),
                     }
                 }
@@ -115,5 +116,4 @@ pub async fn move_partitions(scene: Rc<Scene>, mut prng: Prng) {
         }
         pause(&mut prng, 100).await;
     }
-    scene.end_one();
 }

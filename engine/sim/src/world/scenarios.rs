@@ -1,27 +1,34 @@
-//! Runs with one chosen fault: what gossip may and may not do, and who leads when a node ails.
+//! Runs with one chosen fault: what gossip may and may not do, and who leads when a node is unhealthy.
 
-use highwater_base::disk::DiskError;
-use highwater_base::{Epoch, NodeId};
+use highwater_base::disk::{BootDisk, DiskError};
 use highwater_meta::METADATA_TOPIC;
+use highwater_sim_machines::network::Datagrams;
 
 use super::*;
-use crate::cluster::node::id_of;
+use crate::plan::Profile;
+use crate::programs;
 
 const SEEDS: std::ops::Range<u64> = 1..7;
-/// Who makes the topic, and one producer.
-const CLIENTS: usize = 2;
 const SECOND: u64 = 1_000 * MS;
 
-/// Three replicas of each partition, and a producer of so many rounds that has had its first answer.
+/// Three replicas of each partition, and a producer of so many rounds that has had its first response.
 fn at_work(seed: u64, rounds: u64, datagrams: Datagrams) -> World {
-    let mut world = World::new(Profile::Disks, seed, false);
-    world.machines.network.datagrams = datagrams;
-    Lan::spawn(guests::create_topic(Rc::clone(&world.scene)));
-    Lan::spawn(guests::produce(
-        Rc::clone(&world.scene),
-        (1, rounds),
-        Prng::new(seed),
-    ));
+    let plan = Plan {
+        profile: Profile::Disks,
+        nodes: Some(3),
+        without: [Kind::Retention, Kind::MixedDefaults, Kind::ManyPartitions].into(),
+        ..Plan::of(seed)
+    };
+    let mut prng = Prng::new(seed);
+    let shape = Shape {
+        datagrams,
+        pace_ms: 20,
+        disk_fate: DiskFate::Intact,
+        ..Shape::draw(&plan, &mut prng)
+    };
+    let mut world = World::new(&plan, shape, &mut prng);
+    world.add_program("creator", programs::create_topic);
+    world.add_program("producer", |it| programs::produce(it, rounds, prng));
     world.heal();
     world.settle("a record is acknowledged", |world| {
         world.acknowledged() > 0 && world.are_in_sync()
@@ -30,36 +37,22 @@ fn at_work(seed: u64, rounds: u64, datagrams: Datagrams) -> World {
 }
 
 impl World {
-    fn acknowledged(&self) -> u64 {
-        self.scene.promises.borrow().acknowledged
-    }
-
-    /// Of each partition the latest leader that any core knows.
-    fn leaders(&self) -> Vec<(NodeId, Epoch)> {
-        let latest = |partition| {
-            let known = self
-                .machines
-                .services()
-                .filter_map(|it| it.1.assignment(partition))
-                .filter_map(|it| Some((it.leader?.node, it.epoch)));
-            known.max_by_key(|it| it.1)
-        };
-        self.logs().into_keys().filter_map(latest).collect()
+    /// The latest leader of each partition that any core knows.
+    fn leaders(&self) -> Vec<(usize, Epoch)> {
+        let partitions = self.logs().into_keys();
+        partitions.filter_map(|it| self.leader_of(it)).collect()
     }
 
     /// The machine that leads the first partition.
     fn a_leader(&self) -> usize {
-        let leader = self.leaders()[0].0;
-        (0..NODES)
-            .find(|node| id_of(*node) == leader)
-            .expect("it is one of them")
+        self.leaders()[0].0
     }
 
     /// Lets time pass; the most elections that a partition has had in it.
     fn elections_within(&mut self, ns: u64) -> usize {
         let mut seen: Vec<Vec<_>> = self.leaders().into_iter().map(|it| vec![it]).collect();
         for _ in 0..ns / (5 * MS) {
-            self.pass_until(self.now_ns() + 5 * MS, |_| false);
+            self.pass(5 * MS);
             for (seen, leader) in seen.iter_mut().zip(self.leaders()) {
                 seen.push(leader);
                 seen.dedup();
@@ -70,18 +63,12 @@ impl World {
 
     /// Others come to lead all that a node has led, and the producer goes on with them.
     fn check_relieved(&mut self, node: usize, within_ns: u64) {
-        let is_relieved = |world: &World| world.leaders().iter().all(|it| it.0 != id_of(node));
-        assert!(
-            self.pass_until(self.now_ns() + 20 * SECOND, is_relieved),
-            "{self}"
-        );
-        let sent = self.scene.sent.borrow().len() as u64;
+        let is_relieved = |world: &World| world.leaders().iter().all(|it| it.0 != node);
+        assert!(self.pass_until(20 * SECOND, is_relieved), "{self}");
+        let sent = self.scene.borrow().oracle.records.sent_count();
         let goes_on = |world: &World| world.acknowledged() > sent + 100;
-        assert!(
-            self.pass_until(self.now_ns() + within_ns, goes_on),
-            "{self}"
-        );
-        self.end(CLIENTS);
+        assert!(self.pass_until(within_ns, goes_on), "{self}");
+        self.end();
     }
 }
 
@@ -92,15 +79,15 @@ fn what_is_stored_is_the_same_whatever_becomes_of_gossip() {
         let stored = [Datagrams::Arrive, Datagrams::Lost, Datagrams::Garbled].map(|datagrams| {
             let mut world = at_work(seed, 300, datagrams);
             for _ in 0..20 {
-                world.pass_until(world.now_ns() + 200 * MS, |_| false);
+                world.pass(200 * MS);
                 world.fail_somehow();
             }
             world.heal();
-            world.settle("all is sent", |world| *world.scene.done.borrow() == CLIENTS);
-            world.end(CLIENTS);
-            world.scene.stored.take().expect("it was read")
+            world.settle("all is sent", World::are_clients_done);
+            world.end();
+            world.scene.borrow().oracle.records.stored()
         });
-        assert!(stored[0].values().flatten().count() > 500);
+        assert!(stored[0].len() > 500);
         assert!(
             stored[0] == stored[1] && stored[0] == stored[2],
             "seed {seed}"
@@ -112,7 +99,7 @@ fn what_is_stored_is_the_same_whatever_becomes_of_gossip() {
 fn no_leader_is_replaced_for_what_gossip_says() {
     for (seed, datagrams) in SEEDS.zip([Datagrams::Lost, Datagrams::Garbled].into_iter().cycle()) {
         let mut world = at_work(seed, 100, Datagrams::Arrive);
-        world.pass_until(world.now_ns() + 2 * SECOND, |_| false);
+        world.pass(2 * SECOND);
         world.machines.network.datagrams = datagrams;
         assert_eq!(world.elections_within(10 * SECOND), 0, "seed {seed}");
     }
@@ -126,7 +113,7 @@ fn lost_packets_and_a_node_that_stands_still_raise_no_storm_of_elections() {
         world.machines.stop_for(world.a_leader(), 20 * SECOND);
         let elections = world.elections_within(30 * SECOND);
         assert!((1..=2).contains(&elections), "seed {seed}: {elections}");
-        world.end(CLIENTS);
+        world.end();
     }
 }
 
@@ -173,7 +160,7 @@ fn a_copy_of_the_metadata_log_counts_only_when_it_is_whole() {
     let is_copying = |world: &mut World| !world.machines.disk(0).paths(COPY_PATH).is_empty();
     for seed in SEEDS {
         let mut world = at_work(seed, 300, Datagrams::Arrive);
-        world.pass_until(world.now_ns() + SECOND, |_| false);
+        world.pass(SECOND);
         world.machines.kill(0);
         let directory = format!("topics/{METADATA_TOPIC}");
         world
@@ -195,9 +182,9 @@ fn a_copy_of_the_metadata_log_counts_only_when_it_is_whole() {
                 assert_ne!(noted, Ok(0), "seed {seed}: the copy was not whole");
                 break;
             }
-            world.pass_until(world.now_ns() + ms * MS, |_| false);
+            world.pass(ms * MS);
             world.machines.lose_power(0);
         }
-        world.end(CLIENTS);
+        world.end();
     }
 }

@@ -1,8 +1,8 @@
-//! The client driver's runtime in virtual time: tasks of one thread, timers, and connections whose bytes
-//! the world carries.
+//! The runtime of all clients in virtual time: tasks of one thread, timers, and connections whose bytes the
+//! world carries.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
@@ -49,7 +49,7 @@ pub enum Wanted {
 
 #[derive(Default)]
 struct Stream {
-    received: VecDeque<u8>,
+    received: Vec<u8>,
     is_closed: bool,
     reader: Option<Waker>,
 }
@@ -130,7 +130,9 @@ impl Tasks {
     /// Something has arrived for a client.
     pub fn arrive(&self, arrival: Arrival) {
         let waker = with(|state| match arrival {
-            Arrival::Accepted(_) | Arrival::Datagram(..) => unreachable!("clients do not listen"),
+            Arrival::Accepted(_) | Arrival::Datagram(..) | Arrival::Drained(_) => {
+                unreachable!("clients do not listen, and their bandwidth has no limit")
+            }
             Arrival::Dialled(ticket, dialled) => {
                 let ended = dialled.map_err(|error| io::Error::other(error.to_string()));
                 if let Ok(id) = &ended {
@@ -149,7 +151,7 @@ impl Tasks {
             }
             Arrival::Bytes(id, bytes) => {
                 let stream = state.streams.get_mut(&id)?;
-                stream.received.extend(bytes);
+                stream.received.extend_from_slice(&bytes);
                 stream.reader.take()
             }
             Arrival::Closed(id) => {
@@ -187,6 +189,26 @@ impl Drop for Open {
 
 /// One direction of a connection.
 pub struct Half(Rc<Open>);
+
+impl Half {
+    /// Sends bytes without waiting.
+    pub fn send(&self, bytes: Vec<u8>) {
+        with(|state| state.wanted.push(Wanted::Send(self.0.0, bytes)));
+    }
+
+    /// Takes all bytes that have arrived; `None` once the connection has ended.
+    pub fn poll_bytes(&self, context: &Context<'_>) -> Poll<Option<Vec<u8>>> {
+        with(|state| {
+            let stream = state.streams.get_mut(&self.0.0);
+            let stream = stream.expect("it is open while it is read");
+            if stream.received.is_empty() && !stream.is_closed {
+                stream.reader = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            Poll::Ready(Some(std::mem::take(&mut stream.received)).filter(|it| !it.is_empty()))
+        })
+    }
+}
 
 /// Ends waiting for a dial.
 struct Ticket(u64);
@@ -296,7 +318,7 @@ impl Reader for Half {
                     stream.reader = Some(context.waker().clone());
                     return Poll::Pending;
                 }
-                buffer[..count].copy_from_slice(&stream.received.make_contiguous()[..count]);
+                buffer[..count].copy_from_slice(&stream.received[..count]);
                 stream.received.drain(..count);
                 Poll::Ready(Some(count))
             })
@@ -312,7 +334,7 @@ impl Writer for Half {
         buffer: Vec<u8>,
         _: impl Future<Output = ()>,
     ) -> Transfer<(), Vec<u8>> {
-        with(|state| state.wanted.push(Wanted::Send(self.0.0, buffer.clone())));
+        self.send(buffer.clone());
         Some((Ok(()), buffer))
     }
 }

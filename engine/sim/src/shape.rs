@@ -1,0 +1,200 @@
+//! What a seed decides before its run begins. Whatever the plan leaves out is drawn as well, so that the
+//! rest stays the same.
+//!
+//! The faults of a run stay inside the documented guarantees, and this file has the rules for that.
+
+use highwater_base::prng::Prng;
+use highwater_client::group::Assignor;
+use highwater_sim_machines::network::Datagrams;
+
+use crate::plan::{Kind, Plan, Profile};
+
+/// Random faults last this long at most.
+pub const FAULTS_MS_MAX: u64 = 4_000;
+/// Where records expire, `retention.ms` is at most this.
+const RETENTION_MS_MAX: u64 = 500;
+
+/// A sequence of faults that random choice would take too long to find. See `world/situations`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Situation {
+    PausedFollowers,
+    ResetReplica,
+    LastingFullDisks,
+    CorruptTail,
+    CorruptMetadata,
+    CorruptLeader,
+    TwoEmptyDisks,
+    OtherVoters,
+}
+
+impl Situation {
+    fn corrupts(self) -> bool {
+        use Situation::{CorruptLeader, CorruptMetadata, CorruptTail};
+        matches!(self, CorruptTail | CorruptMetadata | CorruptLeader)
+    }
+}
+
+/// What may happen to the disk of one node. The other nodes keep all their data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskFate {
+    Intact,
+    Corrupted,
+    Lost,
+}
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub struct Shape {
+    pub nodes: usize,
+    /// The first nodes, with which the cluster is formatted. The others join it.
+    pub founders: usize,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    pub offsets_partitions: u64,
+    /// `retention.ms` of the topic.
+    pub retention_ms: Option<i64>,
+    /// The node with a short default retention.
+    pub short_default: Option<usize>,
+    /// Whether the scrubber runs all the time, so that it may find corruption before a reader does.
+    pub scrubs: bool,
+    /// The longest pause between two steps of a client.
+    pub pace_ms: u64,
+    pub clients: Vec<Kind>,
+    pub assignors: Vec<Assignor>,
+    /// How long random faults last, and the mean time between two.
+    pub faults_ms: u64,
+    pub gap_ms: u64,
+    pub datagrams: Datagrams,
+    /// A fast clock shortens the wait for an intact replica, so a run with wrong rates corrupts no log end.
+    pub has_wrong_rates: bool,
+    pub disk_fate: DiskFate,
+    pub situation: Option<Situation>,
+}
+
+/// One of the items, each as likely as any other.
+pub fn pick<T: Clone>(prng: &mut Prng, items: &[T]) -> T {
+    items[prng.below(items.len() as u64) as usize].clone()
+}
+
+impl Shape {
+    pub fn draw(plan: &Plan, prng: &mut Prng) -> Shape {
+        let profile = plan.profile;
+        let nodes = match profile {
+            Profile::Reconfiguration => pick(prng, &[3, 3, 3, 3, 3, 5]),
+            _ => pick(prng, &[1, 1, 3, 3, 3, 3, 3, 3, 3, 5]),
+        };
+        let nodes = plan.nodes.unwrap_or(nodes);
+        let situation = draw_situation(profile, prng).filter(|_| nodes > 1);
+        let corrupts = situation.is_some_and(Situation::corrupts);
+        let factor = match pick(prng, &[1, 2, 3, 3, 3, 3, 3, 5]) {
+            factor if situation.is_some() || profile == Profile::Disks => factor.max(3),
+            factor => factor,
+        };
+        let movers = match (profile, prng.below(3)) {
+            (Profile::Reconfiguration, _) => 2,
+            (Profile::Mixed | Profile::Clocks, 0) if situation.is_none() => 1,
+            _ => 0,
+        };
+        let movers = if nodes > 1 { movers } else { 0 };
+        let replication_factor = factor.min(nodes as i16);
+        // One of two replicas is no majority, and a mover may leave a partition with a single one.
+        let disk_fate = match prng.chance(1, 4) {
+            _ if replication_factor < 3 || movers > 0 => DiskFate::Intact,
+            true if situation.is_none() => DiskFate::Lost,
+            _ => DiskFate::Corrupted,
+        };
+        let (few, many) = (1 + prng.below(4) as i32, 100 + prng.below(200) as i32);
+        let has_many = prng.chance(1, 150) && plan.has(Kind::ManyPartitions);
+        let retention_ms = 1 + prng.below(RETENTION_MS_MAX) as i64;
+        let expires = prng.chance(1, 5) && !corrupts && plan.has(Kind::Retention);
+        let short_default = prng.below(nodes as u64) as usize;
+        let has_mixed_defaults = prng.chance(1, 8) && nodes > 1 && plan.has(Kind::MixedDefaults);
+        let faults_ms = 300 + (prng.below(FAULTS_MS_MAX - 300) >> prng.below(2));
+        let faults_ms = faults_ms >> u32::from(situation.is_some() || has_many);
+        let wrong_rates = prng.chance(1, 4) && profile == Profile::Mixed && !corrupts;
+        let (arrive, lost, garbled) = (Datagrams::Arrive, Datagrams::Lost, Datagrams::Garbled);
+        Shape {
+            nodes,
+            founders: pick(prng, &[3, 5]).min(nodes),
+            partitions: if has_many { many } else { few },
+            replication_factor,
+            offsets_partitions: 1 + prng.below(3),
+            retention_ms: expires.then_some(retention_ms),
+            short_default: has_mixed_defaults.then_some(short_default),
+            scrubs: prng.chance(1, 4) && !has_many,
+            pace_ms: pick(prng, &[10, 40, 40, 80]) >> u32::from(nodes == 1),
+            clients: draw_clients(prng, movers),
+            assignors: match prng.below(3) {
+                0 => vec![Assignor::Range],
+                1 => vec![Assignor::CooperativeSticky],
+                _ => vec![Assignor::RoundRobin, Assignor::Range],
+            },
+            faults_ms: plan.until_ms.map_or(faults_ms, |it| it.min(faults_ms)),
+            gap_ms: pick(prng, &[20, 60, 160, 400]),
+            datagrams: pick(prng, &[arrive, arrive, lost, garbled]),
+            has_wrong_rates: nodes > 1 && (wrong_rates || profile == Profile::Clocks),
+            disk_fate,
+            situation: situation.filter(|_| plan.has(Kind::Situation)),
+        }
+    }
+
+    pub fn is_standalone(&self) -> bool {
+        self.nodes == 1
+    }
+}
+
+fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
+    use Situation::*;
+    let (percent, situations): (u64, &[Situation]) = match profile {
+        Profile::Mixed => (
+            50,
+            &[
+                PausedFollowers,
+                PausedFollowers,
+                PausedFollowers,
+                ResetReplica,
+                ResetReplica,
+                LastingFullDisks,
+                CorruptTail,
+                CorruptMetadata,
+                CorruptLeader,
+                TwoEmptyDisks,
+                OtherVoters,
+            ],
+        ),
+        Profile::Disks => (
+            60,
+            &[
+                LastingFullDisks,
+                CorruptTail,
+                CorruptTail,
+                CorruptTail,
+                CorruptMetadata,
+                CorruptMetadata,
+                CorruptLeader,
+                CorruptLeader,
+                TwoEmptyDisks,
+                OtherVoters,
+            ],
+        ),
+        Profile::Reconfiguration | Profile::Clocks => (15, &[PausedFollowers, ResetReplica]),
+    };
+    Some(pick(prng, situations)).filter(|_| prng.chance(percent, 100))
+}
+
+/// The clients beside the first producer.
+fn draw_clients(prng: &mut Prng, movers: usize) -> Vec<Kind> {
+    let mut clients = vec![Kind::Movers; movers];
+    for (kind, counts) in [
+        (Kind::Producers, &[0, 0, 1, 2][..]),
+        (Kind::StockProducers, &[0, 1, 2]),
+        (Kind::Consumers, &[0, 1, 1, 2]),
+        (Kind::Committers, &[0, 0, 1, 2]),
+        (Kind::Members, &[0, 0, 0, 1, 2, 3]),
+        (Kind::Administrators, &[0, 0, 1, 2]),
+        (Kind::Recyclers, &[0, 0, 0, 1]),
+    ] {
+        clients.extend(vec![kind; pick(prng, counts)]);
+    }
+    clients
+}

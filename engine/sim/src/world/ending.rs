@@ -1,0 +1,216 @@
+//! The end of a run: the faults stop, clients finish, replicas converge, and everything that is stored is
+//! compared with what clients were told.
+
+use std::collections::BTreeMap;
+
+use highwater_base::prng::Prng;
+use highwater_base::{BatchHeader, Offset};
+use highwater_broker::shard::Shard;
+use highwater_meta::METADATA_TOPIC;
+use highwater_replica::Partition;
+use highwater_sim_disk::SimDisk;
+use highwater_sim_machines::Place;
+use highwater_store::{LedgerImage, journal};
+
+use super::{MS, World};
+use crate::client::TOPIC;
+use crate::client::auditor::Auditor;
+use crate::client::reader::Follower;
+use crate::durable::logs_of;
+use crate::oracle::records::{Records, Totals};
+
+/// Within this time nodes delete what has expired.
+const RETENTION_LAG_MS: u64 = 500;
+
+impl World {
+    pub(super) fn end(&mut self) -> Totals {
+        self.heal();
+        self.settle("all nodes are ready", |world| {
+            world.are_all_ready() || world.replaced.is_some()
+        });
+        self.pass(100 * MS);
+        self.scene.borrow_mut().is_busy = false;
+        self.stop_wall_clocks();
+        self.settle("all clients are done", World::are_clients_done);
+        self.scene.borrow_mut().dismiss_clients();
+        self.replace_again_if_rejected();
+        if self.shape.retention_ms.is_some() {
+            self.pass(RETENTION_LAG_MS * MS);
+        }
+        self.settle("replicas are equal and in sync", |world| {
+            world.are_all_ready() && world.are_replicas_equal() && world.are_in_sync()
+        });
+        let totals = self.read_all();
+        if self.corrupted.is_some() || self.shape.scrubs {
+            self.scrub();
+        }
+        self.compare_disks();
+        self.count_the_rest();
+        totals
+    }
+
+    /// No further record expires, so that the last reader finds a fixed set of them.
+    fn stop_wall_clocks(&mut self) {
+        let wall_ms = self.machines.now().wall_ms;
+        self.machines.wall_ms_max = wall_ms;
+        // The scrub moves the clocks by a millisecond.
+        self.scene.borrow_mut().oracle.records.age(wall_ms + 1);
+    }
+
+    pub(super) fn acknowledged(&self) -> u64 {
+        self.scene.borrow().oracle.records.acknowledged_count()
+    }
+
+    pub(super) fn are_all_ready(&self) -> bool {
+        let machines = &self.machines;
+        let is_ready = |node| match self.shape.is_standalone() {
+            true => machines.is_running(node),
+            false => machines.is_ready(node),
+        };
+        !machines.is_any_stopping() && (0..self.shape.nodes).all(is_ready)
+    }
+
+    pub(super) fn are_clients_done(&self) -> bool {
+        let scene = self.scene.borrow();
+        let partitions = self.shape.partitions as usize;
+        scene.unfinished.is_empty() && scene.oracle.groups.are_settled(partitions)
+    }
+
+    /// The replicas of each partition: where each begins, is committed and ends.
+    pub(super) fn logs(&self) -> BTreeMap<Partition, Vec<(Place, [Offset; 3])>> {
+        let mut logs: BTreeMap<Partition, Vec<(Place, [Offset; 3])>> = BTreeMap::new();
+        for (place, shard) in self.machines.services() {
+            for (partition, log) in shard.replicated_logs() {
+                let store = shard.store();
+                let ends = [
+                    store.log_start(log),
+                    store.committed_end(log),
+                    store.log_end(log),
+                ];
+                logs.entry(partition).or_default().push((place, ends));
+            }
+        }
+        logs
+    }
+
+    /// Whether every replica has all of its log, and knows that it is committed.
+    pub(super) fn are_replicas_equal(&self) -> bool {
+        let shards: Vec<&Shard> = self.machines.services().map(|it| it.1).collect();
+        self.logs().iter().all(|(partition, replicas)| {
+            // A node may not have heard of the topic, nor that a partition has moved, and moved back.
+            let known = |shard: &Shard| {
+                let it = shard.assignment(*partition)?;
+                Some((it.epoch, it.version, it.replicas().count()))
+            };
+            let first = known(shards[0]);
+            let are_there = first.is_some_and(|it| it.2 == replicas.len())
+                && shards.iter().all(|shard| known(shard) == first);
+            let is_same = |it: &(Place, [Offset; 3])| it.1 == replicas[0].1 && it.1[1] == it.1[2];
+            (are_there || self.shape.is_standalone()) && replicas.iter().all(is_same)
+        })
+    }
+
+    /// Whether every node shows all replicas of the topic in sync.
+    pub(super) fn are_in_sync(&self) -> bool {
+        let shards = self.machines.services();
+        let mut missing = shards.map(|(_, shard)| shard.replicas_out_of_sync(TOPIC));
+        self.shape.is_standalone() || missing.all(|missing| missing == Some(0))
+    }
+
+    /// Replaces the oracle of records by one that knows only what was sent, and returns the former one.
+    pub(super) fn forget_offsets(&mut self) -> Records {
+        let mut scene = self.scene.borrow_mut();
+        scene.dismiss_clients();
+        let fresh = scene.oracle.records.afresh();
+        std::mem::replace(&mut scene.oracle.records, fresh)
+    }
+
+    /// New clients read all records, and ask every node for its topics and the groups for their offsets.
+    fn read_all(&mut self) -> Totals {
+        let promised = self.forget_offsets();
+        let mut prng = Prng::new(self.plan.seed);
+        let auditor = Auditor::new(&self.scene.borrow());
+        self.add_role("auditor", auditor, Prng::new(prng.next_u64()));
+        self.add_role("last reader", Follower::new(&mut prng), prng);
+        self.settle("all is read", |it| it.scene.borrow().unfinished.is_empty());
+        let mut scene = self.scene.borrow_mut();
+        scene.dismiss_clients();
+        let totals = scene.oracle.records.verify(&promised);
+        scene.counts.expired_records += totals.expired as u64;
+        totals
+    }
+
+    /// Every node reads its disk once more, and repairs what is corrupt.
+    fn scrub(&mut self) {
+        self.machines.wall_ms_max += 1;
+        self.pass(MS);
+        let places: Vec<Place> = self.machines.services().map(|it| it.0).collect();
+        let asked_ms = self.machines.now().wall_ms;
+        for place in places {
+            let machines = &mut self.machines;
+            machines.step(place, |shard, _, _| shard.scrub(asked_ms));
+        }
+        self.settle("all is scrubbed and repaired", |world| {
+            let is_intact = |shard: &Shard| {
+                let store = shard.store();
+                let is_read = store.scrub_progress().last_pass_began_ms >= asked_ms;
+                let mut logs = shard.replicated_logs().into_iter();
+                is_read && logs.all(|(_, log)| store.holes(log).is_empty())
+            };
+            world.are_all_ready() && world.machines.services().all(|it| is_intact(it.1))
+        });
+    }
+
+    /// Replicas have the same batches on their disks, and all nodes have one metadata history.
+    fn compare_disks(&mut self) {
+        // Files are still being renamed, and digests compared.
+        self.pass(1_100 * MS);
+        self.settle("replicas are equal", World::are_replicas_equal);
+        let mut logs: BTreeMap<Partition, Vec<BatchHeader>> = BTreeMap::new();
+        let mut history: BTreeMap<i64, BatchHeader> = BTreeMap::new();
+        for node in 0..self.shape.nodes {
+            let mut disk: SimDisk = self.machines.disk(node).clone();
+            let ledgers = LedgerImage::read(&disk).expect("the disk can be read");
+            journal::replay(&mut disk, &ledgers).expect("the disk can be written");
+            let segments = logs_of(&disk, METADATA_TOPIC).into_values().flatten();
+            for batch in segments.flat_map(|segment| segment.batches) {
+                let other = *history.entry(batch.base_offset).or_insert(batch);
+                assert_eq!(
+                    other,
+                    batch,
+                    "node {} has another metadata history",
+                    node + 1
+                );
+            }
+            for (_, shard) in self.machines.services().filter(|it| it.0.machine == node) {
+                assert_eq!(shard.store().compared().different, 0, "no digest differs");
+                for (partition, log) in shard.replicated_logs() {
+                    let mut batches = Vec::new();
+                    let mut visit = |header: &BatchHeader, _: &[u8]| batches.push(*header);
+                    let start = shard.store().log_start(log);
+                    let scanned = shard.store().scan(&disk, log, start, &mut visit);
+                    scanned.expect("all of it is on disk");
+                    let other = logs.entry(partition).or_insert_with(|| batches.clone());
+                    assert!(
+                        *other == batches,
+                        "replicas of {partition:?} differ:\n{self}"
+                    );
+                }
+            }
+        }
+    }
+
+    fn count_the_rest(&self) {
+        let mut counts = self.counts();
+        counts.replayed_bytes = self.nodes.iter().map(|it| it.replayed_bytes).sum();
+        counts.connection_moves = self.machines.hand_overs;
+        counts.mixed_defaults = u64::from(self.shape.short_default.is_some());
+        counts.many_partitions = u64::from(self.shape.partitions >= 100);
+        for (_, shard) in self.machines.services() {
+            counts.read_from_followers += shard.follower_bytes_out();
+            counts.digests += shard.store().compared().equal;
+            let start = shard.metadata_log_start();
+            counts.metadata_snapshots += u64::from(start > Some(Offset::ZERO));
+        }
+    }
+}
