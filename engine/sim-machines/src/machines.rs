@@ -81,7 +81,6 @@ struct Machine<S: Service> {
     stands_still_until_ns: u64,
     /// How long a unit of work takes in a turn.
     work_ns: u64,
-    may_exit: bool,
 }
 
 /// An event and its machine.
@@ -109,7 +108,7 @@ pub struct Machines<S: Service> {
     for_guests: Vec<Arrival>,
     /// The machines whose processes have stopped, and are to be started again.
     pub ended: Vec<usize>,
-    /// The machines whose processes have exited with a fatal error that was allowed, and the message.
+    /// The machines whose processes have exited after an I/O error, and the message.
     pub exited: Vec<(usize, String)>,
     /// Whether a service may close a connection.
     pub allows_closing: bool,
@@ -137,7 +136,6 @@ impl<S: Service> Machines<S> {
             process: None,
             stands_still_until_ns: 0,
             work_ns: 0,
-            may_exit: false,
         };
         Machines {
             now: Now {
@@ -465,14 +463,11 @@ impl<S: Service> Machines<S> {
         }
     }
 
-    /// A core reports a fatal error.
+    /// A core reports a fatal error, which only an I/O error justifies.
     fn exit(&mut self, place: Place, reason: String) {
         let machine = &self.machines[place.machine];
         let has_io_error = machine.process.iter().any(|it| it.queue.has_failed);
-        assert!(
-            has_io_error || machine.may_exit,
-            "{place:?} ends its process: {reason}"
-        );
+        assert!(has_io_error, "{place:?} ends its process: {reason}");
         self.kill(place.machine);
         self.exited.push((place.machine, reason));
     }

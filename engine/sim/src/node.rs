@@ -9,7 +9,7 @@ use std::sync::Arc;
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_broker::boot::{BootFacts, LoggedMetadata, Metadata, recover_shard};
-use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX};
+use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX, check_directory};
 use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::shard::Shard;
@@ -167,6 +167,7 @@ impl Node {
         prng: &mut Prng,
     ) -> Result<Vec<Shard>, Box<dyn Error>> {
         let cores = 1 + prng.below(if self.founders.is_empty() { 4 } else { 3 }) as usize;
+        check_directory(disk, (!self.founders.is_empty()).then_some(CLUSTER))?;
         let mut superblock = Superblock::open(disk)?;
         let mut ledgers = LedgerImage::read_of(disk, superblock.runs())?;
         self.replayed_bytes += journal::replay(disk, &ledgers)?.bytes;
@@ -229,6 +230,15 @@ impl Node {
             ready_line: String::new(),
         }))
     }
+}
+
+/// A member is started on a disk that nobody has formatted.
+///
+/// # Panics
+/// When the startup goes on: it would format the disk and serve as a standalone node.
+pub fn check_unformatted_start() {
+    let checked = check_directory(&SimDisk::default(), Some(CLUSTER));
+    assert!(checked.is_err(), "a member starts on an unformatted disk");
 }
 
 /// All cores of a process have stopped in order, and the process records that before it exits.

@@ -112,6 +112,10 @@ struct World {
 pub fn run(plan: &Plan) -> Report {
     let mut prng = Prng::new(plan.seed ^ (plan.profile as u64) << 56);
     let shape = Shape::draw(plan, &mut prng);
+    run_shaped(plan, shape, prng)
+}
+
+fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     let mut world = World::new(plan, shape, &mut prng);
     world.note(|| format!("{:?}", world.shape));
     world.invite(&mut prng);

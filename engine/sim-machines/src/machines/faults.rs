@@ -87,11 +87,6 @@ impl<S: Service> Machines<S> {
         }
     }
 
-    /// Whether processes of this machine may exit with a fatal error although their disk works.
-    pub fn allow_fatal_exit(&mut self, machine: usize, is_allowed: bool) {
-        self.machines[machine].may_exit = is_allowed;
-    }
-
     /// From now on a turn takes this long for each unit of work: an input, a command, a disk request, or
     /// a KiB received or sent. With 0, the default, turns take no time.
     pub fn set_work_ns(&mut self, machine: usize, ns: u64) {

@@ -66,10 +66,6 @@ impl Recycler {
             return;
         }
         let mut producer = Producer::new(ProducerSettings::default());
-        // Without an id, so that a batch which is left from a former topic hides no record of this one.
-        producer.poll_identity(scene.now);
-        let identity = ProducerIdentity { id: -1, epoch: -1 };
-        producer.handle_identity(scene.now, Ok(identity));
         let record = RecordToSend {
             value: Some(b"soon deleted"),
             partition: Some(0),
@@ -77,6 +73,9 @@ impl Recycler {
         };
         let sent = producer.send(scene.now, &metadata, &name, &record, 0);
         sent.expect("the partition exists");
+        // It has no id, so that the broker never takes its record for a duplicate.
+        producer.poll_identity(scene.now);
+        producer.handle_identity(scene.now, Ok(ProducerIdentity { id: -1, epoch: -1 }));
         let plan = producer.poll_request(scene.now, &metadata, &mut |_| true);
         let (plan, mut body) = (plan.expect("the leader is known"), Vec::new());
         let encoded = producer.encode_request(&plan, PRODUCE_VERSION_MAX, &mut body);

@@ -10,7 +10,7 @@ use crate::client::TOPIC;
 use crate::client::reader::Follower;
 use crate::corruption::{self, TOPICS};
 use crate::durable::logs_of;
-use crate::node::id_of;
+use crate::node::{check_unformatted_start, id_of};
 use crate::plan::Kind;
 use crate::programs::replacer;
 use crate::shape::DiskFate;
@@ -89,12 +89,10 @@ impl World {
         self.counts().lost_disks += 1;
         self.replace_disk(node);
         if is_known && detail.chance(1, 2) {
-            self.machines.allow_fatal_exit(node, true);
             self.start(node);
             let is_ready = |world: &World| world.machines.is_ready(node);
             let is_let_in = self.pass_until(detail.below(500 * MS), is_ready);
             assert!(!is_let_in, "node {} joins with an empty disk", node + 1);
-            self.machines.allow_fatal_exit(node, false);
             self.replace_disk(node);
         }
         self.call_operator(node);
@@ -103,6 +101,7 @@ impl World {
     fn replace_disk(&mut self, node: usize) {
         self.note(|| format!("node {} gets an empty disk", node + 1));
         self.machines.lose_power(node);
+        check_unformatted_start();
         *self.machines.disk(node) = self.nodes[node].format();
     }
 
@@ -158,6 +157,8 @@ impl World {
         self.note(|| change);
         self.counts().corrupt_segments += 1;
         self.nodes[0].checks_durable_bytes = false;
+        // A node closes a connection when it finds corruption in a response that it has begun to send.
+        self.machines.allows_closing = true;
         if detail.chance(1, 2) || !self.plan.has(Kind::LiveCorruption) {
             self.kill(0);
             self.start(0);

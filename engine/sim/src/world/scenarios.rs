@@ -1,4 +1,4 @@
-//! Runs with one chosen fault: what gossip may and may not do, and who leads when a node is unhealthy.
+//! Runs with one chosen fault or situation, as named tests.
 
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_meta::METADATA_TOPIC;
@@ -7,6 +7,7 @@ use highwater_sim_machines::network::Datagrams;
 use super::*;
 use crate::plan::Profile;
 use crate::programs;
+use crate::shape::Situation;
 
 const SEEDS: std::ops::Range<u64> = 1..7;
 const SECOND: u64 = 1_000 * MS;
@@ -187,4 +188,68 @@ fn a_copy_of_the_metadata_log_counts_only_when_it_is_whole() {
         }
         world.end();
     }
+}
+
+/// Plays a situation on three nodes, without random faults, once for each of so many seeds.
+fn play(situation: Situation, seeds: u64) -> Counts {
+    let mut counts = Counts::default();
+    for seed in 1..=seeds {
+        let plan = Plan {
+            profile: Profile::Disks,
+            nodes: Some(3),
+            until_ms: Some(0),
+            without: [
+                Kind::Retention,
+                Kind::ManyPartitions,
+                Kind::InterruptedStarts,
+            ]
+            .into(),
+            ..Plan::of(seed)
+        };
+        let mut prng = Prng::new(seed);
+        let shape = Shape {
+            situation: Some(situation),
+            disk_fate: DiskFate::Corrupted,
+            clients: vec![Kind::StockProducers, Kind::Producers, Kind::Consumers],
+            ..Shape::draw(&plan, &mut prng)
+        };
+        println!("seed {seed}");
+        counts += run_shaped(&plan, shape, prng).counts;
+    }
+    counts
+}
+
+#[test]
+fn paused_followers_cost_no_record_and_duplicate_none() {
+    assert!(play(Situation::PausedFollowers, 12).paused_followers > 0);
+}
+
+#[test]
+fn a_reset_replica_stores_no_batch_again() {
+    assert!(play(Situation::ResetReplica, 12).purges > 0);
+}
+
+#[test]
+fn a_corrupt_tail_beside_a_lagging_replica_loses_no_record() {
+    assert!(play(Situation::CorruptTail, 20).corrupt_tails > 0);
+}
+
+#[test]
+fn a_corrupt_metadata_log_beside_a_lagging_voter_loses_no_topic() {
+    assert!(play(Situation::CorruptMetadata, 20).corrupt_marks > 0);
+}
+
+#[test]
+fn corruption_under_a_running_leader_is_never_served() {
+    assert!(play(Situation::CorruptLeader, 8).live_corruptions > 0);
+}
+
+#[test]
+fn reformatted_nodes_never_replace_the_history_of_a_survivor() {
+    assert!(play(Situation::TwoEmptyDisks, 8).reformatted_majorities > 0);
+}
+
+#[test]
+fn a_node_with_other_voters_changes_no_history() {
+    assert!(play(Situation::OtherVoters, 6).other_voters > 0);
 }

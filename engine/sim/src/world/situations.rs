@@ -10,7 +10,7 @@ use super::{MS, World};
 use crate::client::TOPIC;
 use crate::client::reader::Follower;
 use crate::corruption;
-use crate::node::machine_of;
+use crate::node::{check_unformatted_start, machine_of};
 use crate::plan::Kind;
 use crate::programs::{self, deleter};
 use crate::shape::{Situation, pick};
@@ -234,45 +234,72 @@ impl World {
     fn swap_disk(&mut self, node: usize) -> SimDisk {
         self.note(|| format!("node {} is started on an empty disk", node + 1));
         self.machines.lose_power(node);
-        self.machines.allow_fatal_exit(node, true);
+        check_unformatted_start();
         std::mem::replace(self.machines.disk(node), self.nodes[node].format())
     }
 
     fn swap_back(&mut self, node: usize, disk: SimDisk) {
         self.note(|| format!("node {} has its own disk again", node + 1));
         self.machines.lose_power(node);
-        self.machines.allow_fatal_exit(node, false);
         *self.machines.disk(node) = disk;
     }
 
-    /// A majority of the founders is formatted anew. They must not found a second cluster beside the rest.
+    /// A majority of the founders is formatted anew. They must not found a second cluster once they have
+    /// reached a survivor, even a paused one. If all survivors are down they do found one, which clients are
+    /// kept away from; then the two histories must never mix.
     fn reformat_majority(&mut self, detail: &mut Prng) {
         self.counts().reformatted_majorities += 1;
         let (founders, first) = (self.shape.founders, detail.below(5) as usize);
-        let nodes: Vec<usize> = (0..=founders / 2)
+        let empty: Vec<usize> = (0..=founders / 2)
             .map(|it| (first + it) % founders)
             .collect();
-        let disks: Vec<SimDisk> = nodes.iter().map(|node| self.swap_disk(*node)).collect();
-        nodes.iter().for_each(|node| self.start(*node));
-        let is_founded = |world: &World| nodes.iter().any(|it| world.machines.is_ready(*it));
-        let is_founded = self.pass_until(1_000 * MS + detail.below(2_000 * MS), is_founded);
-        assert!(!is_founded, "empty disks found a second cluster:\n{self}");
-        for (node, disk) in nodes.into_iter().zip(disks) {
+        let survivors: Vec<usize> = (0..self.shape.nodes)
+            .filter(|it| !empty.contains(it))
+            .collect();
+        let disks: Vec<SimDisk> = empty.iter().map(|node| self.swap_disk(*node)).collect();
+        empty.iter().for_each(|node| self.start(*node));
+        let is_founded = |world: &World| empty.iter().any(|it| world.machines.is_ready(*it));
+        let variant = detail.below(4);
+        if variant == 0 {
+            survivors.iter().for_each(|node| self.kill(*node));
+            empty.iter().for_each(|node| self.keep_clients_from(*node));
+            self.pass_until(3_000 * MS, is_founded);
+            survivors.iter().for_each(|node| self.start(*node));
+            self.pass_between(500, 1_500, detail);
+        } else {
+            for node in survivors.iter().filter(|_| variant == 1) {
+                self.machines.stop_for(*node, 2_000 * MS);
+            }
+            self.pass(500 * MS);
+            survivors
+                .iter()
+                .filter(|_| variant == 2)
+                .for_each(|node| self.kill(*node));
+            let is_founded = self.pass_until(detail.below(2_500 * MS), is_founded);
+            assert!(!is_founded, "empty disks found a second cluster:\n{self}");
+        }
+        for (node, disk) in empty.into_iter().zip(disks) {
             self.swap_back(node, disk);
         }
     }
 
-    /// A node is formatted with the id of the cluster and itself as the only voter, and restarts until its
-    /// term is high. Nothing of its history may reach the others. Clients are kept away from it: it cannot
-    /// know that it is not their cluster.
+    /// Clients cannot connect to a node until the faults end.
+    fn keep_clients_from(&mut self, node: usize) {
+        let (guest, until_ns) = (self.guest(), self.now_ns() + 20_000 * MS);
+        self.machines.network.cut(guest, node, until_ns);
+    }
+
+    /// A node is formatted with the id of the cluster and other voters, and restarts until its term is high.
+    /// Nothing of its history may reach the others. Clients are kept away from it: as the only voter it
+    /// cannot know that it is not their cluster.
     fn format_with_other_voters(&mut self, detail: &mut Prng) {
         self.counts().other_voters += 1;
-        let (node, guest) = (detail.below(self.shape.nodes as u64) as usize, self.guest());
+        let node = detail.below(self.shape.nodes as u64) as usize;
+        let mut voters = vec![node, (node + 1) % self.shape.nodes];
+        voters.truncate(pick(detail, &[1, 1, 2]));
         let disk = self.swap_disk(node);
-        let founders = std::mem::replace(&mut self.nodes[node].founders, vec![node]);
-        self.machines
-            .network
-            .cut(guest, node, self.now_ns() + 10_000 * MS);
+        let founders = std::mem::replace(&mut self.nodes[node].founders, voters);
+        self.keep_clients_from(node);
         for _ in 0..detail.below(8) {
             self.start(node);
             self.pass_between(50, 400, detail);
