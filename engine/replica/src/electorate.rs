@@ -91,7 +91,13 @@ impl Elector {
         self.others = voters.others(self.me);
         self.voters = voters;
         match &mut self.stage {
-            Stage::Leading { heard, .. } => heard.retain(|it| self.others.contains(&it.0)),
+            Stage::Leading {
+                heard, since_ns, ..
+            } => {
+                heard.retain(|it| self.others.contains(&it.0));
+                // A new voter has had no heartbeat to respond to yet. The lease does not depend on this.
+                *since_ns = now_ns;
+            }
             // Votes for a former set do not count.
             Stage::Asking(_) | Stage::Standing(_) => {
                 self.stage = Stage::Resting;
@@ -211,6 +217,21 @@ mod tests {
         assert_eq!(out, [Choice::VotersAre(voters.clone())]);
         assert!(!asks(&mut elector, former));
         assert!(asks(&mut elector, voters.version));
+    }
+
+    #[test]
+    fn the_only_voter_keeps_leading_when_it_adds_a_second_one() {
+        let (mut elector, mut out) = (elector(NodeId(1), &[1], Epoch(0)), Vec::new());
+        elector.tick(0, Position::default(), &mut out);
+        // Its vote, then the voters of its term.
+        persist(&mut elector, 0, &mut out);
+        persist(&mut elector, 0, &mut out);
+        let now_ns = 10 * Timing::default().election_ns;
+        assert!(elector.change_voters(vec![voter(1), voter(2)], &mut out));
+        persist(&mut elector, now_ns, &mut out);
+        elector.tick(now_ns, Position::default(), &mut out);
+        assert!(!out.contains(&Choice::Resign(Epoch(1))), "{out:?}");
+        assert_eq!(elector.lease_until_ns(), None);
     }
 
     #[test]
