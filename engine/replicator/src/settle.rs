@@ -91,6 +91,10 @@ impl Replicator {
     fn heed<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, log: LogId, notice: Notice) {
         let partition = self.local.partition_of(log);
         let partition = partition.expect("a replica has a partition");
+        if partition == self.local.metadata && !matches!(notice, Notice::Conflict { .. }) {
+            // The control plane has caused it, for example by resigning, and the host leads no such log.
+            return;
+        }
         let report = match notice {
             Notice::Leads(epoch) => return step.effects.push(Effect::Leads(log, epoch)),
             Notice::Pauses(epoch) => return step.effects.push(Effect::Pauses(log, epoch)),
