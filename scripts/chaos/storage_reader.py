@@ -122,6 +122,8 @@ class Directory:
 
     def read_file(self, path):
         kind, parts = self.document.kind(path) or (None, None)
+        if kind == "quarantine" and parts["reason"] == "truncated":
+            return  # A copy of truncated bytes may hold anything after its header block.
         if kind == "quarantine":
             inner = f"topics/{parts['topic']}/{parts['id']}/{parts['partition']}/{parts['file']}"
             kind, parts = self.document.kind(inner) or (None, None)

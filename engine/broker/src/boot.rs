@@ -429,6 +429,7 @@ impl BootFacts<'_> {
             zero_ahead_bytes: config.zero_ahead_bytes,
             first_segment_bytes: config.first_segment_bytes,
             producer_id_expiration_ms: config.producer_id_expiration_ms,
+            quarantine_ms: config.delete_retention_hours * 3_600_000,
             retention_check_interval_ms: config.log_retention_check_interval_ms as u64,
         }
     }

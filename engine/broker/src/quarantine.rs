@@ -16,6 +16,7 @@ use std::fmt;
 
 use highwater_base::{Now, TopicId};
 use highwater_meta::{MetadataRecord, Topic};
+use highwater_store::store::TruncatedBytes;
 use serde::{Deserialize, Serialize};
 
 /// Below the data directory.
@@ -110,6 +111,26 @@ impl Entry {
     #[must_use]
     pub fn note_path(&self) -> String {
         format!("{DIRECTORY}/{self}/{NOTE}")
+    }
+}
+
+/// Logs which bytes a log has lost to a truncation, and where their copy is or why there is none.
+pub(crate) fn log_truncated(truncated: &TruncatedBytes, copy: &Result<String, String>) {
+    let TruncatedBytes {
+        directory: partition,
+        bytes,
+        kept_bytes,
+        ..
+    } = truncated;
+    let offsets = match truncated.to {
+        Some(to) => format!("{}..{to}", truncated.from),
+        None => format!("{}..", truncated.from),
+    };
+    match copy {
+        Ok(path) => tracing::info!(%partition, %offsets, bytes, kept_bytes, %path,
+            "copied truncated bytes to quarantine; `highwater log dump` shows their records"),
+        Err(reason) => tracing::warn!(%partition, %offsets, bytes, %reason,
+            "truncated bytes were discarded without a copy in quarantine"),
     }
 }
 

@@ -401,11 +401,9 @@ impl Shard {
                 tracing::error!(%error, path, "a segment's header block is damaged, its batches are not");
             }
             StoreEvent::DamagedSidecar { path } => {
-                tracing::warn!(
-                    path,
-                    "a damaged file beside a segment is replaced; no record is lost"
-                );
+                tracing::warn!(%path, "a damaged file beside a segment is replaced; no record is lost");
             }
+            StoreEvent::Quarantined(copy) => crate::quarantine::log_truncated(&copy.0, &copy.1),
             StoreEvent::StaysBehind { path, error } => {
                 tracing::error!(%path, %error, "cannot be moved, written or removed; it is tried again");
             }

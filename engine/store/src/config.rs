@@ -45,6 +45,8 @@ pub struct StoreConfig {
     pub producer_id_expiration_ms: i64,
     /// `log.retention.check.interval.ms`
     pub retention_check_interval_ms: u64,
+    /// How long copies of truncated bytes stay in quarantine; with 0 none are made.
+    pub quarantine_ms: u64,
 }
 
 impl Default for StoreConfig {
@@ -64,6 +66,7 @@ impl Default for StoreConfig {
             first_segment_bytes: 128 << 10,
             producer_id_expiration_ms: 24 * 3600 * 1000,
             retention_check_interval_ms: 5 * 60 * 1000,
+            quarantine_ms: 0,
         }
     }
 }

@@ -5,6 +5,7 @@ use highwater_base::{BufferSlice, Digest, Epoch, Offset};
 
 use crate::log::{Hole, LogId};
 use crate::segment::SegmentHeaderError;
+use crate::store::TruncatedBytes;
 
 /// What the store tells its host.
 #[derive(Clone, Debug)]
@@ -61,6 +62,8 @@ pub enum StoreEvent {
     },
     /// A new log start is durable.
     LogStart { log: LogId, offset: Offset },
+    /// Bytes were truncated: the path of their copy in quarantine, or why there is none.
+    Quarantined(Box<(TruncatedBytes, Result<String, String>)>),
     /// What no log needs any more could not be moved or removed.
     StaysBehind { path: String, error: DiskError },
     /// What the host wanted written with [`crate::Store::write_file`] is durable, or could not be written.
@@ -105,6 +108,7 @@ impl StoreEvent {
             | StoreEvent::LookupRead { .. }
             | StoreEvent::DamagedHeader { .. }
             | StoreEvent::DamagedSidecar { .. }
+            | StoreEvent::Quarantined(_)
             | StoreEvent::StaysBehind { .. }
             | StoreEvent::FileWritten { .. }
             | StoreEvent::ShutdownComplete

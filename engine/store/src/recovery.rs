@@ -158,6 +158,7 @@ impl Store {
             now_ms: now.wall_ms,
             report: RecoveryReport::default(),
             cluster_id: self.cluster_id,
+            quarantine: (self.config.quarantine_ms > 0).then_some(&mut self.quarantine),
             log,
         };
         let was_being_cut = walk.finish_truncation(&mut known)?;

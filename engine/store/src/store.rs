@@ -37,6 +37,8 @@ use crate::scrub::Scrub;
 use crate::segment::SegmentInfo;
 use crate::shutdown::Shutdown;
 use crate::tokens::{TokenKind, may_have_lost_writes};
+use crate::truncate::quarantine::Quarantine;
+pub use crate::truncate::quarantine::TruncatedBytes;
 use crate::zeroing::Zeroing;
 use crate::{LedgerError, Mark, MarksLedger, PartitionKey};
 
@@ -84,6 +86,8 @@ pub struct Store {
     pub(crate) removals: Removals,
     /// What is left of partitions that are gone.
     pub(crate) dropped: Dropped,
+    /// Copies of truncated bytes.
+    pub(crate) quarantine: Quarantine,
 
     /// What the clean stop before this start left.
     pub(crate) former_checkpoint: FormerCheckpoint,
@@ -124,6 +128,7 @@ impl Store {
             housekeeping: Housekeeping::default(),
             removals: Removals::default(),
             dropped: Dropped::default(),
+            quarantine: Quarantine::default(),
             former_checkpoint: FormerCheckpoint::default(),
             shutdown: Shutdown::Serving,
             outbox: Outbox::default(),
@@ -139,6 +144,7 @@ impl Store {
         boot: &mut dyn BootDisk,
         owned: impl Fn(&PartitionKey) -> bool,
     ) -> Result<(), LedgerError> {
+        self.find_truncated_bytes(boot);
         self.ledger.begin(boot, owned)
     }
 
@@ -269,6 +275,7 @@ impl Store {
             self.wake_readers(now);
             self.housekeep_if_due(now);
             self.step_scrub(now);
+            self.step_quarantine(now);
         }
         if self.shutdown != Shutdown::Failed {
             self.issue(now);
@@ -293,6 +300,7 @@ impl Store {
             self.lookups.readers.deadline_ns(),
             self.full_disk.deadline_ns(),
             self.dropped.deadline_ns(),
+            self.quarantine.deadline_ns(),
             lag_ns,
             self.journal
                 .settling
@@ -326,6 +334,7 @@ impl Store {
             && !mutant("S23")
         {
             let path = match kind {
+                TokenKind::QuarantineWrite => "quarantine".to_owned(),
                 TokenKind::MoveAside => self.path_of_move(id),
                 TokenKind::Journal | TokenKind::JournalFile => journal::DIRECTORY.to_owned(),
                 _ => self.directory_of(LogId(id)),
@@ -344,6 +353,9 @@ impl Store {
             TokenKind::JournalFile => self.journal_prepared(now, result),
             TokenKind::CreatePrepared => self.prepared_done(now, LogId(id), result),
             TokenKind::Truncation => self.truncation_request_done(LogId(id), result),
+            TokenKind::QuarantineRead | TokenKind::QuarantineWrite => {
+                self.copy_request_done(now, id, result);
+            }
             TokenKind::Zero => self.zero_done(LogId(id), result),
             TokenKind::Load => self.load_done(LogId(id), result),
             TokenKind::Rename => self.rename_done(LogId(id), result),

@@ -42,9 +42,12 @@ pub(crate) enum TokenKind {
     JournalFile,
     /// A request that a truncation waits for.
     Truncation,
+    /// A copy of truncated bytes: the number of the request.
+    QuarantineRead,
+    QuarantineWrite,
 }
 
-const KINDS: [TokenKind; 20] = [
+const KINDS: [TokenKind; 22] = [
     TokenKind::Write,
     TokenKind::CreatePrepared,
     TokenKind::Zero,
@@ -65,6 +68,8 @@ const KINDS: [TokenKind; 20] = [
     TokenKind::Journal,
     TokenKind::JournalFile,
     TokenKind::Truncation,
+    TokenKind::QuarantineRead,
+    TokenKind::QuarantineWrite,
 ];
 /// The top byte of the first kind's tokens. The ledger's is below.
 const FIRST_KIND: u64 = 0x02;
@@ -100,6 +105,7 @@ pub(crate) fn may_have_lost_writes(kind: TokenKind, error: DiskError) -> bool {
         | TokenKind::Locate
         | TokenKind::Check
         | TokenKind::RepairRead
+        | TokenKind::QuarantineRead
         | TokenKind::Sidecar => false,
         // A tree that is in use or not empty stays where it is, and that is all.
         TokenKind::Remove | TokenKind::MoveAside => error == DiskError::Io(EIO),
@@ -114,6 +120,7 @@ pub(crate) fn may_have_lost_writes(kind: TokenKind, error: DiskError) -> bool {
         | TokenKind::Journal
         | TokenKind::JournalFile
         | TokenKind::Truncation
+        | TokenKind::QuarantineWrite
         | TokenKind::Repair => match error {
             DiskError::Io(errno) => !DESCRIPTORS.contains(&errno),
             DiskError::Full | DiskError::NotFound | DiskError::Exists | DiskError::Denied(_) => {

@@ -6,7 +6,8 @@
 //! The first mark says where the log is to end, and in which epoch. From then on it ends there: a recovery
 //! that finds the mark finishes the cut before it looks at a batch. The second mark says that the cut is
 //! done, and only then the log takes appends again, in a new segment: what lies behind the mark's position
-//! in the old one is never anything else than what was given up.
+//! in the old one is never anything else than what was given up. Before the first mark those bytes are
+//! copied (`quarantine`).
 //!
 //! A follower whose log ends in front of where its leader's begins needs nothing of what it has. Its log is
 //! cut to what is committed, and then one more mark says that it is empty and goes on at another offset:
@@ -14,6 +15,7 @@
 //! before that mark (`producers`).
 
 mod producers;
+pub(crate) mod quarantine;
 
 use highwater_base::disk::{DiskError, DiskOperation};
 use highwater_base::mutants::mutant;
@@ -31,6 +33,8 @@ use crate::store::{Store, StoreEvent};
 enum Step {
     /// What was appended is being written, and other work for the log ends.
     Quieting,
+    /// The bytes that go are being copied.
+    Copying,
     /// The mark that the log is to be cut is on its way.
     Marking,
     /// Files are being cut and removed.
@@ -160,7 +164,7 @@ impl Store {
             return;
         };
         // A repair that was under way may have filled what lies in front of it.
-        let to = match step == Step::Quieting {
+        let to = match matches!(step, Step::Quieting | Step::Copying) {
             true => state.place_of_cut(to.end.offset),
             false => to,
         };
@@ -169,6 +173,11 @@ impl Store {
         let (to, epoch, key) = (truncation.to.end, truncation.upto_epoch, state.key);
         let position = match truncation.step {
             Step::Quieting => {
+                truncation.step = Step::Copying;
+                self.copy_truncated_bytes(log, to);
+                return self.step_truncation(log);
+            }
+            Step::Copying => {
                 truncation.step = Step::Marking;
                 match mutant("S34") {
                     true => self.cut_log(log),

@@ -5,6 +5,7 @@
 //! written in front of it. In a log with a hole nothing is made zero: what looks like a torn tail may
 //! be more of the damage. Nor behind a block that cannot be read: what was in it is not known.
 
+use highwater_base::Offset;
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 
@@ -36,12 +37,31 @@ impl Walk<'_> {
         let unconfirmed = self.expected > self.durable && !mutant("S15");
         let is_empty = position == HEADER_BLOCK_BYTES;
         if !is_empty && cuts {
+            self.copy_to_quarantine(found, (position, self.expected));
             self.zero_behind(found, position)?;
         }
         if !is_empty && (cuts || unconfirmed) {
             self.rewrite_last_block(found, position, has_holes)?;
         }
         Ok(Step::Stop)
+    }
+
+    /// Keeps what a file has from a position on, where the offset `from` would be.
+    pub(super) fn copy_to_quarantine(&mut self, found: &Found, (position, from): (u64, Offset)) {
+        let Some(quarantine) = self.quarantine.as_mut().filter(|_| !mutant("S94")) else {
+            return;
+        };
+        let mut batches = BatchScan::new(&found.path, found.size_bytes);
+        let end = found.size_bytes.min(position + STALE_REACH_BYTES);
+        if let Ok(Some(last)) = batches.last_nonzero(&*self.boot, position, end) {
+            // The last batch may end with zeros.
+            let end = found.size_bytes.min(last + BLOCK_BYTES as u64);
+            let (log, file) = (
+                (self.cluster_id, &self.log),
+                (&*found.path, found.epoch, from),
+            );
+            quarantine.copy_at_startup(&*self.boot, log, file, position..end);
+        }
     }
 
     fn refuse_unreadable(&self, found: &Found, position: u64) -> Result<(), RecoverError> {

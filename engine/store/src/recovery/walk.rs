@@ -13,6 +13,7 @@ use crate::producer_state::ProducerTable;
 use crate::segment::{
     HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, Stage, segment_path, sidecar_paths,
 };
+use crate::truncate::quarantine::Quarantine;
 use crate::{LedgerImage, PartitionKey, PartitionMarks, sidecar};
 
 /// A segment file found in the partition's directory.
@@ -58,6 +59,8 @@ pub(super) struct Walk<'a> {
     pub now_ms: i64,
     pub report: RecoveryReport,
     pub cluster_id: ClusterId,
+    /// Gets copies of the bytes that are cut, if those are kept.
+    pub quarantine: Option<&'a mut Quarantine>,
 }
 
 /// What the marks ledger says of the partition: it decides what may be cut.
@@ -177,6 +180,9 @@ impl Walk<'_> {
                 .try_for_each(|it| self.supersede(&it.path));
         }
         self.report.torn |= kept < found.len();
+        for gone in &found[kept..] {
+            self.copy_to_quarantine(gone, (HEADER_BLOCK_BYTES, gone.base));
+        }
         if !mutant("S28") {
             found[kept..].reverse();
         }

@@ -2,10 +2,13 @@
 //! at every disk request of their lives, and what is recovered is held against a model of the log.
 
 mod contents;
+mod producers;
+mod quarantine;
 #[path = "../support/mod.rs"]
 mod support;
 
 use contents::Contents;
+use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation};
 use highwater_base::prng::Prng;
 use highwater_base::{BatchHeader, CoreId, Epoch, Offset};
 use highwater_store::{
@@ -34,6 +37,7 @@ fn replica_spec() -> PartitionSpec {
 fn config_of(core: u16) -> StoreConfig {
     StoreConfig {
         core: CoreId(core),
+        quarantine_ms: 3_600_000,
         ..test_config()
     }
 }
@@ -212,6 +216,28 @@ impl Replica {
             9 => self.world.pass_ms(prng.below(30)),
             _ => self.world.end_turn(),
         }
+    }
+}
+
+/// As [`World::outlast_removals`], on a disk that has no room for any small file.
+fn run_without_room(world: &mut World) {
+    for _ in 0..8 {
+        world.end_turn();
+        while let Some(request) = world.pending.first() {
+            if !matches!(request.operation, DiskOperation::WriteWhole { .. }) {
+                world.execute(0);
+                continue;
+            }
+            let (token, result) = (world.pending.remove(0).token, Err(DiskError::Full));
+            let World {
+                store,
+                pending,
+                events,
+                ..
+            } = world;
+            store.complete(world.now, DiskCompletion { token, result }, pending, events);
+        }
+        world.pass_ms(500);
     }
 }
 
