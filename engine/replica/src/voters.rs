@@ -364,8 +364,10 @@ mod tests {
             let mut assignment = Assignment::new(Epoch(1), Some(incarnation(1)), quorum);
             assignment.target.nodes = vec![NodeId(1), NodeId(2)];
             assignment.target.min_insync = 1;
-            let mut replica = Replica::new(incarnation(1), Epoch(0), &log, true);
-            replica.assign(0, &log, &assignment, &mut Vec::new());
+            let before = Log { epochs: &[], ..log };
+            let mut replica = Replica::new(incarnation(1), Epoch(0), &before, true);
+            replica.assign(0, &before, &assignment, &mut Vec::new());
+            replica.epoch_begun(&log, Epoch(1), &mut Vec::new());
             replica.peer_up(0, &log, incarnation(2), &mut Vec::new());
             Leading {
                 replica,

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use highwater_base::{ErrorCode, NodeId, Now, Offset};
-use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Origin};
+use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Changed, Origin};
 use highwater_meta::controller::Undecided;
 use highwater_port::Outbox;
 use serde::{Deserialize, Serialize};
@@ -70,6 +70,17 @@ impl Calls {
 fn failed(change: &Change, code: ErrorCode, message: &str) -> ChangeOutcome {
     let message = message.to_owned();
     vec![Err(ChangeError { code, message }); change.entries()]
+}
+
+/// Whether an outcome has one result for each entry, and producer ids that can be handed out.
+fn is_response_to(change: &Change, outcome: &ChangeOutcome) -> bool {
+    let is_usable = |result: &Result<Changed, ChangeError>| match *result {
+        Ok(Changed::ProducerIds { first, count }) => {
+            first >= 0 && count > 0 && first.checked_add(count).is_some()
+        }
+        _ => true,
+    };
+    outcome.len() == change.entries() && outcome.iter().all(is_usable)
 }
 
 /// Whether a change may be made twice.
@@ -239,8 +250,8 @@ impl Shard {
         };
         match serde_json::from_slice(body) {
             Ok(Reply::NotHere) => self.calls().waiting.push(one),
-            Ok(Reply::Done { outcome, .. }) if outcome.len() != one.change.entries() => {
-                let message = "the controller's response does not have one result for each entry";
+            Ok(Reply::Done { outcome, .. }) if !is_response_to(&one.change, &outcome) => {
+                let message = "the controller's response does not fit the change";
                 tracing::error!(ticket, "{message}");
                 let outcome = failed(&one.change, ErrorCode::UnknownServerError, message);
                 self.deliver_change(now, one.origin, outcome, out);
