@@ -561,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cold_fetch_waits_until_its_position_is_known() {
+    fn a_cold_fetch_waits_until_its_batches_are_verified() {
         for watch_below in [1, 0] {
             let mut shard = cold_shard();
             let sent = fetch(&mut shard, 22, watch_below);
@@ -569,7 +569,7 @@ mod tests {
             let sent = shard.settle();
             assert!(sent.contains("FetchWake"), "{sent}");
             let sent = fetch(&mut shard, 22, watch_below);
-            assert!(sent.contains("pieces: [File"), "{sent}");
+            assert!(sent.contains("pieces: [Memory"), "{sent}");
         }
     }
 
@@ -584,7 +584,9 @@ mod tests {
         let sent = fetch(&mut shard, 22, 1);
         assert!(sent.contains("KafkaStorageError"), "{sent}");
         let hole = shard.shard.core.store.holes(shard.log(0))[0];
+        fetch(&mut shard, hole.to, 1);
+        shard.settle();
         let sent = fetch(&mut shard, hole.to, 1);
-        assert!(sent.contains("pieces: [File"), "{sent}");
+        assert!(sent.contains("pieces: [Memory"), "{sent}");
     }
 }

@@ -148,6 +148,20 @@ impl TestNode {
         bodies.iter().map(|body| decode(body)).collect()
     }
 
+    /// Reads the 400 batches of partition 0 once, so that later fetches get file ranges.
+    fn verify_all(&mut self) {
+        let (id, mut offset) = (self.connect(0), 0);
+        while offset < 400 {
+            let bytes = self.fetch_at_once(0, id, &Ask::of(&[(0, offset)])).bytes();
+            assert!(bytes > 0, "nothing at offset {offset}");
+            offset += bytes as i64 / 361;
+        }
+        // The store drops the verified bytes that it kept for the reader.
+        for _ in 0..2 {
+            self.pass_ms(2000);
+        }
+    }
+
     /// A fetch that is answered without time passing.
     fn fetch_at_once(&mut self, core: usize, id: ConnectionId, ask: &Ask) -> FetchAnswer {
         self.fetch(core, id, ask);
@@ -209,6 +223,7 @@ fn a_cold_fetch_begins_with_the_batch_asked_for() {
     for _ in 0..records {
         node.append("orders", 0, &batch(300));
     }
+    node.verify_all();
     for core in 0..2 {
         let id = node.connect(core);
         for offset in [0, 1, 22, 23, 39, 150, 151] {
@@ -228,10 +243,7 @@ fn a_corrupt_range_fails_verification_and_becomes_a_hole_on_either_core() {
             node.append("orders", 0, &batch(300));
         }
         let id = node.connect(core);
-        node.fetch_at_once(core, id, &Ask::of(&[(0, 0)]));
-        for _ in 0..2 {
-            node.pass_ms(2000);
-        }
+        node.verify_all();
         let paths = node.paths(0, "topics/orders");
         let path = paths.iter().find(|path| path.ends_with(".log"));
         let path = path.expect("a segment");
@@ -259,6 +271,7 @@ fn a_fetch_that_is_due_waits_for_its_own_read_whatever_wakes_it() {
     for _ in 0..400 {
         node.append("orders", 0, &batch(300));
     }
+    node.verify_all();
     node.hold_disk(0);
     let consumers = [22, 150].map(|offset| {
         let id = node.connect(0);
@@ -295,6 +308,7 @@ fn retention_may_take_a_segment_while_another_core_reads_its_part() {
         node.append("orders", 0, &batch(300));
     }
     node.append("orders", 1, &batch(300));
+    node.verify_all();
     let (id, ask) = (node.connect(0), Ask::of(&[(0, 0), (1, 0)]));
     node.fetch_at_once(0, id, &ask);
     node.fetch(0, id, &ask);
@@ -315,6 +329,7 @@ fn retention_may_take_a_segment_while_an_answer_waits_for_its_turn() {
         node.append("orders", 0, &batch(300));
     }
     node.append("orders", 1, &batch(300));
+    node.verify_all();
     let (id, ask) = (node.connect(0), Ask::of(&[(0, 0)]));
     let all = node.fetch_at_once(0, id, &ask).bytes();
     // Core 1 does not answer before it gets a turn.
