@@ -1,7 +1,8 @@
 //! Verifies a run of stored record batches that arrives in pieces of any size.
 //!
-//! The CRC of a batch does not cover its base offset, its length or its leader epoch. The verifier covers
-//! them by requiring that the batches are contiguous, belong to one epoch, and end at a known byte and offset.
+//! The CRC of a batch does not cover its base offset, its length or its leader epoch. The verifier
+//! covers them by requiring that the batches are contiguous, belong to one epoch, and end at a known
+//! byte and offset.
 
 use crate::crc::{Crc32c, crc32c};
 use crate::mutants::mutant;

@@ -8,9 +8,10 @@
 //! an index entry. No piece crosses a hole or the end of what may be read, and no file piece the settled
 //! end.
 //!
-//! The store checks the bytes of a file before it gives them out for the first time (`check`), whoever wrote
-//! them: the read is told to wait, and is then given the checked bytes. A file piece says which batches it
-//! must hold ([`ExpectedBatches`]): the sender verifies them for a consumer, a follower verifies them itself.
+//! The store checks the bytes of a file before it gives them out for the first time (`check`), whoever
+//! wrote them: the read is told to wait, and is then given the checked bytes. A file piece says which
+//! batches it must hold ([`ExpectedBatches`]): the sender verifies them for a consumer, a follower
+//! verifies them itself.
 
 use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::disk::{DiskError, FileId};

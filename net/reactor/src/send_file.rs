@@ -201,8 +201,8 @@ impl Sender {
         Ok(())
     }
 
-    /// Reads a chunk through the page cache and verifies it. After a failure the file's pages leave the page
-    /// cache, in case the device has the right bytes.
+    /// Reads a chunk through the page cache and verifies it. After a failure the file's pages leave the
+    /// page cache, in case the device has the right bytes.
     async fn verify(
         &mut self,
         turn: &Turn<'_>,

@@ -1,10 +1,10 @@
 //! How much of a file range is verified and may be passed to sendfile.
 //!
-//! The kernel does not tell who read a page into the page cache, or when: readahead, another core or another
-//! process may have fetched it from the device after an eviction. So no earlier verification counts. The
-//! sender verifies the cached pages of each range immediately before it sends them, and sends no byte of a
-//! batch before the whole batch has passed. It verifies again if the pages were evicted in between, or if the
-//! socket kept it waiting.
+//! The kernel does not tell who read a page into the page cache, or when: readahead, another core or
+//! another process may have fetched it from the device after an eviction. So no earlier verification
+//! counts. The sender verifies the cached pages of each range immediately before it sends them, and
+//! sends no byte of a batch before the whole batch has passed. It verifies again if the pages were
+//! evicted in between, or if the socket kept it waiting.
 
 use std::io;
 use std::ops::Range;
@@ -48,7 +48,8 @@ impl VerifiedRange {
         self.start + self.verifier.consumed() as u64
     }
 
-    /// Verifies the bytes at [`VerifiedRange::next_read`]. The connection has sent everything before `sent`.
+    /// Verifies the bytes at [`VerifiedRange::next_read`]. The connection has sent everything before
+    /// `sent`.
     pub fn update(&mut self, bytes: &[u8], sent: u64) -> io::Result<()> {
         if self.end() <= sent {
             self.checkpoint.clone_from(&self.verifier);

@@ -289,6 +289,7 @@ fn verified_pages_that_are_evicted_are_verified_again() {
 
 /// The corrupt page is in the page cache, as after an eviction and a read by another process.
 #[test]
+#[allow(clippy::disallowed_methods)] // The condition is that time has passed.
 fn verified_pages_that_wait_for_a_slow_client_are_verified_again() {
     check_stalled_client_gets_no_corrupt_byte(|node, content| {
         corrupt(node, content, RANGE.end - 1);
