@@ -29,9 +29,28 @@ fn read(lane: &mut Lane, frame: &[u8]) {
         return;
     };
     while let Ok(Some(entry)) = entries.take_next() {
-        if let Entry::Batches { bytes, .. } = entry {
-            assert!(bytes.len() <= frame.len() + 4 - HEADER_BYTES);
+        let mut again = Frame::default();
+        match entry {
+            Entry::Batches {
+                committed,
+                first,
+                bytes,
+                ..
+            } => {
+                assert!(bytes.len() <= frame.len() + 4 - HEADER_BYTES);
+                // The base offset in the bytes has no effect on it.
+                assert!(first.is_none_or(|first| first.0.abs_diff(committed.0) <= 1 << 31));
+                continue;
+            }
+            Entry::Corrupt(partition, offset) => again.corrupt(partition, offset),
+            Entry::ProducersRequest(partition, at) => again.request_producers(partition, at),
+            Entry::Producers(partition, offset, state) => again.producers(partition, offset, state),
+            _ => continue,
         }
+        let (mut bytes, mut other_end) = (Vec::new(), Lane::default());
+        again.finish(&mut bytes);
+        let decoded = other_end.decode(&bytes[4..]);
+        assert_eq!(decoded.and_then(|mut it| it.take_next()), Ok(Some(entry)));
     }
 }
 

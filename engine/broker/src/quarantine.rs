@@ -5,7 +5,8 @@
 //! there for `delete_retention_hours` and is removed then. Data that no tombstone explains is `unknown`:
 //! it is never removed by the broker. An entry `restoring` holds no data: it says that the next start
 //! registers the topic again, whose data the command `highwater log quarantine restore` has put back
-//! below `topics/`.
+//! below `topics/`. An entry `truncated` has copies of bytes that were cut from the end of a log; the stores
+//! write and remove those.
 //!
 //! This file has the names, the note that is kept with an entry, and core 0's list of what is to be
 //! removed when. It does no I/O; a start moves what it finds (`boot::set_aside`), the deletion of a
@@ -41,6 +42,8 @@ pub enum Reason {
     Unknown,
     /// The next start registers the topic.
     Restoring,
+    /// The bytes were cut from the end of a log.
+    Truncated,
 }
 
 impl Reason {
@@ -52,6 +55,7 @@ impl Reason {
             Reason::Moved => "moved",
             Reason::Unknown => "unknown",
             Reason::Restoring => "restoring",
+            Reason::Truncated => "truncated",
         }
     }
 
@@ -61,6 +65,7 @@ impl Reason {
             Reason::Moved,
             Reason::Unknown,
             Reason::Restoring,
+            Reason::Truncated,
         ];
         all.into_iter().find(|reason| reason.name() == name)
     }
@@ -231,6 +236,8 @@ impl Removals {
                 self.plan(now);
             }
             Reason::Deleted | Reason::Moved | Reason::Unknown | Reason::Restoring => {}
+            // The store of core 0 removes it.
+            Reason::Truncated => {}
         }
     }
 

@@ -25,7 +25,8 @@ use super::{Format, LogToolError};
 pub(super) const HELP: &str = "\
 Data that the metadata does not have is never served and not removed either: what was deleted waits
 for delete_retention_hours, what nobody deleted (the metadata log lost its end, or is an old copy)
-waits until somebody decides.
+waits until somebody decides. Bytes that were truncated from the end of a log are kept for
+delete_retention_hours too; `highwater log dump` shows their records.
 
 Examples:
   highwater log quarantine list highwater-data
@@ -83,7 +84,7 @@ pub struct PurgeArgs {
     /// The entries, as `list` shows them.
     #[arg(required_unless_present_any = ["deleted", "all"])]
     entries: Vec<String>,
-    /// Everything of topics that were deleted.
+    /// Everything of topics that were deleted, and truncated bytes.
     #[arg(long)]
     deleted: bool,
     /// Everything, data of topics that nobody deleted included.
@@ -190,6 +191,12 @@ fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), LogToolError> 
     let locked = lock_data_dir(&args.path);
     let _lock = locked.map_err(|error| LogToolError::Usage(error.to_string()))?;
     let entry = named(&disk, &args.entry)?;
+    if entry.reason == Reason::Truncated {
+        return usage(format!(
+            "{entry} holds only the truncated end of a log, which cannot be put back; read it with \
+             `highwater log dump` and produce the records that you need again"
+        ));
+    }
     let held = look_into(&disk, entry)?;
     let Some(former) = held.topic.clone() else {
         return usage(format!(
@@ -288,7 +295,7 @@ fn purge(args: &PurgeArgs, out: &mut dyn Write) -> Result<(), LogToolError> {
     }
     for entry in all_entries(&disk)? {
         let is_meant = match entry.reason {
-            Reason::Deleted | Reason::Moved => args.deleted || args.all,
+            Reason::Deleted | Reason::Moved | Reason::Truncated => args.deleted || args.all,
             Reason::Unknown => args.all,
             // It is a note of what has been put back.
             Reason::Restoring => false,

@@ -740,6 +740,18 @@ fn a_topic_whose_name_is_taken_is_put_back_under_another() {
 }
 
 #[test]
+fn truncated_bytes_are_listed_and_purged_but_not_restored() {
+    let mut node = Node::new();
+    let (entry, copy) = quarantined(&mut node, "truncated", None);
+    let (text, _) = run(&["quarantine", "list", &node.at(""), "--json"]);
+    assert_eq!(objects(&text)[0]["reason"], "truncated");
+    let (_, restored) = run(&["quarantine", "restore", &node.at(""), &entry]);
+    assert!(restored.is_err_and(|error| error.to_string().contains("log dump")));
+    let (_, purged) = run(&["quarantine", "purge", &node.at(""), "--deleted"]);
+    assert!(purged.is_ok() && !std::path::Path::new(&node.at(&copy)).exists());
+}
+
+#[test]
 fn only_what_is_meant_is_removed_from_quarantine() {
     let mut node = Node::new();
     let (_, deleted) = quarantined(&mut node, "deleted", None);
