@@ -154,11 +154,32 @@ fn earlier_assignment(text: &str, line: usize) -> Option<(&str, usize)> {
     Some(((*last)?, earlier + 1))
 }
 
+/// Names what editors and web pages leave in a line, which the parser's message does not reveal.
+fn stray_character(line: &str) -> Option<&'static str> {
+    let code = line.split('#').next().unwrap_or_default();
+    if line.contains('\r') {
+        Some("ends with a carriage return alone; save the file with LF or CRLF line endings")
+    } else if code.trim_start().starts_with("```") {
+        Some("is a Markdown code fence; remove it")
+    } else if code.contains(|it: char| it.is_whitespace() && !it.is_ascii()) {
+        Some("has a non-breaking or other special space; replace it with a plain space")
+    } else if code.contains(['\u{201c}', '\u{201d}', '\u{2018}', '\u{2019}']) {
+        Some("has typographic quotes; replace them with plain ones")
+    } else {
+        None
+    }
+}
+
 fn syntax_error(file: &ConfigFile, error: &toml::de::Error) -> ConfigError {
     let shown = file.path.display();
     let line = error
         .span()
         .map(|span| line_at(file.text.as_bytes(), span.start));
+    if let Some(line) = line
+        && let Some(problem) = file.text.lines().nth(line - 1).and_then(stray_character)
+    {
+        return ConfigError::new(format!("configuration file {shown}: line {line} {problem}"));
+    }
     if let Some(line) = line.filter(|_| error.message().starts_with("duplicate key"))
         && let Some((name, earlier)) = earlier_assignment(&file.text, line)
         && !is_properties(file)

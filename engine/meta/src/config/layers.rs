@@ -189,6 +189,12 @@ impl Layers {
 
     /// Puts a file over what there is.
     pub fn file(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
+        if file.text.trim().is_empty() {
+            let shown = file.path.display();
+            self.warnings.push(format!(
+                "configuration file {shown} is empty, so the defaults apply"
+            ));
+        }
         let written = file::entries(file)?.into_iter().map(|entry| Written {
             name: entry.name,
             value: entry.value,

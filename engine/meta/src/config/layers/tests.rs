@@ -239,3 +239,27 @@ fn an_error_about_the_encoding_names_it() {
     let windows = decode(b"\xef\xbb\xbfcores = 3\r\n").expect("UTF-8");
     assert_eq!(load_file(&windows.text).expect("valid").cores, 3);
 }
+
+#[test]
+fn what_copying_and_pasting_leaves_is_named() {
+    for (text, cause) in [
+        (
+            "# a node\rcores = 1\r",
+            "line 1 ends with a carriage return",
+        ),
+        (
+            "```toml\ncores = 1\n```\n",
+            "line 1 is a Markdown code fence",
+        ),
+        ("cores = 1\nnode_id =\u{a0}2\n", "line 2 has a non-breaking"),
+        (
+            "rack = \u{201c}a\u{201d}\n",
+            "line 1 has typographic quotes",
+        ),
+        ("rack = 2026-01-01\n", "no key takes a date"),
+    ] {
+        let error = load_file(text).expect_err("rejected");
+        assert!(error.contains(cause), "{error}");
+    }
+    assert!(load_file("\n").expect("valid").warnings[0].contains("is empty"));
+}
