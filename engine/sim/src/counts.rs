@@ -75,6 +75,7 @@ counts! {
     lost_disks: "lost disks",
     paused_followers: "pauses of all followers",
     reset_replicas: "reset replicas",
+    late_topics: "topics created beside a lagging voter",
     lasting_full_disks: "lasting full disks",
     reformatted_majorities: "reformatted majorities",
     other_voters: "nodes with other voters",

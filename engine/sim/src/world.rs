@@ -367,7 +367,10 @@ impl fmt::Display for World {
             out,
             "unfinished clients: {unfinished:?}; members: {groups:?}"
         )?;
-        for (place, shard) in self.machines.services() {
+        for node in (0..self.shape.nodes).filter(|it| !self.machines.is_ready(*it)) {
+            writeln!(out, "node {} has not joined a cluster", node + 1)?;
+        }
+        for (place, shard) in self.machines.services().filter(|_| self.plan.prints) {
             writeln!(out, "{place:?}: {}", shard.describe_membership())?;
         }
         for (partition, replicas) in self.logs() {

@@ -24,7 +24,8 @@ use crate::oracle::records::value_of;
 use crate::scene::Shared;
 
 /// A topic that is created while a voter is down.
-pub const LATE_TOPIC: &str = "created-later";
+const LATE_TOPIC: &str = "created-later";
+const LATE_RECORDS: i64 = 3;
 
 fn is_busy(scene: &Shared) -> bool {
     scene.borrow().is_busy
@@ -112,10 +113,31 @@ pub async fn create_topic(scene: Shared) {
     make_topic(&scene, &connect(&scene).await, &create).await;
 }
 
-/// Creates [`LATE_TOPIC`].
+/// Creates [`LATE_TOPIC`] and sends a few records to it, which have to be there when the faults are over.
 pub async fn create_late_topic(scene: Shared) {
     let create = new_topic(&scene.borrow(), LATE_TOPIC, 1);
-    make_topic(&scene, &connect(&scene).await, &create).await;
+    let client = connect(&scene).await;
+    make_topic(&scene, &client, &create).await;
+    let producer = ProducerHandle::start(&client, producer_settings(), |delivery| {
+        assert!(delivery.outcome.is_ok(), "{delivery:?}");
+    });
+    let record = RecordToSend {
+        value: Some(b"acknowledged"),
+        ..RecordToSend::default()
+    };
+    for _ in 0..LATE_RECORDS {
+        patiently("sending", async || producer.send(LATE_TOPIC, &record).await).await;
+    }
+    producer.flush().await;
+    scene.borrow_mut().counts.late_topics += 1;
+    while is_busy(&scene) {
+        Lan::sleep(Duration::from_millis(100)).await;
+    }
+    let end = patiently("reading an end", async || {
+        let mut ends = client.list_offsets(LATE_TOPIC, OffsetSpec::End).await?;
+        ends.remove(&0).expect("the topic has a partition")
+    });
+    assert_eq!(end.await, Some(LATE_RECORDS), "the end of {LATE_TOPIC}");
 }
 
 async fn wait_for_topic(client: &Client<Lan>) {

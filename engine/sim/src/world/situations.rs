@@ -179,10 +179,7 @@ impl World {
         lagging.iter().for_each(|node| self.kill(*node));
         self.pass_between(100, 400, detail);
         self.add_program("creator", programs::create_late_topic);
-        self.pass_until(2_000 * MS, |world| {
-            let topics = &world.scene.borrow().oracle.topics;
-            topics.id_of(programs::LATE_TOPIC).is_some()
-        });
+        self.pass_until(2_000 * MS, |world| world.counts().late_topics > 0);
         self.pass(detail.below(300 * MS) >> detail.below(6));
         intact.iter().chain([&victim]).for_each(|it| self.kill(*it));
         if self.plan.has(Kind::CorruptMetadata) {
@@ -191,7 +188,7 @@ impl World {
             self.note(|| format!("on node {}: {changes:?}", victim + 1));
             self.counts().corrupt_metadata += 1;
         }
-        if detail.chance(2, 3) {
+        if detail.chance(1, 2) {
             self.corrupt(Kind::CorruptMarks, victim, detail);
         }
         self.start_intact_last(&intact, detail);
