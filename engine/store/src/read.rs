@@ -342,10 +342,11 @@ impl Log {
         }
     }
 
-    /// Offset of the first batch that is there.
+    /// Offset of the first batch that is there, after any corruption in deleted records.
     pub(crate) fn first_offset(&self) -> Offset {
         let (first, start) = (self.segments.first(), self.ends.start());
-        first.map_or(start, |first| first.base_offset.min(start))
+        let first = first.map_or(start, |first| first.base_offset);
+        first.max(self.holes.forgotten_upto()).min(start)
     }
 
     /// Whether there is something at `offset` to be read by somebody for whom the log goes from `log_start`

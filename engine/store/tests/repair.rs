@@ -613,3 +613,36 @@ fn a_batch_that_is_half_deleted_is_repaired_when_its_file_is_gone() {
     let log = restart(&mut world, Keep::All);
     assert_eq!(world.consume(log, 3, 10_000).len() as i64, BATCHES - 1);
 }
+
+#[test]
+fn a_replica_without_marks_ends_before_its_corrupt_last_batch() {
+    let (mut world, _, _) = whole();
+    world.shutdown();
+    world.disk.remove("marks").expect("removed");
+    let mut paths = segments(&world);
+    paths.retain(|path| path.rsplit('/').next().is_some_and(|it| it.starts_with('0')));
+    world.disk.damage(paths.last().expect("it has segments"), |bytes| {
+        let last = bytes.iter().rposition(|byte| *byte != 0);
+        bytes[last.expect("it holds batches") - 10] ^= 1;
+    });
+    let image = world.restart(test_config(), Keep::All);
+    let (_, report) = world.recover(&image, replica()).expect("recovers");
+    assert_eq!((report.end, report.vouch), (Offset(END - RECORDS), false));
+    assert_eq!(report.holes, []);
+}
+
+#[test]
+fn corrupt_batches_before_the_log_start_are_not_replicated() {
+    let (mut world, log, _) = whole();
+    let deleted = world.store.delete_records(log, Offset(10 * RECORDS));
+    deleted.expect("it is committed");
+    world.settle();
+    let log = restart(&mut world, Keep::All);
+    let path = segments(&world).swap_remove(0);
+    world.disk.damage(&path, |bytes| bytes[BLOCK + 2 * BATCH_BYTES + 100] ^= 1);
+    assert_eq!(world.store.first_offset(log), Offset(0));
+    world.store.distrust(log, Offset(2 * RECORDS));
+    world.settle();
+    assert_eq!(world.store.holes(log), []);
+    assert_eq!(world.store.first_offset(log), Offset(3 * RECORDS));
+}

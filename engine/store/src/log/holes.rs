@@ -1,6 +1,7 @@
 //! What is known to be missing of a log.
 
 use highwater_base::Offset;
+use highwater_base::mutants::mutant;
 
 use super::Quorum;
 
@@ -23,6 +24,8 @@ pub(crate) struct Holes {
     are_lost: bool,
     /// Holes in front of this offset hide batches that the table of producers has never seen.
     unseen_upto: Offset,
+    /// The end of the last hole that was forgotten because its records are deleted.
+    forgotten_upto: Offset,
 }
 
 impl Holes {
@@ -126,9 +129,20 @@ impl Holes {
         }
     }
 
+    /// Deleted batches before this offset may be corrupt. Nobody repairs them, so no replica may get them.
+    pub fn forgotten_upto(&self) -> Offset {
+        match mutant("S99") {
+            true => Offset::ZERO,
+            false => self.forgotten_upto,
+        }
+    }
+
     /// Holes below the log start are of nothing that exists.
     pub fn forget_below(&mut self, log_start: Offset) {
-        self.declared.retain(|hole| hole.to > log_start.0);
+        let below = self.declared.partition_point(|it| it.to <= log_start.0);
+        if let Some(last) = self.declared.drain(..below).next_back() {
+            self.forgotten_upto = self.forgotten_upto.max(Offset(last.to));
+        }
         if let Some(first) = self.declared.first_mut() {
             first.from = first.from.max(log_start.0);
         }

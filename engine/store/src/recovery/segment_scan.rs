@@ -261,8 +261,12 @@ impl Walk<'_> {
             if self.ends_at(files, position, blank)? {
                 return self.end_log(found, position, blank, segment);
             }
-            segment.hole_positions.push((position, self.expected));
             let resumed = self.resume(files, position)?.batch();
+            if resumed.is_none() && next.is_none() && self.truncates_unknown_end() {
+                self.report.vouch = false;
+                return self.end_log(found, position, blank, segment);
+            }
+            segment.hole_positions.push((position, self.expected));
             let to = resumed
                 .map(|(_, header)| Offset(header.base_offset))
                 .or(next)
@@ -294,6 +298,14 @@ impl Walk<'_> {
             cut.map_err(at(&found.path))?;
         }
         Ok(())
+    }
+
+    /// Whether corruption at the end of the log is truncated although nothing says how far the log went. A
+    /// replica has to end between two batches, or its leader's next batch never fits; a hole of a guessed
+    /// length may end inside one. The replica is unverified until it has caught up.
+    fn truncates_unknown_end(&self) -> bool {
+        let is_replica = self.log.ends.quorum() == Quorum::OfSeveral;
+        is_replica && !self.was_durable(self.expected) && !mutant("S98")
     }
 
     /// Damage at the end of a log of which nothing says how far it went: one record at least was there.
