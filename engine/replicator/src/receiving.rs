@@ -95,7 +95,7 @@ impl Replicator {
                 };
                 let (sender, local) = (Sender { peer, process }, &mut self.local);
                 let checked = validation::check(now, (&local.me, local.metadata), peer, &entry);
-                if let Some(reason) = checked.err().filter(|_| !mutant("N29")) {
+                if let Some(reason) = checked.err().filter(|_| !mutant("P39")) {
                     local.reject(step, (peer.node, validation::partition_of(&entry)), reason);
                 } else if let Err(damaged) = local.receive(step, sender, entry, &mut requests) {
                     break refuse(damaged.to_string());
