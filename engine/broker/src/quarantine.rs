@@ -133,7 +133,7 @@ pub(crate) fn log_truncated(truncated: &TruncatedBytes, copy: &Result<String, St
     };
     match copy {
         Ok(path) => tracing::info!(%partition, %offsets, bytes, kept_bytes, %path,
-            "copied truncated bytes to quarantine; `highwater log dump` shows their records"),
+            "copied truncated bytes to quarantine; `highwater log dump` reads a copy of that file"),
         Err(reason) => tracing::warn!(%partition, %offsets, bytes, %reason,
             "truncated bytes were discarded without a copy in quarantine"),
     }

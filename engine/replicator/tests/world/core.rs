@@ -270,6 +270,10 @@ impl Core {
     fn apply(&mut self, now: Now, out: &mut Outbox<Message>) {
         while let Some(metadata) = self.metadata.as_mut().filter(|it| !it.is_reading) {
             let (log, from) = (metadata.log, metadata.applied);
+            if self.has_faulty_peers && from < self.store.log_start(log) {
+                // A broker restarts now, and loads a snapshot.
+                return;
+            }
             match self.store.read_batches(log, from, 0, out.disk()) {
                 Lookup::Ready(slice) => self.apply_batches(now, slice.bytes(), out),
                 Lookup::Pending => metadata.is_reading = true,
