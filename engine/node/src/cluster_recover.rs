@@ -139,8 +139,9 @@ fn inspect(disk: &OsBootDisk, superblock: &Superblock, address: String) -> Resul
     if let Some(corruption) = &reader.corruption {
         return Err(format!("its metadata log is corrupt ({corruption})"));
     } else if disk.read(COPY_PATH, 0, &mut [0]).is_ok() {
-        return Err("the node has set its metadata log aside as corrupt or unverifiable (damaged-metadata/), and has \
-             not finished copying another one".to_owned());
+        let why = "the node has set its metadata log aside as corrupt or unverifiable (damaged-metadata/), \
+                   and has not finished copying another one";
+        return Err(why.to_owned());
     } else if image.cluster.node(me).is_none() {
         return Err(format!(
             "node {} is not registered in its metadata log",
@@ -278,8 +279,9 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
     }
     let _ = writeln!(
         text,
-        "\nNew records reuse the offsets of lost ones. Changes to topics, settings and committed offsets that\n\
-         this node has not received are lost too. The data directories of nodes {:?} can never join again.\n",
+        "\nNew records reuse the offsets of lost ones.\n\
+         Changes to topics, settings and committed offsets that this node has not received are lost too.\n\
+         The data directories of nodes {:?} can never join again.\n",
         report.removed_nodes
     );
     let _ = match report.executed {
@@ -290,8 +292,8 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
         true => writeln!(
             text,
             "Node {node_id} is the only voter now. Start it with\n  {}\n\
-             Then add nodes with `highwater cluster join`, each on an empty directory, and restore the replicas\n\
-             with `highwater partition balance --replication-factor 3`.",
+             Then add nodes with `highwater cluster join`, each on an empty directory, and restore\n\
+             the replicas with `highwater partition balance --replication-factor 3`.",
             cluster_format::start_command(&args.data_dir, *node_id, cluster_id)
         ),
     };

@@ -134,8 +134,8 @@ fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError
         }
         Ok(Superblock { cluster_id, .. }) if config.cluster_id().is_none() => tracing::warn!(
             "cluster_id is not set: on an empty or unmounted volume this node would start as a standalone \
-             node, and acknowledge records that the cluster never gets. Set cluster_id = \"{cluster_id}\" in \
-             the configuration file, or HIGHWATER_CLUSTER_ID, or pass --cluster-id"
+             node, and acknowledge records that the cluster never gets. Set cluster_id = \
+             \"{cluster_id}\" in the configuration file, or HIGHWATER_CLUSTER_ID, or pass --cluster-id"
         ),
         Ok(_) | Err(_) => {}
     }

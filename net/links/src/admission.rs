@@ -1,15 +1,16 @@
 //! Decides which nodes with the right cluster id may be linked.
 //!
 //! The same id can be founded twice: by nodes formatted with different voters, or by a majority that was
-//! formatted again. The metadata logs of two such histories have equal terms and offsets, so replication would
-//! splice them. A node is a *member* of a history once it knows the disk of a voter, and is *new* until then.
+//! formatted again. The metadata logs of two such histories have equal terms and offsets, so replication
+//! would splice them. A node is a *member* of a history once it knows the disk of a voter, and is *new*
+//! until then.
 //!
 //! * Two nodes that know histories are linked only if they know a disk in common ([`History`]).
 //! * A new founder is linked only to founders with the same list of founders.
 //! * A node is rejected if the other one has another disk on record for it.
 //! * A new node remembers the first history that it meets, for as long as its process runs.
-//! * Two new nodes could found a cluster. They are linked only if no history that they have met has other disks
-//!   for them, and every other founder has responded without an objection or is unreachable.
+//! * Two new nodes could found a cluster. They are linked only if no history that they have met has other
+//!   disks for them, and every other founder has responded without an objection or is unreachable.
 //!
 //! The result depends only on the two greetings, so both nodes log the same reason.
 
@@ -58,28 +59,28 @@ impl std::fmt::Display for Rejection {
             Rejection::History(peer) => write!(
                 to,
                 "node {} has the same cluster id as this node but a different history, so they reject each \
-                 other: the cluster was founded twice, or was recovered without one of them. Stop the nodes \
-                 of the history that you do not want; see \"Two histories\" in docs/backup.md",
+                 other: the cluster was founded twice, or was recovered without one of them. Stop the \
+                 nodes of the history that you do not want; see \"Two histories\" in docs/backup.md",
                 peer.0
             ),
             Rejection::TheirDisk(peer) => write!(
                 to,
-                "node {} comes with another data directory than the one that it joined the cluster with, and \
-                 lacks what it acknowledged there: start it on that one, or {LOST_DISK}",
+                "node {} comes with another data directory than the one that it joined the cluster with, \
+                 and lacks what it acknowledged there: start it on that one, or {LOST_DISK}",
                 peer.0
             ),
             Rejection::MyDisk(peer) => write!(
                 to,
                 "node {} rejects this node, which joined the cluster with another data directory and lacks \
-                 what it acknowledged there: start this node on that one, or {LOST_DISK}. If most voters have \
-                 lost their disks, see `highwater cluster recover`",
+                 what it acknowledged there: start this node on that one, or {LOST_DISK}. If most voters \
+                 have lost their disks, see `highwater cluster recover`",
                 peer.0
             ),
             Rejection::Founded(peer) => write!(
                 to,
-                "this node does not found a cluster with node {}: the cluster exists already, and has another \
-                 data directory on record for one of the two; {LOST_DISK}. To start an empty cluster, format \
-                 all nodes with a new cluster id",
+                "this node does not found a cluster with node {}: the cluster exists already, and has \
+                 another data directory on record for one of the two; {LOST_DISK}. To start an empty \
+                 cluster, format all nodes with a new cluster id",
                 peer.0
             ),
             Rejection::Waiting { founder } => {
@@ -92,8 +93,8 @@ impl std::fmt::Display for Rejection {
             Rejection::Silent(peer) => write!(
                 to,
                 "node {} accepts connections but does not respond: it is starting, hangs, or runs an older \
-                 release that rejects this node (see its log). It may hold the cluster's data, so this node \
-                 founds no cluster until that node responds or is stopped",
+                 release that rejects this node (see its log). It may hold the cluster's data, so this \
+                 node founds no cluster until that node responds or is stopped",
                 peer.0
             ),
         }
@@ -126,8 +127,8 @@ pub(crate) struct Admission {
 struct Origin {
     /// Empty if this node is no founder.
     founders: BTreeMap<NodeId, Contact>,
-    /// As `joined`, with the registrations that were applied at startup. Those may be outdated, so they only
-    /// serve to recognize a history, never to reject a disk.
+    /// As `joined`, with the registrations that were applied at startup. Those may be outdated, so they
+    /// only serve to recognize a history, never to reject a disk.
     registered: BTreeMap<NodeId, DiskId>,
     /// The disks of the history that this node has met while it was new.
     met: Vec<(NodeId, DiskId)>,
@@ -274,8 +275,8 @@ impl Admission {
         })
     }
 
-    /// Compares the greetings, and remembers what the other one shows. `is_conclusive`: the other node admits
-    /// this one if the comparison does.
+    /// Compares the greetings, and remembers what the other one shows. `is_conclusive`: the other node
+    /// admits this one if the comparison does.
     pub fn admit(
         &mut self,
         mine: &Hello,

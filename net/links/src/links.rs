@@ -421,7 +421,8 @@ impl Links {
         events: &mut Vec<Event>,
     ) -> Result<(), CloseReason> {
         let had_history = self.admission.knows_history();
-        // An older release dials nodes that it is going to reject, but responds only to those that it admits.
+        // An older release dials nodes that it is going to reject, but responds only to those that it
+        // admits.
         let is_conclusive = greeting.dialled.is_some() || theirs.history.is_some();
         let admitted = self
             .admission

@@ -65,7 +65,8 @@ pub enum Stranger {
     )]
     Node { wanted: i32, me: i32 },
     #[error(
-        "another process uses this node's id {0}, or an address in the configuration leads back to this node"
+        "another process uses this node's id {0}, or an address in the configuration leads back to this \
+         node"
     )]
     SameId(i32),
     #[error("no node can be core {core} of {cores} on node {node}")]
@@ -81,8 +82,8 @@ pub enum Stranger {
 }
 
 impl Hello {
-    /// Whether the sender works out from the receiver's greeting that it is rejected. An older release takes
-    /// any greeting for an acceptance.
+    /// Whether the sender works out from the receiver's greeting that it is rejected. An older release
+    /// takes any greeting for an acceptance.
     #[must_use]
     pub fn understands_rejection(&self) -> bool {
         self.protocol.1 >= HISTORY_VERSION

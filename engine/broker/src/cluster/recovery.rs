@@ -1,11 +1,12 @@
 //! Makes a survivor the only node of its cluster, after most voters are lost: `highwater cluster recover`.
 //!
-//! [`make_only_voter`] runs on the stopped node. It gives the disk a new id and makes that disk the only voter.
-//! Histories are recognized by their disks, so the old nodes and the survivor reject each other from then on.
+//! [`make_only_voter`] runs on the stopped node. It gives the disk a new id and makes that disk the only
+//! voter. Histories are recognized by their disks, so the old nodes and the survivor reject each other
+//! from then on.
 //!
 //! At the next startup the only voter finds itself registered with another disk. Once it leads the metadata
-//! log, it first appends ordinary records that move every partition to itself and remove all other nodes. The
-//! last one registers the new disk, so a startup that is interrupted before it repeats the work.
+//! log, it first appends ordinary records that move every partition to itself and remove all other nodes.
+//! The last one registers the new disk, so a startup that is interrupted before it repeats the work.
 
 use std::net::SocketAddr;
 
@@ -24,10 +25,11 @@ use crate::boot::BootFacts;
 
 /// This file exists while [`make_only_voter`] changes the directory. The node does not start with it.
 pub const UNFINISHED_PATH: &str = "recovery-unfinished";
-/// The lost nodes may have reached later epochs than the survivor knows. Clients that have seen those ignore
-/// metadata with a lower epoch, and do not detect truncation within an equal one.
+/// The lost nodes may have reached later epochs than the survivor knows. Clients that have seen those
+/// ignore metadata with a lower epoch, and do not detect truncation within an equal one.
 const EPOCHS_SKIPPED: u32 = 1_000;
-/// The lost nodes may also have issued more producer ids. Two producers with one id lose records as duplicates.
+/// The lost nodes may also have issued more producer ids. Two producers with one id lose records as
+/// duplicates.
 const PRODUCER_IDS_SKIPPED: i64 = 1_000_000_000;
 
 /// The stopped node that is to be the only voter.
@@ -41,7 +43,8 @@ pub struct Survivor {
     pub new_disk: DiskId,
 }
 
-/// Changes a locked data directory. `rewrite_founders` replaces the list of founders, which the caller keeps.
+/// Changes a locked data directory. `rewrite_founders` replaces the list of founders, which the caller
+/// keeps.
 ///
 /// # Errors
 /// The disk fails. The node does not start until another call has succeeded.
@@ -84,7 +87,8 @@ pub fn make_only_voter(
     boot.remove(UNFINISHED_PATH).map_err(failed)
 }
 
-/// The offset up to which the marks say that a partition's log is durable here. After a crash it may go further.
+/// The offset up to which the marks say that a partition's log is durable here. After a crash it may go
+/// further.
 #[must_use]
 pub fn marked_end(ledgers: &LedgerImage, (topic_id, partition): Partition) -> Offset {
     let marks = ledgers.get(&PartitionKey {
@@ -170,8 +174,9 @@ impl Member {
         self.takeover = takeover(me, &start.state.voters, logged, end_of);
         if !self.takeover.is_empty() {
             tracing::warn!(
-                "completing `highwater cluster recover`: this node takes over every partition and removes all \
-                 other nodes. Each partition has one replica until new nodes have joined; see docs/backup.md"
+                "completing `highwater cluster recover`: this node takes over every partition and \
+                 removes all other nodes. Each partition has one replica until new nodes have joined; \
+                 see docs/backup.md"
             );
         }
     }

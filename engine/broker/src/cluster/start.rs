@@ -19,7 +19,8 @@ use crate::identity::NodeIdentity;
 /// A metadata log that is longer gets a snapshot and loses what is before it. These are some megabytes.
 pub const METADATA_RECORDS_MAX: u64 = 10_000;
 
-/// Checks a data directory against `cluster_id` of the configuration, before a startup formats or changes it.
+/// Checks a data directory against `cluster_id` of the configuration, before a startup formats or changes
+/// it.
 ///
 /// # Errors
 /// The node must not start. The text follows the directory's path in a sentence.
@@ -35,9 +36,9 @@ pub fn check_directory(boot: &dyn BootDisk, configured: Option<ClusterId>) -> Re
     };
     match Superblock::open(boot).map(|superblock| superblock.cluster_id) {
         Err(SuperblockError::Absent) => Err(format!(
-            "is not formatted, and cluster_id says that this node is a member of cluster {configured}. Check \
-             that the volume is mounted. For a new node run `highwater cluster format` or `highwater cluster \
-             join`; if the disk was replaced, see \"A lost disk\" in docs/cluster.md"
+            "is not formatted, and cluster_id says that this node is a member of cluster {configured}. \
+             Check that the volume is mounted. For a new node run `highwater cluster format` or \
+             `highwater cluster join`; if the disk was replaced, see \"A lost disk\" in docs/cluster.md"
         )),
         Ok(found) if found != configured => Err(format!(
             "belongs to cluster {found}, but cluster_id is {configured}. Check that the right volume is \
