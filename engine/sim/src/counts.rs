@@ -73,6 +73,7 @@ counts! {
     corrupt_metadata: "corrupt metadata",
     live_corruptions: "live corruptions",
     lost_disks: "lost disks",
+    stock_producers: "stock producers",
     paused_followers: "pauses of all followers",
     reset_replicas: "reset replicas",
     late_topics: "topics created beside a lagging voter",

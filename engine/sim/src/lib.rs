@@ -36,4 +36,5 @@ mod programs;
 mod scene;
 mod shape;
 pub mod shrink;
+mod stock;
 pub mod world;

@@ -19,6 +19,7 @@ use crate::node::rack_of;
 use crate::plan::Kind;
 use crate::programs::{self, deleter, mover};
 use crate::scene::Shared;
+use crate::stock::StockProducer;
 
 impl World {
     /// Starts the client that creates the topic, the first producer, and the clients of the shape.
@@ -44,7 +45,7 @@ impl World {
                 let first_token = self.scene.borrow_mut().new_producer();
                 self.add_role("raw producer", Writer::new(first_token, &mut prng), own);
             }
-            Kind::StockProducers => {}
+            Kind::StockProducers => self.add_role("stock producer", StockProducer::default(), own),
             Kind::Consumers if is_program => {
                 let machine = prng.below(self.shape.nodes as u64 + 1) as usize;
                 let rack = (machine < self.shape.nodes).then(|| rack_of(machine));
