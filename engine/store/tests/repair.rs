@@ -620,11 +620,17 @@ fn a_replica_without_marks_ends_before_its_corrupt_last_batch() {
     world.shutdown();
     world.disk.remove("marks").expect("removed");
     let mut paths = segments(&world);
-    paths.retain(|path| path.rsplit('/').next().is_some_and(|it| it.starts_with('0')));
-    world.disk.damage(paths.last().expect("it has segments"), |bytes| {
-        let last = bytes.iter().rposition(|byte| *byte != 0);
-        bytes[last.expect("it holds batches") - 10] ^= 1;
+    paths.retain(|path| {
+        path.rsplit('/')
+            .next()
+            .is_some_and(|it| it.starts_with('0'))
     });
+    world
+        .disk
+        .damage(paths.last().expect("it has segments"), |bytes| {
+            let last = bytes.iter().rposition(|byte| *byte != 0);
+            bytes[last.expect("it holds batches") - 10] ^= 1;
+        });
     let image = world.restart(test_config(), Keep::All);
     let (_, report) = world.recover(&image, replica()).expect("recovers");
     assert_eq!((report.end, report.vouch), (Offset(END - RECORDS), false));
@@ -639,7 +645,9 @@ fn corrupt_batches_before_the_log_start_are_not_replicated() {
     world.settle();
     let log = restart(&mut world, Keep::All);
     let path = segments(&world).swap_remove(0);
-    world.disk.damage(&path, |bytes| bytes[BLOCK + 2 * BATCH_BYTES + 100] ^= 1);
+    world
+        .disk
+        .damage(&path, |bytes| bytes[BLOCK + 2 * BATCH_BYTES + 100] ^= 1);
     assert_eq!(world.store.first_offset(log), Offset(0));
     world.store.distrust(log, Offset(2 * RECORDS));
     world.settle();

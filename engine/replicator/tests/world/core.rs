@@ -294,7 +294,16 @@ impl Core {
                 continue;
             }
             metadata.applied = header.next_offset();
-            let record = metadata.records.borrow()[batch::number_of(batch)].clone();
+            let Some(record) = metadata
+                .records
+                .borrow()
+                .get(batch::number_of(batch))
+                .cloned()
+            else {
+                // A broker ends here, with a message.
+                assert!(self.has_faulty_peers, "the batch is no record");
+                continue;
+            };
             let offset = header.base_offset as u64;
             for core in 1..metadata.cores {
                 out.mail(CoreId(core), Message::Record(offset, record.clone()));

@@ -10,7 +10,6 @@ use highwater_replicator::Effect;
 
 use crate::arbitrary::inject;
 use crate::batch;
-use crate::failover::wait;
 use crate::repair::{PARTITION, damage, repaired, replica, world};
 use crate::run::World;
 
@@ -93,7 +92,8 @@ fn so_is_one_of_the_metadata_log() {
         world.start(follower);
         // Its registration is a record.
         corrupt(&mut world, follower, (true, at), 1);
-        wait(&mut world, |world| reports(world) == 1);
+        world.pass(500 * MS);
+        assert_eq!(reports(&world), 1, "byte {at}");
         world.finish();
     }
 }
@@ -128,6 +128,7 @@ fn a_leader_repairs_the_place_that_a_follower_reports() {
     let mut bytes = Vec::new();
     frame.finish(&mut bytes);
     assert!(inject(&mut world, to, from, &bytes[4..]));
-    wait(&mut world, |world| repaired(world, leader) > 0);
+    world.pass(100 * MS);
+    assert!(repaired(&world, leader) > 0);
     world.finish();
 }
