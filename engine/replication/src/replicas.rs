@@ -9,6 +9,7 @@ mod reset;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
+use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId, Now, Offset};
 use highwater_replica::{Assignment, Incarnation, Log, Output, Quorum, Replica};
 use highwater_store::{LogId, ReadError, Store, StoreEvent};
@@ -369,6 +370,8 @@ impl Replicas {
             }
             StoreEvent::Truncated { log, .. } => self.truncated(store, log, out),
             StoreEvent::Located { log } => self.appended(log),
+            // A leader tells its followers, also when nothing is appended any more.
+            StoreEvent::LogStart { log, .. } if !mutant("P48") => self.plan_wake(store, log),
             _ => {}
         }
     }
