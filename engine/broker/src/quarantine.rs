@@ -5,8 +5,8 @@
 //! there for `delete_retention_hours` and is removed then. Data that no tombstone explains is `unknown`:
 //! it is never removed by the broker. An entry `restoring` holds no data: it says that the next start
 //! registers the topic again, whose data the command `highwater log quarantine restore` has put back
-//! below `topics/`. An entry `truncated` has copies of bytes that were cut from the end of a log; the stores
-//! write and remove those.
+//! below `topics/`. An entry `truncated` has copies of bytes that were cut from the end of a log;
+//! the stores write and remove those.
 //!
 //! This file has the names, the note that is kept with an entry, and core 0's list of what is to be
 //! removed when. It does no I/O; a start moves what it finds (`boot::set_aside`), the deletion of a

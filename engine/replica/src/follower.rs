@@ -27,7 +27,7 @@ pub(crate) struct Follower {
     /// It told the leader that it misses batches, and has appended none since. When it has no room, it does
     /// not ask for the same ones all the time.
     has_complained: bool,
-    /// The oldest epoch that the leader lists. It may have forgotten those of batches it is about to delete.
+    /// The oldest epoch that the leader lists. Batches that it is about to delete may have older ones.
     oldest_epoch: Epoch,
     /// Where this log ended when a corrupt batch last arrived.
     corrupt_at: Option<Offset>,

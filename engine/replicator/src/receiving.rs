@@ -175,16 +175,7 @@ impl Local {
                 }
             }
             Entry::Producers(partition, offset, state) => {
-                if let Some((from, log)) = self.replica_for(step, sender, partition) {
-                    let (replicas, out) = (&mut self.replicas, &mut self.out.replication);
-                    replicas.take_producers(
-                        step.now,
-                        step.store,
-                        (log, offset),
-                        (from, state),
-                        out,
-                    );
-                }
+                self.take_producers(step, sender, (partition, offset), state);
             }
             Entry::Batches {
                 partition,
@@ -227,6 +218,19 @@ impl Local {
                 }
                 message => self.replicas.receive(step.store, log, from, message, out),
             }
+        }
+    }
+
+    fn take_producers<M>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        sender: Sender,
+        (partition, offset): (Partition, Offset),
+        state: &[u8],
+    ) {
+        if let Some((from, log)) = self.replica_for(step, sender, partition) {
+            let (replicas, out) = (&mut self.replicas, &mut self.out.replication);
+            replicas.take_producers(step.now, step.store, (log, offset), (from, state), out);
         }
     }
 

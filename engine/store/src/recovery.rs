@@ -125,7 +125,6 @@ impl Store {
     ) -> Result<(LogId, RecoveryReport), RecoverError> {
         let quorum = spec.quorum;
         let log = self.empty_log(spec);
-        let trust = Trust::of(marks, &log.key);
         let mut known = marks.get(&log.key).cloned().unwrap_or_default();
         let is_believed = marks.is_readable() && !self.former_checkpoint.is_out_of_date();
         let clean = known.clean.filter(|_| is_believed);
@@ -140,7 +139,7 @@ impl Store {
             directory: log.directory(),
             durable: clean.map_or(known.persisted_end, |at| at.end.max(known.persisted_end)),
             clean_end: clean.map(|at| at.end),
-            trust,
+            trust: Trust::of(marks, &log.key),
             stopped_cleanly: marks.stopped_cleanly(),
             // Of a quorum of one all that is found is committed.
             committed: match quorum {

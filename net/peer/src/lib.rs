@@ -34,7 +34,7 @@
 //! | 23 | found | topic id 16, partition i32, offset i64, u8: 0 where it is damaged as well, bytes u32 |
 //! | 24 | digest | since version 3: topic id 16, partition i32, from i64, to i64, checksum u32 |
 //! | 25 | first offset | since version 4: offset i64, then a *batches* entry that begins there |
-//! | 26 | corrupt | since version 4: topic id 16, partition i32, offset i64 of a batch that arrived corrupt |
+//! | 26 | corrupt | since version 4: topic id 16, partition i32, offset i64 of a corrupt batch |
 //! | 27 | producers request | since version 4: topic id 16, partition i32, the leader's first offset i64 |
 //! | 28 | producers | since version 4: the same, then bytes u32: the producer state before that offset |
 //!

@@ -1,4 +1,4 @@
-//! Messages and batches from other replicas. Nothing reaches the store before it is checked against the log.
+//! Messages and batches from other replicas. They are checked before they reach the store.
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, Now, Offset};

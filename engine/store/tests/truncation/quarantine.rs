@@ -144,7 +144,10 @@ fn when_many_logs_are_truncated_few_wait_for_their_copies() {
         world.store.truncate(log, Offset::ZERO, Epoch(0));
     }
     // The disk does everything but write copies.
-    let is_copy = |operation: &DiskOperation| matches!(operation, DiskOperation::WriteWhole { path, .. } if path.starts_with("quarantine"));
+    let is_copy = |operation: &DiskOperation| match operation {
+        DiskOperation::WriteWhole { path, .. } => path.starts_with("quarantine"),
+        _ => false,
+    };
     world.end_turn();
     while let Some(at) = world.pending.iter().position(|it| !is_copy(&it.operation)) {
         world.execute(at);
