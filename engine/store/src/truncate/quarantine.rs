@@ -383,15 +383,16 @@ impl Store {
             } else {
                 ENTRY_MS
             };
-            let is_old = |entry: &mut Entry| {
+            let is_old = |entry: &&Entry| {
                 u64::try_from(now.wall_ms.saturating_sub(entry.since_ms))
                     .is_ok_and(|it| it >= kept_ms)
             };
-            let Some(entry) = quarantine.entries.pop_front_if(is_old) else {
+            let Some(entry) = quarantine.entries.front().filter(is_old) else {
                 return fits;
             };
             quarantine.disk_bytes -= entry.bytes;
             self.outbox.remove(entry.path());
+            quarantine.entries.pop_front();
         }
     }
 
