@@ -45,6 +45,7 @@ pub(super) fn handle(
     };
     let connection = core.connections.get(request.connection);
     let has_rejections = connection.is_some_and(|it| !it.rejections.is_empty());
+    let cannot_retry = acks == Acks::None;
     let mut walk = Walk {
         core,
         produces,
@@ -56,9 +57,7 @@ pub(super) fn handle(
     let mut index = 0u32;
     for topic in decoded.topic_data.iter() {
         for partition in topic.partition_data.iter() {
-            // A client that gets no response cannot retry.
-            let is_oldest =
-                acks == Acks::None || (has_rejections && walk.is_retry(&topic, &partition));
+            let is_oldest = cannot_retry || (has_rejections && walk.is_retry(&topic, &partition));
             let taken = match refused {
                 Some(code) => Err(code),
                 None => walk.partition(index, &topic, &partition, is_oldest),
