@@ -121,6 +121,11 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     world.invite(&mut prng);
     (0..world.shape.nodes).for_each(|node| world.start_or_lose_power(node));
     let (faults_ms, mut detail) = (world.shape.faults_ms, Prng::new(prng.next_u64()));
+    // The other runs have faults while the cluster is founded and the topic is created.
+    if detail.chance(3, 4) {
+        world.heal();
+        world.settle("a record is acknowledged", |it| it.acknowledged() > 0);
+    }
     world.fail_for(faults_ms / 2);
     if let Some(situation) = world.shape.situation {
         world.play(situation, &mut detail);

@@ -28,6 +28,7 @@ impl World {
         self.settle("all nodes are ready", |world| {
             world.are_all_ready() || world.replaced.is_some()
         });
+        self.settle("a record is acknowledged", |it| it.acknowledged() > 0);
         self.pass(100 * MS);
         self.scene.borrow_mut().is_busy = false;
         self.stop_wall_clocks();

@@ -253,3 +253,27 @@ fn reformatted_nodes_never_replace_the_history_of_a_survivor() {
 fn a_node_with_other_voters_changes_no_history() {
     assert!(play(Situation::OtherVoters, 6).other_voters > 0);
 }
+
+#[test]
+fn followers_of_an_idle_partition_delete_what_has_expired() {
+    let plan = Plan {
+        profile: Profile::Disks,
+        nodes: Some(3),
+        ..Plan::of(1)
+    };
+    let mut prng = Prng::new(plan.seed);
+    let shape = Shape {
+        retention_ms: Some(1_000),
+        ..Shape::draw(&plan, &mut prng)
+    };
+    let mut world = World::new(&plan, shape, &mut prng);
+    world.add_program("creator", programs::create_topic);
+    world.add_program("producer", |it| programs::produce(it, 5, prng));
+    world.heal();
+    world.settle("all is sent", World::are_clients_done);
+    assert!(world.acknowledged() > 0);
+    world.settle("all replicas are empty", |world| {
+        let mut replicas = world.logs().into_values().flatten();
+        replicas.all(|(_, [start, _, end])| start == end)
+    });
+}
