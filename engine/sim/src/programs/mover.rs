@@ -77,10 +77,7 @@ pub async fn move_partitions(scene: Shared, mut prng: Prng) {
     while is_busy(&scene) {
         pause(&mut prng, 600).await;
         if prng.chance(1, 4) {
-            match client.call(Target::Any, &ElectPreferredLeaders).await {
-                Ok(elected) => scene.borrow_mut().counts.leadership_transfers += elected as u64,
-                Err(error) => assert!(may_fail(&error), "who elects leaders is told {error}"),
-            }
+            elect(&client, &scene).await;
         }
         let is_of_offsets = prng.chance(1, 4);
         let partition = match is_of_offsets {
@@ -116,4 +113,16 @@ pub async fn move_partitions(scene: Shared, mut prng: Prng) {
         }
         pause(&mut prng, 100).await;
     }
+}
+
+async fn elect(client: &Client<Lan>, scene: &Shared) {
+    match client.call(Target::Any, &ElectPreferredLeaders).await {
+        Ok(elected) => scene.borrow_mut().counts.leadership_transfers += elected as u64,
+        Err(error) => assert!(may_fail(&error), "who elects leaders is told {error}"),
+    }
+}
+
+/// Requests one election of the preferred leaders.
+pub async fn elect_preferred_leaders(scene: Shared) {
+    elect(&connect(&scene).await, &scene).await;
 }

@@ -12,7 +12,7 @@ use crate::client::reader::Follower;
 use crate::corruption;
 use crate::node::{check_unformatted_start, machine_of};
 use crate::plan::Kind;
-use crate::programs::{self, deleter};
+use crate::programs::{self, deleter, mover};
 use crate::shape::{Situation, pick};
 
 /// The replicas of the first partition.
@@ -76,14 +76,18 @@ impl World {
         for node in (0..self.shape.nodes).filter(|it| *it != leader) {
             self.machines.stop_for(node, pause_ns);
         }
-        let held_from_ns = detail.below(pause_ns);
+        let held_from_ns = detail.below(400 * MS);
         self.pass(held_from_ns);
-        let left_ns = pause_ns - held_from_ns + detail.below(800 * MS);
-        if detail.chance(3, 4) {
-            let (guest, until_ns) = (self.guest(), self.now_ns() + left_ns);
+        // The leader needs up to a second to rejoin, and may have been replaced by then.
+        let after_ns = 900 * MS + detail.below(900 * MS);
+        if detail.chance(7, 8) {
+            let until_ns = self.now_ns() + pause_ns - held_from_ns + after_ns;
+            let guest = self.guest();
             self.machines.network.hold_back(leader, guest, until_ns);
         }
-        self.pass(left_ns);
+        self.pass(pause_ns - held_from_ns + after_ns / 2);
+        self.add_program("elector", mover::elect_preferred_leaders);
+        self.pass(after_ns / 2);
     }
 
     /// A follower is down while the leader stores batches whose responses never arrive. All records are
