@@ -14,7 +14,7 @@ use std::time::Instant;
 use clap::Parser;
 use highwater_sim::counts::Counts;
 use highwater_sim::parallel::run_all;
-use highwater_sim::plan::{Kind, Plan, Profile};
+use highwater_sim::plan::{Kind, Plan, Profile, Situation};
 use highwater_sim::shrink::shrink;
 use highwater_sim::world::run;
 use tracing_subscriber::fmt::format::Writer;
@@ -53,6 +53,9 @@ struct Arguments {
     /// What the runs have most of.
     #[arg(long, default_value_t)]
     profile: Profile,
+    /// Runs only those seeds that play this directed situation.
+    #[arg(long)]
+    situation: Option<Situation>,
     /// Prints faults, the responses that raw clients get, and what nodes log.
     #[arg(long)]
     trace: bool,
@@ -97,7 +100,9 @@ impl Arguments {
     fn has_all_kinds(&self) -> bool {
         let seeds = self.seeds.end.saturating_sub(self.seeds.start);
         let whole = Plan::of(self.seeds.start);
-        seeds >= SEEDS_OF_ALL_KINDS && self.plans().next() == Some(whole)
+        seeds >= SEEDS_OF_ALL_KINDS
+            && self.plans().next() == Some(whole)
+            && self.situation.is_none()
     }
 }
 
@@ -147,6 +152,11 @@ fn main() -> ExitCode {
     if plans.len() > 1 {
         plans.splice(0..0, kept_plans(arguments.profile));
     }
+    plans.retain(|plan| {
+        arguments
+            .situation
+            .is_none_or(|it| plan.situation() == Some(it))
+    });
     let (started, mut failed) = (Instant::now(), Vec::new());
     let mut counts = Counts::default();
     let at_once = available_parallelism().map_or(1, NonZero::get);

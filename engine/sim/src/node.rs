@@ -86,12 +86,14 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
     NodeConfig::load(None, [], &sets.collect::<Vec<_>>()).expect("the settings are valid")
 }
 
-/// No journal, a tiny one or one that lasts; for every append or for those of many logs.
+/// No journal, a tiny one or one that lasts; for every append or for those of many logs. The marks
+/// follow soon, or late.
 fn with_any_write_path(config: NodeConfig, prng: &mut Prng) -> NodeConfig {
     NodeConfig {
         journal_bytes: pick(prng, &[0, 32 << 10, 64 << 10, 256 << 10]),
         journal_logs_min: pick(prng, &[1, 1, 2, 3]),
         journal_settle_ms: pick(prng, &[5, 200, 10_000]),
+        ledger_lag_ms: pick(prng, &[config.ledger_lag_ms, 300]),
         large_write_bytes: 8 << 10,
         ..config
     }

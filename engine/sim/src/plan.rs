@@ -6,6 +6,8 @@ use std::fmt;
 
 use clap::ValueEnum;
 
+pub use crate::shape::Situation;
+
 /// What a run has most of. Processes and the network fail in all profiles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Profile {

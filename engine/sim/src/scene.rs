@@ -28,6 +28,8 @@ pub struct Scene {
     pub deaths_due: usize,
     /// The operator has removed the node that lost its disk, which may join again now.
     pub may_rejoin: bool,
+    /// The machine that a node has named as the controller.
+    pub controller: Option<usize>,
     /// Clients with work in progress: their numbers and what they are.
     pub unfinished: BTreeMap<usize, &'static str>,
     /// Clients on raw connections with a lower number end at their next step.
@@ -51,6 +53,7 @@ impl Scene {
             has_wrong_clocks: false,
             deaths_due: 0,
             may_rejoin: false,
+            controller: None,
             unfinished: BTreeMap::new(),
             dismissed_below: 0,
             oracle,

@@ -3,6 +3,7 @@
 //!
 //! The faults of a run stay inside the documented guarantees, and this file has the rules for that.
 
+use clap::ValueEnum;
 use highwater_base::prng::Prng;
 use highwater_client::group::Assignor;
 use highwater_sim_machines::network::Datagrams;
@@ -15,7 +16,7 @@ pub const FAULTS_MS_MAX: u64 = 4_000;
 const RETENTION_MS_MAX: u64 = 500;
 
 /// A sequence of faults that random choice would take too long to find. See `world/situations`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Situation {
     PausedFollowers,
     ResetReplica,
@@ -74,6 +75,19 @@ pub struct Shape {
 /// One of the items, each as likely as any other.
 pub fn pick<T: Clone>(prng: &mut Prng, items: &[T]) -> T {
     items[prng.below(items.len() as u64) as usize].clone()
+}
+
+impl Plan {
+    /// The directed situation that the run plays.
+    #[must_use]
+    pub fn situation(&self) -> Option<Situation> {
+        Shape::draw(self, &mut self.prng()).situation
+    }
+
+    /// The generator from which all others of the run are seeded. Each profile has other runs.
+    pub(crate) fn prng(&self) -> Prng {
+        Prng::new(self.seed ^ (self.profile as u64) << 56)
+    }
 }
 
 impl Shape {

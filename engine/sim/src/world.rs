@@ -110,7 +110,7 @@ struct World {
 /// When a guarantee is broken.
 #[must_use]
 pub fn run(plan: &Plan) -> Report {
-    let mut prng = Prng::new(plan.seed ^ (plan.profile as u64) << 56);
+    let mut prng = plan.prng();
     let shape = Shape::draw(plan, &mut prng);
     run_shaped(plan, shape, prng)
 }

@@ -20,6 +20,7 @@ use highwater_sim_machines::network::Network;
 use crate::client::producer::some_length;
 use crate::client::{TOPIC, new_topic};
 use crate::lan::Lan;
+use crate::node::machine_of;
 use crate::oracle::records::value_of;
 use crate::scene::Shared;
 
@@ -138,6 +139,12 @@ pub async fn create_late_topic(scene: Shared) {
         ends.remove(&0).expect("the topic has a partition")
     });
     assert_eq!(end.await, Some(LATE_RECORDS), "the end of {LATE_TOPIC}");
+}
+
+/// Tells the world which node is the controller.
+pub async fn find_controller(scene: Shared) {
+    let controller = connect(&scene).await.with_metadata(|it| it.controller_id());
+    scene.borrow_mut().controller = controller.map(machine_of);
 }
 
 async fn wait_for_topic(client: &Client<Lan>) {

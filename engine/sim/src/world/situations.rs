@@ -14,6 +14,7 @@ use crate::node::{check_unformatted_start, machine_of};
 use crate::plan::Kind;
 use crate::programs::{self, deleter, mover};
 use crate::shape::{Situation, pick};
+use crate::stock::StockProducer;
 
 /// The replicas of the first partition.
 struct Replicas {
@@ -72,6 +73,7 @@ impl World {
     /// Its responses may be late meanwhile, so that producers have several batches in flight.
     fn pause_followers(&mut self, replicas: &Replicas, detail: &mut Prng) {
         self.counts().paused_followers += 1;
+        self.add_stock_producers(detail);
         let (leader, pause_ns) = (replicas.leader, 650 * MS + detail.below(700 * MS));
         for node in (0..self.shape.nodes).filter(|it| *it != leader) {
             self.machines.stop_for(node, pause_ns);
@@ -95,6 +97,7 @@ impl World {
     fn reset_replica(&mut self, replicas: &Replicas, detail: &mut Prng) {
         let (leader, follower) = (replicas.leader, replicas.followers[0]);
         self.kill(follower);
+        self.add_stock_producers(detail);
         self.pass_between(50, 300, detail);
         let (guest, until_ns) = (self.guest(), self.now_ns() + 5_000 * MS);
         self.machines.network.hold_back(leader, guest, until_ns);
@@ -147,17 +150,32 @@ impl World {
 
     /// A bare majority acknowledges records and crashes, and the last records of one of its disks are corrupt.
     fn corrupt_tail(&mut self, replicas: &Replicas, detail: &mut Prng) {
-        let group = [&[replicas.leader][..], &replicas.followers].concat();
+        self.add_program("observer", programs::find_controller);
+        self.pass(10 * MS);
+        let controller = self.scene.borrow().controller;
+        let mut group = [&[replicas.leader][..], &replicas.followers].concat();
+        group.sort_by_key(|node| Some(*node) == controller);
         let Some((victim, intact, lagging)) = self.split(group, detail) else {
             return;
         };
-        lagging.iter().for_each(|node| self.kill(*node));
-        self.pass_between(100, 600, detail);
+        self.add_stock_producers(detail);
+        if detail.chance(1, 4) {
+            lagging.iter().for_each(|node| self.kill(*node));
+        }
+        // If the controller is among the nodes that lag, it stays in office: its heartbeats still arrive.
+        let until_ns = self.now_ns() + 5_000 * MS;
+        for from in intact.iter().chain([&victim]) {
+            let network = &mut self.machines.network;
+            lagging
+                .iter()
+                .for_each(|to| network.hold_back(*from, *to, until_ns));
+        }
+        self.pass_between(20, 150, detail);
         let before = self.acknowledged();
-        self.pass_until(1_000 * MS, |world| world.acknowledged() > before);
+        self.pass_until(200 * MS, |world| world.acknowledged() > before);
         intact.iter().chain([&victim]).for_each(|it| self.kill(*it));
         self.corrupt(Kind::CorruptTails, victim, detail);
-        if detail.chance(1, 4) {
+        if detail.chance(1, 6) {
             self.corrupt(Kind::CorruptMarks, victim, detail);
         }
         if detail.chance(1, 3) {
@@ -221,6 +239,15 @@ impl World {
         self.add_reader(detail);
         self.start(lagging);
         self.pass_between(100, 500, detail);
+    }
+
+    fn add_stock_producers(&mut self, detail: &mut Prng) {
+        for own in [(); 2].map(|()| Prng::new(detail.next_u64())) {
+            if self.plan.has(Kind::StockProducers) {
+                self.add_role("stock producer", StockProducer::default(), own);
+            }
+        }
+        self.pass_between(50, 300, detail);
     }
 
     fn add_reader(&self, detail: &mut Prng) {
