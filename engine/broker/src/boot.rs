@@ -254,7 +254,7 @@ pub fn recover_shard(
     let doubts = facts.cluster.as_ref().map(|_| {
         let ahead = recovered.ahead.values().map(|it| it.0);
         let logs = recovered.logs.iter().copied().chain(ahead);
-        facts.record_doubts(&mut store, (&known, &metadata), logs)
+        facts.record_doubts((core, boot), &mut store, (&known, &metadata), logs)
     });
     // Each core's ledger holds what is its own. Core 0 has what no topic has.
     let owned = |key: &PartitionKey| {

@@ -283,7 +283,7 @@ impl Shard {
             leader_epoch: self.core.store.epoch(log).as_leader_epoch(),
             holes: holes.map(|hole| (hole.from, hole.to)).collect(),
             offline: None,
-            vouched: !self.core.logs[log].is_unvouched,
+            vouched: !self.core.is_unvouched(log),
         }
     }
 

@@ -454,7 +454,7 @@ fn log_size(core: &Core, log: LogId) -> QueryResult {
         log_start: core.log_start(log),
         high_watermark: core.store.committed_end(log),
         holes: core.store.holes(log).to_vec(),
-        vouched: !core.logs[log].is_unvouched,
+        vouched: !core.is_unvouched(log),
     }
 }
 

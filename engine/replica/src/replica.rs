@@ -427,3 +427,43 @@ impl Replica {
         out.push(Output::Send(follower.leader.node, Message::Ack(ack)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn log(end: i64) -> Log<'static> {
+        Log {
+            first: Offset::ZERO,
+            start: Offset::ZERO,
+            committed: Offset::ZERO,
+            durable: Offset(end),
+            intact: Offset(end),
+            end: Offset(end),
+            epochs: &[(Epoch(1), Offset::ZERO)],
+        }
+    }
+
+    #[test]
+    fn a_tail_is_in_doubt_until_the_replica_has_caught_up() {
+        let [me, leader] = [1, 2].map(|node| Incarnation {
+            node: NodeId(node),
+            registration: 1,
+        });
+        let (mut replica, mut out) = (Replica::new(me, Epoch(1), &log(5), true), Vec::new());
+        replica.doubt_tail();
+        let lead = Lead {
+            epoch: Epoch(1),
+            epochs: log(9).epochs.to_vec(),
+            first: Offset::ZERO,
+            end: Offset(9),
+            committed: Offset::ZERO,
+            version: 0,
+        };
+        replica.receive(&log(5), leader, Message::Lead(lead), &mut out);
+        replica.persisted(&log(8), &mut out);
+        assert!(replica.is_led() && replica.is_tail_in_doubt());
+        replica.persisted(&log(9), &mut out);
+        assert!(!replica.is_tail_in_doubt());
+    }
+}

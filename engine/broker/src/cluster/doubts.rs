@@ -27,7 +27,7 @@ const LISTED_MS: i64 = 24 * 3600 * 1000;
 pub(crate) struct StartupDoubts {
     /// The tail of the metadata log was in doubt.
     may_lack_metadata: bool,
-    /// By topic, the lowest partition that has marks and that the metadata did not list.
+    /// By topic, the lowest partition that is on this disk and that the metadata did not list.
     unlisted: BTreeMap<TopicId, u32>,
     /// Where the metadata log ended.
     metadata_end: Offset,

@@ -262,7 +262,7 @@ impl GroupHost {
         } = self;
         loads.reading.remove(&partition);
         loads.failed.remove(&partition);
-        if core.logs[log].is_unvouched {
+        if core.is_unvouched(log) {
             // Marks were lost: the log may have gone on behind what is there.
             let end = core.store.committed_end(log);
             coordinator.lost(partition, end, end);

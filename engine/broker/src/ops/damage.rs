@@ -65,7 +65,7 @@ impl Shard {
             list(partition, Vec::new(), Some(reason.to_string()));
         }
         for (partition, log) in entry.local_logs() {
-            unvouched += u64::from(self.core.logs[log].is_unvouched);
+            unvouched += u64::from(self.core.is_unvouched(log));
             if let Some(since_ms) = self.disk_full_since_ms(log) {
                 full.add_full(1, Some(since_ms));
             }
