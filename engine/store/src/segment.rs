@@ -21,7 +21,7 @@ use crate::index::SparseIndex;
 use crate::unchecked::Unchecked;
 
 /// Where the partitions are in a data directory.
-pub(crate) const TOPICS_DIRECTORY: &str = "topics";
+pub const TOPICS_DIRECTORY: &str = "topics";
 /// Bytes of the header block; the first batch starts here.
 pub const HEADER_BLOCK_BYTES: u64 = BLOCK_BYTES as u64;
 /// Largest segment file: positions inside it are kept in 32 bits.
