@@ -402,6 +402,15 @@ impl Image {
         self.by_name.values().filter_map(|id| self.topics.get(id))
     }
 
+    /// All topics in the order of their ids, including one whose name a later topic has taken. That happens
+    /// only in an image to which a deletion was not applied.
+    #[must_use]
+    pub fn topics_by_id(&self) -> Vec<&Topic> {
+        let mut topics: Vec<&Topic> = self.topics.values().collect();
+        topics.sort_unstable_by_key(|topic| topic.id);
+        topics
+    }
+
     /// Topics in name order from `name` on, for paged listings.
     pub fn topics_from(&self, name: &str) -> impl Iterator<Item = &Topic> {
         self.by_name

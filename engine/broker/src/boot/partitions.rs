@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use highwater_base::CoreId;
 use highwater_base::disk::{BootDisk, DiskError};
+use highwater_base::mutants::mutant;
 use highwater_meta::{Image, Topic};
 use highwater_replica::Partition;
 use highwater_store::{Hole, LogId, RecoverError, RecoveryReport, Store};
@@ -43,7 +44,12 @@ impl BootFacts<'_> {
     ) -> Result<RecoveredPartitions, String> {
         let mut found = RecoveredPartitions::default();
         let ledgers = self.partition_ledgers();
-        for topic in known.topics_by_name() {
+        // A topic that was deleted and created again may be there twice, under one name.
+        let topics = match mutant("B52") {
+            true => known.topics_by_name().collect(),
+            false => known.topics_by_id(),
+        };
+        for topic in topics {
             let (mut opened, mut offline) = (Vec::new(), Vec::new());
             let there = image.topic(topic.id);
             for partition in 0..topic.partitions {
