@@ -90,7 +90,6 @@ counts! {
     reassignments: "reassignments",
     leadership_transfers: "leadership transfers",
     deletions: "deletions",
-    purges: "partitions emptied",
     recreated_topics: "topics created again",
     expired_records: "expired records",
     offsets_read: "offsets read back",

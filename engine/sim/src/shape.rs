@@ -112,11 +112,8 @@ impl Shape {
         let movers = if nodes > 1 { movers } else { 0 };
         let replication_factor = factor.min(nodes as i16);
         // One of two replicas is no majority, and a mover may leave a partition with a single one.
-        let disk_fate = match prng.chance(1, 4) {
-            _ if replication_factor < 3 || movers > 0 => DiskFate::Intact,
-            true if situation.is_none() => DiskFate::Lost,
-            _ => DiskFate::Corrupted,
-        };
+        let is_redundant = replication_factor >= 3 && movers == 0;
+        let disk_fate = draw_disk_fate(is_redundant, situation, prng);
         let (few, many) = (1 + prng.below(4) as i32, 100 + prng.below(200) as i32);
         let has_many = prng.chance(1, 150) && plan.has(Kind::ManyPartitions);
         let retention_ms = 1 + prng.below(RETENTION_MS_MAX) as i64;
@@ -126,6 +123,9 @@ impl Shape {
         let faults_ms = 300 + (prng.below(FAULTS_MS_MAX - 300) >> prng.below(2));
         let faults_ms = faults_ms >> u32::from(situation.is_some() || has_many);
         let wrong_rates = prng.chance(1, 4) && profile == Profile::Mixed && !corrupts;
+        // Runs that are long or large have a light load, so that no seed costs much.
+        let is_costly = situation.is_some() || has_many || nodes == 5 || faults_ms > 2_000;
+        let pace_ms_min = if is_costly { 40 } else { 0 };
         let (arrive, lost, garbled) = (Datagrams::Arrive, Datagrams::Lost, Datagrams::Garbled);
         Shape {
             nodes,
@@ -136,7 +136,7 @@ impl Shape {
             retention_ms: expires.then_some(retention_ms),
             short_default: has_mixed_defaults.then_some(short_default),
             scrubs: prng.chance(1, 4) && !has_many,
-            pace_ms: pick(prng, &[10, 40, 40, 80]) >> u32::from(nodes == 1),
+            pace_ms: pick(prng, &[10, 40, 80, 80]).max(pace_ms_min) >> u32::from(nodes == 1),
             clients: draw_clients(prng, movers),
             assignors: match prng.below(3) {
                 0 => vec![Assignor::Range],
@@ -154,6 +154,14 @@ impl Shape {
 
     pub fn is_standalone(&self) -> bool {
         self.nodes == 1
+    }
+}
+
+fn draw_disk_fate(is_redundant: bool, situation: Option<Situation>, prng: &mut Prng) -> DiskFate {
+    match prng.chance(1, 4) {
+        _ if !is_redundant => DiskFate::Intact,
+        true if situation.is_none() => DiskFate::Lost,
+        _ => DiskFate::Corrupted,
     }
 }
 

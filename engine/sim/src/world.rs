@@ -339,7 +339,7 @@ impl World {
     fn settle(&mut self, what: &str, is_so: impl Fn(&World) -> bool) {
         let is_so = self.pass_until(SETTLE_MS * MS, is_so);
         assert!(is_so, "it never happens that {what}:\n{self}");
-        self.note(|| what.to_owned());
+        self.note(|| format!("{what}, after {} events", self.counts().events));
     }
 
     fn after_turn(&mut self, place: Place) {

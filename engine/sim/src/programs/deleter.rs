@@ -106,8 +106,6 @@ pub async fn read_and_delete_all(scene: Shared) {
         before,
     };
     if answered(client.call_leader(TOPIC, 0, &call).await).is_some() {
-        let mut scene = scene.borrow_mut();
-        scene.oracle.records.deleted(0, before);
-        scene.counts.purges += 1;
+        scene.borrow_mut().oracle.records.deleted(0, before);
     }
 }

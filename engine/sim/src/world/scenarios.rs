@@ -6,7 +6,7 @@ use highwater_sim_machines::network::Datagrams;
 
 use super::*;
 use crate::plan::Profile;
-use crate::programs;
+use crate::programs::{self, mover};
 use crate::shape::Situation;
 
 const SEEDS: std::ops::Range<u64> = 1..7;
@@ -226,7 +226,7 @@ fn paused_followers_cost_no_record_and_duplicate_none() {
 
 #[test]
 fn a_reset_replica_stores_no_batch_again() {
-    assert!(play(Situation::ResetReplica, 12).purges > 0);
+    assert!(play(Situation::ResetReplica, 12).reset_replicas > 0);
 }
 
 #[test]
@@ -276,4 +276,63 @@ fn followers_of_an_idle_partition_delete_what_has_expired() {
         let mut replicas = world.logs().into_values().flatten();
         replicas.all(|(_, [start, _, end])| start == end)
     });
+}
+
+/// Three healthy nodes with these clients beside the first producer.
+fn with_clients(seed: u64, clients: &[Kind]) -> World {
+    let plan = Plan {
+        profile: Profile::Disks,
+        nodes: Some(3),
+        without: [Kind::Retention, Kind::ManyPartitions].into(),
+        ..Plan::of(seed)
+    };
+    let mut prng = Prng::new(seed);
+    let shape = Shape {
+        clients: clients.to_vec(),
+        pace_ms: 10,
+        ..Shape::draw(&plan, &mut prng)
+    };
+    let mut world = World::new(&plan, shape, &mut prng);
+    world.invite(&mut prng);
+    world.heal();
+    world.settle("a record is acknowledged", |it| it.acknowledged() > 0);
+    world
+}
+
+#[test]
+fn a_node_starts_after_a_topic_was_deleted_and_created_again() {
+    for seed in SEEDS {
+        let mut world = with_clients(seed, &[Kind::Recyclers]);
+        for round in 0..3 {
+            let before = world.counts().recreated_topics;
+            world.pass_until(2 * SECOND, |it| it.counts().recreated_topics > before);
+            world.kill(round);
+            world.heal();
+            world.settle("all nodes are ready", World::are_all_ready);
+        }
+        assert!(world.counts().recreated_topics > 0);
+        world.end();
+    }
+}
+
+#[test]
+fn a_node_that_lost_its_marks_serves_offsets_once_it_has_caught_up() {
+    for node in 0..3 {
+        let mut world = with_clients(1, &[Kind::Committers; 3]);
+        world.settle("offsets are read", |it| it.counts().offsets_read > 20);
+        world.scene.borrow_mut().is_busy = false;
+        world.pass(SECOND);
+        world.kill(node);
+        let disk = world.machines.disk(node);
+        for path in disk.paths("marks/") {
+            disk.damage(&path, Vec::clear);
+        }
+        world.heal();
+        world.settle("all are in sync", |it| {
+            it.are_all_ready() && it.are_in_sync()
+        });
+        world.pass(SECOND);
+        world.add_program("elector", mover::elect_preferred_leaders);
+        world.end();
+    }
 }

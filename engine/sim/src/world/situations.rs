@@ -102,15 +102,27 @@ impl World {
         let (guest, until_ns) = (self.guest(), self.now_ns() + 5_000 * MS);
         self.machines.network.hold_back(leader, guest, until_ns);
         self.pass_between(50, 200, detail);
-        let deletions = self.counts().purges;
+        // Only a log that ends with the deleted records loses its last segment.
+        self.machines.network.hold_back(guest, leader, until_ns);
+        self.pass(20 * MS);
         self.add_program("purger", deleter::read_and_delete_all);
-        self.pass_until(1_000 * MS, |world| world.counts().purges > deletions);
-        self.pass_between(60, 150, detail);
+        let is_emptied = self.pass_until(1_000 * MS, |world| world.is_emptied_on(leader));
+        self.counts().reset_replicas += u64::from(is_emptied);
         self.start(follower);
         self.pass_until(1_000 * MS, World::are_replicas_equal);
-        self.counts().reset_replicas += 1;
         self.kill(leader);
         self.pass_between(300, 600, detail);
+    }
+
+    /// Whether a node has had batches of the first partition, and has none left in its files.
+    fn is_emptied_on(&self, node: usize) -> bool {
+        let topic = self.scene.borrow().oracle.topics.id_of(TOPIC);
+        let mut shards = self.machines.services().filter(|it| it.0.machine == node);
+        shards.any(|(_, shard)| {
+            let (store, mut logs) = (shard.store(), shard.replicated_logs().into_iter());
+            let log = logs.find(|(it, _)| Some(it.0) == topic && it.1 == PartitionIndex(0));
+            log.is_some_and(|(_, log)| store.first_offset(log).0 >= store.log_end(log).0.max(1))
+        })
     }
 
     /// One disk, or several, stay full for seconds. Nothing has to make progress until there is space again.
