@@ -130,6 +130,12 @@ pub fn in_marks(disk: &mut SimDisk, prng: &mut Prng) -> Vec<String> {
     changes
 }
 
+/// Whether all marks ledgers are empty.
+pub fn has_no_marks(disk: &SimDisk) -> bool {
+    let paths = disk.paths("marks/");
+    paths.iter().all(|it| disk.written_blocks(it).is_empty())
+}
+
 /// Removes the vote, if it has a spare, or the metadata log, if the marks show that it had records.
 pub fn remove_metadata(disk: &mut SimDisk, prng: &mut Prng) -> Option<String> {
     let has_marked_records = |disk: &SimDisk| {

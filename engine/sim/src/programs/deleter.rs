@@ -11,9 +11,12 @@ use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::{Client, ProducerHandle};
 use highwater_client::{ClientError, ErrorKind, RecordToSend};
 
-use super::{connect, follow, is_busy, make_topic, pause, producer_settings, reconnect_sometimes};
+use super::{
+    connect, follow, is_busy, make_topic, patiently, pause, producer_settings, reconnect_sometimes,
+};
 use crate::client::{TOPIC, new_topic};
 use crate::lan::Lan;
+use crate::oracle::records::value_of;
 use crate::scene::Shared;
 
 /// A failure that passes is as good as no answer.
@@ -87,9 +90,31 @@ pub async fn delete_records(scene: Shared, number: usize, mut prng: Prng) {
     producer.flush().await;
 }
 
-/// Reads the first partition of the shared topic, so that the oracle knows its records, and deletes them.
+/// Sends two records that do not fit into one segment, so that all earlier ones are in sealed segments.
+async fn roll_segment(scene: &Shared, client: &Client<Lan>) {
+    let (first_token, told) = (scene.borrow_mut().new_producer(), Rc::clone(scene));
+    let producer = ProducerHandle::start(client, producer_settings(), move |delivery| {
+        let records = &mut told.borrow_mut().oracle.records;
+        records.delivered(first_token, delivery);
+    });
+    for token in first_token..first_token + 2 {
+        let (value, now_ms) = (value_of(token, 530_000), client.now().wall_ms);
+        let record = RecordToSend {
+            value: Some(&value),
+            partition: Some(0),
+            ..RecordToSend::default()
+        };
+        scene.borrow_mut().oracle.records.sent(token, 0, now_ms);
+        patiently("sending", async || producer.send(TOPIC, &record).await).await;
+    }
+    producer.flush().await;
+}
+
+/// Reads the first partition of the shared topic, so that the oracle knows its records, and deletes them with
+/// their segments.
 pub async fn read_and_delete_all(scene: Shared) {
     let client = connect(&scene).await;
+    roll_segment(&scene, &client).await;
     let consumer = follow(&client, &[0], None).await;
     let mut before = 0;
     while !consumer.reached_end() {

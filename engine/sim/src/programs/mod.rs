@@ -135,6 +135,7 @@ pub async fn create_late_topic(scene: Shared) {
         Lan::sleep(Duration::from_millis(100)).await;
     }
     let end = patiently("reading an end", async || {
+        let client = connect(&scene).await;
         let mut ends = client.list_offsets(LATE_TOPIC, OffsetSpec::End).await?;
         ends.remove(&0).expect("the topic has a partition")
     });

@@ -102,11 +102,9 @@ impl World {
         let (guest, until_ns) = (self.guest(), self.now_ns() + 5_000 * MS);
         self.machines.network.hold_back(leader, guest, until_ns);
         self.pass_between(50, 200, detail);
-        // Only a log that ends with the deleted records loses its last segment.
-        self.machines.network.hold_back(guest, leader, until_ns);
-        self.pass(20 * MS);
+        let (_, end) = self.extent_on(leader);
         self.add_program("purger", deleter::read_and_delete_all);
-        let is_emptied = self.pass_until(1_000 * MS, |world| world.is_emptied_on(leader));
+        let is_emptied = self.pass_until(1_000 * MS, |it| it.extent_on(leader).0 >= end.max(1));
         self.counts().reset_replicas += u64::from(is_emptied);
         self.start(follower);
         self.pass_until(1_000 * MS, World::are_replicas_equal);
@@ -114,15 +112,16 @@ impl World {
         self.pass_between(300, 600, detail);
     }
 
-    /// Whether a node has had batches of the first partition, and has none left in its files.
-    fn is_emptied_on(&self, node: usize) -> bool {
+    /// The first offset in the files of a node's replica of the first partition, and the end of its log.
+    fn extent_on(&self, node: usize) -> (i64, i64) {
         let topic = self.scene.borrow().oracle.topics.id_of(TOPIC);
         let mut shards = self.machines.services().filter(|it| it.0.machine == node);
-        shards.any(|(_, shard)| {
+        let extent = shards.find_map(|(_, shard)| {
             let (store, mut logs) = (shard.store(), shard.replicated_logs().into_iter());
-            let log = logs.find(|(it, _)| Some(it.0) == topic && it.1 == PartitionIndex(0));
-            log.is_some_and(|(_, log)| store.first_offset(log).0 >= store.log_end(log).0.max(1))
-        })
+            let (_, log) = logs.find(|(it, _)| Some(it.0) == topic && it.1 == PartitionIndex(0))?;
+            Some((store.first_offset(log).0, store.log_end(log).0))
+        });
+        extent.unwrap_or_default()
     }
 
     /// One disk, or several, stay full for seconds. Nothing has to make progress until there is space again.
@@ -225,7 +224,12 @@ impl World {
         if detail.chance(1, 2) {
             self.corrupt(Kind::CorruptMarks, victim, detail);
         }
+        let has_no_marks = corruption::has_no_marks(self.machines.disk(victim));
         self.start_intact_last(&intact, detail);
+        if has_no_marks {
+            // A node that knows of its loss never votes, however long the intact copy is down.
+            self.pass(11_000 * MS);
+        }
     }
 
     /// Segments of a running node, the leader if possible, are corrupted after it has served them from their
