@@ -100,7 +100,8 @@ pub struct Plan {
     pub profile: Profile,
     /// 1, 3 or 5; without it the seed chooses.
     pub nodes: Option<usize>,
-    /// Random faults last this long at most. The seed has a limit of its own, which counts when it is lower.
+    /// Random faults last this long at most. The seed has a limit of its own, which counts when it is
+    /// lower.
     pub until_ms: Option<u64>,
     pub without: BTreeSet<Kind>,
     /// Faults, requests and responses are printed.

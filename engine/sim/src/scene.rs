@@ -1,4 +1,5 @@
-//! What the world shares with its clients: the time, the oracle, the counts, and signals in both directions.
+//! What the world shares with its clients: the time, the oracle, the counts, and signals in both
+//! directions.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! An administrator that deletes records and creates topics. After each change it asks for the result on the
-//! same connection, without waiting for the first response.
+//! An administrator that deletes records and creates topics. After each change it asks for the result on
+//! the same connection, without waiting for the first response.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Commits and what is read of them, at the coordinator of each group. Offsets may be requested after a commit
-//! that has no response yet: on the same connection they are those of the commit.
+//! Commits and what is read of them, at the coordinator of each group. Offsets may be requested after a
+//! commit that has no response yet: on the same connection they are those of the commit.
 
 use std::collections::BTreeMap;
 

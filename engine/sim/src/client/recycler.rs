@@ -1,8 +1,8 @@
 //! A client that creates a topic, writes to it, deletes it, and creates it again under the same name. The
 //! first record of each new topic has to get offset 0, and the later ones follow without a gap.
 //!
-//! Requests name topics, so one without a definite result may still reach the next topic of that name. After
-//! such a request the client goes on with another name.
+//! Requests name topics, so one without a definite result may still reach the next topic of that name.
+//! After such a request the client goes on with another name.
 
 use highwater_base::TopicId;
 use highwater_client::calls::{Call, DeleteTopic, FetchMetadata, ProducerIdentity};

@@ -1,7 +1,7 @@
-//! What must hold of records, whatever happens to the nodes: a record that was acknowledged, or that anybody
-//! has read, is at its offset until it is deleted or too old; none is there twice; those of one producer
-//! in one partition are in the order in which they were sent; nothing is missing between two that are
-//! there; and a record that was definitely rejected is never stored.
+//! What must hold of records, whatever happens to the nodes: a record that was acknowledged, or that
+//! anybody has read, is at its offset until it is deleted or too old; none is there twice; those of one
+//! producer in one partition are in the order in which they were sent; nothing is missing between two that
+//! are there; and a record that was definitely rejected is never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

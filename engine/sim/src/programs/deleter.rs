@@ -110,8 +110,8 @@ async fn roll_segment(scene: &Shared, client: &Client<Lan>) {
     producer.flush().await;
 }
 
-/// Reads the first partition of the shared topic, so that the oracle knows its records, and deletes them with
-/// their segments.
+/// Reads the first partition of the shared topic, so that the oracle knows its records, and deletes them
+/// with their segments.
 pub async fn read_and_delete_all(scene: Shared) {
     let client = connect(&scene).await;
     roll_segment(&scene, &client).await;

@@ -124,7 +124,8 @@ impl World {
         extent.unwrap_or_default()
     }
 
-    /// One disk, or several, stay full for seconds. Nothing has to make progress until there is space again.
+    /// One disk, or several, stay full for seconds. Nothing has to make progress until there is space
+    /// again.
     fn fill_disks(&mut self, detail: &mut Prng) {
         self.counts().lasting_full_disks += 1;
         for _ in 0..pick(detail, &[1, 1, 2, 4]) {
@@ -134,8 +135,8 @@ impl World {
         self.pass_between(2_000, 6_000, detail);
     }
 
-    /// Splits a group of nodes into the node whose disk is corrupted, the others of a bare majority with it,
-    /// and the rest. `None` when that node is not in the group.
+    /// Splits a group of nodes into the node whose disk is corrupted, the others of a bare majority with
+    /// it, and the rest. `None` when that node is not in the group.
     fn split(
         &mut self,
         mut group: Vec<usize>,
@@ -150,8 +151,8 @@ impl World {
         Some((victim, group, lagging))
     }
 
-    /// Starts the corrupted node and those that lag first. The intact copies follow well within the time for
-    /// which an election waits for them.
+    /// Starts the corrupted node and those that lag first. The intact copies follow well within the time
+    /// for which an election waits for them.
     fn start_intact_last(&mut self, intact: &[usize], detail: &mut Prng) {
         for node in (0..self.shape.nodes).filter(|it| !intact.contains(it)) {
             self.start(node);
@@ -159,7 +160,8 @@ impl World {
         self.pass_between(500, 3_000, detail);
     }
 
-    /// A bare majority acknowledges records and crashes, and the last records of one of its disks are corrupt.
+    /// A bare majority acknowledges records and crashes, and the last records of one of its disks are
+    /// corrupt.
     fn corrupt_tail(&mut self, replicas: &Replicas, detail: &mut Prng) {
         self.add_program("observer", programs::find_controller);
         self.pass(10 * MS);
@@ -201,8 +203,8 @@ impl World {
         self.start_intact_last(&intact, detail);
     }
 
-    /// A bare majority of the voters commits a new topic and crashes, and on one of its disks the end of the
-    /// metadata log is corrupt, often with the marks.
+    /// A bare majority of the voters commits a new topic and crashes, and on one of its disks the end of
+    /// the metadata log is corrupt, often with the marks.
     fn corrupt_metadata(&mut self, detail: &mut Prng) {
         let mut voters: Vec<usize> = (0..self.shape.founders).collect();
         voters.rotate_left(detail.below(self.shape.founders as u64) as usize);
@@ -232,8 +234,8 @@ impl World {
         }
     }
 
-    /// Segments of a running node, the leader if possible, are corrupted after it has served them from their
-    /// files. Then a new consumer and a follower that lags read them.
+    /// Segments of a running node, the leader if possible, are corrupted after it has served them from
+    /// their files. Then a new consumer and a follower that lags read them.
     fn corrupt_leader(&mut self, detail: &mut Prng) {
         // After a restart older batches are not in memory.
         (0..self.shape.nodes).for_each(|node| self.kill(node));
@@ -289,8 +291,8 @@ impl World {
     }
 
     /// A majority of the founders is formatted anew. They must not found a second cluster once they have
-    /// reached a survivor, even a paused one. If all survivors are down they do found one, which clients are
-    /// kept away from; then the two histories must never mix.
+    /// reached a survivor, even a paused one. If all survivors are down they do found one, which clients
+    /// are kept away from; then the two histories must never mix.
     fn reformat_majority(&mut self, detail: &mut Prng) {
         self.counts().reformatted_majorities += 1;
         let (founders, first) = (self.shape.founders, detail.below(5) as usize);
@@ -333,9 +335,9 @@ impl World {
         self.machines.network.cut(guest, node, until_ns);
     }
 
-    /// A node is formatted with the id of the cluster and other voters, and restarts until its term is high.
-    /// Nothing of its history may reach the others. Clients are kept away from it: as the only voter it
-    /// cannot know that it is not their cluster.
+    /// A node is formatted with the id of the cluster and other voters, and restarts until its term is
+    /// high. Nothing of its history may reach the others. Clients are kept away from it: as the only voter
+    /// it cannot know that it is not their cluster.
     fn format_with_other_voters(&mut self, detail: &mut Prng) {
         self.counts().other_voters += 1;
         let node = detail.below(self.shape.nodes as u64) as usize;
