@@ -372,7 +372,8 @@ impl fmt::Display for World {
             out,
             "unfinished clients: {unfinished:?}; members: {groups:?}"
         )?;
-        for node in (0..self.shape.nodes).filter(|it| !self.machines.is_ready(*it)) {
+        let members = (0..self.shape.nodes).filter(|_| !self.shape.is_standalone());
+        for node in members.filter(|it| !self.machines.is_ready(*it)) {
             writeln!(out, "node {} has not joined a cluster", node + 1)?;
         }
         for (place, shard) in self.machines.services().filter(|_| self.plan.prints) {

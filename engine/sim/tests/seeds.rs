@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::ValueEnum;
 use highwater_sim::counts::Counts;
 use highwater_sim::parallel::run_all;
-use highwater_sim::plan::{Kind, Plan, Profile};
+use highwater_sim::plan::{Kind, Plan, Profile, Situation};
 use highwater_sim::world::run;
 
 fn on(nodes: usize, seed: u64) -> Plan {
@@ -29,16 +29,25 @@ fn counts_of(plans: &[Plan]) -> Counts {
 #[test]
 fn guarantees_hold_in_every_profile() {
     let seeds = |profile| {
-        (1..=40).map(move |seed| Plan {
+        (1..=25).map(move |seed| Plan {
             profile,
             ..Plan::of(seed)
         })
     };
-    let plans: Vec<Plan> = Profile::value_variants()
+    let mut plans: Vec<Plan> = Profile::value_variants()
         .iter()
         .copied()
         .flat_map(seeds)
         .collect();
+    // What is rare is chosen: each situation, and a seed with many partitions.
+    for situation in Situation::value_variants() {
+        let plays = |plan: &Plan| plan.situation() == Some(*situation);
+        plans.extend((26..).map(Plan::of).filter(plays).take(2));
+    }
+    plans.push(Plan {
+        profile: Profile::Disks,
+        ..Plan::of(279)
+    });
     assert_eq!(
         counts_of(&plans).missing(),
         Vec::<&str>::new(),

@@ -152,13 +152,14 @@ impl World {
             machines.step(place, |shard, _, _| shard.scrub(asked_ms));
         }
         self.settle("all is scrubbed and repaired", |world| {
-            let is_intact = |shard: &Shard| {
-                let store = shard.store();
-                let is_read = store.scrub_progress().last_pass_began_ms >= asked_ms;
-                let mut logs = shard.replicated_logs().into_iter();
-                is_read && logs.all(|(_, log)| store.holes(log).is_empty())
+            let is_intact = |(place, shard): (Place, &Shard)| {
+                let (store, logs) = (shard.store(), shard.replicated_logs());
+                // A core without logs has no passes. Core 0 always has the metadata log.
+                let is_idle = logs.is_empty() && place.core.0 != 0;
+                let is_read = is_idle || store.scrub_progress().last_pass_began_ms >= asked_ms;
+                is_read && logs.iter().all(|(_, log)| store.holes(*log).is_empty())
             };
-            world.are_all_ready() && world.machines.services().all(|it| is_intact(it.1))
+            world.are_all_ready() && world.machines.services().all(is_intact)
         });
     }
 
