@@ -631,7 +631,15 @@ fn a_replica_without_marks_ends_before_its_corrupt_last_batch() {
             let last = bytes.iter().rposition(|byte| *byte != 0);
             bytes[last.expect("it holds batches") - 10] ^= 1;
         });
-    let image = world.restart(test_config(), Keep::All);
+    // After a crash the batch would count as torn.
+    let runs = highwater_store::superblock::Runs {
+        served: 1,
+        cores: 1,
+        begun: 1,
+        stopped_cleanly: true,
+    };
+    let image = LedgerImage::read_of(&world.disk, runs).expect("readable");
+    world.restart(test_config(), Keep::All);
     let (_, report) = world.recover(&image, replica()).expect("recovers");
     assert_eq!((report.end, report.vouch), (Offset(END - RECORDS), false));
     assert_eq!(report.holes, []);
