@@ -9,7 +9,7 @@ use crate::message::{Fenced, Incarnation};
 /// Most consumers read from leaders. A follower that others read hears at once what is committed.
 const COMMIT_NEWS_NS: u64 = 50_000_000;
 
-/// How long an election that depends on a tail in doubt waits for the other voters. A node restarts in less.
+/// How long an election that depends on a tail in doubt waits for the other voters.
 pub const DOUBT_WAIT_NS: u64 = 10_000_000_000;
 
 /// The replicas whose disks count.

@@ -142,8 +142,8 @@ impl Replica {
     }
 
     /// Whether corruption may have removed acknowledged records from the end of the log unnoticed: after an
-    /// unclean stop it looks like a torn write. The doubt ends when the replica has caught up with a leader,
-    /// or is elected.
+    /// unclean stop it looks like a torn write. The doubt ends when the replica has caught up with a
+    /// leader, or is elected.
     #[must_use]
     pub fn is_tail_in_doubt(&self) -> bool {
         self.is_tail_in_doubt

@@ -106,7 +106,7 @@ async fn elections_in_doubt(client: &Client, cluster: &ClusterDescription) -> Ve
     response.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-/// A paragraph about these elections, and the same as JSON. They are past, so they leave the exit code alone.
+/// A paragraph about these elections, and the same as JSON. They do not change the exit code.
 fn describe_elections(elections: &[ElectionInDoubt]) -> (String, Vec<Value>) {
     let name = |it: &ElectionInDoubt| format!("{}-{}", it.topic, it.partition);
     let text = elections.first().map_or_else(String::new, |last| {

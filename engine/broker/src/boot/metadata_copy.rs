@@ -6,8 +6,8 @@
 //! committed. A start that finds less begins anew, so a crash at any moment does no harm.
 //!
 //! That process opens no partition, but it replaces the ledgers and stops cleanly. So it records under the
-//! key [`UNOPENED`] whether marks were lost and whether the stop before it was unclean, and the next process
-//! applies that to every partition.
+//! key [`UNOPENED`] whether marks were lost and whether the stop before it was unclean, and the next
+//! process applies that to every partition.
 
 use std::borrow::Cow;
 

@@ -85,7 +85,7 @@ impl Core {
 
 impl Shard {
     /// A log was created empty. Until this process has registered, the record that asks for it may be one
-    /// that an earlier process applied too, and that process may have acknowledged records of the partition.
+    /// that an earlier process applied too, and that process may have acknowledged records.
     pub(super) fn doubt_new_log(&mut self, log: LogId) {
         let member = self.member_mut();
         if member.doubts.may_lack_metadata

@@ -95,8 +95,8 @@ pub struct Core {
 }
 
 impl Core {
-    /// Whether a log may lack acknowledged records because its marks were lost. A replica lacks none once it has
-    /// caught up with a leader, which also ends the doubt about its tail.
+    /// Whether a log may lack acknowledged records because its marks were lost. A replica lacks none once
+    /// it has caught up with a leader, which also ends the doubt about its tail.
     pub fn is_unvouched(&self, log: LogId) -> bool {
         self.logs[log].is_unvouched && (self.cluster.is_none() || self.store.is_tail_in_doubt(log))
     }
