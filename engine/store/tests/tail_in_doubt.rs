@@ -46,7 +46,11 @@ fn a_reset_does_not_verify_a_log_whose_marks_were_lost() {
     let key = world.store.key(log).expect("it is there");
     world.store.doubt_log(key);
     world.store.reset(log, Offset(50));
-    world.settle();
+    // Each step of a reset takes a turn.
+    for _ in 0..10 {
+        world.settle();
+    }
+    assert_eq!(world.store.log_start(log), Offset(50));
     let (log, report) = restart_cleanly(&mut world);
     assert_eq!((report.log_start, report.vouch), (Offset(50), false));
     world.store.vouch(log);
