@@ -110,6 +110,8 @@ pub struct Machines<S: Service> {
     pub ended: Vec<usize>,
     /// The machines whose processes have exited after an I/O error, and the message.
     pub exited: Vec<(usize, String)>,
+    /// The machines that run on a foreign disk: their processes exit when the controller rejects them.
+    pub may_be_rejected: Vec<usize>,
     /// Whether a service may close a connection.
     pub allows_closing: bool,
     /// Connections that have moved to another core.
@@ -150,6 +152,7 @@ impl<S: Service> Machines<S> {
             for_guests: Vec::new(),
             ended: Vec::new(),
             exited: Vec::new(),
+            may_be_rejected: Vec::new(),
             allows_closing: true,
             hand_overs: 0,
             wall_ms_max: i64::MAX,
@@ -463,11 +466,16 @@ impl<S: Service> Machines<S> {
         }
     }
 
-    /// A core reports a fatal error, which only an I/O error justifies.
+    /// A core reports a fatal error, which only an I/O error or a foreign disk justifies.
     fn exit(&mut self, place: Place, reason: String) {
         let machine = &self.machines[place.machine];
         let has_io_error = machine.process.iter().any(|it| it.queue.has_failed);
-        assert!(has_io_error, "{place:?} ends its process: {reason}");
+        let is_rejected = self.may_be_rejected.contains(&place.machine)
+            && reason.contains("does not let this node in");
+        assert!(
+            has_io_error || is_rejected,
+            "{place:?} ends its process: {reason}"
+        );
         self.kill(place.machine);
         self.exited.push((place.machine, reason));
     }

@@ -61,6 +61,12 @@ impl Store {
         }
     }
 
+    /// Whether every segment's file has its final name.
+    #[must_use]
+    pub fn are_segments_named(&self) -> bool {
+        self.logs.iter().all(|(_, log)| log.are_segments_named())
+    }
+
     fn is_drained(&self) -> bool {
         self.group_commit.is_idle()
             && self.journal.is_idle()
@@ -169,14 +175,18 @@ impl Log {
         rests && self.operations == 0 && !self.is_leaving
     }
 
+    fn are_segments_named(&self) -> bool {
+        let is_named = |segment: &Segment| segment.file.naming == Naming::Final;
+        self.segments.iter().all(is_named)
+    }
+
     /// Whether the next start may take this log from the checkpoint.
     fn is_clean(&self) -> bool {
-        let is_named = |segment: &Segment| segment.file.naming == Naming::Final;
         // Recovery finds the ends of batches that are not committed by looking at the batches.
         self.is_quiet()
             && self.ends.committed().offset == self.ends.end()
             && self.holes.is_empty()
-            && self.segments.iter().all(is_named)
+            && self.are_segments_named()
     }
 
     fn clean_position(&self) -> Position {

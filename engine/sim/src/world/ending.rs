@@ -163,10 +163,17 @@ impl World {
         });
     }
 
+    /// A segment that was prepared ahead is renamed in the background, late on a slow disk.
+    fn are_segments_named(&self) -> bool {
+        let mut shards = self.machines.services();
+        shards.all(|(_, shard)| shard.store().are_segments_named())
+    }
+
     /// Replicas have the same batches on their disks, and all nodes have one metadata history.
     fn compare_disks(&mut self) {
-        // Files are still being renamed, and digests compared.
+        // Digests are still being compared.
         self.pass(1_100 * MS);
+        self.settle("all segments have their names", World::are_segments_named);
         self.settle("replicas are equal", World::are_replicas_equal);
         let mut logs: BTreeMap<Partition, Vec<BatchHeader>> = BTreeMap::new();
         let mut history: BTreeMap<i64, BatchHeader> = BTreeMap::new();

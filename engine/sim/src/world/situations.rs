@@ -281,12 +281,14 @@ impl World {
         self.note(|| format!("node {} is started on an empty disk", node + 1));
         self.machines.lose_power(node);
         check_unformatted_start();
+        self.machines.may_be_rejected.push(node);
         std::mem::replace(self.machines.disk(node), self.nodes[node].format())
     }
 
     fn swap_back(&mut self, node: usize, disk: SimDisk) {
         self.note(|| format!("node {} has its own disk again", node + 1));
         self.machines.lose_power(node);
+        self.machines.may_be_rejected.retain(|it| *it != node);
         *self.machines.disk(node) = disk;
     }
 
