@@ -153,13 +153,13 @@ impl Log {
         }
     }
 
-    /// Holes in front of the log's start will never be repaired. Producers that may have gone on in one are
-    /// forgotten.
+    /// Holes in front of the log's start will never be repaired. Producers that may have gone on in one
+    /// may continue at any sequence.
     pub fn forget_deleted_holes(&mut self) {
         let start = self.ends.start();
         let last = self.holes.unseen().iter().rfind(|hole| hole.from < start.0);
         if let (Some(hole), Some(producers)) = (last, &mut self.producers) {
-            producers.forget_silent_since(Offset(hole.from));
+            producers.allow_gaps_since(Offset(hole.from));
         }
         self.holes.forget_below(start);
     }

@@ -115,6 +115,8 @@ pub struct ProducerTable {
     producers: LookupMap<i64, Producer>,
     /// Batches from here on may be taken back.
     committed: Offset,
+    /// Batches from here on were lost unseen, so a producer whose last known batch is earlier may have a gap.
+    unseen_from: Option<Offset>,
     undo: UndoLog,
     pub(crate) saved: Saved,
 }
@@ -206,7 +208,16 @@ impl ProducerTable {
                 || self.first_to_go().iter().all(is_committed)
         };
         match self.producers.get(&header.producer_id) {
-            Some(producer) => producer.judge(header),
+            Some(producer) => match producer.judge(header) {
+                ProducerVerdict::OutOfOrderSequence { .. }
+                    if self
+                        .unseen_from
+                        .is_some_and(|it| producer.last_offset() < it.0) =>
+                {
+                    ProducerVerdict::Unknown
+                }
+                verdict => verdict,
+            },
             None if has_room() => ProducerVerdict::Unknown,
             None => ProducerVerdict::TooMany,
         }

@@ -46,9 +46,9 @@ impl ProducerTable {
         }
     }
 
-    /// Forgets producers of which nothing is known from a committed offset on.
-    pub fn forget_silent_since(&mut self, offset: Offset) {
-        self.producers
-            .retain(|_, producer| producer.last_offset() >= offset.0);
+    /// Committed batches from `offset` on will never be seen. A producer that has been silent since may
+    /// continue like an unknown one; its known batches are still recognised when it sends them again.
+    pub fn allow_gaps_since(&mut self, offset: Offset) {
+        self.unseen_from = self.unseen_from.max(Some(offset));
     }
 }
