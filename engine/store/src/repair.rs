@@ -293,7 +293,9 @@ impl Store {
             let header = self.header_for(repair.log, place.at.1, place.epoch);
             repair.fill_blocks(&header);
         } else {
-            let Some(max_timestamp) = place.max_timestamp_in(bytes) else {
+            let found = place.max_timestamp_in(bytes);
+            let Some(max_timestamp) = found.or_else(|| place.max_timestamp_of_deleted(bytes))
+            else {
                 // More is damaged than was known.
                 self.suspect_in(repair.log, place.segment_base, place.since.0);
                 return Err(result.err().unwrap_or(DiskError::Io(EIO)));

@@ -106,7 +106,13 @@ fn batches(peer: &Peer, from: Offset, count: usize) -> Vec<u8> {
 
 /// Closes all holes, some batches at a time.
 fn repair(world: &mut World, log: LogId, peer: &Peer, count: usize) {
+    let mut rounds = 0;
     while let Some(missing) = world.store.missing(log, Offset(0)) {
+        rounds += 1;
+        assert!(
+            rounds <= 10 * BATCHES,
+            "the repair of {missing:?} does not end"
+        );
         let from = Offset(missing.from);
         let sent = batches(peer, from, count);
         let taken = world.store.repair(log, from, &sent);
@@ -581,6 +587,8 @@ fn a_producer_goes_on_behind_a_hole_that_was_deleted() {
         .delete_records(log, Offset(4))
         .expect("it is committed");
     world.settle();
+    let again = world.append(log, &of_producer(2)).expect("it is known");
+    assert_eq!((again.duplicate, again.base_offset), (true, Offset(2)));
     assert!(world.append(log, &of_producer(4)).is_ok());
 }
 
@@ -661,4 +669,21 @@ fn corrupt_batches_before_the_log_start_are_not_replicated() {
     world.settle();
     assert_eq!(world.store.holes(log), []);
     assert_eq!(world.store.first_offset(log), Offset(3 * RECORDS));
+}
+
+#[test]
+fn a_hole_that_begins_before_the_log_start_is_repaired_in_pieces() {
+    let (mut world, _, peer) = whole();
+    let lost = BLOCK + BATCH_BYTES..BLOCK + 6 * BATCH_BYTES;
+    let path = segments(&world).swap_remove(0);
+    world.disk.damage(&path, |bytes| bytes[lost].fill(0));
+    let log = restart(&mut world, Keep::All);
+    scrub(&mut world);
+    let start = 4 * RECORDS + 1;
+    let deleted = world.store.delete_records(log, Offset(start));
+    deleted.expect("it is committed");
+    world.settle();
+    assert_eq!(world.store.holes(log)[0].from, start);
+    repair(&mut world, log, &peer, 1);
+    assert_eq!(world.consume(log, start, 10_000).len() as i64, BATCHES - 4);
 }

@@ -31,6 +31,8 @@ pub(super) struct Place {
     /// The first offset that is not missing, or has its place in another segment.
     pub to: Offset,
     pub upto: Upto,
+    /// The log start: batches before it are deleted.
+    pub start: Offset,
 }
 
 /// What limits them.
@@ -74,6 +76,13 @@ impl Place {
         }
         (position == self.at.0).then_some(max_timestamp)
     }
+
+    /// The timestamp that the index has, if these blocks were read and only deleted batches precede the
+    /// place. No repair restores deleted batches, so their corruption must not stop this one.
+    pub fn max_timestamp_of_deleted(&self, blocks: &[u8]) -> Option<Timestamp> {
+        let is_read = self.before().start + blocks.len() as u64 >= self.at.0;
+        (is_read && self.at.1 <= self.start).then_some(self.since.1)
+    }
 }
 
 impl Log {
@@ -92,6 +101,7 @@ impl Log {
             at: (HEADER_BLOCK_BYTES, from),
             to,
             upto: Upto::Room { bytes: 0 },
+            start: self.ends.start(),
         };
         let Some(segment) = self.segments.holding(from) else {
             return nowhere;
@@ -119,6 +129,7 @@ impl Log {
             at,
             to,
             upto,
+            start: nowhere.start,
         }
     }
 
@@ -219,7 +230,8 @@ impl Log {
             .segments
             .get(next)
             .is_some_and(|it| it.base_offset <= end.1);
-        if self.holes.at(end.1).is_some()
+        // A hole is declared only from the log start on, and its place in the file may begin earlier.
+        if self.holes.at(end.1.max(self.ends.start())).is_some()
             && !is_last_of_segment
             && let Some(segment) = self.segments.at_base(base)
         {
