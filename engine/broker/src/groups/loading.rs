@@ -8,6 +8,7 @@
 //! unavailable.
 
 use highwater_base::disk::DiskError;
+use highwater_base::mutants::mutant;
 use highwater_base::record_batch::HEADER_BYTES;
 use highwater_base::{BatchHeader, Now, Offset};
 use highwater_groups::OFFSETS_TOPIC;
@@ -122,6 +123,11 @@ impl GroupHost {
         while let Some(&from) = self.loads.reading.get(&partition) {
             // Other replicas may have committed what is still on its way to this disk: it is not lost.
             if (core.store.durable_end(log)..core.store.committed_end(log)).contains(&from) {
+                return self.stall_load(now, partition);
+            }
+            // A hole may hide the newest generation of a group, and another replica may still have it.
+            let has_holes = !core.store.holes(log).is_empty();
+            if has_holes && core.store.awaits_repair(log) && !mutant("B53") {
                 return self.stall_load(now, partition);
             }
             let key = core.reads.insert(PendingRead::Offsets(partition, from));
