@@ -115,7 +115,7 @@ pub struct ProducerTable {
     producers: LookupMap<i64, Producer>,
     /// Batches from here on may be taken back.
     committed: Offset,
-    /// Batches from here on were lost unseen, so a producer whose last known batch is earlier may have a gap.
+    /// Batches from here on were lost unseen: a producer last seen earlier may have a gap.
     unseen_from: Option<Offset>,
     undo: UndoLog,
     pub(crate) saved: Saved,
