@@ -278,7 +278,7 @@ impl Membership {
                 self.owned = target;
                 self.owned_generation = self.generation;
                 self.stage = Stage::Stable;
-                self.metadata_at_ns = now.plus_ms(self.settings.metadata_interval_ms);
+                self.plan_metadata_refresh(now);
                 if !change.revoked.is_empty() {
                     self.rejoin = Some("the member gave up partitions that others wait for");
                 }

@@ -11,6 +11,9 @@ use crate::group::assignor::{Assignor, Member};
 use crate::group::protocol::{Assignment, Subscription};
 use crate::metadata::MetadataCache;
 
+/// How often the leader of a group looks for a subscribed topic that it has not found.
+const MISSING_TOPIC_REFRESH_MS: u64 = 5_000;
+
 impl Membership {
     /// Whether this is the answer that is waited for; it is not any more then.
     fn expects(&mut self, request: u64) -> bool {
@@ -117,13 +120,23 @@ impl Membership {
             Stage::Stable => {
                 self.stage = Stage::Stable;
                 self.calm();
-                self.metadata_at_ns = now.plus_ms(self.settings.metadata_interval_ms);
+                self.plan_metadata_refresh(now);
                 if counts != self.assigned_counts {
                     self.rejoin = Some("the topics have other partitions than were assigned");
                 }
             }
             other => self.stage = other,
         }
+    }
+
+    /// A topic that was missing may be about to be created, or the broker that was asked may lag.
+    pub(super) fn plan_metadata_refresh(&mut self, now: Now) {
+        let mut watched = self.watched.iter().flatten();
+        let interval_ms = self.settings.metadata_interval_ms;
+        self.metadata_at_ns = match watched.all(|it| self.assigned_counts.contains_key(it)) {
+            true => now.plus_ms(interval_ms),
+            false => now.plus_ms(interval_ms.min(MISSING_TOPIC_REFRESH_MS)),
+        };
     }
 
     fn assign(&mut self, joined: &JoinedGroup, counts: BTreeMap<String, i32>) {

@@ -456,6 +456,37 @@ fn a_leader_assigns_before_it_synchronises() {
 }
 
 #[test]
+fn a_leader_soon_looks_again_for_a_topic_that_it_did_not_find() {
+    let mut story = Story::with(GroupSettings {
+        heartbeat_interval_ms: 20_000,
+        ..GroupSettings::new("g")
+    });
+    story.finds_coordinator();
+    let (request, join) = story.join();
+    let mut group = joined(1, "me");
+    group.members = vec![JoinedMember {
+        member_id: "me".to_string(),
+        instance_id: None,
+        metadata: join.protocols[0].1.clone(),
+    }];
+    let outcome = JoinOutcome::Joined(group);
+    story.member.handle_join(story.now, request, Ok(outcome));
+    let (request, mut metadata) = (story.command().request, MetadataCache::default());
+    story
+        .member
+        .handle_metadata(story.now, request, Ok(&metadata));
+    story.is_assigned(&[]);
+    story.is_quiet();
+    story.pass(5_000);
+    let request = story.command().request;
+    metadata.update(answer("t", &[(1, 0)]));
+    story
+        .member
+        .handle_metadata(story.now, request, Ok(&metadata));
+    story.join();
+}
+
+#[test]
 fn a_caller_that_does_not_poll_leaves_and_comes_back_with_its_next_poll() {
     let mut story = Story::stable();
     story.now.monotonic_ns = story.now.plus_ms(300_000);
