@@ -219,6 +219,9 @@ impl Store {
     }
 
     fn forget_log(&mut self, log: LogId, aside: Option<String>) {
+        for path in self.removals.take_within(&self.logs[log].directory()) {
+            self.request_in_background(log, DiskOperation::Remove { path });
+        }
         let mut state = self.logs.remove(log);
         self.housekeeping.forget(log, &state);
         self.ledger.record(Mark::Dropped { key: state.key });

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use highwater_base::Now;
+use highwater_base::mutants::mutant;
 
 use crate::outbox::Outbox;
 use crate::store::Store;
@@ -34,6 +35,22 @@ impl Removals {
         self.new.retain(|it| it != path);
         self.waiting.retain(|(_, it)| it != path);
         self.new.len() + self.waiting.len() < known
+    }
+
+    /// A log is dropped, and another one may soon have files with the same names: the removal of those in
+    /// its directory is up to the caller.
+    pub fn take_within(&mut self, directory: &str) -> Vec<String> {
+        let is_within = |path: &&String| {
+            let rest = path.strip_prefix(directory);
+            rest.is_some_and(|rest| rest.starts_with('/')) && !mutant("S97")
+        };
+        let waiting = self.waiting.iter().map(|(_, path)| path);
+        let paths = Vec::from_iter(waiting.chain(&self.new).filter(is_within).cloned());
+        if !paths.is_empty() {
+            self.new.retain(|path| !is_within(&path));
+            self.waiting.retain(|(_, path)| !is_within(&path));
+        }
+        paths
     }
 
     pub fn deadline_ns(&self) -> Option<u64> {

@@ -248,6 +248,31 @@ fn what_a_dropped_log_had_is_missed_by_none_that_takes_its_place() {
     }
 }
 
+#[test]
+fn a_delayed_removal_takes_no_file_of_a_log_that_has_come_back() {
+    let (mut world, mut log) = replica(test_config());
+    for is_back in [false, true] {
+        for _ in 0..8 {
+            world.append(log, &Batch::of(1, 30_000)).expect("room");
+            world.settle();
+        }
+        world.store.commit(log, Offset(8));
+        world.settle();
+        if !is_back {
+            let deleted = world.store.delete_records(log, Offset(8));
+            deleted.expect("it is committed");
+            world.settle();
+            world.move_partition_away(log);
+            world.settle();
+            log = world.create(replica_spec(small_segments()));
+        }
+    }
+    let files = world.disk.paths(&directory(0));
+    world.pass_ms(1_100);
+    world.settle();
+    assert_eq!(world.disk.paths(&directory(0)), files);
+}
+
 /// What broke: the partition came back, met its former files, and the process ended.
 #[test]
 fn nothing_takes_the_place_of_a_log_that_a_full_disk_could_not_move_aside() {
