@@ -8,6 +8,7 @@
 //! log, it first appends ordinary records that move every partition to itself and remove all other nodes.
 //! The last one registers the new disk, so a startup that is interrupted before it repeats the work.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use highwater_base::disk::{BootDisk, DiskError};
@@ -15,6 +16,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{DiskId, Epoch, NodeId, Offset};
 use highwater_cluster::{Record, Registration, version};
 use highwater_meta::Image;
+use highwater_meta::config::broker::Layer;
 use highwater_meta::record::MetadataRecord;
 use highwater_replica::{Partition, QuorumState, Vote, Voter, VoterSet};
 use highwater_store::spare::Spare;
@@ -151,8 +153,30 @@ fn takeover(
     let records = records.iter().map(MetadataRecord::from);
     [MetadataRecord::ProducerIds { next }]
         .into_iter()
+        .chain(keep_shared_settings(me, image))
         .chain(records)
         .collect()
+}
+
+/// Makes the safer settings of the lost nodes run-time settings of the survivor. Otherwise a shorter
+/// retention in its file would delete the last copy of records as soon as the others are removed.
+fn keep_shared_settings(me: NodeId, image: &Image) -> Option<MetadataRecord> {
+    let before = image.dynamic().layer(Layer::Node(me.0));
+    let mut config = BTreeMap::from_iter(before.iter().cloned());
+    let mut is_changed = false;
+    for (key, value) in image.shared().values_of_others() {
+        tracing::warn!(
+            "the recovery keeps {key}={value}, the value of the lost nodes, as a run-time setting of this \
+             node; `highwater config unset --broker {} {key}` applies this node's own value",
+            me.0
+        );
+        config.insert(key.to_owned(), value.to_owned());
+        is_changed = true;
+    }
+    (is_changed && !mutant("B54")).then(|| MetadataRecord::BrokerConfig {
+        node_id: Some(me.0),
+        config: config.into_iter().collect(),
+    })
 }
 
 impl Member {
@@ -296,6 +320,21 @@ mod tests {
                 "it begins empty"
             );
             assert!(image.next_producer_id() > PRODUCER_IDS_SKIPPED);
+        }
+    }
+
+    #[test]
+    fn the_survivor_keeps_the_longer_retention_of_the_lost_nodes() {
+        let mut image = image();
+        let retention = |node, ms: &str| MetadataRecord::BrokerConfig {
+            node_id: Some(node),
+            config: vec![("log.retention.ms".to_owned(), ms.to_owned())],
+        };
+        apply(&mut image, &[retention(1, "100"), retention(2, "9000")]);
+        for record in plan(&image, &[1]) {
+            apply(&mut image, &[record]);
+            let topic = image.topic(TopicId([1; 16])).expect("it stays");
+            assert_eq!(topic.config.retention_ms, 9000);
         }
     }
 

@@ -230,6 +230,19 @@ impl SharedSettings {
         &self.differences
     }
 
+    /// The values that are in force only because other nodes have them, as far as a run-time setting can
+    /// hold them. Without those nodes, this node's less safe values would apply.
+    pub fn values_of_others(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.differences
+            .iter()
+            .filter_map(|Difference { key, values }| {
+                let (_, own) = values.iter().find(|(node, _)| *node == self.node)?;
+                let in_force = &self.in_force[key];
+                (own != in_force && broker_key(key).is_dynamic())
+                    .then_some((*key, in_force.as_str()))
+            })
+    }
+
     /// `producer.id.expiration.ms` in force.
     #[must_use]
     pub fn producer_id_expiration_ms(&self) -> i64 {
