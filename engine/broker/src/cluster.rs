@@ -271,6 +271,7 @@ impl Shard {
                 peer_input::log_corruption_report(self.core.store.key(log), node, offset);
             }
             Effect::Lacks(log) => self.halt_damaged(log, out),
+            Effect::LostProducers(log) => self.warn_of_lost_producers(log),
             Effect::Unfit {
                 log,
                 node,

@@ -22,6 +22,7 @@ mod fitness;
 mod in_sync;
 mod isolation;
 mod local;
+mod producer_repair;
 mod receiving;
 mod repair;
 mod replicator;

@@ -11,6 +11,7 @@ use highwater_replica::{Incarnation, Partition};
 use highwater_replication::Replicas;
 use highwater_store::{LogId, StoreEvent};
 
+use crate::producer_repair::ProducerRepairs;
 use crate::receiving::LogLimit;
 use crate::repair::Repairs;
 use crate::step::{Mail, Step};
@@ -42,6 +43,7 @@ pub(crate) struct Local {
     pub log_limit: LogLimit,
     /// Logs with holes.
     pub repairs: Repairs,
+    pub producer_repairs: ProducerRepairs,
     /// What replicas and control plane want, until the replicator has done it.
     pub out: highwater_control::Outbox,
 }
@@ -74,6 +76,7 @@ impl Local {
             versions: BTreeMap::new(),
             log_limit: LogLimit::default(),
             repairs: Repairs::default(),
+            producer_repairs: ProducerRepairs::default(),
             out: highwater_control::Outbox::default(),
         }
     }
@@ -145,6 +148,7 @@ impl Local {
         if !step.store.holes(log).is_empty() {
             self.repairs.note(log);
         }
+        self.producer_repairs.check(step.store, log);
         if let Some(me) = self.member {
             self.take_part(step, me, (partition, log));
         }
@@ -155,6 +159,7 @@ impl Local {
             self.logs.remove(&opened.partition);
             self.replicas.remove(log);
             self.repairs.forget(log);
+            self.producer_repairs.forget(log);
         }
     }
 
@@ -313,6 +318,11 @@ impl Local {
 
     pub fn handle<M>(&mut self, step: &mut Step<'_, M>, event: &StoreEvent) {
         self.repairs.handle(step.now, event);
+        if let StoreEvent::LogStart { log, .. } | StoreEvent::Truncated { log, .. } = *event
+            && self.partition_of(log).is_some_and(|it| it != self.metadata)
+        {
+            self.producer_repairs.check(step.store, log);
+        }
         if let Some(control) = &mut self.control {
             control.handle(step.now, step.store, event, &mut self.out);
         }

@@ -231,6 +231,10 @@ impl Local {
         if let Some((from, log)) = self.replica_for(step, sender, partition) {
             let (replicas, out) = (&mut self.replicas, &mut self.out.replication);
             replicas.take_producers(step.now, step.store, (log, offset), (from, state), out);
+            // Invalid state counts as no response.
+            let _ = step
+                .store
+                .complete_producers(step.now, log, (offset, state));
         }
     }
 

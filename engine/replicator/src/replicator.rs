@@ -403,6 +403,7 @@ impl Replicator {
         }
         self.look_around(step);
         self.repair(step);
+        self.repair_producers(step);
         self.gossip(step);
         self.settle(step);
     }
@@ -446,6 +447,7 @@ impl Replicator {
             self.isolation.deadline_ns(),
             self.local.replicas.deadline_ns(),
             self.local.repairs.deadline_ns(),
+            self.local.producer_repairs.deadline_ns(),
             control.and_then(Control::deadline_ns),
         ];
         deadlines.into_iter().flatten().min()

@@ -75,6 +75,8 @@ pub enum Effect {
     },
     /// No replica of a log has something that is missing here. It takes no more records.
     Lacks(LogId),
+    /// No replica has supplied the producer state of batches that were corrupted and deleted here.
+    LostProducers(LogId),
     /// What another node has sent for a hole is not what this one had there.
     Unfit {
         log: LogId,
@@ -114,6 +116,7 @@ impl Effect {
             | Effect::Resigns(log, _)
             | Effect::Confirmed(log)
             | Effect::Lacks(log)
+            | Effect::LostProducers(log)
             | Effect::Conflict { log, .. }
             | Effect::CorruptionReported { log, .. }
             | Effect::Unfit { log, .. } => Some(*log),

@@ -221,8 +221,8 @@ impl Store {
         if !header.is_idempotent() {
             return Ok(None);
         }
-        if !state.holes.unseen().is_empty() {
-            // This batch may be in one of them, or the one before it.
+        if !state.holes.unseen().is_empty() || self.lacks_producers(log) {
+            // This batch, or the one before it, may be among those that were lost.
             return Err(AppendError::Busy);
         }
         let producers = state.producers.as_ref();

@@ -153,17 +153,6 @@ impl Log {
         }
     }
 
-    /// Holes in front of the log's start will never be repaired. Producers that may have gone on in one
-    /// may continue at any sequence.
-    pub fn forget_deleted_holes(&mut self) {
-        let start = self.ends.start();
-        let last = self.holes.unseen().iter().rfind(|hole| hole.from < start.0);
-        if let (Some(hole), Some(producers)) = (last, &mut self.producers) {
-            producers.allow_gaps_since(Offset(hole.from));
-        }
-        self.holes.forget_below(start);
-    }
-
     /// Whether it has appends that no write has taken, neither into a segment nor into the journal.
     pub fn has_unissued_appends(&self) -> bool {
         !self.is_all_journalled() && self.tail.first_unwritten().is_some()

@@ -12,6 +12,7 @@
 //! What else follows from each batch (open transactions, say) belongs beside this table and has its
 //! shape: noted at each append and by recovery, committed, cut, saved with each segment.
 
+mod incomplete;
 mod repaired;
 mod saved;
 mod undo;

@@ -27,6 +27,7 @@ use crate::log::{BatchEnd, Epochs, Holes, Log, LogEnd, LogId};
 use crate::producer_state::ProducerTable;
 use crate::segment::{HEADER_BLOCK_BYTES, Stage, block_ceil, segment_path};
 use crate::store::{Store, StoreEvent};
+pub(crate) use producers::decode_exported;
 
 /// How far a truncation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

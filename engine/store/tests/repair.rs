@@ -587,9 +587,49 @@ fn a_producer_goes_on_behind_a_hole_that_was_deleted() {
         .delete_records(log, Offset(4))
         .expect("it is committed");
     world.settle();
+    world.store.accept_incomplete_producers(log);
     let again = world.append(log, &of_producer(2)).expect("it is known");
     assert_eq!((again.duplicate, again.base_offset), (true, Offset(2)));
     assert!(world.append(log, &of_producer(4)).is_ok());
+}
+
+#[test]
+fn a_batch_that_was_corrupted_and_deleted_is_not_stored_twice() {
+    let mut intact = verification::world();
+    let other = intact.create(replica());
+    for sequence in 0..4 {
+        intact.append(other, &of_producer(sequence)).expect("room");
+    }
+    intact.settle();
+    commit(&mut intact, other, 4);
+    let state = intact.store.export_producers(other, Offset(4));
+    let state = state.expect("it is committed");
+    for restarts in 0..3 {
+        let (mut world, mut log, _) = with_unseen_batch(3);
+        let deleted = world.store.delete_records(log, Offset(4));
+        deleted.expect("it is committed");
+        world.settle();
+        // The first restart follows a crash, the second one a clean stop.
+        for restarted in 0..restarts {
+            if restarted == 1 {
+                world.shutdown();
+            }
+            log = restart(&mut world, Keep::All);
+        }
+        assert_eq!(world.append(log, &of_producer(3)), Err(AppendError::Busy));
+        let own = world.store.export_producers(log, Offset(4));
+        for (state, lacks) in [(&own.expect("it is committed"), true), (&state, false)] {
+            let completed = world
+                .store
+                .complete_producers(world.now, log, (Offset(4), state));
+            assert_eq!(
+                (completed, world.store.lacks_producers(log)),
+                (Ok(()), lacks)
+            );
+        }
+        let again = world.append(log, &of_producer(3)).expect("it is known");
+        assert_eq!((again.duplicate, again.base_offset), (true, Offset(3)));
+    }
 }
 
 #[test]

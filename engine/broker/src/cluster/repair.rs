@@ -64,6 +64,16 @@ impl Shard {
         );
     }
 
+    pub(super) fn warn_of_lost_producers(&self, log: LogId) {
+        let (topic, partition) = self.core.name_of(log);
+        tracing::warn!(
+            topic,
+            partition,
+            "no replica has supplied the producer state of deleted batches that this replica could not \
+             read; if a producer retries one of them, it is stored again"
+        );
+    }
+
     /// No replica has all of them.
     pub(super) fn halt_damaged(&mut self, log: LogId, out: &mut Outbox<Message>) {
         let (topic, partition) = self.core.name_of(log);

@@ -97,7 +97,7 @@ impl Replicas {
         self.receive(store, log, from, Message::Lead(lead), out);
     }
 
-    /// A follower asks for the producer state of the batches before `offset`.
+    /// Another replica asks for the producer state of the batches before `offset`.
     pub fn export_producers(
         &mut self,
         now: Now,
@@ -113,8 +113,7 @@ impl Replicas {
                 ends_at_ns,
             };
         }
-        if self.leads(log).is_some()
-            && self.export_budget.bytes < EXPORT_BYTES_MAX
+        if self.export_budget.bytes < EXPORT_BYTES_MAX
             && let Some(state) = store.export_producers(log, offset)
         {
             self.export_budget.bytes += state.len();

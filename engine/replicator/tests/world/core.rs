@@ -202,6 +202,7 @@ impl Core {
             }
             Effect::Stranger(why) => panic!("{why}"),
             Effect::Lacks(log) => self.halted.push(self.partition(log)),
+            Effect::LostProducers(_) => panic!("another replica knows the producers"),
             Effect::Unfit { why, .. } => panic!("replicas are equal: {why}"),
         }
     }

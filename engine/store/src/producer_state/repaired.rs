@@ -1,5 +1,6 @@
 //! Batches that recovery did not find: the table learns of them out of their order, or never.
 
+use highwater_base::limits::PRODUCERS_PER_PARTITION_MAX;
 use highwater_base::{BatchHeader, Offset, Timestamp};
 
 use super::undo::Before;
@@ -23,19 +24,39 @@ impl ProducerTable {
     /// and noted again behind it, so that a truncation leaves it known.
     pub fn note_found_again(&mut self, header: &BatchHeader, now_ms: Timestamp) {
         let (id, base) = (header.producer_id, Offset(header.base_offset));
-        let (Some(producer), Some(batch)) =
-            (self.producers.get_mut(&id), ProducerBatch::of(header, base))
-        else {
-            return self.note(header, base, now_ms);
+        match ProducerBatch::of(header, base).filter(|_| self.producers.contains_key(&id)) {
+            Some(batch) => self.insert_committed(id, batch),
+            None => self.note(header, base, now_ms),
+        }
+    }
+
+    /// Notes a deleted batch that another replica knows of. A full table takes no further producer.
+    pub(super) fn note_deleted(&mut self, id: i64, batch: ProducerBatch, now_ms: Timestamp) {
+        if self.producers.len() < PRODUCERS_PER_PARTITION_MAX {
+            self.producers.entry(id).or_insert(Producer {
+                producer_id: id,
+                epoch: batch.epoch,
+                last_used_ms: now_ms,
+                count: 0,
+                batches: Default::default(),
+            });
+        }
+        self.insert_committed(id, batch);
+    }
+
+    /// Does nothing for an unknown producer.
+    fn insert_committed(&mut self, id: i64, batch: ProducerBatch) {
+        let Some(producer) = self.producers.get_mut(&id) else {
+            return;
         };
-        let mut later = Vec::new();
+        let (mut later, batch_epoch) = (Vec::new(), batch.epoch);
         for noted in self.undo.of(id).rev() {
             let last = producer.window().last().copied();
             let batch = last.filter(|it| it.base_offset == noted.base_offset);
             later.push((batch, producer.epoch, producer.last_used_ms));
             match noted.before {
                 Some(before) => before.restore(producer),
-                None => (producer.count, producer.epoch) = (0, header.producer_epoch),
+                None => (producer.count, producer.epoch) = (0, batch_epoch),
             }
         }
         producer.insert(batch);

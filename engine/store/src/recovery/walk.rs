@@ -224,8 +224,12 @@ impl Walk<'_> {
         let (base, epoch) = (last.base_offset, last.epoch);
         self.log.segments.pop_from(base);
         if self.producers.saved.upto() < start {
-            self.take_producers(ProducerTable::default(), start);
+            self.lose_producers(start);
             self.snapshot = None;
+            if self.producers.is_incomplete() {
+                // The next startup no longer finds this segment.
+                self.save_producers((start, self.log.epochs.at(start).unwrap_or(epoch)))?;
+            }
         }
         let path = segment_path(&self.directory, base, epoch, "log");
         self.remove_files(&path, base, epoch)
@@ -245,13 +249,18 @@ impl Walk<'_> {
             }
         }
         if end < next.base && !mutant("S49") {
-            self.take_producers(ProducerTable::default(), next.base);
+            self.lose_producers(next.base);
         }
         self.replay_from = next.base;
         self.producers.saved.note(next.base);
-        self.snapshot = Some((next.base, next.epoch));
-        let path = segment_path(&self.directory, next.base, next.epoch, "producers");
-        let bytes = sidecar::encode_producers(next.base, &self.producers);
+        self.save_producers((next.base, next.epoch))
+    }
+
+    /// Writes the table as the snapshot beside a segment that begins there.
+    fn save_producers(&mut self, (base, epoch): (Offset, Epoch)) -> Result<(), RecoverError> {
+        self.snapshot = Some((base, epoch));
+        let path = segment_path(&self.directory, base, epoch, "producers");
+        let bytes = sidecar::encode_producers(base, &self.producers);
         self.boot.write_whole(&path, &bytes).map_err(at(&path))
     }
 
@@ -310,6 +319,7 @@ impl Walk<'_> {
         places.dedup();
         let certain = self.durable.min(self.committed).max(self.log_start);
         self.replay_from = Offset::ZERO;
+        let first = places.first().copied().filter(|it| it.0 > Offset::ZERO);
         for (base, epoch) in places.into_iter().rev() {
             let Some((offset, table)) = self.read_producers(base, epoch) else {
                 continue;
@@ -328,6 +338,14 @@ impl Walk<'_> {
                 return;
             }
         }
+        // Only the first snapshot knows the batches of removed segments.
+        if let Some((base, epoch)) = first {
+            let path = segment_path(&self.directory, base, epoch, "producers");
+            let bytes = self.read_small(&path);
+            if bytes.is_some_and(|it| sidecar::decode_producers(&it).is_none()) {
+                self.lose_producers(base);
+            }
+        }
     }
 
     /// Goes on from what is known of producers: from a snapshot that stays as long as a segment that begins
@@ -336,6 +354,14 @@ impl Walk<'_> {
         self.producers = table;
         self.producers.commit(self.committed);
         self.producers.saved.note(saved);
+    }
+
+    /// Nothing is known of the batches before `offset`. Another replica may know them.
+    fn lose_producers(&mut self, offset: Offset) {
+        self.take_producers(ProducerTable::default(), offset);
+        if self.log.ends.quorum() == Quorum::OfSeveral {
+            self.producers.mark_incomplete(offset);
+        }
     }
 
     /// Completes the epochs that the ledger knows from the segments, and leaves out what began behind the

@@ -13,6 +13,7 @@ use highwater_base::{Epoch, Now, Offset};
 
 use super::Step;
 use crate::log::LogId;
+use crate::producer_state::ProducerTable;
 use crate::segment::segment_path;
 use crate::sidecar;
 use crate::store::Store;
@@ -21,14 +22,31 @@ use crate::tokens::TokenKind;
 /// Largest producer state that a follower decodes. A full table takes about half of it.
 const STATE_BYTES_MAX: usize = 4 << 20;
 
+/// Checks what another replica has exported for the offset `to`.
+pub(crate) fn decode_exported(to: Offset, state: &[u8]) -> Result<ProducerTable, &'static str> {
+    if state.len() > STATE_BYTES_MAX {
+        return Err("the producer state is larger than 4 MiB");
+    }
+    let decoded = sidecar::decode_producers(state);
+    let (offset, table) = decoded.ok_or("the producer state is corrupt")?;
+    let producers = table.snapshot();
+    let mut batches = producers
+        .iter()
+        .flat_map(|it| &it.batches[..it.count.into()]);
+    if offset != to || batches.any(|batch| !(0..to.0).contains(&batch.base_offset)) {
+        return Err("the producer state does not end at the leader's first offset");
+    }
+    Ok(table)
+}
+
 impl Store {
-    /// The producer state of the batches before `offset`, for [`Store::reset_with_producers`] on another
-    /// replica. `None` unless all of those batches are committed.
+    /// The producer state of the batches before `offset`, for [`Store::reset_with_producers`] or
+    /// [`Store::complete_producers`] on another replica. `None` unless all of those batches are committed.
     #[must_use]
     pub fn export_producers(&self, log: LogId, offset: Offset) -> Option<Vec<u8>> {
         let state = &self.logs[log];
         let committed = state.ends.committed().offset;
-        if offset > committed {
+        if offset > committed || state.truncation.is_some() {
             return None;
         }
         let mut table = state.producers.as_deref().cloned().unwrap_or_default();
@@ -36,6 +54,9 @@ impl Store {
             // Uncommitted batches may have pushed older ones out of a producer's window.
             table.cut(committed);
             table.retain_before(offset);
+        }
+        if state.holes.unseen().iter().any(|hole| hole.from < offset.0) {
+            table.mark_incomplete(offset);
         }
         Some(sidecar::encode_producers(offset, &table))
     }
@@ -58,18 +79,7 @@ impl Store {
         (to, epoch): (Offset, Epoch),
         state: &[u8],
     ) -> Result<(), &'static str> {
-        if state.len() > STATE_BYTES_MAX {
-            return Err("the producer state is larger than 4 MiB");
-        }
-        let decoded = sidecar::decode_producers(state);
-        let (offset, mut table) = decoded.ok_or("the producer state is corrupt")?;
-        let producers = table.snapshot();
-        let mut batches = producers
-            .iter()
-            .flat_map(|it| &it.batches[..it.count.into()]);
-        if offset != to || batches.any(|batch| !(0..to.0).contains(&batch.base_offset)) {
-            return Err("the producer state does not end at the leader's first offset");
-        }
+        let mut table = decode_exported(to, state)?;
         table.keep_for_resends(now.wall_ms, self.config.producer_id_expiration_ms);
         self.reset(log, to);
         self.truncation(log).producers = (!table.is_empty()).then_some((epoch, table));
