@@ -80,6 +80,8 @@ counts! {
     lasting_full_disks: "lasting full disks",
     reformatted_majorities: "reformatted majorities",
     other_voters: "nodes with other voters",
+    restored_backups: "backups restored on a member",
+    recoveries: "recoveries from a survivor",
     mixed_defaults: "runs with mixed defaults",
     many_partitions: "runs with many partitions",
     metadata_copies: "metadata logs copied",

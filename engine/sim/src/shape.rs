@@ -26,12 +26,19 @@ pub enum Situation {
     CorruptLeader,
     TwoEmptyDisks,
     OtherVoters,
+    RestoredBackup,
+    LostMajority,
 }
 
 impl Situation {
     fn corrupts(self) -> bool {
         use Situation::{CorruptLeader, CorruptMetadata, CorruptTail};
         matches!(self, CorruptTail | CorruptMetadata | CorruptLeader)
+    }
+
+    /// A run has no other fault of a disk's contents beside these.
+    pub(crate) fn loses_disks(self) -> bool {
+        matches!(self, Situation::RestoredBackup | Situation::LostMajority)
     }
 }
 
@@ -159,7 +166,7 @@ impl Shape {
 
 fn draw_disk_fate(is_redundant: bool, situation: Option<Situation>, prng: &mut Prng) -> DiskFate {
     match prng.chance(1, 4) {
-        _ if !is_redundant => DiskFate::Intact,
+        _ if !is_redundant || situation.is_some_and(Situation::loses_disks) => DiskFate::Intact,
         true if situation.is_none() => DiskFate::Lost,
         _ => DiskFate::Corrupted,
     }
@@ -182,6 +189,7 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 CorruptLeader,
                 TwoEmptyDisks,
                 OtherVoters,
+                LostMajority,
             ],
         ),
         Profile::Disks => (
@@ -197,6 +205,8 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 CorruptLeader,
                 TwoEmptyDisks,
                 OtherVoters,
+                RestoredBackup,
+                LostMajority,
             ],
         ),
         Profile::Reconfiguration | Profile::Clocks => (15, &[PausedFollowers, ResetReplica]),

@@ -72,6 +72,7 @@ impl Life {
         let is_impatient = prng.chance(1, 3);
         let leader_of = |&index| Some((index, request::leader(line, index)?));
         scene.counts.stock_producers += 1;
+        scene.oracle.producer_id_issued(producer_id);
         Life {
             producer_id,
             leaders: partitions.keys().filter_map(leader_of).collect(),

@@ -7,8 +7,10 @@
 //! | `faults` | random faults of processes, clocks, disks and the network |
 //! | `disks` | corrupted and lost disks |
 //! | `situations` | directed sequences of faults |
+//! | `backups` | such sequences with backups and `cluster recover` |
 //! | `ending` | the final checks |
 
+mod backups;
 mod cast;
 mod disks;
 mod ending;
@@ -100,6 +102,8 @@ struct World {
     corrupted: Option<usize>,
     /// The node that has lost its disk, and whether the operator has yet to remove it from the cluster.
     replaced: Option<(usize, bool)>,
+    /// The node that an operator is stopping: the service manager does not start it again.
+    kept_down: Option<usize>,
     turns: u64,
     trace_hash: u64,
 }
@@ -170,6 +174,7 @@ impl World {
             recoveries: BTreeMap::new(),
             corrupted: None,
             replaced: None,
+            kept_down: None,
             turns: 0,
             trace_hash: 0xcbf2_9ce4_8422_2325,
         }
@@ -256,7 +261,9 @@ impl World {
             mark_clean(self.machines.disk(node));
             let down_ns = self.prng.below(50 * MS);
             self.disturb(down_ns);
-            self.recover_in(down_ns, node, Recovery::Start);
+            if self.kept_down != Some(node) {
+                self.recover_in(down_ns, node, Recovery::Start);
+            }
         }
         while let Some((node, reason)) = self.machines.exited.pop() {
             self.note(|| format!("node {} exits: {reason}", node + 1));

@@ -39,6 +39,12 @@ impl Shard {
         Some(self.core.store.log_start(metadata.log()))
     }
 
+    /// How far all cores have applied the metadata log, on core 0.
+    #[must_use]
+    pub fn metadata_applied_upto(&self) -> Option<Offset> {
+        Some(self.member.as_ref()?.metadata.as_ref()?.settled())
+    }
+
     /// The turn ends: writes a snapshot if it is time, or lets go of what one has made superfluous.
     pub(super) fn shorten_metadata(&mut self, now: Now) {
         let Some(metadata) = self.metadata_replica() else {

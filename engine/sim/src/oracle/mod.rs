@@ -5,6 +5,8 @@ pub mod offsets;
 pub mod records;
 pub mod topics;
 
+use std::collections::BTreeSet;
+
 use groups::Groups;
 use offsets::Offsets;
 use records::Records;
@@ -17,4 +19,18 @@ pub struct Oracle {
     pub offsets: Offsets,
     pub groups: Groups,
     pub topics: Topics,
+    producer_ids: BTreeSet<i64>,
+}
+
+impl Oracle {
+    /// A node has issued an id to a new producer.
+    ///
+    /// # Panics
+    /// When another producer has that id: the records of one would pass for duplicates of the other's.
+    pub fn producer_id_issued(&mut self, id: i64) {
+        assert!(
+            self.producer_ids.insert(id),
+            "producer id {id} is issued twice"
+        );
+    }
 }

@@ -34,7 +34,7 @@ fn token_of(value: &[u8]) -> u64 {
 }
 
 /// What was promised of a record.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Record {
     partition: i32,
     timestamp_ms: i64,
@@ -44,7 +44,7 @@ struct Record {
 }
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Records {
     records: BTreeMap<u64, Record>,
     /// What is known to be at an offset.

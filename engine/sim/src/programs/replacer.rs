@@ -55,6 +55,12 @@ pub async fn replace_disk(scene: Shared, node: i32, mut prng: Prng) {
         reconnect_sometimes(&scene, &mut client, &mut prng).await;
     }
     scene.borrow_mut().may_rejoin = true;
+    replicate_everywhere(scene, prng).await;
+}
+
+/// Gives every partition a replica on every node, and waits until they are copied.
+pub async fn replicate_everywhere(scene: Shared, mut prng: Prng) {
+    let mut client = connect(&scene).await;
     let all: Vec<i32> = (1..=scene.borrow().shape.nodes as i32).collect();
     loop {
         let with = |replicas: &[i32]| {

@@ -89,23 +89,25 @@ impl World {
         self.counts().lost_disks += 1;
         self.replace_disk(node);
         if is_known && detail.chance(1, 2) {
+            self.machines.may_be_rejected.push(node);
             self.start(node);
             let is_ready = |world: &World| world.machines.is_ready(node);
             let is_let_in = self.pass_until(detail.below(500 * MS), is_ready);
             assert!(!is_let_in, "node {} joins with an empty disk", node + 1);
+            self.machines.may_be_rejected.clear();
             self.replace_disk(node);
         }
         self.call_operator(node);
     }
 
-    fn replace_disk(&mut self, node: usize) {
+    pub(super) fn replace_disk(&mut self, node: usize) {
         self.note(|| format!("node {} gets an empty disk", node + 1));
         self.machines.lose_power(node);
         check_unformatted_start();
         *self.machines.disk(node) = self.nodes[node].format();
     }
 
-    fn call_operator(&mut self, node: usize) {
+    pub(super) fn call_operator(&mut self, node: usize) {
         self.replaced = Some((node, true));
         let prng = Prng::new(self.prng.next_u64());
         self.add_program("replacer", |it| {

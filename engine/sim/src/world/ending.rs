@@ -41,6 +41,7 @@ impl World {
         self.settle("replicas are equal and in sync", |world| {
             world.are_all_ready() && world.are_replicas_equal() && world.are_in_sync()
         });
+        self.pass_metadata_on();
         let totals = self.read_all();
         if self.corrupted.is_some() || self.shape.scrubs {
             self.scrub();
@@ -48,6 +49,22 @@ impl World {
         self.compare_disks();
         self.count_the_rest();
         totals
+    }
+
+    /// Waits until every node has applied the metadata that any node has now.
+    fn pass_metadata_on(&mut self) {
+        let applied = |world: &World| {
+            Vec::from_iter(
+                world
+                    .machines
+                    .services()
+                    .filter_map(|it| it.1.metadata_applied_upto()),
+            )
+        };
+        let newest = applied(self).into_iter().max();
+        self.settle("all nodes have the metadata", |world| {
+            world.are_all_ready() && applied(world).into_iter().min() >= newest
+        });
     }
 
     /// No further record expires, so that the last reader finds a fixed set of them.
@@ -97,6 +114,9 @@ impl World {
     /// Whether every replica has all of its log, and knows that it is committed.
     pub(super) fn are_replicas_equal(&self) -> bool {
         let shards: Vec<&Shard> = self.machines.services().map(|it| it.1).collect();
+        // A leader whose clock was ahead may have deleted expired records before any follower heard of it.
+        // The others delete them when their clocks get there, which the end of a run does not wait for.
+        let may_differ = self.shape.retention_ms.is_some() && self.counts().wrong_clocks > 0;
         self.logs().iter().all(|(partition, replicas)| {
             // A node may not have heard of the topic, nor that a partition has moved, and moved back.
             let known = |shard: &Shard| {
@@ -106,7 +126,10 @@ impl World {
             let first = known(shards[0]);
             let are_there = first.is_some_and(|it| it.2 == replicas.len())
                 && shards.iter().all(|shard| known(shard) == first);
-            let is_same = |it: &(Place, [Offset; 3])| it.1 == replicas[0].1 && it.1[1] == it.1[2];
+            let [first_start, _, first_end] = replicas[0].1;
+            let is_same = |(_, [start, committed, end]): &(Place, [Offset; 3])| {
+                (*start == first_start || may_differ) && [*committed, *end] == [first_end; 2]
+            };
             (are_there || self.shape.is_standalone()) && replicas.iter().all(is_same)
         })
     }
@@ -175,6 +198,7 @@ impl World {
         self.pass(1_100 * MS);
         self.settle("all segments have their names", World::are_segments_named);
         self.settle("replicas are equal", World::are_replicas_equal);
+        let extents = self.logs();
         let mut logs: BTreeMap<Partition, Vec<BatchHeader>> = BTreeMap::new();
         let mut history: BTreeMap<i64, BatchHeader> = BTreeMap::new();
         for node in 0..self.shape.nodes {
@@ -182,7 +206,12 @@ impl World {
             let ledgers = LedgerImage::read(&disk).expect("the disk can be read");
             journal::replay(&mut disk, &ledgers).expect("the disk can be written");
             let segments = logs_of(&disk, METADATA_TOPIC).into_values().flatten();
-            for batch in segments.flat_map(|segment| segment.batches) {
+            // Nobody repairs the batches that a snapshot has replaced.
+            let mut shards = self.machines.services().filter(|it| it.0.machine == node);
+            let start = shards.find_map(|it| it.1.metadata_log_start());
+            let start = start.filter(|_| self.corrupted == Some(node));
+            let batches = segments.flat_map(|segment| segment.batches);
+            for batch in batches.filter(|it| Some(Offset(it.base_offset)) >= start) {
                 let other = *history.entry(batch.base_offset).or_insert(batch);
                 assert_eq!(
                     other,
@@ -196,7 +225,8 @@ impl World {
                 for (partition, log) in shard.replicated_logs() {
                     let mut batches = Vec::new();
                     let mut visit = |header: &BatchHeader, _: &[u8]| batches.push(*header);
-                    let start = shard.store().log_start(log);
+                    let starts = extents[&partition].iter().map(|it| it.1[0]);
+                    let start = starts.max().expect("this replica is one of them");
                     let scanned = shard.store().scan(&disk, log, start, &mut visit);
                     scanned.expect("all of it is on disk");
                     let other = logs.entry(partition).or_insert_with(|| batches.clone());

@@ -209,7 +209,10 @@ fn play(situation: Situation, seeds: u64) -> Counts {
         let mut prng = Prng::new(seed);
         let shape = Shape {
             situation: Some(situation),
-            disk_fate: DiskFate::Corrupted,
+            disk_fate: match situation.loses_disks() {
+                true => DiskFate::Intact,
+                false => DiskFate::Corrupted,
+            },
             clients: vec![Kind::StockProducers, Kind::Producers, Kind::Consumers],
             ..Shape::draw(&plan, &mut prng)
         };
@@ -252,6 +255,16 @@ fn reformatted_nodes_never_replace_the_history_of_a_survivor() {
 #[test]
 fn a_node_with_other_voters_changes_no_history() {
     assert!(play(Situation::OtherVoters, 6).other_voters > 0);
+}
+
+#[test]
+fn a_member_that_is_restored_from_a_backup_is_not_let_in() {
+    assert!(play(Situation::RestoredBackup, 6).restored_backups > 0);
+}
+
+#[test]
+fn a_recovered_survivor_keeps_what_it_had_and_reuses_no_producer_id() {
+    assert!(play(Situation::LostMajority, 8).recoveries > 0);
 }
 
 #[test]

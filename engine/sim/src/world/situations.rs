@@ -43,11 +43,13 @@ impl World {
             Situation::CorruptLeader => self.corrupt_leader(detail),
             Situation::TwoEmptyDisks => self.reformat_majority(detail),
             Situation::OtherVoters => self.format_with_other_voters(detail),
+            Situation::RestoredBackup => self.restore_backup_on_member(detail),
+            Situation::LostMajority => self.recover_from_survivor(detail),
         }
         self.heal();
     }
 
-    fn restore_health(&mut self) {
+    pub(super) fn restore_health(&mut self) {
         self.heal();
         self.settle("the cluster is healthy", |world| {
             world.are_all_ready() && world.are_in_sync() && world.replicas().is_some()
@@ -65,7 +67,7 @@ impl World {
         Some(Replicas { leader, followers })
     }
 
-    fn pass_between(&mut self, shortest_ms: u64, longest_ms: u64, detail: &mut Prng) {
+    pub(super) fn pass_between(&mut self, shortest_ms: u64, longest_ms: u64, detail: &mut Prng) {
         self.pass(shortest_ms * MS + detail.below((longest_ms - shortest_ms) * MS));
     }
 
@@ -259,7 +261,7 @@ impl World {
         self.pass_between(100, 500, detail);
     }
 
-    fn add_stock_producers(&mut self, detail: &mut Prng) {
+    pub(super) fn add_stock_producers(&mut self, detail: &mut Prng) {
         for own in [(); 2].map(|()| Prng::new(detail.next_u64())) {
             if self.plan.has(Kind::StockProducers) {
                 self.add_role("stock producer", StockProducer::default(), own);
@@ -332,7 +334,7 @@ impl World {
     }
 
     /// Clients cannot connect to a node until the faults end.
-    fn keep_clients_from(&mut self, node: usize) {
+    pub(super) fn keep_clients_from(&mut self, node: usize) {
         let (guest, until_ns) = (self.guest(), self.now_ns() + 20_000 * MS);
         self.machines.network.cut(guest, node, until_ns);
     }
