@@ -51,6 +51,12 @@ impl Control {
         !self.replicas.are_behind()
     }
 
+    /// Whether this process has found that its disk is no old copy, and asks to join.
+    #[must_use]
+    pub fn asks_to_join(&self) -> bool {
+        self.member.may_ask()
+    }
+
     /// Goes on as far as it can, when the metadata log is applied up to `applied`.
     pub(crate) fn join(
         &mut self,

@@ -42,6 +42,8 @@ pub(crate) struct Local {
     pub versions: BTreeMap<Peer, u16>,
     pub log_limit: LogLimit,
     /// Logs with holes.
+    /// See [`Mail::MayJoin`].
+    pub may_join: bool,
     pub repairs: Repairs,
     pub producer_repairs: ProducerRepairs,
     /// What replicas and control plane want, until the replicator has done it.
@@ -75,6 +77,7 @@ impl Local {
             peers: BTreeMap::new(),
             versions: BTreeMap::new(),
             log_limit: LogLimit::default(),
+            may_join: false,
             repairs: Repairs::default(),
             producer_repairs: ProducerRepairs::default(),
             out: highwater_control::Outbox::default(),
@@ -170,6 +173,7 @@ impl Local {
             starts: self.me.starts,
         };
         let me = member_of(step, self.me.node, process);
+        let me = me.filter(|_| self.may_join || mutant("C25"));
         // A later process that has registered for this node ends this one: see `Standing::Replaced`.
         if let Some(me) = me.filter(|_| self.member.is_none()) {
             self.member = Some(me);

@@ -315,6 +315,7 @@ impl Replicator {
     pub fn mail<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, mail: Mail) {
         match mail {
             Mail::Fence(fences) => self.local.fence(step, &fences),
+            Mail::MayJoin => self.local.may_join = true,
             Mail::AssignAgain => self.local.assign_all(step),
             Mail::Isolated(is_isolated) => step.effects.push(Effect::Isolated(is_isolated)),
             Mail::InSync(node, is_in_sync) => {
@@ -461,6 +462,12 @@ impl Replicator {
             .end_turn(now, step.store, &mut out.replication);
         if let Some(control) = &mut self.local.control {
             control.end_turn(now, step.store, (step.cluster, step.applied), out);
+            if !self.local.may_join && control.asks_to_join() {
+                self.local.may_join = true;
+                for core in 1..self.local.me.cores {
+                    step.out.mail(CoreId(core), Mail::MayJoin.into());
+                }
+            }
         }
         if self.isolation.is_isolated() {
             self.look_around(step);

@@ -155,6 +155,9 @@ pub enum Mail {
     Behind(CoreId, bool),
     /// From core 0: there is a coordinator that does not know what the former one was told.
     AssignAgain,
+    /// From core 0, before the registration of this process: its disk is no old copy. The process on an old
+    /// copy counts its starts as a former one did, and must not take that one's registration for its own.
+    MayJoin,
     /// To core 0: the coordinator has to know this.
     Report(Report),
     /// It travels with a connection of another node, which is for the core that gets it.
