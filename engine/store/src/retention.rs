@@ -218,7 +218,9 @@ impl Log {
             let below = segment.is_sealed() && segment.next_offset <= self.ends.start();
             let too_large = self.config.retention_bytes >= 0
                 && kept_bytes - bytes >= self.config.retention_bytes as u64;
-            if !(below || too_large || self.is_expired(segment, now)) {
+            let is_old =
+                (below || self.is_expired(segment, now)) && !self.awaits_repair_of(segment);
+            if !(is_old || too_large) {
                 break;
             }
             kept_bytes -= bytes;
@@ -237,6 +239,20 @@ impl Log {
             return segment.is_finished();
         }
         segment.data_bytes() > 0 && self.is_quiet() && segment.file.naming == Naming::Final
+    }
+
+    /// A hole hides how young the records of its segment are, and where they end.
+    fn awaits_repair_of(&self, segment: &Segment) -> bool {
+        let base = segment.base_offset;
+        let Some(hole) = self.holes.as_slice().iter().find(|hole| hole.to > base.0) else {
+            return false;
+        };
+        let next = self.segments.partition_point(|it| it.base_offset <= base);
+        let is_within = self
+            .segments
+            .get(next)
+            .is_none_or(|next| hole.from < next.base_offset.0);
+        is_within && self.holes.may_be_had(self.ends.quorum()) && !mutant("S82")
     }
 
     fn is_expired(&self, segment: &Segment, now: Now) -> bool {

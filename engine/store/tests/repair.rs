@@ -532,6 +532,54 @@ fn a_repair_ends_when_retention_has_taken_its_segment() {
     assert_eq!(world.store.holes(log), []);
 }
 
+#[test]
+fn a_segment_does_not_expire_while_a_hole_hides_its_timestamps() {
+    let (mut world, _, peer) = whole();
+    for path in &segments(&world)[..2] {
+        world.disk.damage(path, |bytes| bytes[BLOCK..].fill(0));
+        let removed = world.disk.remove(&path.replace(".log", ".index"));
+        removed.expect("it was written");
+    }
+    for path in world.disk.paths(&directory(0)) {
+        // Otherwise recovery would trust the sealed segments.
+        if path.ends_with(".producers") {
+            world.disk.remove(&path).expect("it was written");
+        }
+    }
+    world.disk.modified_ms = -2_000_000;
+    let log = restart(&mut world, Keep::All);
+    let age_ms = world.now.wall_ms - Batch::of(1, 10).timestamp;
+    let config = LogConfig {
+        retention_ms: age_ms + 1_000_000,
+        ..replica().config
+    };
+    world.store.set_config(log, config);
+    world.store.set_decides_retention(log, true);
+    world.pass_ms(2_000);
+    world.settle();
+    assert_eq!(world.store.log_start(log), Offset(0));
+    repair(&mut world, log, &peer, 7);
+    check_whole(&mut world, log, &peer);
+}
+
+#[test]
+fn no_follower_is_reset_to_an_offset_that_may_lie_inside_a_batch() {
+    let (mut world, log, peer) = whole();
+    let deleted = world.store.delete_records(log, Offset(3));
+    deleted.expect("it is committed");
+    world.settle();
+    world.disk.remove(&segments(&world)[0]).expect("removed");
+    let log = restart(&mut world, Keep::All);
+    let first = world.store.first_offset(log);
+    assert_eq!(
+        (first, world.store.export_producers(log, first)),
+        (Offset(3), None)
+    );
+    repair(&mut world, log, &peer, 7);
+    let first = world.store.first_offset(log);
+    assert!(first == Offset(2) && world.store.export_producers(log, first).is_some());
+}
+
 fn of_producer(sequence: i32) -> Batch {
     Batch::of(1, 1000).by_producer(1, 0, sequence)
 }

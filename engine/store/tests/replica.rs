@@ -256,7 +256,7 @@ fn a_delayed_removal_takes_no_file_of_a_log_that_has_come_back() {
             world.append(log, &Batch::of(1, 30_000)).expect("room");
             world.settle();
         }
-        world.store.commit(log, Offset(8));
+        world.store.commit(log, Offset(8), &mut Vec::new());
         world.settle();
         if !is_back {
             let deleted = world.store.delete_records(log, Offset(8));

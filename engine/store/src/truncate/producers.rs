@@ -41,12 +41,15 @@ pub(crate) fn decode_exported(to: Offset, state: &[u8]) -> Result<ProducerTable,
 
 impl Store {
     /// The producer state of the batches before `offset`, for [`Store::reset_with_producers`] or
-    /// [`Store::complete_producers`] on another replica. `None` unless all of those batches are committed.
+    /// [`Store::complete_producers`] on another replica. `None` unless all of those batches are
+    /// committed and the next one is intact.
     #[must_use]
     pub fn export_producers(&self, log: LogId, offset: Offset) -> Option<Vec<u8>> {
         let state = &self.logs[log];
         let committed = state.ends.committed().offset;
-        if offset > committed || state.truncation.is_some() {
+        // In a hole `offset` may lie inside a batch, and a follower that is reset to it could never go on.
+        let is_in_hole = state.holes.at(offset).is_some() && !mutant("S81");
+        if offset > committed || state.truncation.is_some() || is_in_hole {
             return None;
         }
         let mut table = state.producers.as_deref().cloned().unwrap_or_default();

@@ -320,6 +320,8 @@ fn lose_power(replica: &Replica, keep: Keep, prng: &mut Prng, context: &str) {
         planned_starts: Vec::new(),
         cuts: 0,
     };
+    // An interrupted reset may have left it waiting for another replica, and there is none.
+    next.world.store.accept_incomplete_producers(log);
     let last_epoch = next.world.store.last_epoch(log);
     next.begin_epoch(Epoch(last_epoch.map_or(1, |last| last.0 + 5)));
     for _ in 0..3 {
