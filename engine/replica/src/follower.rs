@@ -19,6 +19,8 @@ pub(crate) struct Follower {
     pub version: u32,
     /// Epochs of the leader that begin where this log ends, or behind that.
     ahead: VecDeque<(Epoch, Offset)>,
+    /// Where the leader's log begins, as far as it has said.
+    leader_start: Offset,
     /// Where the leader's log ended when it began to lead. Whatever this replica acknowledged before, and
     /// was committed, lies in front of it.
     leader_end: Offset,
@@ -40,11 +42,14 @@ impl Follower {
         held == self.epoch && durable >= self.leader_end
     }
 
-    /// Passes on what is committed, as far as it is on this disk.
+    /// Passes on what is committed, as far as it is on this disk. The log start can move only that far.
     pub fn commit(&self, log: &Log<'_>, out: &mut Vec<Output>) {
         let upto = self.committed.min(log.durable);
         if upto > log.committed {
             out.push(Output::Commit(upto));
+            if self.leader_start > log.start.max(log.committed) {
+                out.push(Output::StartAt(self.leader_start));
+            }
         }
     }
 }
@@ -154,6 +159,7 @@ impl Replica {
             epoch: lead.epoch,
             version: lead.version,
             ahead: ahead.collect(),
+            leader_start: Offset::ZERO,
             leader_end: lead.end,
             committed: lead.committed,
             has_complained: false,
@@ -305,6 +311,7 @@ impl Replica {
         {
             follower.committed = follower.committed.max(upto);
             follower.commit(log, out);
+            follower.leader_start = log_start;
             if log_start > log.start {
                 out.push(Output::StartAt(log_start));
             }
@@ -437,5 +444,37 @@ mod tests {
         assert_eq!(out, []);
         replica.fence(&log, (Epoch(4), 0), &mut out);
         assert!(matches!(out[..], [Output::Fenced(_)]), "{out:?}");
+    }
+
+    #[test]
+    fn a_log_start_beyond_the_disk_is_followed_when_the_disk_gets_there() {
+        let [me, leader] = [1, 2].map(|node| Incarnation {
+            node: NodeId(node),
+            registration: 7,
+        });
+        let (epoch, epochs, end) = (Epoch(4), [(Epoch(4), Offset(0))], Offset(13));
+        let log = |committed, durable| Log {
+            first: Offset(0),
+            start: Offset(0),
+            committed: Offset(committed),
+            durable: Offset(durable),
+            intact: Offset(durable),
+            end,
+            epochs: &epochs,
+        };
+        let lead = Lead {
+            epoch,
+            epochs: epochs.to_vec(),
+            first: Offset(0),
+            end,
+            committed: Offset(11),
+            version: 0,
+        };
+        let (mut replica, mut out) = (Replica::new(me, epoch, &log(11, 11), true), Vec::new());
+        replica.receive(&log(11, 11), leader, Message::Lead(lead), &mut out);
+        replica.told_committed(&log(11, 11), (leader, epoch), (end, end), &mut out);
+        out.clear();
+        replica.persisted(&log(11, 13), &mut out);
+        assert_eq!(out[..2], [Output::Commit(end), Output::StartAt(end)]);
     }
 }

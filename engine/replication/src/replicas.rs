@@ -371,7 +371,13 @@ impl Replicas {
             StoreEvent::Truncated { log, .. } => self.truncated(store, log, out),
             StoreEvent::Located { log } => self.appended(log),
             // A leader tells its followers, also when nothing is appended any more.
-            StoreEvent::LogStart { log, .. } if !mutant("P48") => self.plan_wake(store, log),
+            StoreEvent::LogStart { log, .. } if !mutant("P48") => {
+                // A hole may have gone with the deleted records.
+                if !mutant("P49") {
+                    self.step(store, log, out, Replica::persisted);
+                }
+                self.plan_wake(store, log);
+            }
             _ => {}
         }
     }
