@@ -4,6 +4,7 @@
 //! So only a node that has never seen the log begins with one. Another that would lack something, because
 //! it does not vote and was away, starts again and begins with the snapshot then.
 
+use highwater_base::mutants::mutant;
 use highwater_base::{Now, Offset};
 use highwater_port::Outbox;
 
@@ -39,10 +40,14 @@ impl Shard {
         Some(self.core.store.log_start(metadata.log()))
     }
 
-    /// How far all cores have applied the metadata log, on core 0.
+    /// How far all cores have applied the metadata log, and how far it is on this disk; on core 0.
     #[must_use]
-    pub fn metadata_applied_upto(&self) -> Option<Offset> {
-        Some(self.member.as_ref()?.metadata.as_ref()?.settled())
+    pub fn metadata_applied_and_durable(&self) -> Option<(Offset, Offset)> {
+        let metadata = self.member.as_ref()?.metadata.as_ref()?;
+        Some((
+            metadata.settled(),
+            self.core.store.durable_end(metadata.log()),
+        ))
     }
 
     /// The turn ends: writes a snapshot if it is time, or lets go of what one has made superfluous.
@@ -100,7 +105,10 @@ impl Shard {
         };
         let control = member.replicator.control();
         let is_everywhere = control.is_some_and(|control| control.is_known_to_voters(end));
-        let Some(metadata) = member.metadata.as_mut().filter(|_| is_everywhere) else {
+        // The others may commit the snapshot before this disk has it.
+        let is_here = |log| self.core.store.durable_end(log) >= end || mutant("B55");
+        let metadata = member.metadata.as_mut();
+        let Some(metadata) = metadata.filter(|it| is_everywhere && is_here(it.log())) else {
             return;
         };
         metadata.snapshots.written = None;
