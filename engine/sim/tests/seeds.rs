@@ -92,14 +92,3 @@ fn what_is_left_out_does_not_happen() {
     assert!(with.power_losses > 0 && with.assignments > 0);
     assert_eq!((without.power_losses, without.assignments), (0, 0));
 }
-
-/// In this seed a replica of `__consumer_offsets` becomes the leader before it has repaired a hole.
-#[test]
-fn a_coordinator_loads_its_groups_only_after_a_repair() {
-    let plan = Plan {
-        profile: Profile::Clocks,
-        ..Plan::of(410)
-    };
-    // The oracle fails the run if a generation goes back or two members own a partition.
-    assert!(counts_of(&[plan]).assignments > 0);
-}

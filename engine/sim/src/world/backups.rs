@@ -42,6 +42,7 @@ impl World {
     /// One node stops, the others go on without it and are then lost, and the operator runs `highwater
     /// cluster recover` on the survivor. Exactly the records that it never received may be lost.
     pub(super) fn recover_from_survivor(&mut self, detail: &mut Prng) {
+        self.settle("a record is acknowledged", |it| it.acknowledged() > 0);
         self.finish_clients();
         self.settle("replicas are equal", World::are_replicas_equal);
         let survivor = detail.below(self.shape.nodes as u64) as usize;

@@ -58,7 +58,7 @@ impl World {
                 world
                     .machines
                     .services()
-                    .filter_map(|it| it.1.metadata_applied_upto()),
+                    .filter_map(|it| Some(it.1.metadata_applied_and_durable()?.0)),
             )
         };
         let newest = applied(self).into_iter().max();
@@ -114,9 +114,6 @@ impl World {
     /// Whether every replica has all of its log, and knows that it is committed.
     pub(super) fn are_replicas_equal(&self) -> bool {
         let shards: Vec<&Shard> = self.machines.services().map(|it| it.1).collect();
-        // A leader whose clock was ahead may have deleted expired records before any follower heard of it.
-        // The others delete them when their clocks get there, which the end of a run does not wait for.
-        let may_differ = self.shape.retention_ms.is_some() && self.counts().wrong_clocks > 0;
         self.logs().iter().all(|(partition, replicas)| {
             // A node may not have heard of the topic, nor that a partition has moved, and moved back.
             let known = |shard: &Shard| {
@@ -126,9 +123,15 @@ impl World {
             let first = known(shards[0]);
             let are_there = first.is_some_and(|it| it.2 == replicas.len())
                 && shards.iter().all(|shard| known(shard) == first);
-            let [first_start, _, first_end] = replicas[0].1;
+            let leader = self.leader_of(*partition).map(|it| it.0);
+            let leading = replicas.iter().find(|it| Some(it.0.machine) == leader);
+            let [first_start, _, first_end] = leading.unwrap_or(&replicas[0]).1;
+            // A former leader may have deleted expired records before any follower heard of it. The next one
+            // has other segments or another clock, and deletes them after the end of the run.
+            let may_be_ahead = self.shape.retention_ms.is_some();
             let is_same = |(_, [start, committed, end]): &(Place, [Offset; 3])| {
-                (*start == first_start || may_differ) && [*committed, *end] == [first_end; 2]
+                (*start == first_start || (*start > first_start && may_be_ahead))
+                    && [*committed, *end] == [first_end; 2]
             };
             (are_there || self.shape.is_standalone()) && replicas.iter().all(is_same)
         })

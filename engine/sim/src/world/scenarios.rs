@@ -5,6 +5,7 @@ use highwater_meta::METADATA_TOPIC;
 use highwater_sim_machines::network::Datagrams;
 
 use super::*;
+use crate::corruption;
 use crate::plan::Profile;
 use crate::programs::{self, mover};
 use crate::shape::Situation;
@@ -262,17 +263,87 @@ fn a_member_that_is_restored_from_a_backup_is_not_let_in() {
     assert!(play(Situation::RestoredBackup, 6).restored_backups > 0);
 }
 
+/// The process on the backup counts its starts as the former one did, and finds that one's registration.
+#[test]
+fn a_member_that_is_restored_from_a_backup_leads_nothing() {
+    for seed in SEEDS {
+        let mut world = at_work(seed, u64::MAX, Datagrams::Arrive);
+        let node = world.a_leader();
+        world.kill(node);
+        let backup = world.machines.disk(node).clone();
+        world.restore_health();
+        world.kill(node);
+        *world.machines.disk(node) = backup;
+        world.machines.may_be_rejected.push(node);
+        world.start(node);
+        for _ in 0..10_000 {
+            world.pass(MS / 10);
+            let mut shards = world.machines.services().filter(|it| it.0.machine == node);
+            let has_joined = shards.any(|it| it.1.describe_membership().starts_with("Some"));
+            assert!(!has_joined, "seed {seed}");
+        }
+        assert!(
+            world.counts().fatal_exits > 0,
+            "seed {seed}: it is rejected"
+        );
+    }
+}
+
+#[test]
+fn a_controller_keeps_its_metadata_until_its_own_disk_has_the_snapshot() {
+    for seed in 1..=12 {
+        let mut world = with_clients(seed, &[Kind::Recyclers]);
+        world.add_program("observer", programs::find_controller);
+        world.pass(10 * MS);
+        let controller = world.scene.borrow().controller.expect("it was found");
+        world.machines.slow_disk_for(controller, 5 * SECOND);
+        for _ in 0..5_000 {
+            world.pass(MS);
+            let mut shards = world
+                .machines
+                .services()
+                .filter(|it| it.0.machine == controller);
+            let shard = shards.next().expect("it runs").1;
+            assert!(
+                shard.metadata_log_start() < shard.metadata_applied_and_durable().map(|it| it.1),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_follower_is_in_sync_once_its_hole_is_deleted() {
+    for seed in SEEDS {
+        let (mut world, node) = (expiring(seed), seed as usize % 3);
+        world.pass(300 * MS);
+        world.kill(node);
+        let disk = world.machines.disk(node);
+        for path in disk.paths("topics/orders/") {
+            disk.damage(&path, |bytes| {
+                bytes.iter_mut().skip(4_200).for_each(|it| *it = 0)
+            });
+        }
+        // The records expire on the others, so that nobody can repair them.
+        world.pass(4 * SECOND);
+        world.start(node);
+        world.settle("all are in sync", |it| {
+            it.are_all_ready() && it.are_in_sync()
+        });
+    }
+}
+
 #[test]
 fn a_recovered_survivor_keeps_what_it_had_and_reuses_no_producer_id() {
     assert!(play(Situation::LostMajority, 8).recoveries > 0);
 }
 
-#[test]
-fn followers_of_an_idle_partition_delete_what_has_expired() {
+/// Three nodes with a few records that expire after a second.
+fn expiring(seed: u64) -> World {
     let plan = Plan {
         profile: Profile::Disks,
         nodes: Some(3),
-        ..Plan::of(1)
+        ..Plan::of(seed)
     };
     let mut prng = Prng::new(plan.seed);
     let shape = Shape {
@@ -285,7 +356,12 @@ fn followers_of_an_idle_partition_delete_what_has_expired() {
     world.heal();
     world.settle("all is sent", World::are_clients_done);
     assert!(world.acknowledged() > 0);
-    world.settle("all replicas are empty", |world| {
+    world
+}
+
+#[test]
+fn followers_of_an_idle_partition_delete_what_has_expired() {
+    expiring(1).settle("all replicas are empty", |world| {
         let mut replicas = world.logs().into_values().flatten();
         replicas.all(|(_, [start, _, end])| start == end)
     });
@@ -324,6 +400,26 @@ fn a_node_starts_after_a_topic_was_deleted_and_created_again() {
             world.settle("all nodes are ready", World::are_all_ready);
         }
         assert!(world.counts().recreated_topics > 0);
+        world.end();
+    }
+}
+
+/// A replica of `__consumer_offsets` becomes the leader before it has repaired a hole.
+#[test]
+fn a_coordinator_loads_its_groups_only_after_a_repair() {
+    for seed in 1..=12 {
+        let clients = [Kind::Members, Kind::Members, Kind::Committers];
+        let (mut world, mut detail) = (with_clients(seed, &clients), Prng::new(seed));
+        world.settle("the group is stable", |it| it.counts().assignments > 1);
+        world.pass(SECOND);
+        (0..3).for_each(|node| world.kill(node));
+        for _ in 0..4 {
+            let disk = world.machines.disk(seed as usize % 3);
+            corruption::in_segments(disk, &["__consumer_offsets"], &mut detail);
+        }
+        world.corrupted = Some(seed as usize % 3);
+        world.heal();
+        world.pass(2 * SECOND);
         world.end();
     }
 }
