@@ -3,11 +3,11 @@
 //! One clock for due moments, sending and receipt in all threads. Waiting is a timerfd read through
 //! the ring: the runtime's own timers tick in milliseconds.
 
-use std::fs::File as StdFile;
 use std::io;
-use std::os::fd::FromRawFd;
+use std::os::fd::{FromRawFd, OwnedFd};
 
 use monoio::fs::File;
+use monoio::net::UnixStream;
 
 /// Nanoseconds of `CLOCK_MONOTONIC`.
 pub fn now_ns() -> u64 {
@@ -49,9 +49,15 @@ pub fn sharpen_timers() {
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1 as libc::c_ulong) };
 }
 
-/// A timer of this thread's ring.
+/// A timerfd as the thread's driver waits for it. Of monoio's types only sockets register with epoll.
+enum Timer {
+    Ring(File),
+    Epoll(UnixStream),
+}
+
+/// A timer of this thread's runtime.
 pub struct Alarm {
-    timer: File,
+    timer: Timer,
     fd: libc::c_int,
     buffer: Vec<u8>,
 }
@@ -66,7 +72,11 @@ impl Alarm {
             return Err(io::Error::last_os_error());
         }
         // SAFETY: `fd` is open and has no other owner.
-        let timer = File::from_std(unsafe { StdFile::from_raw_fd(fd) })?;
+        let owned = unsafe { OwnedFd::from_raw_fd(fd) };
+        let timer = match monoio::utils::is_legacy() {
+            true => Timer::Epoll(UnixStream::from_std(owned.into())?),
+            false => Timer::Ring(File::from_std(owned.into())?),
+        };
         Ok(Alarm {
             timer,
             fd,
@@ -99,8 +109,12 @@ impl Alarm {
         if set < 0 {
             return Err(io::Error::last_os_error());
         }
-        let buffer = std::mem::take(&mut self.buffer);
-        let (result, buffer) = self.timer.read_at(buffer, 0).await;
+        let file = match &self.timer {
+            Timer::Ring(file) => file,
+            // Setting the timer again resets it, so it need not be read.
+            Timer::Epoll(timer) => return timer.readable(false).await,
+        };
+        let (result, buffer) = file.read_at(std::mem::take(&mut self.buffer), 0).await;
         self.buffer = buffer;
         result.map(|_| ())
     }

@@ -114,15 +114,11 @@ impl Worker {
             }
         }
         crate::clock::sharpen_timers();
-        let runtime = monoio::RuntimeBuilder::<monoio::IoUringDriver>::new()
-            .with_entries(RING_ENTRIES)
-            .enable_timer()
-            .build();
-        let report = match runtime {
+        let report = match highwater_client::driver::on_monoio::new_runtime(RING_ENTRIES) {
             Ok(mut runtime) => runtime
                 .block_on(self.load())
                 .unwrap_or_else(ThreadReport::Failed),
-            Err(error) => ThreadReport::Failed(format!("the kernel refuses an io_uring: {error}")),
+            Err(error) => ThreadReport::Failed(format!("cannot start a runtime: {error}")),
         };
         self.report(report);
     }

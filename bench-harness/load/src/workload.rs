@@ -104,9 +104,7 @@ fn bench(command: &BenchCommand) -> Result<Report, String> {
 
 fn on_ring<T>(future: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     block_on(future).map_err(|error| {
-        format!(
-            "the kernel refuses an io_uring ({error}); `highwater doctor` tells what is missing"
-        )
+        format!("cannot start a runtime: {error}; `highwater doctor` shows what is missing")
     })?
 }
 

@@ -18,10 +18,11 @@ use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX};
 use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::shard::Shard;
-use highwater_meta::config::{Advertise, IdlePolicy, NodeConfig};
+use highwater_meta::config::{Advertise, IdlePolicy, IoDriverChoice, NodeConfig};
 use highwater_port::ConnectionClass;
 use highwater_reactor::{
-    Deal, DirectIo, DiskProbe, HeldAddresses, Idle, ListenerConfig, OsBootDisk, ReactorConfig,
+    Deal, DirectIo, DiskProbe, HeldAddresses, Idle, IoDriver, ListenerConfig, OsBootDisk,
+    ReactorConfig,
 };
 use highwater_store::journal::{self, Replayed};
 use highwater_store::{Barrier, LedgerImage, Superblock};
@@ -340,6 +341,11 @@ pub fn reactor_config(
         peer_frame_bytes_max: highwater_peer::FRAME_BYTES_MAX,
         peer_connect_timeout: PEER_CONNECT_TIMEOUT,
         cores,
+        io_driver: match config.io_driver {
+            IoDriverChoice::Auto => IoDriver::Auto,
+            IoDriverChoice::IoUring => IoDriver::IoUring,
+            IoDriverChoice::Epoll => IoDriver::Epoll,
+        },
         pin: config.pin_cores,
         first_core: config.first_core,
         idle: match config.idle {

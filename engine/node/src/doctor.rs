@@ -99,10 +99,10 @@ fn check_kernel() -> Check {
     if version >= (6, 1) {
         ok("kernel", release)
     } else {
-        problem(
+        advice(
             "kernel",
             release,
-            "io_uring with deferred task work needs Linux 6.1 or later",
+            "use Linux 6.1 or later; older kernels are not tested, and may run on epoll only",
         )
     }
 }
@@ -110,10 +110,10 @@ fn check_kernel() -> Check {
 fn check_io_uring() -> Check {
     match highwater_reactor::check_io_uring() {
         Ok(()) => ok("io_uring", "available"),
-        Err(error) => problem(
+        Err(error) => advice(
             "io_uring",
             error.to_string(),
-            "enable io_uring as described",
+            "nodes fall back to epoll, which is as durable and slower; enable io_uring as described",
         ),
     }
 }

@@ -31,6 +31,7 @@ impl Cores for Shards {
 #[must_use]
 pub fn process_figures() -> ProcessFigures {
     let used = highwater_reactor::process_use();
+    let drivers = highwater_reactor::drivers_in_use();
     ProcessFigures {
         resident_bytes: used.resident_bytes,
         open_descriptors: used.open_descriptors,
@@ -38,5 +39,7 @@ pub fn process_figures() -> ProcessFigures {
         cpu_seconds: used.cpu_seconds,
         threads: used.threads,
         log_lines_lost: logging::lost_lines(),
+        uses_io_uring: drivers.io_uring > 0,
+        uses_epoll: drivers.epoll > 0,
     }
 }

@@ -9,7 +9,7 @@ use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::cluster::start::check_directory;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::memory_budget::{self, MemoryBudget};
-use highwater_meta::config::{Advertise, NodeConfig};
+use highwater_meta::config::{Advertise, IoDriverChoice, NodeConfig};
 use highwater_ops::{Endpoint, MemoryPool, NodeFacts};
 use highwater_port::MemoryLimit;
 use highwater_reactor::{DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig};
@@ -98,7 +98,14 @@ pub fn serve(
 fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, usize), BootError> {
     let cores = core_count(config)?;
     highwater_reactor::require_descriptors(cores).map_err(BootError::of)?;
-    highwater_reactor::check_io_uring().map_err(BootError::of)?;
+    if config.io_driver == IoDriverChoice::IoUring {
+        // Before anything is written.
+        highwater_reactor::check_io_uring().map_err(|error| {
+            BootError(format!(
+                "{error}. With io_driver = \"auto\" the node uses epoll instead"
+            ))
+        })?;
+    }
     let mut config = fit_memory(config, cores)?;
     // Clients see this path, and do not know where this process was started.
     config.data_dir = std::path::absolute(&config.data_dir).map_err(BootError::of)?;

@@ -86,6 +86,8 @@ metrics! {
     THREADS Gauge "highwater_process_threads" "Threads of the process."
     LOG_LINES_LOST Counter "highwater_log_lines_lost_total"
         "Log lines that could not be written, or came faster than they could."
+    IO_DRIVER Gauge "highwater_io_driver_info"
+        "1 for the driver that the cores run on, io_uring or epoll, and 0 for the other."
     START Gauge "highwater_process_start_time_seconds" "When the process started, as Unix time."
     BOUND_LIMIT Gauge "highwater_bound_limit" "A bound that is in force."
     BOUND_USED Gauge "highwater_bound_used" "How much of a bound is used now."

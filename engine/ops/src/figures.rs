@@ -547,6 +547,9 @@ pub struct ProcessFigures {
     pub threads: u64,
     /// Log lines that could not be written, or came faster than they could.
     pub log_lines_lost: u64,
+    /// Whether any core runs on that driver.
+    pub uses_io_uring: bool,
+    pub uses_epoll: bool,
 }
 
 #[cfg(test)]

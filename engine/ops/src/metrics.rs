@@ -128,6 +128,13 @@ fn expose_process(snapshot: &Snapshot<'_>, text: &mut Exposition) {
     text.single(metric::CPU, process.cpu_seconds);
     text.single(metric::THREADS, process.threads as f64);
     text.single(metric::LOG_LINES_LOST, process.log_lines_lost as f64);
+    text.family(metric::IO_DRIVER);
+    for (driver, is_used) in [
+        ("io_uring", process.uses_io_uring),
+        ("epoll", process.uses_epoll),
+    ] {
+        text.sample(&[("driver", driver)], f64::from(is_used));
+    }
     text.single(metric::START, snapshot.node.started_ms as f64 / 1000.0);
 }
 

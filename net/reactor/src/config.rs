@@ -49,6 +49,16 @@ pub enum Idle {
     Sleep,
 }
 
+/// How cores wait for sockets and disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IoDriver {
+    /// io_uring, or epoll where the kernel refuses a ring.
+    Auto,
+    IoUring,
+    /// Files are read and written on helper threads.
+    Epoll,
+}
+
 /// Whether files are opened with O_DIRECT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectIo {
@@ -62,7 +72,9 @@ pub enum DirectIo {
 pub struct ReactorConfig {
     /// Number of cores, one thread and one ring each.
     pub cores: usize,
-    /// Pin core `i` to CPU `first_core + i`.
+    pub io_driver: IoDriver,
+    /// Pin the cores to the CPUs that the process may use, from CPU `first_core` on. If it may not use that
+    /// one, so many of its CPUs are skipped instead.
     pub pin: bool,
     pub first_core: usize,
     pub idle: Idle,
@@ -120,6 +132,7 @@ impl Default for ReactorConfig {
     fn default() -> ReactorConfig {
         ReactorConfig {
             cores: 1,
+            io_driver: IoDriver::Auto,
             pin: false,
             first_core: 0,
             idle: Idle::Sleep,

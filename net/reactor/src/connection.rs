@@ -4,9 +4,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
+use std::rc::Weak;
 
 use highwater_base::CoreId;
 use highwater_port::{CloseReason, ConnectionId, ConnectionInfo, SendPiece};
+use monoio::net::TcpStream;
 
 use crate::signal::Signal;
 
@@ -21,6 +23,8 @@ pub(crate) struct Connection<M> {
     pub send_bytes_max: usize,
     /// Open as long as the reader task runs.
     pub fd: RawFd,
+    /// For the writer's view of the socket.
+    pub registration: Weak<TcpStream>,
     /// Pieces to send, the first one from `sent` bytes on.
     pub queue: RefCell<VecDeque<SendPiece>>,
     pub queued_bytes: Cell<usize>,
@@ -45,7 +49,7 @@ impl<M> Connection<M> {
     pub fn new(
         id: ConnectionId,
         info: ConnectionInfo,
-        fd: RawFd,
+        (fd, registration): (RawFd, Weak<TcpStream>),
         frame_bytes_max: usize,
         send_bytes_max: usize,
     ) -> Connection<M> {
@@ -60,6 +64,7 @@ impl<M> Connection<M> {
                 None => usize::MAX,
             },
             fd,
+            registration,
             queue: RefCell::new(VecDeque::new()),
             queued_bytes: Cell::new(0),
             sent: Cell::new(0),

@@ -13,6 +13,7 @@ use highwater_port::{DATAGRAM_BYTES_MAX, Service};
 
 use crate::core_state::Core;
 use crate::counters::{self, Count};
+use crate::readiness::suspending;
 use crate::signal::yield_now;
 
 /// Datagrams received in a row before others get their turn.
@@ -37,7 +38,7 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     let view =
         monoio::net::udp::UdpSocket::from_std(view).expect("the ring knows every descriptor");
     loop {
-        let readable = view.readable(true).await;
+        let readable = suspending(view.readable(false)).await;
         if let Err(error) = readable.and_then(|()| receive(&core, socket)) {
             tracing::warn!(%error, "receiving datagrams pauses");
             monoio::time::sleep(BACK_OFF).await;

@@ -15,6 +15,7 @@ use socket2::{Domain, Protocol, Type};
 use crate::core_state::Core;
 use crate::mailbox::Socket;
 use crate::reader::{self, Origin};
+use crate::readiness;
 
 /// Connects that one core has under way at once.
 pub(crate) const CONNECTS_MAX: usize = 64;
@@ -60,7 +61,12 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, address: SocketAddr, ticket:
     });
 }
 
-fn fail<S: Service>(core: &Core<S>, address: SocketAddr, ticket: u64, cause: ConnectFailure) {
+pub(crate) fn fail<S: Service>(
+    core: &Core<S>,
+    address: SocketAddr,
+    ticket: u64,
+    cause: ConnectFailure,
+) {
     let error = ConnectError { address, cause };
     core.step(|service, now, out| service.on_connected(now, ticket, Err(error), out));
 }
@@ -75,7 +81,7 @@ async fn dial(address: SocketAddr, limit: Duration) -> io::Result<(socket2::Sock
         _ => {}
     }
     let view = TcpStream::from_std(socket.try_clone()?.into())?;
-    match monoio::time::timeout(limit, view.writable(true)).await {
+    match monoio::time::timeout(limit, readiness::writable(&view)).await {
         Ok(writable) => writable?,
         Err(_) => {
             // The kernel would go on for two minutes, and the ring would keep the socket open for

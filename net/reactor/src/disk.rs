@@ -25,6 +25,7 @@ use monoio::fs::File;
 
 use crate::blocking::{Task, disk_error};
 use crate::core_state::Core;
+use crate::file_io;
 use crate::signal::Signal;
 use crate::stable_write::{Piece, PrivateCopy};
 
@@ -315,8 +316,7 @@ async fn write_all(file: &File, piece: &Piece) -> io::Result<()> {
             start: start + done,
             len: len - done,
         };
-        let (result, _) = file.write_at(slice, offset + done as u64).await;
-        match result {
+        match file_io::write_at(file, slice, offset + done as u64).await {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(count) => done += count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -343,7 +343,7 @@ async fn read_all(
             start: done,
             len: len - done,
         };
-        let (result, _) = file.read_at(slice, offset + done as u64).await;
+        let (result, _) = file_io::read_at(file, slice, offset + done as u64).await;
         match result {
             Ok(0) => break,
             Ok(count) => done += count,
@@ -395,7 +395,7 @@ async fn zero<S: Service>(
     }
     // The extents just written become part of the file for good.
     if !mutant("R05") {
-        file.sync_data().await?;
+        file_io::sync_data(&file).await?;
     }
     Ok(0)
 }

@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_read_waits_for_the_end_of_a_write_and_not_for_one_that_never_comes() {
-        let mut runtime = monoio::RuntimeBuilder::<monoio::FusionDriver>::new()
+        let mut runtime = monoio::RuntimeBuilder::<monoio::LegacyDriver>::new()
             .enable_timer()
             .build()
             .expect("a runtime");

@@ -12,6 +12,9 @@
 //! `blocking` (the few system calls that would stall the core), `file_table`. `watchdog` is a process of
 //! its own beside them.
 //!
+//! Where the kernel refuses a ring, a core runs on epoll (`driver`). Only `readiness`, `file_io` and the
+//! places that take a socket know the difference.
+//!
 //! # Where TLS goes
 //!
 //! The bytes of connections pass through three system calls. `reader::run` reads into the
@@ -50,8 +53,11 @@ mod datagrams;
 mod descriptors;
 mod dial;
 mod disk;
+mod driver;
 mod durable_writes;
+mod file_io;
 mod file_table;
+mod file_threads;
 mod file_turns;
 mod gauges;
 mod idle;
@@ -62,16 +68,19 @@ mod mailbox;
 mod memory_limit;
 mod outside;
 mod parking;
+mod pinning;
 mod probe;
 mod process;
 mod read_share;
 mod reader;
+mod readiness;
 mod receive_budget;
 mod receive_buffer;
 mod runtime;
 mod send_file;
 mod signal;
 mod stable_write;
+mod stream;
 mod timer;
 mod turn;
 mod verified_range;
@@ -83,8 +92,9 @@ pub use addresses::HeldAddresses;
 pub use allocations::{CountingAllocator, thread_allocations};
 pub use boot_disk::OsBootDisk;
 pub use clock::{now, random_bytes};
-pub use config::{Deal, DirectIo, Idle, ListenerConfig, ReactorConfig};
+pub use config::{Deal, DirectIo, Idle, IoDriver, ListenerConfig, ReactorConfig};
 pub use descriptors::{DescriptorBudget, TooFewDescriptors, require_descriptors};
+pub use driver::{DriversInUse, drivers_in_use};
 pub use lock::{DirLock, LockError, lock_data_dir, lock_for_inspection};
 pub use memory_limit::memory_limit;
 pub use outside::{OUTSIDE_MESSAGES_MAX, OutsideFull, OutsidePost};

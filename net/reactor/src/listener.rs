@@ -12,8 +12,10 @@ use monoio::net::{TcpListener, TcpStream};
 use crate::closings;
 use crate::config::{Deal, ListenerConfig};
 use crate::core_state::Core;
+use crate::driver::is_epoll;
 use crate::mailbox::{Envelope, Socket};
 use crate::reader::{self, Origin};
+use crate::readiness::suspending;
 
 /// How long accepting pauses when the process is out of descriptors.
 const BACK_OFF: Duration = Duration::from_millis(100);
@@ -42,6 +44,9 @@ pub(crate) fn open_waiting<S: Service>(core: &Rc<Core<S>>) {
 
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
     let socket = bound.socket.try_clone().expect("descriptors are set aside");
+    // The watchdog and `Bound::listen` use the same open socket, and never wait on it.
+    let prepared = socket.set_nonblocking(is_epoll());
+    prepared.expect("an open socket can be made non-blocking");
     let listener = TcpListener::from_std(socket.into()).expect("the ring knows every descriptor");
     if bound.config.class == ConnectionClass::Client
         && let Some(pulse) = core.pulse
@@ -50,7 +55,7 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
     }
     let mut next_core = 0usize;
     loop {
-        match listener.accept().await {
+        match suspending(listener.accept()).await {
             // The service has no use for a connection any more; it closes.
             Ok(_) if core.shutting_down.get() => {}
             Ok((stream, peer)) => {
@@ -92,7 +97,12 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
 /// from.
 fn released(stream: TcpStream) -> OwnedFd {
     // SAFETY: `into_raw_fd` gives the descriptor away.
-    unsafe { OwnedFd::from_raw_fd(stream.into_raw_fd()) }
+    let fd = unsafe { OwnedFd::from_raw_fd(stream.into_raw_fd()) };
+    if is_epoll() {
+        // Fails only for a descriptor that is not open.
+        let _ = socket2::SockRef::from(&fd).set_nonblocking(false);
+    }
+    fd
 }
 
 fn deal<S: Service>(core: &Rc<Core<S>>, to: CoreId, socket: Socket) {

@@ -6,9 +6,8 @@
 
 use std::io;
 
-use monoio::fs::File;
-
 use crate::mailbox::Doorbell;
+use crate::readiness::BellReader;
 
 /// The resolution of the runtime's timers.
 const INTERVAL_NS: u64 = 1_000_000;
@@ -16,19 +15,17 @@ const INTERVAL_NS: u64 = 1_000_000;
 /// One task's way to park.
 pub(crate) struct Parking {
     bell: Doorbell,
-    reader: File,
-    counter: Vec<u8>,
+    reader: BellReader,
     due_at_ns: u64,
 }
 
 impl Parking {
     pub fn new() -> io::Result<Parking> {
         let bell = Doorbell::new()?;
-        let reader = File::from_std(bell.reader()?.into())?;
+        let reader = BellReader::new(&bell)?;
         Ok(Parking {
             bell,
             reader,
-            counter: vec![0; 8],
             due_at_ns: 0,
         })
     }
@@ -40,8 +37,6 @@ impl Parking {
         }
         self.due_at_ns = now_ns + INTERVAL_NS;
         self.bell.count_one();
-        let counter = std::mem::take(&mut self.counter);
-        let (_, counter) = self.reader.read_at(counter, 0).await;
-        self.counter = counter;
+        self.reader.wait().await;
     }
 }

@@ -51,28 +51,32 @@ pub struct IoUringUnavailable(String);
 pub fn check_io_uring() -> Result<(), IoUringUnavailable> {
     let mut builder =
         io_uring::IoUring::<io_uring::squeue::Entry, io_uring::cqueue::Entry>::builder();
-    builder.setup_single_issuer().setup_defer_taskrun();
-    let error = match builder.build(8) {
-        Ok(_) => return Ok(()),
-        Err(error) => error,
-    };
-    let disabled = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
-    let advice = match (error.raw_os_error(), disabled.trim()) {
-        (_, "1" | "2") => {
-            "the kernel has it disabled; run `sysctl -w kernel.io_uring_disabled=0` and put it into \
+    builder.setup_single_issuer().setup_coop_taskrun();
+    let built = builder.build(crate::driver::RING_ENTRIES_MIN).map(drop);
+    built.map_err(|error| IoUringUnavailable::of(&error))
+}
+
+impl IoUringUnavailable {
+    /// Explains why the kernel has made no ring.
+    pub(crate) fn of(error: &io::Error) -> IoUringUnavailable {
+        let disabled = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
+        let advice = match (error.raw_os_error(), disabled.trim()) {
+            (_, "1" | "2") => {
+                "the kernel has it disabled; run `sysctl -w kernel.io_uring_disabled=0` and put it into \
              /etc/sysctl.d to keep it"
-        }
-        (Some(libc::EPERM | libc::EACCES), _) => {
-            "a seccomp filter or container policy forbids it; allow io_uring_setup, io_uring_enter \
+            }
+            (Some(libc::EPERM | libc::EACCES), _) => {
+                "a seccomp filter or container policy forbids it; allow io_uring_setup, io_uring_enter \
              and io_uring_register (docker: --security-opt seccomp=unconfined or a profile of your \
              own)"
-        }
-        (Some(libc::ENOSYS), _) => "this kernel is built without it; use Linux 6.1 or later",
-        (Some(libc::EINVAL), _) => "this kernel is too old; use Linux 6.1 or later",
-        (Some(libc::ENOMEM), _) => "raise the locked-memory limit (LimitMEMLOCK=infinity)",
-        _ => "use Linux 6.1 or later with io_uring enabled",
-    };
-    Err(IoUringUnavailable(format!("{error}; {advice}")))
+            }
+            (Some(libc::ENOSYS), _) => "this kernel is built without it; use Linux 6.1 or later",
+            (Some(libc::EINVAL), _) => "this kernel is too old; use Linux 6.1 or later",
+            (Some(libc::ENOMEM), _) => "raise the locked-memory limit (LimitMEMLOCK=infinity)",
+            _ => "use Linux 6.1 or later with io_uring enabled",
+        };
+        IoUringUnavailable(format!("{error}; {advice}"))
+    }
 }
 
 /// Looks at the filesystem and device below a directory.

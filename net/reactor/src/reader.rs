@@ -1,21 +1,21 @@
 //! Reads a connection: whole frames to the service, its verdicts obeyed, hand-over and clean-up.
 
-use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::fd::FromRawFd;
 use std::rc::Rc;
 
-use monoio::io::AsyncReadRent;
-use monoio::net::TcpStream;
-
 use highwater_base::CoreId;
-use highwater_port::{CloseKind, CloseReason, ConnectionClass, Frame, FrameVerdict, Service};
+use highwater_port::{
+    CloseKind, CloseReason, ConnectFailure, ConnectionClass, ConnectionInfo, Frame, FrameVerdict,
+    Service,
+};
 
-use crate::closings;
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::mailbox::{Envelope, Socket};
 use crate::receive_buffer::{Front, ReceiveBuffer};
 use crate::signal::yield_now;
-use crate::writer;
+use crate::stream::Stream;
+use crate::{closings, dial, writer};
 
 /// Frames of one connection stepped in a row before others get their turn.
 const FRAMES_IN_A_ROW_MAX: usize = 32;
@@ -43,13 +43,16 @@ pub(crate) enum Origin<M> {
 /// Registers a connection, announces it to the service and starts its reader.
 pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, socket: Socket, origin: Origin<S::Message>) {
     let (info, frame_bytes_max) = (socket.info, socket.frame_bytes_max);
+    let fd = socket.into_raw_fd();
     // SAFETY: the descriptor is an open socket that nobody else owns.
-    let stream = unsafe { std::net::TcpStream::from_raw_fd(socket.into_raw_fd()) };
-    let stream = TcpStream::from_std(stream).expect("the ring knows every descriptor");
+    let stream = match Stream::new(unsafe { std::net::TcpStream::from_raw_fd(fd) }) {
+        Ok(stream) => stream,
+        Err(error) => return give_up(core, &info, &origin, &error),
+    };
     let id = core.new_connection_id();
     let send_bytes_max = core.config.send_bytes_max;
-    let fd = stream.as_raw_fd();
-    let connection = Connection::new(id, info, fd, frame_bytes_max, send_bytes_max);
+    let socket = (fd, stream.registration());
+    let connection = Connection::new(id, info, socket, frame_bytes_max, send_bytes_max);
     let connection = Rc::new(connection);
     core.connections
         .borrow_mut()
@@ -67,10 +70,30 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, socket: Socket, origin: Orig
     monoio::spawn(async move { run(core, connection, stream, buffer).await });
 }
 
+/// The runtime has not taken a socket, which is closed. Only a service that has dialled waits for it.
+fn give_up<S: Service>(
+    core: &Core<S>,
+    info: &ConnectionInfo,
+    origin: &Origin<S::Message>,
+    error: &std::io::Error,
+) {
+    tracing::warn!(%error, peer = %info.peer,
+        "a connection is closed because epoll cannot watch it; see fs.epoll.max_user_watches");
+    core.classes.of(info.class).leave();
+    if let Origin::Connected { ticket } = origin {
+        dial::fail(
+            core,
+            info.peer,
+            *ticket,
+            ConnectFailure::System(error.to_string()),
+        );
+    }
+}
+
 async fn run<S: Service>(
     core: Rc<Core<S>>,
     connection: Rc<Connection<S::Message>>,
-    mut stream: TcpStream,
+    mut stream: Stream,
     mut buffer: ReceiveBuffer,
 ) {
     let budget = &core.classes.of(connection.info.class).receive_budget;

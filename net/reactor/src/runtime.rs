@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use highwater_base::CoreId;
 use highwater_port::{Service, UserSignal};
-use monoio::{IoUringDriver, RuntimeBuilder};
 
 use crate::addresses::{HeldAddresses, OpenSockets};
 use crate::blocking::{self, BlockingHandle};
 use crate::class::OpenConnections;
 use crate::config::{Deal, ReactorConfig};
 use crate::core_state::Core;
+use crate::file_threads::FileThreads;
 use crate::mailbox::{
     CONTROL_COUNTERS, CONTROL_OUTSIDE, CONTROL_SHUTDOWN, Doorbell, Envelope, Letterbox, Post,
     mailboxes,
@@ -24,12 +24,12 @@ use crate::mailbox::{
 use crate::outside::{OutsideMail, OutsidePost};
 use crate::parking::Parking;
 use crate::reader::{self, Origin};
+use crate::readiness::{self, BellReader};
 use crate::{
-    datagrams, descriptors, disk, gauges, idle, large_frames, listener, signal, timer, turn,
+    datagrams, descriptors, disk, driver, gauges, idle, large_frames, listener, pinning, signal,
+    timer, turn,
 };
 
-/// Entries of a core's submission queue.
-const RING_ENTRIES: u32 = 4096;
 /// Mail taken before the turn ends and other tasks run: a core that is sent more than it can do
 /// must still get to answering.
 pub(crate) const ENVELOPES_IN_A_ROW_MAX: usize = 1024;
@@ -213,10 +213,11 @@ fn open_gates(
 
 fn core_thread<S: Service>(seed: Seed<S::Message>, make: &dyn Fn(CoreId) -> Result<S, String>) {
     if seed.config.pin {
-        pin(seed.config.first_core + seed.id.0 as usize);
+        pinning::pin(&seed.config, seed.id.0.into());
     }
-    let service = match make(seed.id) {
-        Ok(service) => service,
+    let runtime = start_runtime(&seed.config);
+    let (mut runtime, service) = match runtime.and_then(|it| Ok((it, make(seed.id)?))) {
+        Ok(made) => made,
         Err(error) => {
             let _ = seed.made.send(Err(error));
             return;
@@ -227,19 +228,24 @@ fn core_thread<S: Service>(seed: Seed<S::Message>, make: &dyn Fn(CoreId) -> Resu
         // Another core could not start, or an address is taken: `run` reports it.
         return;
     };
-    let mut ring = io_uring::IoUring::builder();
-    // Completions run on any entry into the kernel. With DEFER_TASKRUN they would wait for the core
-    // to park, and a core with a task that is always ready does not.
-    ring.setup_single_issuer().setup_coop_taskrun();
-    let mut runtime = RuntimeBuilder::<IoUringDriver>::new()
-        .uring_builder(ring)
-        .with_entries(RING_ENTRIES)
-        .enable_timer()
-        .build()
-        .expect("check_io_uring succeeded, so a ring can be made");
     let ended = Arc::clone(&seed.ended);
     runtime.block_on(serve(seed, service, sockets));
     ended.count_one();
+}
+
+/// With the tasks that stand in for a ring, if it has none.
+fn start_runtime(config: &ReactorConfig) -> Result<driver::Runtime, String> {
+    let mut runtime = driver::start(config.io_driver, config.cores)?;
+    if driver::is_epoll() {
+        let started = runtime.block_on(async {
+            let bell = Doorbell::new()?;
+            let reader = readiness::register(bell.reader()?)?;
+            monoio::spawn(readiness::wake_suspended(bell, reader));
+            FileThreads::start()
+        });
+        started.map_err(|error| format!("cannot start a core on epoll: {error}"))?;
+    }
+    Ok(runtime)
 }
 
 async fn serve<S: Service>(seed: Seed<S::Message>, service: S, sockets: OpenSockets) {
@@ -302,13 +308,8 @@ async fn read_mail<S: Service>(
     letterbox: Letterbox<Envelope<S::Message>, S::Message>,
 ) {
     let Letterbox { inbox, outside } = letterbox;
-    let bell = inbox
-        .doorbell
-        .reader()
-        .expect("a descriptor for the doorbell");
-    let bell = monoio::fs::File::from_std(bell.into()).expect("an eventfd is a file");
+    let mut bell = BellReader::new(&inbox.doorbell).expect("a descriptor for the doorbell");
     let mut parking = Parking::new().expect("an eventfd can be made");
-    let mut counter = vec![0u8; 8];
     let mut completions = Vec::new();
     loop {
         let mut busy = false;
@@ -351,8 +352,7 @@ async fn read_mail<S: Service>(
             inbox.doorbell.awake();
             continue;
         }
-        let (_, returned) = bell.read_at(counter, 0).await;
-        counter = returned;
+        bell.wait().await;
         inbox.doorbell.awake();
     }
 }
@@ -366,14 +366,6 @@ fn receive<S: Service>(core: &Rc<Core<S>>, envelope: Envelope<S::Message>) {
         Envelope::Arrival(socket, unread, message) => {
             reader::start(core, socket, Origin::HandedOver { unread, message });
         }
-    }
-}
-
-fn pin(cpu: usize) {
-    let known = core_affinity::get_core_ids().unwrap_or_default();
-    match known.iter().find(|core| core.id == cpu) {
-        Some(core) if core_affinity::set_for_current(*core) => {}
-        _ => tracing::warn!(cpu, "this core could not be pinned to its CPU"),
     }
 }
 

@@ -31,6 +31,7 @@ use crate::durable_writes::DurableWrites;
 use crate::file_turns::{FileTurns, Turn};
 use crate::signal::{Signal, yield_now};
 use crate::verified_range::VerifiedRange;
+use crate::{file_io, readiness};
 
 /// Bytes handed to one sendfile call, after which other connections get their turn: less than the
 /// core needs a third of a millisecond for.
@@ -159,7 +160,7 @@ impl Sender {
             match sent {
                 Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Some(count) => break count,
-                None => socket.stream.writable(true).await?,
+                None => readiness::writable(socket.stream).await?,
             }
             evictions = 0;
             if let Some(verified) = &mut self.verified {
@@ -217,7 +218,7 @@ impl Sender {
         buffer.clear();
         buffer.reserve_exact(CHUNK_BYTES as usize);
         let into = buffer.slice_mut(..(chunk.end - chunk.start) as usize);
-        let (read, into) = source.read_at(into, chunk.start).await;
+        let (read, into) = file_io::read_cached_at(source, into, chunk.start).await;
         let buffer = into.into_inner();
         let result = read.and_then(|count| match count {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -302,7 +303,7 @@ impl Sender {
     async fn wait_for(&mut self, source: &Rc<File>, at: u64) -> io::Result<()> {
         let mut probe = std::mem::take(&mut self.probe);
         probe.resize(1, 0);
-        let (result, probe) = source.read_at(probe, at).await;
+        let (result, probe) = file_io::read_at(source, probe, at).await;
         self.probe = probe;
         result.map(|_| ())
     }

@@ -31,7 +31,8 @@ impl Signal {
         poll_fn(|context| self.poll(context)).await;
     }
 
-    fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
+    /// [`Signal::wait`] for a flag that cannot be borrowed across an `await`.
+    pub fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
         if self.set.replace(false) {
             return Poll::Ready(());
         }

@@ -7,8 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::mem::ManuallyDrop;
-use std::os::fd::{FromRawFd, IntoRawFd, RawFd};
+use std::os::fd::RawFd;
 use std::rc::Rc;
 
 use highwater_base::disk::FileId;
@@ -17,7 +16,9 @@ use monoio::net::TcpStream;
 
 use crate::connection::Connection;
 use crate::core_state::Core;
+use crate::readiness;
 use crate::send_file::{self, Socket};
+use crate::stream::View;
 
 /// Pieces gathered into one call.
 const PIECES_PER_CALL_MAX: usize = 64;
@@ -176,12 +177,8 @@ async fn run<S: Service>(core: Rc<Core<S>>, connection: Rc<Connection<S::Message
     if connection.ended.get() {
         return let_go(&core, &connection);
     }
-    // A second view of the reader's descriptor, to wait on: the reader closes it only when this
-    // task is not busy any more, and the view never does. SAFETY: the descriptor is open, and
-    // `view` is let go without closing it.
-    let stream = unsafe { std::net::TcpStream::from_raw_fd(connection.fd) };
-    let view = TcpStream::from_std(stream).expect("the ring knows every descriptor");
-    let view = ManuallyDrop::new(view);
+    // SAFETY: the reader has not ended, and keeps its stream until this task is not busy any more.
+    let view = unsafe { View::new(connection.fd, &connection.registration) };
     let mut sender = send_file::Sender::new(&core.config);
     while !connection.ended.get() {
         connection.writer_busy.set(true);
@@ -197,7 +194,7 @@ async fn run<S: Service>(core: Rc<Core<S>>, connection: Rc<Connection<S::Message
         connection.writer.wait().await;
     }
     let_go(&core, &connection);
-    let _ = ManuallyDrop::into_inner(view).into_raw_fd();
+    view.release();
     connection.reader.set();
 }
 
@@ -215,7 +212,7 @@ async fn send_all<S: Service>(
     while !connection.ended.get() {
         match send_memory(core, connection)? {
             Progress::Empty => return Ok(()),
-            Progress::Full => stream.writable(true).await?,
+            Progress::Full => readiness::writable(stream).await?,
             Progress::File => {
                 let front = match connection.queue.borrow().front() {
                     Some(SendPiece::File {

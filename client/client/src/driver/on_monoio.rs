@@ -1,6 +1,10 @@
 //! The driver on monoio.
 
 use std::future::Future;
+use std::io;
+
+use monoio::time::TimeDriver;
+use monoio::{FusionRuntime, IoUringDriver, LegacyDriver, RuntimeBuilder};
 
 use super::any_runtime;
 pub use super::runtime::Monoio;
@@ -17,19 +21,45 @@ pub type GroupConsumer = any_runtime::GroupConsumer<Monoio>;
 
 /// Entries of the ring that [`block_on`] makes; a client has few operations in flight.
 const RING_ENTRIES: u32 = 256;
+const DRIVER_VARIABLE: &str = "HIGHWATER_IO_DRIVER";
 
 /// Runs a future on a fresh runtime of this thread.
 ///
 /// # Errors
-/// The kernel refuses an io_uring.
-pub fn block_on<F: Future>(future: F) -> std::io::Result<F::Output> {
-    let runtime = monoio::RuntimeBuilder::<monoio::IoUringDriver>::new()
-        .with_entries(RING_ENTRIES)
-        .enable_timer()
-        .build()?;
-    let mut ending = Ending(Some(runtime));
-    let runtime = ending.0.as_mut().ok_or(std::io::ErrorKind::NotFound)?;
+/// As [`new_runtime`].
+pub fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
+    let mut ending = Ending(Some(new_runtime(RING_ENTRIES)?));
+    let runtime = ending.0.as_mut().ok_or(io::ErrorKind::NotFound)?;
     Ok(runtime.block_on(future))
+}
+
+/// A runtime with timers, on either driver.
+pub type MonoioRuntime = FusionRuntime<TimeDriver<IoUringDriver>, TimeDriver<LegacyDriver>>;
+
+/// A runtime on an io_uring of so many entries, or on epoll where the kernel refuses that. The environment
+/// variable `HIGHWATER_IO_DRIVER` forces one: `io_uring` or `epoll`.
+///
+/// # Errors
+/// The variable is invalid, or the kernel refuses the driver that it forces, or both drivers.
+pub fn new_runtime(ring_entries: u32) -> io::Result<MonoioRuntime> {
+    let ring = || {
+        let builder = RuntimeBuilder::<IoUringDriver>::new().with_entries(ring_entries);
+        builder.enable_timer().build().map(FusionRuntime::Uring)
+    };
+    let epoll = || {
+        let builder = RuntimeBuilder::<LegacyDriver>::new();
+        builder.enable_timer().build().map(FusionRuntime::Legacy)
+    };
+    let wanted = std::env::var_os(DRIVER_VARIABLE).unwrap_or_default();
+    match wanted.to_str() {
+        Some("" | "auto") => ring().or_else(|_| epoll()),
+        Some("io_uring") => ring(),
+        Some("epoll") => epoll(),
+        _ => Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!("{DRIVER_VARIABLE} is {wanted:?}; allowed is auto, io_uring or epoll"),
+        )),
+    }
 }
 
 /// Drops the runtime in such a way that handles in the caller's own tasks wake no task.

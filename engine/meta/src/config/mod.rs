@@ -13,7 +13,9 @@ pub mod throttle;
 pub mod topic;
 
 pub use layers::Origin;
-pub use node::{Advertise, ConfigError, ConfigFile, IdlePolicy, LogFormat, NodeConfig};
+pub use node::{
+    Advertise, ConfigError, ConfigFile, IdlePolicy, IoDriverChoice, LogFormat, NodeConfig,
+};
 pub use replica_selector::ReplicaSelector;
 pub use throttle::Throttle;
 pub use topic::TopicConfig;

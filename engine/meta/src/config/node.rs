@@ -38,6 +38,15 @@ pub enum IdlePolicy {
     Sleep,
 }
 
+/// How cores wait for sockets and disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IoDriverChoice {
+    Auto,
+    IoUring,
+    Epoll,
+}
+
 /// How metadata shows the cores to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -76,6 +85,7 @@ pub struct NodeConfig {
     pub cores: usize,
     pub pin_cores: bool,
     pub first_core: usize,
+    pub io_driver: IoDriverChoice,
     pub idle: IdlePolicy,
     pub idle_spin_us: u64,
     pub tail_cache_mb: usize,
