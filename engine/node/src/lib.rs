@@ -30,6 +30,13 @@ pub const VERSION: &str = match highwater_base::mutants::POSSIBLE {
     false => env!("CARGO_PKG_VERSION"),
 };
 
+/// What `--version` prints: [`VERSION`] and the commit.
+#[must_use]
+pub fn version_with_commit() -> &'static str {
+    static TEXT: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    TEXT.get_or_init(|| format!("{VERSION} ({})", env!("HIGHWATER_BUILD_COMMIT")))
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
