@@ -24,6 +24,8 @@ Checks and the machine:
     tables          results in Markdown
     binary          which build is tested
     machine         ports, descriptors, memory, cached pages, directories to work in
+    type_check      mypy over new source
+    refused_calls   a seccomp filter that refuses a system call
     packages        what has to be installed first
 
 Directories whose programs use it have a link `kit` to this one, because Python looks for modules in

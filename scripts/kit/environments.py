@@ -67,3 +67,5 @@ KUBERNETES = Environment("kubernetes", "kubernetes", "kubernetes-validate==1.37.
 PLOTS = Environment("plots", "plots", "matplotlib==3.10.8")
 # What `scripts/python-checks` lints with.
 RUFF = Environment("ruff", "ruff", "ruff==0.17.7")
+# What it checks types with.
+MYPY = Environment("mypy", "mypy", "mypy==2.5.0")

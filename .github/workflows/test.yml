@@ -1,0 +1,27 @@
+name: test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/highwater-tools
+            ~/.cache/highwater-interop
+            ~/.cargo/registry
+          key: tools-${{ hashFiles('Cargo.lock', 'scripts/lib/prepare', 'scripts/kit/environments.py') }}
+          restore-keys: tools-
+      # The toolchain of rust-toolchain.toml.
+      - run: rustup toolchain install
+      - run: .ci/run

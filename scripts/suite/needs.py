@@ -1,0 +1,147 @@
+"""What a step needs of the machine: whether it is there, can be installed, or rules the step out."""
+
+import ctypes
+import functools
+import os
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass
+
+from kit import packages
+from kit.binary import ROOT
+from kit.refused_calls import SYS_IO_URING_SETUP
+
+
+@functools.cache
+def may_become_root() -> bool:
+    """Without asking for a password."""
+    if os.geteuid() == 0:
+        return True
+    probe = ["sudo", "--non-interactive", "true"]
+    return bool(shutil.which("sudo")) and _succeeds(probe)
+
+
+def _succeeds(command: list[str]) -> bool:
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+
+def _prepare(function: str) -> None:
+    """Calls a function of scripts/lib/prepare, and takes over the PATH that it leaves."""
+    script = f'set -e; . scripts/lib/prepare; {function} >&2; echo "$PATH"'
+    done = subprocess.run(
+        ["bash", "-c", script], cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True
+    )
+    os.environ["PATH"] = done.stdout.strip()
+
+
+class Need:
+    """By default it is met."""
+
+    def obstacle(self, _may_install: bool) -> str | None:
+        """Why it cannot be met here."""
+        return None
+
+    def installation(self) -> str | None:
+        """What `provide` will install."""
+        return None
+
+    def provide(self) -> None:
+        """Makes it usable for the commands that this process starts."""
+
+
+@dataclass(frozen=True)
+class Package(Need):
+    """A program that comes with Debian packages."""
+
+    program: str
+    names: str
+
+    def is_there(self) -> bool:
+        return bool(shutil.which(self.program))
+
+    def obstacle(self, may_install: bool) -> str | None:
+        if self.is_there() or (may_install and shutil.which("apt-get") and may_become_root()):
+            return None
+        return f"{self.program} is missing (apt-get install {self.names})"
+
+    def installation(self) -> str | None:
+        return None if self.is_there() else f"system packages, by apt-get: {self.names}"
+
+    def provide(self) -> None:
+        if not self.is_there():
+            packages.apt_install(*self.names.split())
+
+
+class VirtualEnvironments(Package):
+    """Debian's Python cannot create one without this package."""
+
+    def is_there(self) -> bool:
+        return _succeeds([sys.executable, "-c", "import ensurepip, venv"])
+
+
+class UnpackedPromtool(Package):
+    """Installing its package would start a Prometheus."""
+
+    def installation(self) -> str | None:
+        return None if self.is_there() else f"promtool, unpacked into {packages.TOOLS}"
+
+    def provide(self) -> None:
+        _prepare("unpack_program promtool prometheus usr/bin/promtool")
+
+
+@dataclass(frozen=True)
+class CargoTool(Need):
+    """A subcommand of cargo, which needs no privileges."""
+
+    name: str
+
+    def installation(self) -> str | None:
+        if shutil.which(self.name) or any(packages.TOOLS.glob(f"{self.name}-*/bin/{self.name}")):
+            return None
+        return f"{self.name}, into {packages.TOOLS} (compiled, unless micromamba is there)"
+
+    def provide(self) -> None:
+        _prepare(f"prepare_{self.name.replace('-', '_')}")
+
+
+@dataclass(frozen=True)
+class Downloads(Need):
+    """What a step's program fetches by itself into the user's cache, once."""
+
+    what: str
+    stamp: str
+
+    def installation(self) -> str | None:
+        is_there = (packages.CACHE / f"{self.stamp}.stamp").exists()
+        return None if is_there else f"{self.what}, into {packages.CACHE}"
+
+
+class Root(Need):
+    def obstacle(self, _may_install: bool) -> str | None:
+        return None if may_become_root() else "it needs root, or sudo without a password"
+
+
+class Ring(Need):
+    def obstacle(self, _may_install: bool) -> str | None:
+        libc = ctypes.CDLL(None, use_errno=True)
+        parameters = ctypes.create_string_buffer(120)
+        ring = libc.syscall(ctypes.c_long(SYS_IO_URING_SETUP), ctypes.c_long(8), parameters)
+        if ring < 0:
+            return f"the kernel refuses io_uring: {os.strerror(ctypes.get_errno())}"
+        os.close(ring)
+        return None
+
+
+ROOT_USER, RING = Root(), Ring()
+CC = Package("cc", "gcc libc6-dev")
+CXX = Package("g++", "g++")
+VENV = VirtualEnvironments("Python's venv", "python3-venv")
+JAVA = (Package("javac", "default-jdk-headless"), Package("mvn", "maven"),
+        Downloads("Kafka's Java client", "java"))
+CONFLUENT = (VENV, Downloads("confluent-kafka", "confluent"))
+PURE_PYTHON = (VENV, Downloads("kafka-python and aiokafka", "pure-python"))
+KCAT = Package("kcat", "kcat")
+GO = Package("go", "golang-go")
+NEXTEST, CARGO_DENY = CargoTool("cargo-nextest"), CargoTool("cargo-deny")
+PROMTOOL = UnpackedPromtool("promtool", "prometheus")

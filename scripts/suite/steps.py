@@ -1,0 +1,162 @@
+"""Every step of `scripts/test`, in the order in which they run."""
+
+import os
+from dataclasses import dataclass
+
+from suite import needs
+from suite.needs import Downloads, Need, Package
+
+EPOLL = "scripts/without-io-uring"
+PROFILES = ("mixed", "reconfiguration", "disks", "clocks")
+NEXTEST = "cargo nextest run --workspace"
+# Its programs measure io_uring itself.
+FLOOR = "package(highwater-floor)"
+
+
+@dataclass(frozen=True)
+class Step:
+    """`command` is for a shell, in which $HIGHWATER is the binary and $TARGET cargo's directory."""
+
+    name: str
+    title: str
+    command: str
+    needs: tuple[Need, ...] = ()
+    is_full_only: bool = False
+    # It only computes, and runs in the time that the steps after it leave a processor idle.
+    is_beside: bool = False
+
+
+def _full(name: str, title: str, command: str, *wanted: Need) -> Step:
+    return Step(name, title, command, wanted, is_full_only=True)
+
+
+def _chaos(program: str, options: str = "") -> str:
+    return f"scripts/chaos/{program} --binary $HIGHWATER {options}".strip()
+
+
+def _interop(program: str) -> str:
+    return f"scripts/interop/{program} --binary $HIGHWATER"
+
+
+def _size(variable: str, short: int, full: int, is_full: bool) -> str:
+    return os.environ.get(variable) or str(full if is_full else short)
+
+
+def of_source(is_full: bool) -> list[Step]:
+    """Lints, and the tests that cargo runs."""
+    losses = _size("TEST_POWER_LOSSES", 500, 2000, is_full)
+    seeds = int(_size("TEST_SEEDS", 100, 150, is_full))
+    sweep = f"$TARGET/debug/highwater-sim --quiet --seeds 1..{seeds + 1} --profile"
+    linters = (needs.VENV, Downloads("ruff", "ruff"), Downloads("mypy", "mypy"))
+    return [
+        Step("python", "Python: lint, types, unit tests", "scripts/python-checks", linters),
+        Step("format", "Rust: format", "cargo fmt --all --check"),
+        Step("clippy", "Rust: lint", "cargo clippy --workspace --all-targets -- -D warnings"),
+        # Advisories come and go without a change of ours: scripts/release looks at those.
+        Step("licences", "licences and sources of dependencies",
+             "cargo deny --log-level error check bans licenses sources", (needs.CARGO_DENY,)),
+        _full("fuzz", "the fuzz targets compile",
+              "cargo check --quiet --manifest-path fuzz/Cargo.toml --target-dir $TARGET", needs.CXX),
+        Step("rust", f"unit, property and simulation tests ({losses} power losses)",
+             f"TEST_POWER_LOSSES={losses} {NEXTEST} -E 'not {FLOOR}'", (needs.NEXTEST,)),
+        Step("floor", "tests of the raw baselines", f"{NEXTEST} -E '{FLOOR}'",
+             (needs.NEXTEST, needs.RING)),
+        Step("reactor-epoll", "the reactor's tests without io_uring",
+             f"{EPOLL} {NEXTEST} -E 'package(highwater-reactor)'", (needs.NEXTEST,)),
+        Step("examples", "examples in Rust documentation", "cargo test --workspace --doc --quiet"),
+        _full("instructions", "instruction counts of the hot path",
+              "perf/count --binary $TARGET/dist/highwater-perf-micro",
+              Package("valgrind", "valgrind"), needs.RING),
+        Step("simulation", f"the simulator, {seeds} seeds of each profile",
+             " && ".join(f"{sweep} {profile}" for profile in PROFILES), is_beside=True),
+        Step("model", "the TLA+ models in small bounds", "scripts/model",
+             (Package("java", "default-jre-headless"), needs.VENV), True, is_beside=True),
+    ]
+
+
+def of_one_node(is_full: bool) -> list[Step]:
+    kills = _size("TEST_KILLS", 10, 40, is_full)
+    group_kills = _size("TEST_GROUP_KILLS", 3, 12, is_full)
+    return [
+        Step("interfaces", "flags, JSON fields, keys, routes and metrics of earlier releases",
+             "scripts/interfaces --binary $HIGHWATER"),
+        Step("reference", "generated pages of the manual are current",
+             "scripts/reference --binary $HIGHWATER --check"),
+        Step("stored-formats", "data directories of earlier releases", _chaos("stored_formats")),
+        Step("refusals", "invalid bytes, a full disk, wrong directories", _chaos("refusals")),
+        Step("surroundings", "limits, signals and filters around a node", _chaos("surroundings")),
+        _full("damage", "every kind of corruption, once", _chaos("damage", "--short")),
+        Step("journal", "a journal after a kill, intact and corrupt", _chaos("journal")),
+        Step("storage-format", "files match their documented format", _chaos("storage_format")),
+        _full("pipelined", "pipelined requests see earlier ones", _chaos("pipelined")),
+        _full("set-aside", "quarantine and offline partitions", _chaos("set_aside")),
+        _full("running-rot", "corruption under a running broker", _chaos("running_rot")),
+        _full("pressure", "overload and misbehaving clients", _chaos("pressure")),
+        _full("metrics", "metrics under load", _chaos("metrics"), needs.PROMTOOL),
+        _full("system-calls", "direct I/O, sendfile, one core per partition",
+              _chaos("system_calls"), Package("strace", "strace"), needs.RING),
+        Step("kills", f"{kills} kills under load",
+             _chaos("kill9", f"--cycles {kills} --partitions 12")),
+        Step("group-kills", f"{group_kills} kills during rebalances and commits",
+             _chaos("kill9_groups", f"--cycles {group_kills}")),
+        _full("group-load", "100,000 groups, and a group of 2,000 members", _chaos("group_load")),
+        _full("power-cuts", "power cuts in virtual machines and on a loop device",
+              _chaos("power_cut", "--quick"), needs.ROOT_USER),
+        _full("power-cuts-epoll", "power cuts without io_uring",
+              f"env HIGHWATER_IO_DRIVER=epoll {_chaos('power_cut', '--quick')}", needs.ROOT_USER),
+    ]
+
+
+def of_clusters(is_full: bool) -> list[Step]:
+    rounds = _size("TEST_CLUSTER_ROUNDS", 2, 4, is_full)
+    kills = _chaos("cluster_kill9", f"--rounds {rounds}")
+    histories = _chaos("cluster", "--clients librdkafka --workers 2")
+    return [
+        Step("cluster-kills", "three nodes, killed in turn and all at once", kills),
+        Step("cluster-kills-epoll", "the same without io_uring", f"{EPOLL} {kills}"),
+        _full("histories", "client histories under all faults",
+              f"{histories} --scenario everything --seconds 20 --runs 2",
+              needs.ROOT_USER, *needs.CONFLUENT),
+        _full("pauses", "short-lived producers while followers pause",
+              f"{histories} --scenario pause --scenario five-pause --seconds 5",
+              needs.ROOT_USER, *needs.CONFLUENT),
+        _full("standstill", "clients of a node that hangs", _chaos("standstill")),
+        _full("changes", "a cluster that changes under load", _chaos("cluster_changes")),
+        _full("rolling", "a rolling restart under load", _chaos("rolling", "--rounds 2")),
+        _full("cluster-damage", "corruption in a cluster under load", _chaos("cluster_damage")),
+        Step("shared-settings", "nodes with different defaults", _chaos("shared_settings")),
+        _full("unclean-stops", "a corrupt tail beside a lagging node", _chaos("unclean_stops")),
+        Step("cluster-of-one", "a standalone node becomes a cluster", _chaos("cluster_of_one")),
+        Step("recovery", "lost disks, recovery and backups", _chaos("cluster_recover")),
+    ]
+
+
+def of_clients(is_full: bool) -> list[Step]:
+    # All eleven clients, some of which have to be compiled: scripts/interop/run --start BINARY
+    run = f"scripts/interop/run --start $HIGHWATER {'' if is_full else '--quick '}--clients"
+    python = (*needs.CONFLUENT, *needs.PURE_PYTHON)
+    tools = [Package("jq", "jq"), Package("zsh", "zsh"), Package("fish", "fish")]
+    return [
+        Step("readme", "the commands of the README", _interop("readme-tour"),
+             (needs.KCAT, *needs.CONFLUENT)),
+        Step("python-clients", "librdkafka, kafka-python and aiokafka",
+             f"{run} confluent,kafka-python,aiokafka", python),
+        Step("java-client", "Kafka's Java client", f"{run} java", needs.JAVA),
+        _full("kcat", "kcat", f"{run} kcat", needs.KCAT, *needs.CONFLUENT),
+        _full("clients-epoll", "all of those clients without io_uring",
+              f"{EPOLL} {run} kcat,confluent,kafka-python,aiokafka,java",
+              needs.KCAT, *python, *needs.JAVA),
+        Step("rust-client", "the Rust client on both runtimes", _interop("rust-client")),
+        _full("bench", "every workload of `highwater bench`", _interop("bench-workloads")),
+        Step("group-commands", "group commands beside confluent-kafka", _interop("highwater-cli"),
+             needs.CONFLUENT),
+        _full("command-line", "the command line in pipes and terminals", _interop("command-line"),
+              *tools, Package("groff", "groff-base"), needs.VENV),
+        _full("embedded", "a broker inside tests in Python, Java and Go", _interop("embedded"),
+              *needs.CONFLUENT, *needs.JAVA, needs.GO),
+    ]
+
+
+def everything(is_full: bool) -> list[Step]:
+    """Of both tiers, with the sizes of one."""
+    return [*of_source(is_full), *of_one_node(is_full), *of_clusters(is_full), *of_clients(is_full)]
