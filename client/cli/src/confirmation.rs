@@ -1,4 +1,4 @@
-//! What cannot be undone is shown by a dry run, asked about on a terminal, and confirmed by scripts.
+//! Confirmation of destructive commands: a dry run, a prompt on a terminal, or `--yes`.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -11,7 +11,7 @@ const NAMED_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Confirmation {
-    /// Do not ask; scripts have to give it.
+    /// Do not prompt for confirmation.
     #[arg(short, long, alias = "no-confirm")]
     yes: bool,
     /// Only show what would be done.
@@ -20,6 +20,15 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
+    /// Skips the confirmation if there is no terminal and every target was named literally. This is for
+    /// the commands that scripts could run without the flag in the first release.
+    pub(crate) fn implied_in_scripts(self, is_literal: bool) -> Confirmation {
+        Confirmation {
+            yes: self.yes || (is_literal && !io::stdin().is_terminal()),
+            ..self
+        }
+    }
+
     /// Whether to go ahead with `action`, a phrase like "delete topic x". False only for a dry run.
     ///
     /// # Errors

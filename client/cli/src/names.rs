@@ -2,7 +2,8 @@
 //!
 //! A word with `*` or `?` is a pattern as in a shell; no topic's name has either. With `--regex` every
 //! word is a regular expression. A pattern has to match a whole name, and leaves Kafka's internal topics
-//! alone unless it begins with two underscores.
+//! alone unless it begins with two underscores. A group name may contain `*` or `?`: without `--regex`,
+//! a word that is exactly the name of a group selects only that group.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +27,15 @@ pub struct Syntax {
 pub(crate) struct Names {
     words: Vec<String>,
     exact: BTreeSet<String>,
-    /// Each with whether it may match internal topics.
-    patterns: Vec<(Regex, bool)>,
+    patterns: Vec<Pattern>,
+}
+
+#[derive(Debug)]
+struct Pattern {
+    /// The word itself, if it may also be a literal name.
+    literal: Option<String>,
+    regex: Regex,
+    matches_internal: bool,
 }
 
 impl Names {
@@ -52,16 +60,43 @@ impl Names {
             let whole = whole.map_err(|error| {
                 CommandError::Usage(format!("{word:?} is no regular expression: {error}"))
             })?;
-            let is_internal = word.trim_start_matches('^').starts_with("__");
-            names.patterns.push((whole, is_internal));
+            names.patterns.push(Pattern {
+                literal: (!syntax.regex).then(|| word.clone()),
+                regex: whole,
+                matches_internal: word.trim_start_matches('^').starts_with("__"),
+            });
         }
         Ok(names)
     }
 
+    /// Whether every word is a literal name.
+    pub fn is_literal(&self) -> bool {
+        self.patterns.is_empty()
+    }
+
+    /// Turns each pattern that is exactly an existing name into that name.
+    fn prefer_exact(&mut self, exists: impl Fn(&str) -> bool) {
+        self.patterns.retain(|pattern| {
+            let name = pattern.literal.as_ref().filter(|name| exists(name));
+            self.exact.extend(name.cloned());
+            name.is_none()
+        });
+    }
+
+    /// Resolves the patterns against the existing groups, and returns the groups that they select.
+    pub async fn resolve_groups(&mut self, client: &Client) -> Result<Vec<String>, CommandError> {
+        if self.is_literal() {
+            return Ok(Vec::new());
+        }
+        let known = client.list_known_groups(&[]).await?.0;
+        self.prefer_exact(|name| known.contains_key(name));
+        Ok(known.into_keys().filter(|name| self.selects(name, false)).collect())
+    }
+
     /// Whether a topic or group is selected; without any word all are.
     pub fn selects(&self, name: &str, is_internal: bool) -> bool {
-        let matches = |(pattern, internal): &(Regex, bool)| {
-            pattern.is_match(name) && (*internal || !is_internal)
+        let matches = |pattern: &Pattern| {
+            pattern.regex.is_match(name) && (pattern.matches_internal || !is_internal)
         };
         self.words.is_empty() || self.exact.contains(name) || self.patterns.iter().any(matches)
     }
@@ -94,12 +129,9 @@ impl Names {
     }
 
     /// The groups that match and those that are named, in name order; at least one.
-    pub async fn groups(&self, client: &Client) -> Result<Vec<String>, CommandError> {
+    pub async fn groups(&mut self, client: &Client) -> Result<Vec<String>, CommandError> {
         let mut names = self.exact.clone();
-        if !self.patterns.is_empty() {
-            let known = client.list_known_groups(&[]).await?.0.into_keys();
-            names.extend(known.filter(|name| self.selects(name, false)));
-        }
+        names.extend(self.resolve_groups(client).await?);
         match names.is_empty() {
             true => Err(self.nothing("group")),
             false => Ok(names.into_iter().collect()),
@@ -127,6 +159,22 @@ mod tests {
         let all = ["a", "a.b", "axb", "ba", "__offsets"].into_iter();
         all.filter(|name| names.selects(name, name.starts_with("__")))
             .collect()
+    }
+
+    #[test]
+    fn an_exact_name_wins_over_a_pattern_but_not_over_a_regular_expression() {
+        let all = ["team*", "team1", "crew1"];
+        let resolve = |words: &[&str], regex| {
+            let words: Vec<String> = words.iter().map(ToString::to_string).collect();
+            let mut names = Names::parse(&words, Syntax { regex }).expect("patterns");
+            names.prefer_exact(|name| all.contains(&name));
+            let selected = all.into_iter().filter(|name| names.selects(name, false));
+            (selected.collect::<Vec<_>>(), names.is_literal())
+        };
+        assert_eq!(resolve(&["team*"], false), (vec!["team*"], true));
+        assert_eq!(resolve(&["team*", "c*"], false), (vec!["team*", "crew1"], false));
+        assert_eq!(resolve(&["team?"], false), (vec!["team*", "team1"], false));
+        assert_eq!(resolve(&["team1"], true), (vec!["team1"], false));
     }
 
     #[test]

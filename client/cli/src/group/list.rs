@@ -110,7 +110,8 @@ pub(super) async fn run(arguments: &ListArguments) -> Result<(), CommandError> {
 }
 
 async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, CommandError> {
-    let names = Names::parse(&arguments.groups, arguments.syntax)?;
+    let mut names = Names::parse(&arguments.groups, arguments.syntax)?;
+    names.resolve_groups(client).await?;
     let (known, is_complete) = client.list_known_groups(&arguments.state).await?;
     let (mut lags, mut groups) = (Lags::default(), Vec::new());
     for listed in known

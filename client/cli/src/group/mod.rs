@@ -179,7 +179,7 @@ pub(crate) async fn run(command: GroupCommand) -> Result<(), CommandError> {
 
 async fn delete(
     common: Common,
-    names: Names,
+    mut names: Names,
     confirmation: Confirmation,
 ) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
@@ -187,6 +187,7 @@ async fn delete(
     for group in &groups {
         describe::described(&client, group).await?;
     }
+    let confirmation = confirmation.implied_in_scripts(names.is_literal());
     let executes = confirmation.allows(&format!("delete {} with all offsets", some_of(&groups)))?;
     let mut text = String::new();
     let mut outcome = Ok(());
@@ -220,6 +221,9 @@ async fn delete_offsets(
     let client = common.connect.connect().await?;
     let partitions = partitions_of(&client, &topics.topics).await?;
     let count = counted(partitions.len() as u64, "partition");
+    let words: Vec<String> = topics.topics.into_iter().map(|part| part.topic).collect();
+    let is_literal = Names::parse(&words, Syntax::default())?.is_literal();
+    let confirmation = confirmation.implied_in_scripts(is_literal);
     let executes =
         confirmation.allows(&format!("delete the offsets of group {group} in {count}"))?;
     let call = OffsetDelete {

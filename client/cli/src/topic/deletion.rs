@@ -133,7 +133,8 @@ async fn cuts_of(
 
 pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result<(), CommandError> {
     let client = arguments.common.connect.connect().await?;
-    let topics = arguments.topics.names()?.topics(&client).await?;
+    let names = arguments.topics.names()?;
+    let topics = names.topics(&client).await?;
     let mut plan = Vec::new();
     for topic in &topics {
         plan.push(cuts_of(&client, arguments, topic).await?);
@@ -141,6 +142,7 @@ pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result
     let records = counted(plan.iter().flatten().map(|cut| cut.records).sum(), "record");
     let executes = arguments
         .confirmation
+        .implied_in_scripts(names.is_literal())
         .allows(&format!("delete {records} of {}", some_of(&topics)))?;
     for (topic, cuts) in topics.iter().zip(plan) {
         let (mut text, mut rows) = (String::new(), Vec::new());
