@@ -18,6 +18,15 @@ impl FromStr for Delimiter {
     }
 }
 
+/// Parses a key separator. Text that is not a valid escape sequence, such as a single backslash, is
+/// taken literally, as in the first release.
+pub(crate) fn key_separator(text: &str) -> Result<Delimiter, String> {
+    match unescape(text) {
+        Ok(_) => text.parse(),
+        Err(_) => Ok(Delimiter(text.as_bytes().to_vec())),
+    }
+}
+
 /// The bytes that a text stands for.
 pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let wrong =
@@ -79,6 +88,14 @@ mod tests {
             assert!(unescape(wrong).is_err(), "{wrong}");
         }
         assert!("".parse::<Delimiter>().is_err());
+    }
+
+    #[test]
+    fn a_key_separator_that_is_not_an_escape_sequence_is_literal() {
+        for (text, bytes) in [(r"\", r"\"), (r"\|", r"\|"), (r"\\", r"\"), (r"\t", "\t")] {
+            assert_eq!(key_separator(text), Ok(Delimiter(bytes.into())), "{text}");
+        }
+        assert!(key_separator("").is_err());
     }
 
     #[test]

@@ -133,7 +133,7 @@ pub fn run(command: ClientCommand) -> ExitCode {
             ClientCommand::Config(command) => config::run(command).await,
             ClientCommand::Partition(command) => partition::run(command).await,
             ClientCommand::Group(command) => group::run(command).await,
-            ClientCommand::Produce(arguments) => produce::run(&arguments).await,
+            ClientCommand::Produce(arguments) => produce::run(*arguments).await,
             ClientCommand::Consume(arguments) => consume::run(&arguments).await,
             ClientCommand::Top(arguments) => top::run(arguments).await,
             ClientCommand::Profile(command) => profile::run(command),

@@ -119,6 +119,11 @@ pub(crate) fn complain(error: &dyn Display) {
     let _ = writeln!(anstream::stderr(), "{} {error}", styled(BAD, "highwater:"));
 }
 
+/// Prints a warning on standard error.
+pub(crate) fn warn(text: &str) {
+    complain(&format_args!("warning: {text}"));
+}
+
 /// Prints one JSON document.
 pub(crate) fn print_json(value: &Value) -> io::Result<()> {
     print(&format!("{value:#}\n"))

@@ -8,7 +8,7 @@ use regex::bytes::Regex;
 use super::format::Format;
 use super::position::{Position, Span};
 use crate::arguments::duration;
-use crate::escapes::Delimiter;
+use crate::escapes::{Delimiter, key_separator};
 use crate::moment::Moment;
 use crate::names::Syntax;
 use crate::settings::SettingArguments;
@@ -119,7 +119,7 @@ pub(super) struct OutputArguments {
     #[arg(long, group = "shape")]
     pub raw: bool,
     /// Print the key and this in front of the value.
-    #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "shape")]
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = key_separator, conflicts_with = "shape")]
     pub key_separator: Option<Delimiter>,
     /// Print this behind each record instead of a line end.
     #[arg(short = 'D', long, value_name = "TEXT", conflicts_with = "shape")]

@@ -7,7 +7,7 @@ use clap::Args;
 use highwater_client::producer::ProducerSettings;
 
 use crate::arguments::{AcksArgument, Compression, duration, key_value};
-use crate::escapes::Delimiter;
+use crate::escapes::{Delimiter, key_separator};
 use crate::moment::Moment;
 use crate::settings::SettingArguments;
 
@@ -22,7 +22,7 @@ use crate::settings::SettingArguments;
 With --json a line is an object as `highwater consume --json` prints it:
   {"key": "customer7", "value": {"paid": true}, "headers": [{"name": "source", "value": "shop"}]}
 Only value is required; null is a tombstone. key_base64 and value_base64 hold bytes that are no text;
-timestamp and partition are obeyed.
+timestamp and partition are honored. If the topic lacks that partition, the key selects one.
 
 It ends when every record is acknowledged, and prints nothing unless something fails or a terminal
 watches. After Ctrl-C it delivers what it has read and ends with 130."#)]
@@ -85,11 +85,14 @@ pub(super) struct InputArguments {
 #[command(next_help_heading = "Records")]
 pub(super) struct RecordArguments {
     /// Split each record at the first occurrence into key and value; it may have escapes like \t.
-    #[arg(short = 'K', long, value_name = "TEXT")]
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = key_separator)]
     pub key_separator: Option<Delimiter>,
     /// Key of every record that has none of its own.
-    #[arg(short, long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT")]
     pub key: Option<String>,
+    /// Same as --key. Deprecated: a single punctuation character is read as --key-separator instead.
+    #[arg(short = 'k', value_name = "TEXT", conflicts_with_all = ["key", "raw"])]
+    short_key: Option<String>,
     /// A header of every record; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = key_value)]
     pub headers: Vec<(String, String)>,
@@ -128,6 +131,30 @@ pub(super) struct DeliveryArguments {
     /// input.
     #[arg(long)]
     pub report: bool,
+}
+
+impl ProduceArguments {
+    /// Resolves `-k`, which was the key separator in the first release and the key in the second.
+    /// Returns a warning if the value looks like a separator.
+    pub(super) fn resolve_short_key(&mut self) -> Option<String> {
+        let text = self.record.short_key.take()?;
+        let may_be_separator = !self.input.json && self.record.key_separator.is_none();
+        let warning = match text.as_bytes() {
+            [byte] if may_be_separator && byte.is_ascii_punctuation() => {
+                self.record.key_separator = Some(Delimiter(vec![*byte]));
+                return Some(format!(
+                    "-k {text:?} is read as the key separator, which is deprecated; use -K or \
+                     --key-separator for a separator, or --key for a key"
+                ));
+            }
+            [byte] if may_be_separator && byte.is_ascii_whitespace() => Some(format!(
+                "-k {text:?} is read as the key of every record; use -K or --key-separator for a separator"
+            )),
+            _ => None,
+        };
+        self.record.key = Some(text);
+        warning
+    }
 }
 
 impl DeliveryArguments {

@@ -20,13 +20,17 @@ use self::deliveries::{Deliveries, Reports};
 use self::sender::Sender;
 use crate::CommandError;
 use crate::interrupt::{Interrupt, LOOK_EVERY};
-use crate::output::{Waiting, complain, counted, grouped, print};
+use crate::output::{Waiting, complain, counted, grouped, print, warn};
 use crate::progress::Progress;
 
 /// How often a new reason for waiting is reported, in looks.
 const LOOKS_PER_REPORT: u32 = 10;
 
-pub(crate) async fn run(arguments: &ProduceArguments) -> Result<(), CommandError> {
+pub(crate) async fn run(mut arguments: ProduceArguments) -> Result<(), CommandError> {
+    if let Some(warning) = arguments.resolve_short_key() {
+        warn(&warning);
+    }
+    let arguments = &arguments;
     if let Some(listing) = arguments.settings.listing() {
         return Ok(print(&listing)?);
     }

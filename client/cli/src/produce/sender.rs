@@ -13,6 +13,7 @@ use memchr::memmem;
 use super::arguments::ProduceArguments;
 use super::input::Input;
 use super::kept_offsets::KeptOffsets;
+use crate::output::warn;
 use crate::record_json::{self, JsonRecord};
 use crate::{CommandError, raw};
 
@@ -40,6 +41,8 @@ pub(super) struct Sender<'a> {
     parts: u64,
     /// Lines between JSON objects that had nothing; an error counts them for its line number.
     blank_lines: u64,
+    /// The topic's last partition, once a JSON record has named one that does not exist.
+    last_partition: Option<i32>,
     pub kept_offsets: Option<KeptOffsets<'a>>,
 }
 
@@ -60,6 +63,7 @@ impl<'a> Sender<'a> {
             part_bytes_max: record_bytes_max.saturating_mul(PART_TO_RECORD_MAX),
             parts: 0,
             blank_lines: 0,
+            last_partition: None,
             kept_offsets: arguments
                 .input
                 .keep_offsets
@@ -213,16 +217,27 @@ impl<'a> Sender<'a> {
         let own = own.map(|(name, value)| (name.as_str(), value.as_deref()));
         let common = given.headers.iter();
         let common = common.map(|(name, value)| (name.as_str(), Some(value.as_bytes())));
-        let record = RecordToSend {
+        let may_exist = |it: &i32| self.last_partition.is_none_or(|last| (0..=last).contains(it));
+        let named = parsed.partition.filter(|it| !input.ignore_partition && may_exist(it));
+        let mut record = RecordToSend {
             key: key.or(given.key.as_deref().map(str::as_bytes)),
             value: value.filter(|value| !(given.tombstones && value.is_empty())),
             headers: &own.chain(common).collect::<Vec<_>>(),
             timestamp: parsed.timestamp.or(self.timestamp),
-            partition: given
-                .partition
-                .or(parsed.partition.filter(|_| !input.ignore_partition)),
+            partition: given.partition.or(named),
         };
-        let sent = self.producer.send(self.topic, &record).await;
+        let mut sent = self.producer.send(self.topic, &record).await;
+        if let Err(error @ ClientError::UnknownPartition { last, .. }) = &sent
+            && given.partition.is_none()
+        {
+            warn(&format!(
+                "{error}; records that name a missing partition are partitioned by key, and \
+                 --ignore-partition does that for all records"
+            ));
+            self.last_partition = Some(*last);
+            record.partition = None;
+            sent = self.producer.send(self.topic, &record).await;
+        }
         self.count(sent.map(drop))
     }
 
@@ -235,9 +250,6 @@ impl<'a> Sender<'a> {
                     max,
                 })
             }
-            ClientError::UnknownPartition { .. } if self.arguments.input.json => self.failure(
-                format!("{error}; --ignore-partition chooses one by the key"),
-            ),
             _ => self.failure(error),
         })?;
         self.parts += 1;
