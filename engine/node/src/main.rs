@@ -10,7 +10,6 @@ use std::process::ExitCode;
 use clap::{Args, ColorChoice, CommandFactory, Parser, Subcommand};
 use clap_complete::CompleteEnv;
 use clap_complete::env::Shells;
-use highwater_meta::config;
 use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
 use highwater_node::cluster_recover::{self, RecoverArgs};
 use highwater_node::{configuration, dev, doctor, log_tool, logging, output, serve, watchdog};
@@ -62,7 +61,7 @@ enum Command {
     /// Look into the files of a stopped node: print them explained, or check them for damage.
     #[command(subcommand, after_help = log_tool::HELP)]
     Log(log_tool::LogCommand),
-    /// Print the configuration file with every key, its default and what it does.
+    /// Print a configuration file that documents every key, with the defaults commented out.
     ConfigTemplate,
     /// Print a script that lets a shell complete commands, and the names of topics and groups.
     #[command(after_help = "Examples:
@@ -237,7 +236,7 @@ fn main() -> ExitCode {
         Command::Dev(args) => report(dev::run(&args)),
         Command::Doctor(args) => doctor::run(&args),
         Command::Log(command) => log_tool::run(&command),
-        Command::ConfigTemplate => output::print(config::node::DEFAULTS_TOML),
+        Command::ConfigTemplate => output::print(&output::config_template::render()),
         Command::Completions { shell } => match completions(&shell) {
             Ok(script) => output::print(&script),
             Err(error) => report(Err(error)),

@@ -1,5 +1,7 @@
 //! What commands print: a closed stream is never a panic.
 
+pub mod config_template;
+
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 
