@@ -11,7 +11,7 @@ use super::{
 };
 use crate::config::broker::{self, BrokerConfigError, Layer, Setting};
 use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
-use crate::config::topic::{self, ConfigType};
+use crate::config::topic::{self, ConfigType, TopicConfigError};
 use crate::image::Image;
 use crate::record::MetadataRecord;
 
@@ -19,8 +19,23 @@ pub(super) fn check_configs(
     configs: &[(String, Option<String>)],
     image: &Image,
 ) -> Result<Vec<(String, String)>, ChangeError> {
+    check_changed_configs(configs, Vec::new(), None, image)
+}
+
+/// Validates `configs` and adds them to the `kept` overrides. Those were valid for the release that
+/// stored them. If they no longer are, or already conflict, they do not block a change of other keys.
+fn check_changed_configs(
+    configs: &[(String, Option<String>)],
+    kept: Vec<(String, String)>,
+    stored_conflict: Option<&TopicConfigError>,
+    image: &Image,
+) -> Result<Vec<(String, String)>, ChangeError> {
     let mut parsed = image.defaults().clone();
-    let mut overrides: Vec<(String, String)> = Vec::new();
+    for (name, value) in &kept {
+        // The image ignores an invalid override too, and logs it.
+        let _ = parsed.set(name, value);
+    }
+    let mut overrides = kept;
     for (name, value) in configs {
         let Some(value) = value else {
             let message = format!("{name} is null; leave it out to have the default");
@@ -33,7 +48,9 @@ pub(super) fn check_configs(
         overrides.retain(|(known, _)| known != name);
         overrides.push((name.clone(), value));
     }
-    if let Err(error) = parsed.check_together() {
+    if let Err(error) = parsed.check_together()
+        && stored_conflict != Some(&error)
+    {
         return refuse(ErrorCode::InvalidConfig, error.to_string());
     }
     overrides.sort();
@@ -115,11 +132,17 @@ fn configure_topic(
             refuse(ErrorCode::InvalidConfig, message)
         }
     })?;
-    let pairs: Vec<(String, Option<String>)> = overrides
+    // A request that replaces all overrides has to repeat those that it keeps.
+    let is_named = |key: &str| !change.replace && change.operations.iter().any(|it| it.0 == key);
+    let (kept, changed): (Vec<_>, Vec<_>) = overrides
+        .into_iter()
+        .partition(|pair| topic.overrides.contains(pair) && !is_named(&pair.0));
+    let pairs: Vec<(String, Option<String>)> = changed
         .into_iter()
         .map(|(key, value)| (key, Some(value)))
         .collect();
-    let config = check_configs(&pairs, image)?;
+    let stored_conflict = topic.config.check_together().err();
+    let config = check_changed_configs(&pairs, kept, stored_conflict.as_ref(), image)?;
     Ok(MetadataRecord::TopicConfig {
         topic_id: topic.id.0,
         config,
@@ -234,8 +257,13 @@ fn fold_operations(
         current.to_vec()
     };
     for (name, operation, value) in &change.operations {
-        let (kind, default) = known(name)?;
         let found = values.iter().find(|(key, _)| key == name);
+        // A stored key can be deleted even if this release does not know it.
+        if found.is_some() && matches!(operation, ConfigOperation::Delete) && name != PUBLISHED {
+            values.retain(|(key, _)| key != name);
+            continue;
+        }
+        let (kind, default) = known(name)?;
         let list = found.map_or(default, |(_, value)| value.clone());
         let wanted = operated(name, *operation, value.as_deref(), kind, &list)?;
         values.retain(|(key, _)| key != name);
