@@ -12,6 +12,7 @@
 pub mod calls;
 pub mod connection;
 pub mod consumer;
+mod deprecated;
 #[cfg(feature = "driver")]
 pub mod driver;
 pub mod error;
