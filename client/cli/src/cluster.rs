@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::CommandError;
 use crate::arguments::{Common, Connect};
 use crate::confirmation::Confirmation;
-use crate::output::{Lean, Table, print_either};
+use crate::output::{Lean, Table, line, print_either};
 use crate::partition::{self, Patience, plan};
 use crate::watch::Watched;
 
@@ -200,6 +200,6 @@ async fn describe(common: Common) -> Result<(), CommandError> {
         "controller_id": cluster.controller_id,
         "brokers": brokers,
     });
-    let text = format!("Cluster {}\n\n{}", cluster.cluster_id, table.render());
+    let text = format!("Cluster {}\n{}", line(&cluster.cluster_id), table.render());
     Ok(print_either(common.json, &document, &text)?)
 }

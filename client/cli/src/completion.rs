@@ -3,6 +3,7 @@
 //! The shell runs this program at each press. A broker that does not answer within a second gives no
 //! names, and no error either: that would be printed into the line.
 
+use std::path::Path;
 use std::time::Duration;
 
 use clap::{Arg, Command};
@@ -12,19 +13,21 @@ use highwater_client::driver::on_tokio::{self, Client};
 use crate::CommandError;
 use crate::arguments::Connect;
 use crate::names::{Names, Syntax};
+use crate::printable;
 use crate::profile::Profiles;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Gives every argument that takes a `TOPIC`, a `GROUP` or a `PROFILE` its names, in all commands below.
+/// `shell` is the name or path of the shell that the names are quoted for.
 #[must_use]
-pub fn with_live_names(command: Command) -> Command {
+pub fn with_live_names(command: Command, shell: &Path) -> Command {
     command
-        .mut_args(with_names)
-        .mut_subcommands(with_live_names)
+        .mut_args(|argument| with_names(argument, shell))
+        .mut_subcommands(|subcommand| with_live_names(subcommand, shell))
 }
 
-fn with_names(argument: Arg) -> Arg {
+fn with_names(argument: Arg, shell: &Path) -> Arg {
     let value_name = argument.get_value_names().and_then(<[_]>::first);
     let names: fn() -> Vec<String> = match value_name.map(|name| name.as_str()) {
         Some(name) if name.starts_with("TOPIC") => topics,
@@ -32,9 +35,11 @@ fn with_names(argument: Arg) -> Arg {
         Some("PROFILE") => || Profiles::read().map(|it| it.names()).unwrap_or_default(),
         _ => return argument,
     };
+    let shell = shell.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let candidates = move || {
         names()
-            .into_iter()
+            .iter()
+            .filter_map(|name| printable::completion(name, &shell))
             .map(CompletionCandidate::new)
             .collect::<Vec<_>>()
     };

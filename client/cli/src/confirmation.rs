@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use clap::Args;
 
-use crate::CommandError;
+use crate::{CommandError, printable};
 
 /// Names that a question lists; it counts the others.
 const NAMED_MAX: usize = 10;
@@ -42,7 +42,7 @@ impl Confirmation {
                 "this would {action}; confirm with --yes, or see it with --dry-run"
             )));
         }
-        write!(io::stderr(), "Really {action}? [y/N] ")?;
+        write!(io::stderr(), "Really {}? [y/N] ", printable::line(action))?;
         let mut answer = String::new();
         // An answer that cannot be read is no yes.
         let _ = io::stdin().read_line(&mut answer);

@@ -23,6 +23,7 @@ mod names;
 mod offsets;
 mod output;
 mod partition;
+pub mod printable;
 mod produce;
 mod profile;
 mod progress;

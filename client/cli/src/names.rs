@@ -58,7 +58,10 @@ impl Names {
             let whole =
                 Regex::new(&expression).and_then(|_| Regex::new(&format!("^(?:{expression})$")));
             let whole = whole.map_err(|error| {
-                CommandError::Usage(format!("{word:?} is no regular expression: {error}"))
+                // The lines before the last one repeat the expression.
+                let error = error.to_string();
+                let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+                CommandError::Usage(format!("{word:?} is not a valid regular expression: {reason}"))
             })?;
             names.patterns.push(Pattern {
                 literal: (!syntax.regex).then(|| word.clone()),

@@ -1,6 +1,7 @@
 //! Tables for people, JSON for programs.
 //!
-//! Text is always made with its colours; [`print`] takes them out where they are not wanted.
+//! Text is always made with its colours; [`print`] takes them out where they are not wanted. Table
+//! cells and messages are escaped here; other text that contains a name is built with [`line`].
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -11,6 +12,8 @@ use clap::ColorChoice;
 use clap::builder::styling::{AnsiColor, Style};
 use highwater_client::ClientError;
 use serde_json::Value;
+
+use crate::printable;
 
 const HEADING: Style = Style::new().bold();
 pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
@@ -34,7 +37,7 @@ pub fn has_color(stream: &impl anstream::stream::RawStream) -> bool {
     anstream::AutoStream::choice(stream) != anstream::ColorChoice::Never
 }
 
-pub(crate) fn styled(style: Style, text: &str) -> String {
+fn styled(style: Style, text: &str) -> String {
     format!("{style}{text}{style:#}")
 }
 
@@ -69,10 +72,21 @@ impl Table {
         }
     }
 
-    /// Appends a row of as many cells as there are columns.
-    pub fn row(&mut self, cells: Vec<String>) {
+    /// Appends a row of as many cells as there are columns. The cells are escaped.
+    pub fn row(&mut self, mut cells: Vec<String>) {
         assert_eq!(cells.len(), self.columns.len(), "a cell for every column");
+        for cell in &mut cells {
+            *cell = printable::line(cell).into_owned();
+        }
         self.rows.push(cells);
+    }
+
+    /// Colours the cell under `heading` in the last row.
+    pub fn highlight(&mut self, heading: &str, style: Style) {
+        let column = self.columns.iter().position(|(name, _)| *name == heading);
+        let row = self.rows.last_mut().expect("a row was added");
+        let cell = &mut row[column.expect("the table has this heading")];
+        *cell = styled(style, cell);
     }
 
     /// The table as lines, columns two spaces apart, nothing behind the last cell.
@@ -107,16 +121,34 @@ impl Table {
     }
 }
 
+/// One line of output, escaped, with its line break.
+pub(crate) fn line(text: &str) -> String {
+    format!("{}\n", printable::line(text))
+}
+
+/// Escapes everything that controls a terminal, except line breaks, tabs and our own styles.
+fn with_only_our_styles(text: &str) -> String {
+    let mut pieces = text.split('\x1b');
+    let mut safe = printable::lines(pieces.next().unwrap_or_default()).into_owned();
+    for piece in pieces {
+        let ours = || [HEADING, GOOD, WARNING, BAD].map(|style| styled(style, "")).concat();
+        let is_style = ours().split('\x1b').skip(1).any(|code| piece.starts_with(code));
+        safe.extend([if is_style { "\x1b" } else { r"\x1b" }, &printable::lines(piece)]);
+    }
+    safe
+}
+
 /// Prints text.
 pub(crate) fn print(text: &str) -> io::Result<()> {
     let mut out = anstream::stdout().lock();
-    out.write_all(text.as_bytes())?;
+    out.write_all(with_only_our_styles(text).as_bytes())?;
     out.flush()
 }
 
 /// Prints an error on standard error. A closed stream is ignored: there is no other place for it.
 pub(crate) fn complain(error: &dyn Display) {
-    let _ = writeln!(anstream::stderr(), "{} {error}", styled(BAD, "highwater:"));
+    let message = line(&error.to_string());
+    let _ = write!(anstream::stderr(), "{} {message}", styled(BAD, "highwater:"));
 }
 
 /// Prints a warning on standard error.
@@ -126,7 +158,7 @@ pub(crate) fn warn(text: &str) {
 
 /// Prints one JSON document.
 pub(crate) fn print_json(value: &Value) -> io::Result<()> {
-    print(&format!("{value:#}\n"))
+    print(&printable::json(&format!("{value:#}\n")))
 }
 
 /// Prints JSON where `json` is set, else text.
@@ -223,7 +255,7 @@ impl Waiting {
             return None;
         }
         let line = match &why {
-            Some(why) => format!("highwater: waiting, because {why}\n"),
+            Some(why) => line(&format!("highwater: waiting, because {why}")),
             None => "highwater: that passed, going on\n".to_string(),
         };
         self.reported = why;
@@ -238,7 +270,8 @@ mod tests {
     #[test]
     fn columns_are_aligned_and_lines_end_with_their_last_cell() {
         let mut table = Table::new(&[("NAME", Lean::Left), ("N", Lean::Right), ("X", Lean::Left)]);
-        table.row(vec![styled(GOOD, "grün"), "7".to_string(), "a".to_string()]);
+        table.row(["grün", "7", "a"].map(String::from).to_vec());
+        table.highlight("NAME", GOOD);
         table.row(vec![
             "longer".to_string(),
             "1234".to_string(),
@@ -246,6 +279,20 @@ mod tests {
         ]);
         let expected = "NAME       N  X\ngrün       7  a\nlonger  1234\n";
         assert_eq!(plain(&table.render()), expected);
+    }
+
+    #[test]
+    fn a_cell_cannot_add_a_row_or_a_colour() {
+        let mut table = Table::new(&[("NAME", Lean::Left), ("N", Lean::Right)]);
+        table.row(vec!["a\nb\x1b[31m".to_string(), "7".to_string()]);
+        assert_eq!(plain(&table.render()), "NAME          N\na\\nb\\x1b[31m  7\n");
+    }
+
+    #[test]
+    fn only_our_own_styles_reach_the_terminal() {
+        let ours = [HEADING, GOOD, WARNING, BAD].map(|style| styled(style, "text\n")).concat();
+        assert_eq!(with_only_our_styles(&ours), ours);
+        assert_eq!(with_only_our_styles("\x1b[2J\x1b]0;a\x07\r"), r"\x1b[2J\x1b]0;a\x07\r");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::CommandError;
 use crate::arguments::{Common, duration};
 use crate::output::{complain, print, print_json, time_of_day};
+use crate::printable;
 
 /// Moves to the upper left corner and erases the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
@@ -78,7 +79,7 @@ impl Watched {
     }
 
     fn print_once_more(&self, report: Report) -> Result<(), CommandError> {
-        let lines = report.documents.iter().map(|it| format!("{it}\n"));
+        let lines = report.documents.iter().map(|it| format!("{}\n", printable::json(&it.to_string())));
         match self.common.json {
             true => print(&lines.collect::<String>())?,
             false => print(&report.text)?,

@@ -4,6 +4,7 @@
 //! Nothing here ever keeps a core waiting or ends the process: both streams have a bounded queue and a
 //! thread (`line_queue`). Code that ends the process calls [`drain`] first, or [`last_words`].
 
+mod fields;
 mod line_queue;
 
 use std::fs::File;
@@ -12,6 +13,8 @@ use std::os::fd::AsFd;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use fields::EscapedFields;
+use highwater_cli::printable;
 use highwater_meta::config::{LogFormat, log_level};
 use line_queue::LineQueue;
 use tracing_subscriber::EnvFilter;
@@ -23,11 +26,17 @@ static LOG: OnceLock<LineQueue> = OnceLock::new();
 static OUTPUT: OnceLock<LineQueue> = OnceLock::new();
 
 /// A writer of one log line.
-struct Line<'a>(&'a LineQueue);
+struct Line<'a> {
+    queue: &'a LineQueue,
+    is_json: bool,
+}
 
 impl Write for Line<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.push(bytes);
+        match self.is_json {
+            true => self.queue.push(printable::json(&String::from_utf8_lossy(bytes)).as_bytes()),
+            false => self.queue.push(bytes),
+        }
         Ok(bytes.len())
     }
 
@@ -75,7 +84,7 @@ pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
         })?;
     let queue = log_queue().map_err(|error| format!("the log cannot be started: {error}"))?;
     let is_terminal = io::stderr().is_terminal();
-    let json = match format {
+    let is_json = match format {
         LogFormat::Json => true,
         LogFormat::Human => false,
         LogFormat::Auto => !is_terminal,
@@ -85,13 +94,13 @@ pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
         .with_env_filter(filter)
         .with_target(false)
         .log_internal_errors(false)
-        .with_writer(move || Line(queue));
-    let installed = match json {
+        .with_writer(move || Line { queue, is_json });
+    let installed = match is_json {
         true => builder.json().flatten_event(true).try_init(),
-        false => builder.with_ansi(has_color).try_init(),
+        false => builder.with_ansi(has_color).fmt_fields(EscapedFields).try_init(),
     };
     installed.map_err(|error| error.to_string())?;
-    std::panic::set_hook(Box::new(|info| {
+    std::panic::set_hook(Box::new(move |info| {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("?");
         let backtrace = std::backtrace::Backtrace::capture();
@@ -99,7 +108,15 @@ pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
             std::backtrace::BacktraceStatus::Captured => format!("\n{backtrace}"),
             _ => String::new(),
         };
-        tracing::error!(thread = name, "{info}{trace}");
+        if is_json {
+            tracing::error!(thread = name, "{info}{trace}");
+        } else {
+            // The message may contain names, so it is escaped. The backtrace keeps its lines.
+            tracing::error!(thread = name, "{info}");
+            if !trace.is_empty() {
+                queue.push(trace.trim_start_matches('\n').as_bytes());
+            }
+        }
         drain();
     }));
     Ok(())
@@ -135,6 +152,7 @@ pub fn drain() {
 
 /// Writes why the process ends, behind everything that was logged.
 pub fn last_words(text: &str) {
+    let text = printable::lines(text);
     match LOG.get() {
         Some(queue) => queue.push(format!("{text}\n").as_bytes()),
         // No other thread writes yet. A closed stream is no reason for another way to end.

@@ -225,7 +225,9 @@ fn write_manual(directory: &Path) -> Result<(), String> {
 }
 
 fn main() -> ExitCode {
-    let completed = || highwater_cli::completion::with_live_names(Cli::command());
+    // Read first: the completer removes the variable before it builds the command.
+    let shell = PathBuf::from(std::env::var_os(COMPLETE_VARIABLE).unwrap_or_default());
+    let completed = || highwater_cli::completion::with_live_names(Cli::command(), &shell);
     CompleteEnv::with_factory(completed)
         .var(COMPLETE_VARIABLE)
         .complete();

@@ -5,6 +5,8 @@ pub mod config_template;
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 
+use highwater_cli::printable;
+
 /// Prints text on standard output. A reader that has seen enough (`| head`) is not an error.
 #[must_use]
 pub fn print(text: &str) -> ExitCode {
@@ -21,5 +23,5 @@ pub fn print(text: &str) -> ExitCode {
 
 /// Prints an error on standard error. A closed stream is ignored: there is no other place for it.
 pub fn complain(what: &str) {
-    let _ = writeln!(io::stderr(), "highwater: {what}");
+    let _ = writeln!(io::stderr(), "highwater: {}", printable::lines(what));
 }

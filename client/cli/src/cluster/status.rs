@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::confirmation::some_of;
-use crate::output::{BAD, GOOD, Lean, Table, WARNING, styled};
+use crate::output::{BAD, GOOD, Lean, Table, WARNING, line};
 use crate::topic;
 use crate::watch::Report;
 
@@ -210,7 +210,7 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
         ),
         false => findings
             .iter()
-            .map(|finding| format!("{finding}\n"))
+            .map(|finding| line(finding))
             .collect(),
     };
     let said = match moving.len() {
@@ -220,8 +220,8 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
         ),
     };
     let text = format!(
-        "Cluster {}\n\n{}\n{said}{doubts}",
-        cluster.cluster_id,
+        "Cluster {}\n{}\n{said}{doubts}",
+        line(&cluster.cluster_id),
         table.render()
     );
     let mut report = Report::new(document, text);
@@ -253,11 +253,12 @@ fn nodes(cluster: &ClusterDescription, health: &Health) -> (Table, Vec<Value>) {
             node.id.to_string(),
             format!("{}:{}", node.host, node.port),
             node.rack.clone().unwrap_or_else(|| "-".to_owned()),
-            styled(style, state),
+            state.to_owned(),
             share.leads.to_string(),
             share.replicas.to_string(),
             share.missing.to_string(),
         ]);
+        table.highlight("STATE", style);
         nodes.push(json!({
             "id": node.id,
             "host": node.host,

@@ -18,7 +18,7 @@ use crate::arguments::Common;
 use crate::confirmation::{Confirmation, deleted, some_of};
 use crate::names::{Names, Syntax};
 use crate::offsets::chosen_partitions;
-use crate::output::{counted, print_either};
+use crate::output::{counted, line, print_either};
 
 /// What is printed instead of an empty table.
 const NO_GROUPS: &str = "There are no groups; `highwater consume TOPIC --group NAME` makes one\n";
@@ -200,7 +200,7 @@ async fn delete(
             outcome = Err(error.into());
             break;
         }
-        text += &format!("{} group {group}\n", deleted(executes));
+        text += &line(&format!("{} group {group}", deleted(executes)));
         done.push(group);
     }
     // Also after a refusal: those before it are gone.
@@ -237,10 +237,7 @@ async fn delete_offsets(
     }
     let (mut text, mut rows) = (String::new(), Vec::new());
     for at in &call.partitions {
-        text += &format!(
-            "{} the offset of group {group} in {at}\n",
-            deleted(executes)
-        );
+        text += &line(&format!("{} the offset of group {group} in {at}", deleted(executes)));
         rows.push(json!({"topic": at.topic, "partition": at.partition}));
     }
     let document = json!({"group": group, "deleted": rows, "executed": executes});

@@ -135,7 +135,7 @@ async fn refuse_with_members(client: &Client, group: &str) -> Result<(), Command
         0 => Ok(()),
         count => Err(CommandError::Failed(format!(
             "group {group:?} has {count} members, which would go on where they are; stop them \
-             (`highwater group describe {group} --members` shows them), wait until the group is \
+             (`highwater group describe GROUP --members` shows them), wait until the group is \
              Empty and try again"
         ))),
     }

@@ -27,7 +27,7 @@ use self::view::View;
 use crate::CommandError;
 use crate::arguments::{Common, duration};
 use crate::interrupt::Interrupt;
-use crate::output::{has_color, print_either};
+use crate::output::{has_color, line, print_either};
 
 const KEYS_EVERY: Duration = Duration::from_millis(40);
 /// The first rates need two samples, and people should not wait for those.
@@ -116,7 +116,7 @@ async fn show(
 }
 
 fn text_of(view: &View) -> String {
-    let problems = view.problems.iter().map(|problem| format!("{problem}\n"));
+    let problems = view.problems.iter().map(|problem| line(problem));
     let tables =
         Panel::ALL.map(|panel| format!("{}\n{}\n", panel.title(), panel.lines(view).join("\n")));
     problems.chain(tables).collect::<Vec<_>>().join("\n")

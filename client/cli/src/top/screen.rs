@@ -12,7 +12,8 @@ use ratatui::text::{Line, Span, Text};
 
 use super::panels::Panel;
 use super::view::View;
-use crate::output::{plain, time_of_day};
+use crate::output::time_of_day;
+use crate::printable;
 
 /// Pages by the digit of their key, from 1 on; `None` is the overview.
 const PAGES: [(&str, Option<Panel>); 6] = [
@@ -72,7 +73,7 @@ impl Screen {
             .iter()
             .take(PROBLEM_LINES_MAX)
             .map(|problem| {
-                let line = Line::from(plain(problem)).bold();
+                let line = Line::from(printable::line(problem)).bold();
                 if self.has_color { line.red() } else { line }
             });
         let problems: Text<'_> = problems.collect();
@@ -84,7 +85,7 @@ impl Screen {
         ];
         let [heading, below, body, keys] = Layout::vertical(rows).areas(frame.area());
         let paused = if self.is_paused { "  PAUSED" } else { "" };
-        let (cluster, time) = (&self.view.cluster_id, time_of_day(self.view.timestamp));
+        let (cluster, time) = (printable::line(&self.view.cluster_id), time_of_day(self.view.timestamp));
         frame.render_widget(
             Line::from(format!("highwater top  {cluster}  {time}{paused}")),
             heading,

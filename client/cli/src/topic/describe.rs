@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::Topics;
 use super::health::{Health, HealthFilter};
 use crate::CommandError;
-use crate::output::{Lean, Table, age, counted, grouped, listed, or_dash, size, time_of_day};
+use crate::output::{Lean, Table, age, counted, grouped, line, listed, or_dash, size, time_of_day};
 use crate::watch::{Report, Watched};
 
 #[derive(Debug, Args)]
@@ -72,7 +72,7 @@ impl Described<'_> {
                 .map_or("none".to_string(), |leader| leader.to_string()),
             listed(&self.metadata.replicas),
             listed(&self.metadata.in_sync),
-            self.health.cell(),
+            self.health.name().to_string(),
             or_dash(self.start),
             or_dash(self.end),
             or_dash(self.records().map(grouped)),
@@ -148,6 +148,7 @@ async fn describe(
     let mut table = Table::new(&COLUMNS);
     for partition in &partitions {
         table.row(partition.cells(client.now().wall_ms));
+        table.highlight("HEALTH", partition.health.style());
     }
     let records = counted(
         partitions.iter().filter_map(Described::records).sum(),
@@ -171,7 +172,7 @@ async fn describe(
     text.extend(
         configs
             .iter()
-            .map(|(key, value)| format!("  {key}={value}\n")),
+            .map(|(key, value)| line(&format!("  {key}={value}"))),
     );
     text += &format!("\n{}{}", table.render(), damage_text(&on_disk));
     let document = json!({
@@ -272,7 +273,7 @@ fn damage_text(on_disk: &BTreeMap<i32, PartitionOnDisk>) -> String {
     let mut text = String::new();
     let mut add_line = |partition: &i32, what: String| {
         let lead = if text.is_empty() { "\n" } else { "" };
-        text.push_str(&format!("{lead}Partition {partition} {what}\n"));
+        text.extend([lead, &line(&format!("Partition {partition} {what}"))]);
     };
     for (partition, disk) in on_disk {
         if let Some(reason) = &disk.offline {

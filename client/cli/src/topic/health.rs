@@ -1,10 +1,11 @@
 //! How a partition or a topic is, in one word, and the filters that ask for it.
 
 use clap::Args;
+use clap::builder::styling::Style;
 use highwater_client::metadata::{PartitionMetadata, TopicMetadata};
 
 use crate::CommandError;
-use crate::output::{BAD, GOOD, WARNING, styled};
+use crate::output::{BAD, GOOD, WARNING};
 
 /// From good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,13 +51,12 @@ impl Health {
         }
     }
 
-    pub fn cell(self) -> String {
-        let style = match self {
+    pub fn style(self) -> Style {
+        match self {
             Health::Ok => GOOD,
             Health::UnderReplicated => WARNING,
             Health::Damaged | Health::Unavailable => BAD,
-        };
-        styled(style, self.name())
+        }
     }
 }
 

@@ -203,9 +203,10 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
             topic.name.clone(),
             topic.partitions.len().to_string(),
             replicas.to_string(),
-            health.cell(),
+            health.name().to_string(),
             if topic.is_internal { "internal" } else { "" }.to_string(),
         ]);
+        table.highlight("HEALTH", health.style());
         rows.push(json!({
             "name": topic.name,
             "partitions": topic.partitions.len(),
