@@ -1,0 +1,56 @@
+"""Names that clients choose cannot control a terminal, forge a line or run a command."""
+
+import json
+import re
+import shlex
+from argparse import Namespace
+
+from command_line.shell import Shell, on_a_node
+from command_line.terminal import SHELLS, Terminal
+from kit.checks import check
+
+CONTROLS = "a\x1b]0;title\x07\x1b[2J\x9b\u202e\nforged"
+ESCAPED = r"a\x1b]0;title\x07\x1b[2J\u{9b}\u{202e}\nforged"
+UNSAFE = re.compile("\x1b[]]|\x1b\\[2J|[\x07\x9b\u202e]|^forged", re.MULTILINE)
+COMMANDS = "shop$(touch marker);`touch marker` 'a\"b\\c*!:=&"
+
+
+def create_group(shell: Shell, name: str) -> None:
+    shell.run("highwater topic create t -p 1 --if-not-exists")
+    shell.run(f"highwater group reset-offsets {shlex.quote(name)} --topic t --to-latest --execute")
+
+
+@check
+def names_are_escaped_in_tables_messages_and_the_log(args: Namespace) -> None:
+    with on_a_node(args, sets=["log_level=debug"]) as (shell, broker):
+        create_group(shell, CONTROLS)
+        name = shlex.quote(CONTROLS)
+        shell.run(f"highwater produce t -m x; highwater consume t -g {name} -n 1")
+        out = shell.output("highwater group list --json")
+        assert json.loads(out)[0]["group"] == CONTROLS and not UNSAFE.search(out), out
+        for line, code in (
+            ("group list", 0), ("group describe --all", 0), ("top --once -d 200ms", 0),
+            (f"group delete-offsets {name} --topic t --dry-run", 0), ("group delete 'a*'", 2),
+            ("group delete 'a*' --yes", 0),
+        ):
+            for color in ("always", "never") if "--yes" not in line else ("always",):
+                text = "".join(shell.run(f"highwater {line} --color {color}", code))
+                assert ESCAPED in text and not UNSAFE.search(text), f"{line}: {text!r}"
+        log = broker.output.tail(10_000)
+        assert "forged" in log and not UNSAFE.search(log), log[-2000:]
+
+
+@check
+def a_completed_name_is_one_argument_and_runs_nothing(args: Namespace) -> None:
+    with on_a_node(args) as (shell, _):
+        for name in (COMMANDS, "sh\ttab", "sh\nline"):
+            create_group(shell, name)
+        for program, line in SHELLS.items():
+            with Terminal(shell, program, size=(200, 24), LANG="C.UTF-8") as terminal:
+                terminal.type(f"{line}; echo lear''ned\n")
+                terminal.shows("learned$")
+                terminal.type("highwater group describe --state sh\t")
+                terminal.shows("marker")
+                terminal.type("\n")
+                terminal.shows(f"^{re.escape(COMMANDS)} +Empty")
+            assert not (shell.directory / "marker").exists(), program
