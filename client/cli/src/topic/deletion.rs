@@ -20,7 +20,7 @@ use crate::output::{counted, print_either};
 pub struct DeleteArguments {
     #[command(flatten)]
     topics: Topics,
-    /// A topic that is not there is fine.
+    /// Do not fail if a topic does not exist.
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
@@ -48,14 +48,14 @@ pub struct DeleteRecordsArguments {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct Extent {
-    /// First offset that stays.
+    /// First offset to keep.
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..))]
     before: Option<i64>,
-    /// The first record of this time or later stays, and all behind it: 2026-01-01T12:30:00Z, how long
-    /// ago like 7d, or milliseconds since 1970.
+    /// Keep everything from the first record of this time or later: 2026-01-01T12:30:00Z, how long ago
+    /// like 7d, or milliseconds since 1970.
     #[arg(long, value_name = "WHEN")]
     before_time: Option<Moment>,
-    /// All records that are there now.
+    /// All existing records.
     #[arg(long)]
     all: bool,
 }
@@ -118,7 +118,7 @@ async fn cuts_of(
         let before = arguments.extent.before.unwrap_or(end);
         if before > end {
             return Err(CommandError::Failed(format!(
-                "{topic}-{partition} ends at offset {end}, in front of {before}; name partitions with \
+                "{topic}-{partition} ends at offset {end}, before {before}; name partitions with \
                  --partition, or delete everything with --all"
             )));
         }
@@ -165,7 +165,12 @@ pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result
                 &format!("{verb} {count} of {topic}-{partition}, those before offset {before}\n");
             rows.push(json!({"partition": partition, "log_start": before, "records": records}));
         }
-        let document = json!({"topic": topic, "executed": executes, "partitions": rows});
+        let mut document = json!({"topic": topic, "executed": executes, "partitions": rows});
+        // The first release worked on one partition, and printed its fields at the top level.
+        if let [row] = &rows[..] {
+            document["partition"] = row["partition"].clone();
+            document["log_start"] = row["log_start"].clone();
+        }
         print_either(arguments.common.json, &document, &text)?;
     }
     Ok(())

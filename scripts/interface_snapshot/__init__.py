@@ -1,0 +1,1 @@
+"""The parts of scripts/interfaces. An interface is one line of text."""
