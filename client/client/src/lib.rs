@@ -5,6 +5,8 @@
 //! thread or random source, so every sequence of events can be tested exactly. The [`driver`] runs
 //! them on one thread, with monoio or with tokio; `threaded` has handles to it that may be sent.
 //!
+//! `README.md` in the crate's directory is a guide with examples.
+//!
 //! Deliberately absent: transactions and fetch sessions.
 
 #![forbid(unsafe_code)]
@@ -25,5 +27,12 @@ pub mod record;
 pub mod threaded;
 
 pub use error::{ClientError, ErrorKind};
+pub use highwater_base::ErrorCode;
+pub use highwater_wire::compression::Codec;
 pub use metadata::MetadataCache;
 pub use record::{FetchedRecord, RecordToSend};
+
+/// Compiles the examples of the guide, which uses both runtimes.
+#[cfg(all(doctest, feature = "monoio", feature = "tokio"))]
+#[doc = include_str!("../README.md")]
+struct Guide;
