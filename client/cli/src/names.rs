@@ -17,7 +17,7 @@ use crate::CommandError;
 /// How the words of a command are meant.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct Syntax {
-    /// Names are regular expressions. Without it, * and ? in a name stand for any text and any letter.
+    /// Names are regular expressions. Without it, * and ? in a name match any text and any one character.
     #[arg(long)]
     regex: bool,
 }
@@ -49,7 +49,11 @@ impl Names {
             let expression = if syntax.regex {
                 word.clone()
             } else if word.contains(['*', '?']) {
-                regex::escape(word).replace(r"\*", ".*").replace(r"\?", ".")
+                // A group name may contain a line break, which `.` matches only with the flag s.
+                format!(
+                    "(?s){}",
+                    regex::escape(word).replace(r"\*", ".*").replace(r"\?", ".")
+                )
             } else {
                 names.exact.insert(word.clone());
                 continue;
@@ -60,8 +64,14 @@ impl Names {
             let whole = whole.map_err(|error| {
                 // The lines before the last one repeat the expression.
                 let error = error.to_string();
-                let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-                CommandError::Usage(format!("{word:?} is not a valid regular expression: {reason}"))
+                let reason = error
+                    .lines()
+                    .last()
+                    .unwrap_or_default()
+                    .trim_start_matches("error: ");
+                CommandError::Usage(format!(
+                    "{word:?} is not a valid regular expression: {reason}"
+                ))
             })?;
             names.patterns.push(Pattern {
                 literal: (!syntax.regex).then(|| word.clone()),
@@ -93,7 +103,10 @@ impl Names {
         }
         let known = client.list_known_groups(&[]).await?.0;
         self.prefer_exact(|name| known.contains_key(name));
-        Ok(known.into_keys().filter(|name| self.selects(name, false)).collect())
+        Ok(known
+            .into_keys()
+            .filter(|name| self.selects(name, false))
+            .collect())
     }
 
     /// Whether a topic or group is selected; without any word all are.
@@ -175,7 +188,10 @@ mod tests {
             (selected.collect::<Vec<_>>(), names.is_literal())
         };
         assert_eq!(resolve(&["team*"], false), (vec!["team*"], true));
-        assert_eq!(resolve(&["team*", "c*"], false), (vec!["team*", "crew1"], false));
+        assert_eq!(
+            resolve(&["team*", "c*"], false),
+            (vec!["team*", "crew1"], false)
+        );
         assert_eq!(resolve(&["team?"], false), (vec!["team*", "team1"], false));
         assert_eq!(resolve(&["team1"], true), (vec!["team1"], false));
     }

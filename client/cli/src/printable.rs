@@ -4,7 +4,6 @@
 //! control a terminal nor forge a line.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 
 /// Control characters, Unicode line separators, and characters that reorder the text around them.
 fn is_unsafe(character: char) -> bool {
@@ -15,7 +14,11 @@ fn is_unsafe(character: char) -> bool {
         )
 }
 
-fn replace(text: &str, needs_escape: fn(char) -> bool, escape: fn(char, &mut String)) -> Cow<'_, str> {
+fn replace(
+    text: &str,
+    needs_escape: fn(char) -> bool,
+    escape: fn(char, &mut String),
+) -> Cow<'_, str> {
     if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
@@ -32,7 +35,7 @@ fn replace(text: &str, needs_escape: fn(char) -> bool, escape: fn(char, &mut Str
 fn push_escape(character: char, out: &mut String) {
     match character {
         '\n' | '\r' | '\t' | '\u{80}'.. => out.extend(character.escape_default()),
-        _ => drop(write!(out, "\\x{:02x}", u32::from(character))),
+        _ => out.push_str(&format!("\\x{:02x}", u32::from(character))),
     }
 }
 
@@ -45,13 +48,17 @@ pub fn line(text: &str) -> Cow<'_, str> {
 /// Like [`line()`], but keeps line breaks and tabs. Names in the text must already be escaped.
 #[must_use]
 pub fn lines(text: &str) -> Cow<'_, str> {
-    replace(text, |it| is_unsafe(it) && !matches!(it, '\n' | '\t'), push_escape)
+    replace(
+        text,
+        |it| is_unsafe(it) && !matches!(it, '\n' | '\t'),
+        push_escape,
+    )
 }
 
 /// Serialized JSON with the unsafe characters that JSON allows in strings escaped. Values do not change.
 #[must_use]
 pub fn json(text: &str) -> Cow<'_, str> {
-    let escape = |it: char, out: &mut String| drop(write!(out, "\\u{:04x}", u32::from(it)));
+    let escape = |it: char, out: &mut String| out.push_str(&format!("\\u{:04x}", u32::from(it)));
     replace(text, |it| it >= ' ' && is_unsafe(it), escape)
 }
 

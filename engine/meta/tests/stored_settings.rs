@@ -47,7 +47,9 @@ fn image_with(stored: &[(&str, &str)]) -> Image {
         validate_only: false,
     };
     assert!(apply(&mut image, create));
-    let config = stored.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    let config = stored
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
     let record = MetadataRecord::TopicConfig {
         topic_id: image.topic_by_name("t").expect("created").id.0,
         config: config.collect(),
@@ -81,8 +83,14 @@ fn an_invalid_stored_setting_does_not_block_other_keys_and_can_be_deleted() {
     for (key, value) in [("segment.bytes", "1"), ("unknown.key", "1")] {
         let mut image = image_with(&[(key, value)]);
         assert!(alter(&mut image, "retention.ms", Some("5")), "{key}");
-        assert_eq!(overrides(&image), ["retention.ms=5", &format!("{key}={value}")]);
-        assert!(!alter(&mut image, key, Some(value)), "{key} is still invalid");
+        assert_eq!(
+            overrides(&image),
+            ["retention.ms=5", &format!("{key}={value}")]
+        );
+        assert!(
+            !alter(&mut image, key, Some(value)),
+            "{key} is still invalid"
+        );
         assert!(!alter(&mut image, "retention.ms", Some("soon")));
         assert!(alter(&mut image, key, None), "{key}");
         assert_eq!(overrides(&image), ["retention.ms=5"]);
@@ -91,7 +99,10 @@ fn an_invalid_stored_setting_does_not_block_other_keys_and_can_be_deleted() {
 
 #[test]
 fn a_stored_conflict_does_not_block_other_keys_but_a_new_one_is_rejected() {
-    let mut image = image_with(&[("max.compaction.lag.ms", "5"), ("min.compaction.lag.ms", "9")]);
+    let mut image = image_with(&[
+        ("max.compaction.lag.ms", "5"),
+        ("min.compaction.lag.ms", "9"),
+    ]);
     assert!(alter(&mut image, "retention.ms", Some("5")));
     assert!(!alter(&mut image, "min.compaction.lag.ms", Some("8")));
     assert!(alter(&mut image, "min.compaction.lag.ms", Some("4")));

@@ -34,7 +34,9 @@ struct Line<'a> {
 impl Write for Line<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self.is_json {
-            true => self.queue.push(printable::json(&String::from_utf8_lossy(bytes)).as_bytes()),
+            true => self
+                .queue
+                .push(printable::json(&String::from_utf8_lossy(bytes)).as_bytes()),
             false => self.queue.push(bytes),
         }
         Ok(bytes.len())
@@ -97,7 +99,10 @@ pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
         .with_writer(move || Line { queue, is_json });
     let installed = match is_json {
         true => builder.json().flatten_event(true).try_init(),
-        false => builder.with_ansi(has_color).fmt_fields(EscapedFields).try_init(),
+        false => builder
+            .with_ansi(has_color)
+            .fmt_fields(EscapedFields)
+            .try_init(),
     };
     installed.map_err(|error| error.to_string())?;
     std::panic::set_hook(Box::new(move |info| {

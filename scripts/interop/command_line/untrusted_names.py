@@ -7,7 +7,8 @@ from argparse import Namespace
 
 from command_line.shell import Shell, on_a_node
 from command_line.terminal import SHELLS, Terminal
-from kit.checks import check
+from kit.checks import check, running
+from kit.waiting import until
 
 CONTROLS = "a\x1b]0;title\x07\x1b[2J\x9b\u202e\nforged"
 ESCAPED = r"a\x1b]0;title\x07\x1b[2J\u{9b}\u{202e}\nforged"
@@ -21,11 +22,10 @@ def create_group(shell: Shell, name: str) -> None:
 
 
 @check
-def names_are_escaped_in_tables_messages_and_the_log(args: Namespace) -> None:
-    with on_a_node(args, sets=["log_level=debug"]) as (shell, broker):
+def names_are_escaped_in_tables_and_messages(args: Namespace) -> None:
+    with on_a_node(args) as (shell, _):
         create_group(shell, CONTROLS)
         name = shlex.quote(CONTROLS)
-        shell.run(f"highwater produce t -m x; highwater consume t -g {name} -n 1")
         out = shell.output("highwater group list --json")
         assert json.loads(out)[0]["group"] == CONTROLS and not UNSAFE.search(out), out
         for line, code in (
@@ -36,8 +36,19 @@ def names_are_escaped_in_tables_messages_and_the_log(args: Namespace) -> None:
             for color in ("always", "never") if "--yes" not in line else ("always",):
                 text = "".join(shell.run(f"highwater {line} --color {color}", code))
                 assert ESCAPED in text and not UNSAFE.search(text), f"{line}: {text!r}"
-        log = broker.output.tail(10_000)
-        assert "forged" in log and not UNSAFE.search(log), log[-2000:]
+
+
+@check
+def names_are_escaped_in_both_log_formats(args: Namespace) -> None:
+    # The node logs the name of a variable that is not a configuration key.
+    name = f"HIGHWATER_{CONTROLS}"
+    for log_format in ("human", "json"):
+        with running(args, environment={name: "1", "HIGHWATER_LOG_FORMAT": log_format}) as broker:
+            until(lambda broker=broker: "forged" in broker.output.tail(1000), "the name is logged")
+            log = broker.output.tail(1000)
+        assert not UNSAFE.search(log), repr(log)
+        line = next(line for line in log.split("\n") if "forged" in line)
+        assert json.loads(line)["name"] == name if log_format == "json" else ESCAPED in line, line
 
 
 @check

@@ -42,6 +42,9 @@ mod tests {
             false => line.trim_start_matches('#'),
         });
         let parse = |text: &str| text.parse::<toml::Table>().expect("TOML");
-        assert_eq!(parse(&lines.collect::<Vec<_>>().join("\n")), parse(DEFAULTS_TOML));
+        assert_eq!(
+            parse(&lines.collect::<Vec<_>>().join("\n")),
+            parse(DEFAULTS_TOML)
+        );
     }
 }
