@@ -19,12 +19,11 @@ const DURATION_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 /// How to reach the cluster.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Connect {
-    /// A broker to begin with, or several separated by commas; the others are learned from it. Without it:
-    /// that of --profile, $HIGHWATER_BOOTSTRAP_SERVER, that of $HIGHWATER_PROFILE, that of the profile in
-    /// use, 127.0.0.1:9092.
+    /// Bootstrap brokers, separated by commas. Default, in this order: --profile,
+    /// $HIGHWATER_BOOTSTRAP_SERVER, $HIGHWATER_PROFILE, the current profile, 127.0.0.1:9092.
     #[arg(short, long, alias = "brokers", value_name = "HOST:PORT")]
     pub bootstrap_server: Option<String>,
-    /// The profile whose broker is meant; `highwater profile list` shows them.
+    /// The profile to connect with; `highwater profile list` shows them.
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
 }
@@ -128,7 +127,8 @@ impl AcksArgument {
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let parsed = humantime::parse_duration(text).ok();
     let parsed = parsed.filter(|length| *length <= DURATION_MAX);
-    parsed.ok_or_else(|| "no length of time of up to 24 days; write 500ms, 30s or 5m".to_string())
+    parsed
+        .ok_or_else(|| "expected a duration of up to 24 days, such as 500ms, 30s or 5m".to_string())
 }
 
 /// `KEY=VALUE` as an argument.

@@ -22,68 +22,68 @@ pub const HELP_CLUSTER: &str = "Examples:
       --voters 1@10.0.0.1:9093,2@10.0.0.2:9093,3@10.0.0.3:9093
   highwater cluster join -b 10.0.0.1:9092 --data-dir /var/lib/highwater --node-id 4 --address 10.0.0.4:9093
   highwater serve --data-dir /var/lib/highwater --node-id 1 --cluster-id ID
-  highwater cluster status -b 10.0.0.1:9092            who is there, who leads, what is missing
-  highwater cluster drain 4                            move everything away from node 4
+  highwater cluster status -b 10.0.0.1:9092            node and partition health
+  highwater cluster drain 4                            reassign all replicas of node 4
   highwater cluster describe --json";
 
 /// The commands that ask a broker.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the cluster's id, its brokers and which of them takes changes.
+    /// Show the cluster's id, its brokers and the active controller.
     #[command(after_help = "Example:\n  highwater cluster describe -b broker1:9092")]
     Describe {
         #[command(flatten)]
         common: Common,
     },
-    /// Show how the cluster is: which nodes are gone, who leads how much, which partitions lack replicas
-    /// or a leader, and what to do. Exit code 1 when something is missing.
+    /// Show cluster health: nodes that are down, leaders per node, under-replicated and unavailable
+    /// partitions, and what to do. Exit code 1 when the cluster is unhealthy.
     #[command(after_help = "Example:\n  highwater cluster status -b broker1:9092 --json")]
     Status(Watched),
-    /// Show the data directory of each node: what it holds, and how much room is left.
+    /// Show the data directory of each node: its partitions, size and free space.
     #[command(after_help = "Examples:
   highwater cluster log-dirs
-  highwater cluster log-dirs 'orders*'     and what these topics take on each node")]
+  highwater cluster log-dirs 'orders*'     also the size of these topics on each node")]
     LogDirs(log_dirs::LogDirsArguments),
-    /// Move everything that a node has to the others, so that it can be taken away.
+    /// Reassign all replicas of a node to the other nodes, so that it can be decommissioned.
     #[command(after_help = "Examples:
-  highwater cluster drain 4 --dry-run              what would move, and where to
+  highwater cluster drain 4 --dry-run              show the planned reassignments
   highwater cluster drain 4
   highwater cluster drain 3 --fewer-replicas       one of three has lost its disk")]
     Drain {
         #[command(flatten)]
         common: Common,
-        /// The node that is to have nothing any more.
+        /// ID of the node to drain.
         node: i32,
-        /// Where too few nodes are left, partitions go on with one replica less; `highwater partition
-        /// balance --replication-factor` gives it back.
+        /// Reduce the replication factor by one if too few nodes remain; `highwater partition balance
+        /// --replication-factor` restores it.
         #[arg(long)]
         fewer_replicas: bool,
         #[command(flatten)]
         patience: Patience,
-        /// Only print what would move.
+        /// Only print the planned reassignments.
         #[arg(long)]
         dry_run: bool,
     },
-    /// End a rolling upgrade: when every node runs the new release, the cluster begins to use what is
-    /// new in it. Until then any node can go back to the release before; afterwards none can.
+    /// Finalize a rolling upgrade: enable the new release's features once every node runs it. Until then
+    /// any node can be downgraded; afterwards none can.
     #[command(after_help = "Examples:
-  highwater cluster upgrade --dry-run              the version that it has, and the one that it can have
+  highwater cluster upgrade --dry-run              show the current and the target version
   highwater cluster upgrade")]
     Upgrade {
         #[command(flatten)]
         common: Common,
-        /// Only look whether it can be done.
+        /// Only check whether the upgrade is possible.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Take a node off the list that has left for good: it was drained, and is stopped.
+    /// Remove a drained and stopped node from the cluster permanently.
     #[command(after_help = "Examples:
   highwater cluster drain 4                        then stop it
   highwater cluster remove 4")]
     Remove {
         #[command(flatten)]
         common: Common,
-        /// The node that has left.
+        /// ID of the node to remove.
         node: i32,
         #[command(flatten)]
         confirmation: Confirmation,
@@ -119,15 +119,15 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
 
 async fn remove(common: Common, node: i32, confirmation: Confirmation) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
-    let executes = confirmation.allows(&format!("take node {node} off the cluster's list"))?;
+    let executes = confirmation.allows(&format!("remove node {node} from the cluster"))?;
     let text = if executes {
         client
             .call(Target::Controller, &UnregisterBroker { broker: node })
             .await?;
-        format!("Node {node} does not belong to the cluster any more\n")
+        format!("Removed node {node} from the cluster\n")
     } else {
         format!(
-            "Would remove node {node}; the cluster refuses that while it runs or has replicas\n"
+            "Would remove node {node}; the controller rejects this while it runs or has replicas\n"
         )
     };
     let document = json!({"removed": node, "executed": executes});

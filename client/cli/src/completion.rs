@@ -35,7 +35,11 @@ fn with_names(argument: Arg, shell: &Path) -> Arg {
         Some("PROFILE") => || Profiles::read().map(|it| it.names()).unwrap_or_default(),
         _ => return argument,
     };
-    let shell = shell.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+    let shell = shell
+        .file_stem()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned();
     let candidates = move || {
         names()
             .iter()

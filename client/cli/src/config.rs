@@ -16,12 +16,12 @@ use crate::watch::{Report, Watched};
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Show the configuration of a topic or a broker: what was set, or everything.
+    /// Show the configuration of a topic or a broker: its overrides, or every key.
     #[command(after_help = "Examples:
-  highwater config describe orders          what was set for the topic
-  highwater config describe orders --all    every key, its value and where that comes from
-  highwater config describe --broker 1      what was set for broker 1
-  highwater config describe --all-brokers   what was changed for all of them while they run")]
+  highwater config describe orders          overrides of the topic
+  highwater config describe orders --all    every key, its value and its source
+  highwater config describe --broker 1      overrides of broker 1
+  highwater config describe --all-brokers   cluster-wide dynamic defaults")]
     Describe {
         #[command(flatten)]
         watched: Watched,
@@ -37,14 +37,14 @@ pub enum ConfigCommand {
     #[command(after_help = "Examples:
   highwater config set orders retention.ms=86400000       records are kept for a day
   highwater config set orders 'clicks-*' retention.bytes=1073741824 compression.type=zstd
-  highwater config set --broker 1 log.retention.ms=86400000   of topics that say nothing else
+  highwater config set --broker 1 log.retention.ms=86400000   for topics without an override
   highwater config set --all-brokers message.max.bytes=2097152 --validate-only")]
     Set {
         #[command(flatten)]
         common: Common,
         #[command(flatten)]
         change: Change,
-        /// Names or patterns of topics, unless brokers are meant, and what to set.
+        /// Names or patterns of topics (omit them for brokers), then the settings.
         #[arg(required = true, value_name = "TOPIC | KEY=VALUE")]
         words: Vec<String>,
     },
@@ -57,8 +57,7 @@ pub enum ConfigCommand {
         common: Common,
         #[command(flatten)]
         change: Change,
-        /// Names or patterns of topics in one word with commas between, unless brokers are meant, and
-        /// what to unset.
+        /// Comma-separated names or patterns of topics (omit them for brokers), then the keys.
         #[arg(required = true, value_name = "TOPIC | KEY")]
         words: Vec<String>,
     },
@@ -73,7 +72,7 @@ pub struct Change {
     /// Change all brokers of the cluster instead of a topic.
     #[arg(long)]
     all_brokers: bool,
-    /// Only ask whether the change would be taken; change nothing.
+    /// Only validate the change; do not apply it.
     #[arg(long, visible_alias = "dry-run")]
     validate_only: bool,
     #[command(flatten)]
@@ -114,7 +113,7 @@ pub struct Resource {
     /// Id of the broker; `highwater cluster describe` lists them.
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
-    /// What was changed at run time for all brokers.
+    /// The cluster-wide dynamic defaults.
     #[arg(long)]
     all_brokers: bool,
 }
@@ -287,7 +286,7 @@ async fn entries_of(
         }));
     }
     let text = match document.is_empty() {
-        true => "Everything has its default; --all shows it\n".to_string(),
+        true => "No overrides; --all shows the defaults\n".to_string(),
         false => table.render(),
     };
     Ok((text, json!(document)))

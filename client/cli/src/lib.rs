@@ -48,14 +48,14 @@ pub use scrub::ScrubArguments;
 
 /// Closes the help of the whole program: the first steps, and what holds for every command.
 pub const HELP_EXAMPLES: &str = "First steps:
-  highwater dev                                            a broker to try things out with
+  highwater dev                                            start a temporary broker
   highwater topic create greetings --partitions 3
   echo hello | highwater produce greetings
   highwater consume greetings --from-beginning --exit-at-end
-  highwater top                                            what the broker is doing
+  highwater top                                            live throughput and latency
 
 Commands find the broker by --bootstrap-server, $HIGHWATER_BOOTSTRAP_SERVER or `highwater profile`.
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 nothing there, 130 interrupted.";
+Exit codes: 0 success, 1 failure, 2 usage error, 3 nothing found, 130 interrupted.";
 
 const HELP_TOPIC: &str = "Examples:
   highwater topic create orders --partitions 6
@@ -68,12 +68,12 @@ const HELP_CONFIG: &str = "Examples:
   highwater config unset orders retention.ms";
 
 const HELP_PARTITION: &str = "Examples:
-  highwater partition balance --dry-run                what would move to a broker that was added
+  highwater partition balance --dry-run                plan a reassignment after adding a broker
   highwater partition move orders 0 --to 4,2,3";
 
 const HELP_GROUP: &str = "Examples:
   highwater group list
-  highwater group describe billing                     how far each partition is, and who reads it
+  highwater group describe billing                     offsets, lag and members
   highwater group reset-offsets billing --topic orders --to-earliest --execute";
 
 /// The commands that talk to a broker.
@@ -85,19 +85,19 @@ pub enum ClientCommand {
     /// Show and change the configuration of topics and of running brokers.
     #[command(subcommand, after_help = HELP_CONFIG)]
     Config(config::ConfigCommand),
-    /// Move partitions to other brokers, and spread them evenly.
+    /// Reassign partitions, balance replicas and elect leaders.
     #[command(subcommand, after_help = HELP_PARTITION)]
     Partition(partition::PartitionCommand),
-    /// Show consumer groups and their lag, move their offsets, delete them.
+    /// Show consumer groups and their lag, reset their offsets, delete them.
     #[command(subcommand, after_help = HELP_GROUP)]
     Group(group::GroupCommand),
     /// Write records: lines, whole files, JSON, or the batches of another topic.
     Produce(Box<produce::ProduceArguments>),
     /// Read records and print them: values, any format, JSON, or their batches.
     Consume(Box<consume::ConsumeArguments>),
-    /// Watch a node or a cluster: rates, where the time of a produce goes, lag, clients.
+    /// Monitor a node or a cluster: throughput, produce latency by stage, lag, clients.
     Top(top::TopArguments),
-    /// Keep the addresses of clusters under names, and choose the one that commands talk to.
+    /// Save cluster addresses as named profiles, and select the default one.
     #[command(subcommand, after_help = profile::HELP)]
     Profile(profile::ProfileCommand),
 }
@@ -113,7 +113,7 @@ enum CommandError {
     #[error("{0}")]
     Failed(String),
     /// What is wrong was the output.
-    #[error("something is missing")]
+    #[error("the check failed")]
     Shown,
     /// Nothing went wrong, but no record or name was found.
     #[error("{0}")]
@@ -163,9 +163,7 @@ fn end(ended: io::Result<Result<(), CommandError>>) -> ExitCode {
         }
         Ok(Err(CommandError::Shown)) => return ExitCode::FAILURE,
         Ok(Err(error)) => error,
-        Err(error) => CommandError::Failed(format!(
-            "the system refuses what a connection needs: {error}"
-        )),
+        Err(error) => CommandError::Failed(format!("cannot start the I/O runtime: {error}")),
     };
     output::complain(&error);
     match error {

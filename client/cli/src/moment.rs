@@ -46,7 +46,7 @@ impl FromStr for Moment {
         absolute
             .map(|wall_ms| Moment::Absolute { wall_ms })
             .or_else(ago)
-            .ok_or_else(|| format!("no moment; write {EXAMPLES}"))
+            .ok_or_else(|| format!("invalid time; write {EXAMPLES}"))
     }
 }
 

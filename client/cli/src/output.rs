@@ -131,9 +131,19 @@ fn with_only_our_styles(text: &str) -> String {
     let mut pieces = text.split('\x1b');
     let mut safe = printable::lines(pieces.next().unwrap_or_default()).into_owned();
     for piece in pieces {
-        let ours = || [HEADING, GOOD, WARNING, BAD].map(|style| styled(style, "")).concat();
-        let is_style = ours().split('\x1b').skip(1).any(|code| piece.starts_with(code));
-        safe.extend([if is_style { "\x1b" } else { r"\x1b" }, &printable::lines(piece)]);
+        let ours = || {
+            [HEADING, GOOD, WARNING, BAD]
+                .map(|style| styled(style, ""))
+                .concat()
+        };
+        let is_style = ours()
+            .split('\x1b')
+            .skip(1)
+            .any(|code| piece.starts_with(code));
+        safe.extend([
+            if is_style { "\x1b" } else { r"\x1b" },
+            &printable::lines(piece),
+        ]);
     }
     safe
 }
@@ -148,7 +158,11 @@ pub(crate) fn print(text: &str) -> io::Result<()> {
 /// Prints an error on standard error. A closed stream is ignored: there is no other place for it.
 pub(crate) fn complain(error: &dyn Display) {
     let message = line(&error.to_string());
-    let _ = write!(anstream::stderr(), "{} {message}", styled(BAD, "highwater:"));
+    let _ = write!(
+        anstream::stderr(),
+        "{} {message}",
+        styled(BAD, "highwater:")
+    );
 }
 
 /// Prints a warning on standard error.
@@ -256,7 +270,7 @@ impl Waiting {
         }
         let line = match &why {
             Some(why) => line(&format!("highwater: waiting, because {why}")),
-            None => "highwater: that passed, going on\n".to_string(),
+            None => "highwater: that has passed, resuming\n".to_string(),
         };
         self.reported = why;
         Some(line)
@@ -285,14 +299,22 @@ mod tests {
     fn a_cell_cannot_add_a_row_or_a_colour() {
         let mut table = Table::new(&[("NAME", Lean::Left), ("N", Lean::Right)]);
         table.row(vec!["a\nb\x1b[31m".to_string(), "7".to_string()]);
-        assert_eq!(plain(&table.render()), "NAME          N\na\\nb\\x1b[31m  7\n");
+        assert_eq!(
+            plain(&table.render()),
+            "NAME          N\na\\nb\\x1b[31m  7\n"
+        );
     }
 
     #[test]
     fn only_our_own_styles_reach_the_terminal() {
-        let ours = [HEADING, GOOD, WARNING, BAD].map(|style| styled(style, "text\n")).concat();
+        let ours = [HEADING, GOOD, WARNING, BAD]
+            .map(|style| styled(style, "text\n"))
+            .concat();
         assert_eq!(with_only_our_styles(&ours), ours);
-        assert_eq!(with_only_our_styles("\x1b[2J\x1b]0;a\x07\r"), r"\x1b[2J\x1b]0;a\x07\r");
+        assert_eq!(
+            with_only_our_styles("\x1b[2J\x1b]0;a\x07\r"),
+            r"\x1b[2J\x1b]0;a\x07\r"
+        );
     }
 
     #[test]

@@ -30,27 +30,27 @@ const LOOK_AGAIN: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
-    /// Move a partition to other brokers, or give it more or fewer replicas. Clients notice nothing but a
-    /// new leader.
+    /// Reassign a partition to other brokers, or change its replication factor. Clients only see a leader
+    /// change.
     #[command(after_help = "Examples:
-  highwater partition move orders 0 --to 4,2,3     the first one leads when it can
-  highwater partition move orders 0 --to 1         one replica is enough")]
+  highwater partition move orders 0 --to 4,2,3     the first is the preferred leader
+  highwater partition move orders 0 --to 1         reduce it to one replica")]
     Move {
         #[command(flatten)]
         common: Common,
         #[arg(value_name = "TOPIC")]
         topic: String,
         partition: i32,
-        /// Brokers that are to have it, the preferred leader first.
+        /// The new replicas, the preferred leader first.
         #[arg(long, value_name = "ID", value_delimiter = ',', required = true)]
         to: Vec<i32>,
         #[command(flatten)]
         patience: Patience,
-        /// Only print what would move.
+        /// Only print the planned reassignments.
         #[arg(long)]
         dry_run: bool,
     },
-    /// End a move: the partition stays where it was.
+    /// Cancel a reassignment: the partition keeps its original replicas.
     #[command(after_help = "Example:\n  highwater partition cancel orders 0")]
     Cancel {
         #[command(flatten)]
@@ -59,24 +59,25 @@ pub enum PartitionCommand {
         topic: String,
         partition: i32,
     },
-    /// List the partitions that are being moved.
+    /// List the reassignments in progress.
     #[command(after_help = "Example:\n  highwater partition moves --json")]
     Moves(Watched),
-    /// Let the preferred replica of every partition lead it, as after nodes were restarted.
+    /// Run a preferred leader election for every partition, for example after restarting nodes.
     #[command(after_help = "Example:\n  highwater partition elect-leaders")]
     ElectLeaders {
         #[command(flatten)]
         common: Common,
     },
-    /// Give partitions a leader that cannot elect one, because too many of their replicas are lost. It may
-    /// lose acknowledged records (an unclean election), and says so first.
+    /// Run an unclean leader election for partitions that have lost too many replicas. This may lose
+    /// acknowledged records. A dry run unless --execute is given.
     #[command(after_help = "Examples:
-  highwater partition recover                      which have no leader, and what you would decide
+  highwater partition recover                      list leaderless partitions and the risks
   highwater partition recover orders 0 --execute")]
     Recover(recover::RecoverArguments),
-    /// Spread all replicas evenly over the brokers, as after one was added. Moves no more than it must.
+    /// Spread all replicas evenly over the brokers, for example after adding one. Reassigns as few as
+    /// possible.
     #[command(after_help = "Examples:
-  highwater partition balance --dry-run            what would move
+  highwater partition balance --dry-run            show the planned reassignments
   highwater partition balance
   highwater partition balance orders --replication-factor 3
   highwater partition balance --throttle-bytes-per-second 20000000")]
@@ -88,12 +89,12 @@ pub enum PartitionCommand {
         topics: Vec<String>,
         #[command(flatten)]
         syntax: Syntax,
-        /// Give every partition so many replicas as well.
+        /// Also change the replication factor to N.
         #[arg(long, value_name = "N")]
         replication_factor: Option<usize>,
         #[command(flatten)]
         patience: Patience,
-        /// Only print what would move.
+        /// Only print the planned reassignments.
         #[arg(long)]
         dry_run: bool,
     },
@@ -102,11 +103,11 @@ pub enum PartitionCommand {
 /// Whether a command waits until all has moved, and how fast that may go.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Patience {
-    /// Do not wait until everything has moved; `highwater partition moves` shows how far it is.
+    /// Do not wait for the reassignments to finish; `highwater partition moves` lists them.
     #[arg(long)]
     no_wait: bool,
-    /// Fill new replicas no faster than this: what a broker sends for it, and what one gets. The command
-    /// lifts the bound when everything has moved. Records that are produced meanwhile need some of it.
+    /// Throttle the reassignment traffic that each broker sends and receives. The command removes the
+    /// throttle when it finishes. Newly produced records count against the limit.
     #[arg(long, value_name = "N", conflicts_with = "no_wait",
         value_parser = clap::value_parser!(u64).range(1..))]
     throttle_bytes_per_second: Option<u64>,
@@ -224,7 +225,10 @@ pub(crate) async fn carry_out(
     }
     if is_trial {
         let document = json!({ "moves": rows });
-        let text = format!("{table}\nThat would move. Without --dry-run it does.\n");
+        let text = format!(
+            "{table}\nThat would move these partitions. Run without --dry-run to \
+         reassign them.\n"
+        );
         return Ok(print_either(common.json, &document, &text)?);
     }
     let throttle = match patience.throttle_bytes_per_second {
@@ -237,8 +241,8 @@ pub(crate) async fn carry_out(
     }
     moved?;
     let said = match patience.no_wait {
-        true => "They are on their way; `highwater partition moves` shows those that are.",
-        false => "They have moved.",
+        true => "Reassignment started; `highwater partition moves` shows its progress.",
+        false => "Reassignment complete.",
     };
     let document = json!({ "moves": rows, "done": !patience.no_wait });
     Ok(print_either(
@@ -301,7 +305,7 @@ fn show_progress(done: usize, all: usize) {
 
 async fn cancel(common: Common, topic: String, partition: i32) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
-    let text = format!("{topic}-{partition} stays where it was\n");
+    let text = format!("Cancelled the reassignment of {topic}-{partition}\n");
     let document = json!({ "topic": topic, "partition": partition, "cancelled": true });
     let wanted = Reassignment {
         topic,
@@ -319,7 +323,7 @@ async fn elect_leaders(common: Common) -> Result<(), CommandError> {
         .await?;
     let text = match elected {
         0 => "All partitions are led by their preferred replicas.\n".to_owned(),
-        _ => format!("Partitions that their preferred replicas lead from now on: {elected}\n"),
+        _ => format!("Partitions whose preferred replica was elected leader: {elected}\n"),
     };
     Ok(print_either(
         common.json,

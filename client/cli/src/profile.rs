@@ -18,20 +18,20 @@ use crate::output::{Lean, Table, print_either};
 
 pub(crate) const HELP: &str = "Examples:
   highwater profile create staging -b 10.0.0.1:9092,10.0.0.2:9092
-  highwater profile use staging              commands go there from now on
-  highwater topic list --profile staging     or only this one
+  highwater profile use staging              make it the default
+  highwater topic list --profile staging     use it for one command
 
 Profiles are kept in ~/.config/highwater/profiles.toml ($XDG_CONFIG_HOME). The environment wins over
 the profile in use, and flags win over both.";
 
 #[derive(Debug, Subcommand)]
 pub enum ProfileCommand {
-    /// Give the address of a cluster a name, or a name another address.
+    /// Create a profile, or change its address.
     #[command(after_help = "Example:\n  highwater profile create staging -b 10.0.0.1:9092 --use")]
     Create {
         /// Name of the profile.
         name: String,
-        /// A broker to begin with, or several separated by commas.
+        /// Bootstrap brokers, separated by commas.
         #[arg(short, long, value_name = "HOST:PORT")]
         bootstrap_server: String,
         /// Use it from now on.
@@ -40,7 +40,7 @@ pub enum ProfileCommand {
         #[command(flatten)]
         shown: Shown,
     },
-    /// Let commands talk to the cluster of a profile from now on.
+    /// Make a profile the default for all commands.
     #[command(after_help = "Examples:
   highwater profile use staging
   highwater profile use --none     back to 127.0.0.1:9092")]
@@ -57,7 +57,7 @@ pub enum ProfileCommand {
     /// List the profiles; the one in use has a star.
     #[command(after_help = "Example:\n  highwater profile list")]
     List(Shown),
-    /// Forget a profile.
+    /// Delete a profile.
     #[command(after_help = "Example:\n  highwater profile delete staging")]
     Delete {
         /// Name of the profile.
@@ -108,11 +108,11 @@ impl Profiles {
         let text = fs::read_to_string(&path).map_err(|error| error.to_string());
         let read =
             text.and_then(|text| toml::from_str(&text).map_err(|it| it.message().to_owned()));
-        read.map_err(|why| format!("cannot read {}: {why}; mend or remove it", path.display()))
+        read.map_err(|why| format!("cannot read {}: {why}; fix or remove it", path.display()))
     }
 
     fn write(&self) -> Result<(), String> {
-        let path = path().ok_or("there is no place for profiles; set HOME or XDG_CONFIG_HOME")?;
+        let path = path().ok_or("cannot locate the profiles file; set HOME or XDG_CONFIG_HOME")?;
         let write = || -> io::Result<()> {
             let fresh = path.with_extension(format!("new-{}", std::process::id()));
             fs::create_dir_all(path.parent().unwrap_or(&path))?;

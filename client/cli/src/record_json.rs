@@ -86,7 +86,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, String> {
 }
 
 fn parse_header(mut object: Members<'_>) -> Result<(String, Option<Vec<u8>>), String> {
-    let name = take(&mut object, "name", "text")?.ok_or("a header without a \"name\"")?;
+    let name = take(&mut object, "name", "string")?.ok_or("a header without a \"name\"")?;
     let value = take_bytes(&mut object, "value")?.flatten();
     nothing_left(&object)?;
     Ok((name, value))
@@ -99,7 +99,7 @@ fn take<'a, T: serde::Deserialize<'a>>(
     kind: &str,
 ) -> Result<Option<T>, String> {
     let text = object.remove(name).map_or("null", RawValue::get);
-    serde_json::from_str(text).map_err(|_| format!("{name:?} is no {kind}"))
+    serde_json::from_str(text).map_err(|_| format!("{name:?} is not a {kind}"))
 }
 
 /// `None` when neither `NAME` nor `NAME_base64` is there, `Some(None)` for null.
@@ -112,11 +112,11 @@ fn take_bytes(object: &mut Members<'_>, name: &str) -> Result<Option<Option<Vec<
         (Some(_), Some(_)) => return Err(format!("both {name:?} and {encoded_name:?}")),
         (None, Some(text)) => {
             let decoded = STANDARD.decode(text);
-            decoded.map_err(|_| format!("{encoded_name:?} is no base64 with padding"))?
+            decoded.map_err(|_| format!("{encoded_name:?} is not padded base64"))?
         }
         (Some(quoted), None) if quoted.starts_with('"') => {
             let text = serde_json::from_str::<String>(quoted);
-            text.map_err(|error| format!("{name:?} is no text: {error}"))?
+            text.map_err(|error| format!("{name:?} is not a string: {error}"))?
                 .into_bytes()
         }
         (Some(written), None) => written.as_bytes().to_vec(),
@@ -196,8 +196,8 @@ mod tests {
             (r#"{"value": "v", "kye": "k"}"#, "unknown name \"kye\""),
             (r#"{"valu": "v"}"#, "unknown name \"valu\""),
             (r#"{"value": "v", "value_base64": "Zg=="}"#, "both"),
-            (r#"{"value_base64": "Zg"}"#, "no base64"),
-            (r#"{"value": "v", "headers": {"a": "b"}}"#, "no list"),
+            (r#"{"value_base64": "Zg"}"#, "not padded base64"),
+            (r#"{"value": "v", "headers": {"a": "b"}}"#, "not a list"),
             (r#"{"value": "v", "headers": [{"value": "b"}]}"#, "\"name\""),
             (r#"{"value": "v", "timestamp": "now"}"#, "whole number"),
         ] {

@@ -18,7 +18,7 @@ use crate::output::print_either;
 pub struct ScrubArguments {
     #[command(flatten)]
     common: Common,
-    /// Ask the broker with this id only; else all are asked.
+    /// Scrub only the broker with this ID; by default all brokers.
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
 }
@@ -41,7 +41,7 @@ pub(crate) async fn run(arguments: &ScrubArguments) -> Result<(), CommandError> 
     client.call(target, &call).await?;
     let who = call.resource.subject();
     let text = format!(
-        "Asked {who} to read everything stored. How far that is and what it finds: the metrics\n\
+        "Requested a scrub of {who}. For progress and results, see the metrics\n\
          highwater_scrub_logs_done of highwater_scrub_logs, highwater_scrub_holes_total, and the log.\n"
     );
     let document = json!({"asked": who, "requested_ms": now_ms});

@@ -21,8 +21,8 @@ use crate::arguments::{AcksArgument, Compression, Connect, client_settings, key_
 pub struct SettingArguments {
     #[command(flatten)]
     connect: Connect,
-    /// A setting of the client by its name in Kafka, like linger.ms=5; may be repeated. `-X list` names
-    /// all.
+    /// A setting of the client by its name in Kafka, like linger.ms=5; may be repeated. `-X list` lists
+    /// them.
     #[arg(short = 'X', long = "property", value_name = "KEY=VALUE")]
     properties: Vec<String>,
     /// A file with such a setting in each line; # begins a comment.
@@ -221,7 +221,7 @@ impl Settings {
         let (key, value) = key_value(pair)?;
         let known = KEYS.iter().find(|(names, _)| names.contains(&key.as_str()));
         let (_, apply) =
-            known.ok_or_else(|| format!("there is no setting {key}; `-X list` names all"))?;
+            known.ok_or_else(|| format!("there is no setting {key}; `-X list` lists them"))?;
         apply(self, value.trim()).map_err(|allowed| format!("{key} is {value:?}; {allowed}"))
     }
 

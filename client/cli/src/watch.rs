@@ -40,7 +40,8 @@ impl Report {
 pub struct Watched {
     #[command(flatten)]
     common: Common,
-    /// Show it again every two seconds, or as in --watch=500ms, until Ctrl-C. JSON is a line each time.
+    /// Repeat every two seconds, or as in --watch=500ms, until Ctrl-C. JSON is printed one line each
+    /// time.
     #[arg(short, long, value_name = "EVERY", value_parser = duration,
         num_args = 0..=1, require_equals = true, default_missing_value = "2s")]
     watch: Option<Duration>,
@@ -79,7 +80,10 @@ impl Watched {
     }
 
     fn print_once_more(&self, report: Report) -> Result<(), CommandError> {
-        let lines = report.documents.iter().map(|it| format!("{}\n", printable::json(&it.to_string())));
+        let lines = report
+            .documents
+            .iter()
+            .map(|it| format!("{}\n", printable::json(&it.to_string())));
         match self.common.json {
             true => print(&lines.collect::<String>())?,
             false => print(&report.text)?,

@@ -69,7 +69,7 @@ pub enum ConnectionError {
     Correlation { found: i32, expected: i32 },
     #[error("a response that belongs to no request")]
     WithoutRequest,
-    #[error("a response header that ends early")]
+    #[error("a truncated response header")]
     Header,
 }
 
@@ -122,7 +122,10 @@ impl Connection {
     }
 
     /// Tags of the requests that have no response yet, oldest first.
-    #[deprecated(since = "0.2.0", note = "track the tags that you pass with each request")]
+    #[deprecated(
+        since = "0.2.0",
+        note = "track the tags that you pass with each request"
+    )]
     pub fn outstanding_tags(&self) -> impl Iterator<Item = u64> + '_ {
         self.outstanding.iter().map(|request| request.tag)
     }

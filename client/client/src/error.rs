@@ -24,7 +24,7 @@ pub enum ClientError {
     Disconnected { address: String, reason: String },
     /// No answer in time.
     #[error(
-        "{what} got no answer within {timeout_ms} ms; check the broker's load or allow more time"
+        "{what} got no response within {timeout_ms} ms; check the broker's load or allow more time"
     )]
     Timeout { what: &'static str, timeout_ms: u64 },
     /// Bytes that are not what the protocol allows.
@@ -32,7 +32,7 @@ pub enum ClientError {
     Protocol { address: String, reason: String },
     /// No version of a request that both sides know.
     #[error(
-        "the broker answers {api} in versions {broker}, this client needs {client}; \
+        "the broker supports {api} in versions {broker}, this client needs {client}; \
          upgrade the older of the two"
     )]
     NoCommonVersion {
@@ -59,7 +59,7 @@ pub enum ClientError {
     /// Offsets that are not the caller's to commit any more.
     #[error(
         "the consumer has left the generation of group {group:?} in which it read these records \
-         and cannot commit them; who has the partitions now reads them again, from the last commit"
+         and cannot commit them; the partitions' new owner rereads them from the last commit"
     )]
     NotMember { group: String },
     /// The broker refused, for `subject` (a topic, a partition, a key).
@@ -70,7 +70,7 @@ pub enum ClientError {
         detail: Option<String>,
     },
     /// A code that this client has no name for.
-    #[error("{subject}: the broker answered with the unknown error code {code}")]
+    #[error("{subject}: the broker returned the unknown error code {code}")]
     UnknownCode { subject: String, code: i16 },
     /// A record that can never be sent; `setting` is the producer's one that says so.
     #[error("the record needs a batch of {bytes} bytes, {setting} is {max}; raise it or send less")]
@@ -80,15 +80,15 @@ pub enum ClientError {
         max: usize,
     },
     /// The producer's memory is full.
-    #[error("{max} bytes of records wait to be sent; wait for deliveries before sending more")]
+    #[error("{max} bytes of records are queued; wait for deliveries before sending more")]
     BufferFull { max: usize },
     /// A record was not acknowledged in time; it may or may not be in the log.
     #[error("the batch was not acknowledged within {timeout_ms} ms; it may have been written")]
     DeliveryTimeout { timeout_ms: u64 },
     /// Data that cannot be unpacked.
     #[error(
-        "the batch at {subject} offset {offset} is unreadable: {reason}; \
-         start behind it with an explicit offset"
+        "the batch at {subject} offset {offset} is unreadable or corrupt: {reason}; start after it \
+         with an explicit offset"
     )]
     CorruptBatch {
         subject: String,
@@ -96,7 +96,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The thread behind a `threaded` handle is gone.
-    #[error("the client has ended: its thread is gone; connect a new one")]
+    #[error("the client's thread has exited; connect a new one")]
     Ended,
     /// An argument that makes no sense.
     #[error("{0}")]
@@ -221,7 +221,7 @@ fn remedy(code: ErrorCode, detail: Option<&str>) -> String {
             "; send smaller records or raise max.message.bytes of the topic"
         }
         ErrorCode::KafkaStorageError => {
-            "; its disk may be full or damaged: the broker's log and its /health say which"
+            "; its disk may be full or corrupt: check the broker's log and /health"
         }
         ErrorCode::NotEnoughReplicas => "; bring brokers back or lower min.insync.replicas",
         ErrorCode::InvalidConfig => {
@@ -241,8 +241,8 @@ fn remedy(code: ErrorCode, detail: Option<&str>) -> String {
         }
         ErrorCode::GroupIdNotFound => "; `highwater group list` shows what exists",
         ErrorCode::UnstableOffsetCommit => {
-            "; a later commit may be lost with part of the log of offsets: `highwater group \
-             accept-loss` shows what is known"
+            "; a later commit may be lost with part of __consumer_offsets: `highwater group \
+             accept-loss` shows the surviving commits"
         }
         ErrorCode::GroupMaxSizeReached => {
             "; run fewer members or raise group_members_max of the broker"
@@ -254,7 +254,7 @@ fn remedy(code: ErrorCode, detail: Option<&str>) -> String {
             "; another member runs under the same instance id, stop one of them or rename it"
         }
         ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
-            "; ask whoever runs the cluster for the permission"
+            "; ask the cluster's administrator for the permission"
         }
         _ if is_retriable(code) => "; try again",
         _ => "",

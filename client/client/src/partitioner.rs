@@ -50,7 +50,7 @@ impl FromStr for Partitioner {
             "consistent_random" => Ok(Partitioner::ConsistentRandom),
             "fnv1a_random" => Ok(Partitioner::Fnv1a),
             _ => Err(ClientError::Usage(format!(
-                "{name:?} is no partitioner; there are murmur2_random (as the Java client), \
+                "{name:?} is not a partitioner; choose from murmur2_random (as the Java client), \
                  consistent_random (as librdkafka by default) and fnv1a_random (as Sarama)"
             ))),
         }

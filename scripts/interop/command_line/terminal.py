@@ -104,7 +104,7 @@ def a_session_at_a_terminal(args):
         terminal.type("\n")
         terminal.shows("nothing was changed")
         terminal.capture()
-        terminal.enter("highwater consume orders --raw", "no text")
+        terminal.enter("highwater consume orders --raw", "binary batches")
         terminal.enter("highwater topic rm orders", r"\[y/N\]\Z")
         terminal.type("y\n")
         terminal.shows("Deleted topic orders")
@@ -167,7 +167,7 @@ def top_shows_a_cluster_in_80_by_24_and_gives_the_terminal_back(args):
             times = r"( +[\d.]+ [um]?s){4}$"
             terminal.shows(
                 r"\Ahighwater top  \S+  \S+Z$",
-                *(rf"^{node} +there +[1-9]" for node in (1, 2, 3)),
+                *(rf"^{node} +up +[1-9]" for node in (1, 2, 3)),
                 *(f"^{stage}{times}" for stage in ("total", "queue", "disk", "replication")),
                 f"^reply{times}", r"^desk +Empty +0 +[1-9].*\ds$", r"^trades-\d", "q quit$",
                 r"highwater \d.* \d+$",
@@ -180,9 +180,9 @@ def top_shows_a_cluster_in_80_by_24_and_gives_the_terminal_back(args):
             terminal.shows("PAUSED", "^NODE")
             terminal.type("p")
             cluster[3].kill()
-            terminal.shows("^3 +gone")
+            terminal.shows("^3 +down")
             cluster.start_again([3])
-            terminal.shows(r"^3 +there +\d")
+            terminal.shows(r"^3 +up +\d")
             for size in ((20, 3), (120, 40)):
                 terminal.resize(*size)
                 terminal.shows(r"\Ahighwater top(.*\n){%d}1 all" % (size[1] - 1))

@@ -12,7 +12,7 @@ use crate::watch::{Report, Watched};
 
 #[derive(Debug, Args)]
 pub struct LogDirsArguments {
-    /// Names or patterns of topics that get a line of their own for each node.
+    /// Names or patterns of topics to list separately for each node.
     #[arg(value_name = "TOPIC")]
     topics: Vec<String>,
     #[command(flatten)]
@@ -42,7 +42,7 @@ async fn look(client: &Client, arguments: &LogDirsArguments) -> Result<Report, C
     client.refresh(Some(Vec::new())).await?;
     for node in client.call(Target::Any, &DescribeCluster).await?.brokers {
         if node.fenced {
-            silent.push(format!("node {} is gone", node.id));
+            silent.push(format!("node {} is down", node.id));
             continue;
         }
         match client.call(Target::Broker(node.id), &DescribeDisks).await {

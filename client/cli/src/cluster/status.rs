@@ -114,8 +114,9 @@ fn describe_elections(elections: &[ElectionInDoubt]) -> (String, Vec<Value>) {
         let absent: Vec<String> = absent.iter().map(i32::to_string).collect();
         let names: Vec<String> = elections.iter().map(name).collect();
         format!(
-            "Elections in doubt: {} ({}), the last at {}. They went on without node {} after another node \
-             had stopped uncleanly. If that node's disk also corrupted its last records, acknowledged \
+            "Elections in doubt: {} ({}), the last at {}. They were held without node {} after an \
+             unclean shutdown of another node. If that node's disk also corrupted its last records, \
+             acknowledged \
              records are lost: see HighwaterElectionInDoubt in docs/runbooks.md.\n",
             elections.len(),
             some_of(&names),
@@ -136,14 +137,14 @@ fn findings(cluster: &ClusterDescription, health: &Health) -> Vec<String> {
     let mut findings = Vec::new();
     if cluster.controller_id.is_none() {
         findings.push(
-            "Nobody decides on changes: too few nodes that keep the cluster's metadata can be reached. \
-             Start those that are gone; until then topics cannot be changed and no leader is replaced."
+            "No active controller: a majority of the metadata voters is unreachable. Start the nodes \
+             that are down; until then topics cannot be changed and no leader is replaced."
                 .to_owned(),
         );
     }
     for node in cluster.brokers.iter().filter(|node| node.fenced) {
         findings.push(format!(
-            "Node {} ({}:{}) is gone{}. Start it again: its replicas catch up by themselves.",
+            "Node {} ({}:{}) is down{}. Restart it; its replicas catch up automatically.",
             node.id,
             node.host,
             node.port,
@@ -152,8 +153,8 @@ fn findings(cluster: &ClusterDescription, health: &Health) -> Vec<String> {
     }
     if !health.unavailable.is_empty() {
         findings.push(format!(
-            "Partitions that take no records: {} ({}). They go on with a majority of their replicas; if \
-             those are lost, see `highwater partition recover`.",
+            "Unavailable partitions: {} ({}). They need a majority of their replicas; if those are \
+             lost, see `highwater partition recover`.",
             health.unavailable.len(),
             some_of(&health.unavailable)
         ));
@@ -169,7 +170,7 @@ fn findings(cluster: &ClusterDescription, health: &Health) -> Vec<String> {
     }
     if !health.under_replicated.is_empty() {
         findings.push(format!(
-            "Partitions that are served with fewer replicas: {} ({}).",
+            "Under-replicated partitions: {} ({}).",
             health.under_replicated.len(),
             some_of(&health.under_replicated)
         ));
@@ -201,22 +202,17 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
         "elections_in_doubt": elections,
     });
     let said = match findings.is_empty() {
-        true if health.partitions == 0 => {
-            "All nodes are there; no topic was created yet.\n".to_owned()
-        }
+        true if health.partitions == 0 => "All nodes are up; there are no topics yet.\n".to_owned(),
         true => format!(
             "All {} partitions have a leader and all their replicas.\n",
             health.partitions
         ),
-        false => findings
-            .iter()
-            .map(|finding| line(finding))
-            .collect(),
+        false => findings.iter().map(|finding| line(finding)).collect(),
     };
     let said = match moving.len() {
         0 => said,
         moving => format!(
-            "{said}Partitions that are being moved: {moving} (`highwater partition moves` lists them).\n"
+            "{said}Reassignments in progress: {moving} (`highwater partition moves` lists them).\n"
         ),
     };
     let text = format!(
@@ -243,17 +239,18 @@ fn nodes(cluster: &ClusterDescription, health: &Health) -> (Table, Vec<Value>) {
     let mut nodes: Vec<Value> = Vec::new();
     for node in &cluster.brokers {
         let share = health.shares.get(&node.id).copied().unwrap_or_default();
-        let (state, style) = match node.fenced {
-            true => ("gone", BAD),
-            false if health.misses_replicas_of(node.id) => ("catching up", WARNING),
-            false if cluster.controller_id == Some(node.id) => ("coordinator", GOOD),
-            false => ("there", GOOD),
+        // The JSON values are older than the labels, and are an interface.
+        let (state, label, style) = match node.fenced {
+            true => ("gone", "down", BAD),
+            false if health.misses_replicas_of(node.id) => ("catching up", "catching up", WARNING),
+            false if cluster.controller_id == Some(node.id) => ("coordinator", "controller", GOOD),
+            false => ("there", "up", GOOD),
         };
         table.row(vec![
             node.id.to_string(),
             format!("{}:{}", node.host, node.port),
             node.rack.clone().unwrap_or_else(|| "-".to_owned()),
-            state.to_owned(),
+            label.to_owned(),
             share.leads.to_string(),
             share.replicas.to_string(),
             share.missing.to_string(),
@@ -318,10 +315,10 @@ mod tests {
         cluster.controller_id = None;
         let all = findings(&cluster, &health).join("\n");
         for part in [
-            "Nobody decides",
-            "Node 2 (h:9092) is gone since 2026-12-22T12:20:00Z. Start it again",
-            "take no records: 2 (a-2, a-3)",
-            "fewer replicas: 1 (a-1)",
+            "No active controller",
+            "Node 2 (h:9092) is down since 2026-12-22T12:20:00Z. Restart it",
+            "Unavailable partitions: 2 (a-2, a-3)",
+            "Under-replicated partitions: 1 (a-1)",
         ] {
             assert!(all.contains(part), "{part}: {all}");
         }

@@ -16,14 +16,14 @@ pub(super) async fn run(common: Common, dry_run: bool) -> Result<(), CommandErro
         let refused = |why: &str| CommandError::Failed(format!("node {} {why}", node.id));
         if node.fenced {
             return Err(refused(
-                "is gone: start it with the new release, or remove it",
+                "is down: start it with the new release, or remove it",
             ));
         }
         let features = client
             .call(Target::Broker(node.id), &DescribeFeatures)
             .await?;
         let feature = features.get(FEATURE);
-        let feature = feature.ok_or_else(|| refused("has an older release, or runs alone"))?;
+        let feature = feature.ok_or_else(|| refused("runs an older release, or is standalone"))?;
         (from, to) = (from.max(feature.finalized), to.max(feature.known));
     }
     let upgrade = UpgradeFeature {
@@ -37,10 +37,10 @@ pub(super) async fn run(common: Common, dry_run: bool) -> Result<(), CommandErro
             format!("The cluster has version {to}, the newest that its nodes know.\n")
         }
         true => format!(
-            "The cluster has version {from}, and every node knows {to}. Without --dry-run it gets that, \
-             and no node can go back to an older release.\n"
+            "The cluster has version {from}, and every node supports {to}. Run without --dry-run to \
+             upgrade; after that no node can be downgraded.\n"
         ),
-        false => format!("The cluster had version {from}, and has {to} from now on.\n"),
+        false => format!("Upgraded the cluster from version {from} to {to}.\n"),
     };
     let document = json!({ "from": from, "to": to, "dry_run": dry_run });
     Ok(print_either(common.json, &document, &text)?)

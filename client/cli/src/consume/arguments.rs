@@ -15,21 +15,21 @@ use crate::settings::SettingArguments;
 
 #[derive(Debug, Args)]
 #[command(after_help = r"Examples:
-  highwater consume orders                                 what comes in from now on
-  highwater consume orders --from-beginning --exit-at-end  everything that is there
-  highwater consume orders --tail 5 --follow               the last five of each partition, and on
+  highwater consume orders                                 new records only
+  highwater consume orders --from-beginning --exit-at-end  all existing records
+  highwater consume orders --tail 5 --follow               the last five per partition, then new ones
   highwater consume orders -o @15m:@5m                     ten minutes that ended five minutes ago
   highwater consume 'orders.*' -f '%t %p %o %k: %s\n'      several topics, in a format
   highwater consume orders --partition 0 --offset 42 --max-records 1 --pretty
   highwater consume orders -o :end --raw | highwater produce copy --raw
   highwater consume orders --group billing                 shares the topic with other members
 
-With --group every member gets some of the partitions. What was printed is committed, and the next
-start goes on there; --from-beginning counts where nothing is committed yet.
+With --group every member gets some of the partitions. Printed records are committed, and the next
+run resumes after them; --from-beginning applies to partitions without a committed offset.
 
-Exit code 3: it came to its end or its timeout without a record to print.")]
+Exit code 3: the end or the timeout was reached without a record to print.")]
 pub struct ConsumeArguments {
-    /// Names or patterns of topics. Outside a group, topics and partitions that come later are read too.
+    /// Names or patterns of topics. Outside a group, topics and partitions created later are read too.
     #[arg(required_unless_present = "properties", value_name = "TOPIC")]
     pub(super) topics: Vec<String>,
     #[command(flatten)]
@@ -38,8 +38,8 @@ pub struct ConsumeArguments {
     #[arg(short, long = "partition", alias = "partitions", value_name = "P", value_delimiter = ',',
         value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) partitions: Vec<i32>,
-    /// Where this consumer stands, as the nodes' `rack` has it: where the cluster allows it, it reads a
-    /// replica there instead of the leader.
+    /// The consumer's rack (client.rack). If the cluster allows follower fetching, it reads from a
+    /// replica in that rack instead of the leader.
     #[arg(long, value_name = "RACK")]
     pub(super) rack: Option<String>,
     #[command(flatten)]
@@ -55,9 +55,9 @@ pub struct ConsumeArguments {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Start and end")]
 pub(super) struct RangeArguments {
-    /// Where to start in each partition: beginning, end, an offset, -N (the last N), +N (behind the first
-    /// N), or @WHEN. FROM:TO also ends there, without TO; either may be left out. kcat's s@MS and e@MS
-    /// count too.
+    /// Where to start in each partition: beginning, end, an offset, -N (the last N), +N (after the first
+    /// N), or @WHEN. FROM:TO also stops before TO; either may be omitted. kcat's s@MS and e@MS are
+    /// accepted too.
     #[arg(
         short,
         long,
@@ -81,10 +81,10 @@ pub(super) struct RangeArguments {
     /// The last N records of each partition; then it ends, unless --follow is given.
     #[arg(long, group = "start", value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     pub tail: Option<i64>,
-    /// End in front of this position. Without a start it reads from the beginning.
+    /// Stop before this position. Without a start it reads from the beginning.
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub until: Option<Position>,
-    /// Wait for new records at the end: what it does anyway, except with --tail.
+    /// Wait for new records at the end: the default, except with --tail.
     #[arg(long, conflicts_with_all = ["exit_at_end", "until"])]
     pub follow: bool,
     /// End when every partition was read up to its high-water mark.
@@ -102,14 +102,13 @@ pub(super) struct RangeArguments {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Output")]
 pub(super) struct OutputArguments {
-    /// value, key-value, json, pretty, or a text with escapes like \n and \x00 and these fields: %t topic,
-    /// %p partition, %o offset, %k key, %s or %v value, %K %S %V their lengths, %R that of the value in
-    /// four bytes, %h headers, %H their number, %T or %d timestamp, %i count, %% itself. %k{hex},
-    /// %v{base64} and %T{iso} change how. On a terminal, bytes that are no printable text are shown as
-    /// \xNN.
+    /// value, key-value, json, pretty, or a text with escapes like \n and \x00 and these fields: %t
+    /// topic, %p partition, %o offset, %k key, %s or %v value, %K %S %V their lengths, %R that of the
+    /// value in four bytes, %h headers, %H their number, %T or %d timestamp, %i count, %% itself.
+    /// %k{hex}, %v{base64} and %T{iso} change how. On a terminal, unprintable bytes are shown as \xNN.
     #[arg(short, long, group = "shape", value_name = "FORMAT")]
     pub format: Option<Format>,
-    /// A JSON object in each line; bytes that are no text are in base64.
+    /// A JSON object in each line; binary data is in base64.
     #[arg(short = 'J', long, group = "shape")]
     pub json: bool,
     /// The same, indented.
@@ -118,23 +117,23 @@ pub(super) struct OutputArguments {
     /// The batches as they are stored, for `highwater produce --raw`.
     #[arg(long, group = "shape")]
     pub raw: bool,
-    /// Print the key and this in front of the value.
+    /// Print the key and this before the value.
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = key_separator, conflicts_with = "shape")]
     pub key_separator: Option<Delimiter>,
-    /// Print this behind each record instead of a line end.
+    /// Print this after each record instead of a newline.
     #[arg(short = 'D', long, value_name = "TEXT", conflicts_with = "shape")]
     pub delimiter: Option<Delimiter>,
-    /// Print a NUL behind each record, as for `xargs -0`.
+    /// Print a NUL after each record, as for `xargs -0`.
     #[arg(short = '0', long, conflicts_with_all = ["shape", "delimiter"])]
     pub null: bool,
     /// Print NULL for a key or value that is null, instead of nothing.
     #[arg(short = 'Z', long)]
     pub show_null: bool,
-    /// Print only records whose key has a match of this regular expression. The filter runs here: the
-    /// broker sends all records, and a group commits those that are left out too.
+    /// Print only records whose key has a match of this regular expression. The filter runs in the
+    /// client: the broker sends all records, and a group commits those that are left out too.
     #[arg(long, value_name = "REGEX")]
     pub key_filter: Option<Regex>,
-    /// The same for the value, and here as well.
+    /// The same for the value.
     #[arg(long, value_name = "REGEX")]
     pub value_filter: Option<Regex>,
     /// Show count, rate and lag on the terminal also when records go into a pipe, and not only into a file.
@@ -148,12 +147,12 @@ pub(super) struct MembershipArguments {
     /// Read as a member of this group: its members share the partitions and commit what they read.
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     pub group: Option<String>,
-    /// A name that stays the same over restarts: the member gets its partitions back without a
-    /// rebalance if it returns within its session timeout.
+    /// Static membership (group.instance.id): the member gets its partitions back without a rebalance if
+    /// it returns within its session timeout.
     #[arg(long, value_name = "ID", requires = "group")]
     pub instance_id: Option<String>,
-    /// How partitions are shared; all members need one in common. Repeat it for several, best
-    /// first. Without it: range and cooperative-sticky, as Java's consumers have it.
+    /// Partition assignment strategy; all members need one in common. Repeat it for several, in order of
+    /// preference. Default: range and cooperative-sticky, as in the Java client.
     #[arg(long, value_enum, requires = "group", value_name = "NAME")]
     pub assignor: Vec<AssignorName>,
 }

@@ -75,7 +75,7 @@ fn parts_of(mut text: &str) -> Result<Vec<Part>, String> {
         let mut letters = field.chars();
         let letter = letters
             .next()
-            .ok_or("it ends with %; write %% for that sign")?;
+            .ok_or("it ends with %; write %% for a literal %")?;
         text = letters.as_str();
         let braced = text.strip_prefix('{').and_then(|rest| rest.split_once('}'));
         let is_word = |word: &str| !word.is_empty() && word.chars().all(char::is_alphanumeric);

@@ -45,8 +45,8 @@ impl Member {
             ((Position::Last(0), None), true) => OffsetSpec::End,
             _ => {
                 return Err(CommandError::Usage(
-                    "a member reads the partitions that its group gives it, from where the group has \
-                     committed; `highwater group reset-offsets` moves that"
+                    "a group member reads its assigned partitions from the committed offsets; \
+                     `highwater group reset-offsets` changes those"
                         .to_string(),
                 ));
             }

@@ -31,8 +31,7 @@ use crate::progress::Progress;
 const WAIT_AT_END_MS: i32 = 20;
 /// After so long without a record, people are told why.
 const EXPLAIN_AFTER_NS: u64 = 1_000_000_000;
-const HINT: &str =
-    "Waiting for new records; --from-beginning shows those that are there. Ctrl-C ends.\n";
+const HINT: &str = "Waiting for new records; --from-beginning shows existing ones. Ctrl-C exits.\n";
 
 /// What a reader has after a short wait.
 enum Polled {

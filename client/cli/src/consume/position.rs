@@ -49,7 +49,7 @@ impl FromStr for Position {
             (_, Some(("-", rest))) => count(rest).map(Position::Last),
             _ => count(text).map(Position::Offset),
         };
-        position.ok_or_else(|| format!("no position; write {FORMS}"))
+        position.ok_or_else(|| format!("invalid position; write {FORMS}"))
     }
 }
 
@@ -84,7 +84,7 @@ impl FromStr for Span {
         let mut colons = text.rmatch_indices(':').map(|(at, _)| at);
         let divided = || colons.find_map(|at| Span::between(&text[..at], &text[at + 1..]));
         let span = whole.or_else(divided);
-        span.ok_or_else(|| format!("no position; write {FORMS}, or FROM:TO"))
+        span.ok_or_else(|| format!("invalid position; write {FORMS}, or FROM:TO"))
     }
 }
 

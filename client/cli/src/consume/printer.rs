@@ -48,7 +48,7 @@ impl<'a> Printer<'a> {
     ) -> Result<Self, CommandError> {
         let is_terminal = stdout().is_terminal();
         if arguments.raw && is_terminal {
-            let usage = "--raw prints batches, which are no text; send them into a file or a pipe";
+            let usage = "--raw prints binary batches; redirect the output to a file or a pipe";
             return Err(CommandError::Usage(usage.to_string()));
         }
         Ok(Printer {

@@ -20,13 +20,13 @@ const ALL: i64 = -1;
 pub struct AcceptLossArguments {
     #[command(flatten)]
     common: Common,
-    /// Only these partitions of __consumer_offsets; without it all that are damaged.
+    /// Only these partitions of __consumer_offsets; by default all corrupt ones.
     #[arg(long = "partition", value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
-    /// Go on from what is known; without it that is only shown.
+    /// Resume from the surviving commits; without it they are only shown.
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
-    /// Only show what is known: what happens without --execute.
+    /// Only show the surviving commits (the default).
     #[arg(long)]
     dry_run: bool,
 }
@@ -42,8 +42,8 @@ pub(crate) async fn run(arguments: AcceptLossArguments) -> Result<(), CommandErr
 /// What is known of every group that may have lost a commit.
 async fn show(client: &Client, arguments: &AcceptLossArguments) -> Result<(), CommandError> {
     if let Err(ClientError::UnknownTopic { .. }) = client.topic_partitions(OFFSETS_TOPIC).await {
-        let text = "There is no log of offsets: no group has needed one yet, or it was lost as a whole, \
-                    which the broker's log says. Nothing was changed; --execute begins a new one\n";
+        let text = "__consumer_offsets does not exist: no group has used it yet, or it was lost (see \
+                    the broker's log). Nothing was changed; --execute creates it\n";
         let document = json!({"executed": false, "is_damaged": null, "offsets": []});
         return Ok(print_either(arguments.common.json, &document, text)?);
     }
@@ -85,12 +85,14 @@ async fn show(client: &Client, arguments: &AcceptLossArguments) -> Result<(), Co
         }
     }
     let text = match (is_whole, rows.is_empty()) {
-        (true, _) => "Nothing of the log of offsets is lost\n".to_string(),
-        (false, true) => "Part of the log of offsets is lost, and of no group in it an offset is \
-            known; --execute goes on from there\n"
-            .to_string(),
+        (true, _) => "No data is lost in __consumer_offsets\n".to_string(),
+        (false, true) => {
+            "Part of __consumer_offsets is lost, and no commit in that part survives; \
+             --execute accepts the loss\n"
+                .to_string()
+        }
         (false, false) => format!(
-            "{}\nNothing was changed; --execute goes on from what is known. Offsets and groups \
+            "{}\nNothing was changed; --execute resumes from the surviving commits. Offsets and groups \
              that are not listed may be lost too\n",
             table.render()
         ),
@@ -108,7 +110,7 @@ async fn begin_anew(client: &Client, arguments: &AcceptLossArguments) -> Result<
         configs: Vec::new(),
     };
     client.call(Target::Controller, &call).await?;
-    let text = "There was no log of offsets. It begins anew, and groups go on without offsets\n";
+    let text = "Created __consumer_offsets; groups resume without committed offsets\n";
     let document = json!({"executed": true, "accepted": [], "begins_anew": true});
     Ok(print_either(arguments.common.json, &document, text)?)
 }
@@ -133,7 +135,7 @@ async fn accept(client: &Client, arguments: &AcceptLossArguments) -> Result<(), 
         match done {
             Ok(log_start) => {
                 text.push_str(&format!(
-                    "{OFFSETS_TOPIC}-{partition} starts at offset {log_start}, with what was known\n"
+                    "{OFFSETS_TOPIC}-{partition} starts at offset {log_start}, with the surviving commits\n"
                 ));
                 accepted.push(json!({"partition": partition, "log_start": log_start}));
             }
@@ -147,14 +149,14 @@ async fn accept(client: &Client, arguments: &AcceptLossArguments) -> Result<(), 
                 ..
             }) => {
                 return Err(CommandError::Failed(format!(
-                    "{OFFSETS_TOPIC}-{partition} is not damaged: there is nothing to accept"
+                    "{OFFSETS_TOPIC}-{partition} is not corrupt: there is no loss to accept"
                 )));
             }
             Err(error) => return Err(error.into()),
         }
     }
     if accepted.is_empty() {
-        text.push_str("Nothing of the log of offsets is lost\n");
+        text.push_str("No data is lost in __consumer_offsets\n");
     }
     let document = json!({"executed": true, "accepted": accepted});
     Ok(print_either(arguments.common.json, &document, &text)?)

@@ -25,14 +25,14 @@ pub struct DescribeArguments {
     groups: Vec<String>,
     #[command(flatten)]
     syntax: Syntax,
-    /// All groups there are.
+    /// All groups.
     #[arg(long, conflicts_with = "groups")]
     all: bool,
     /// Current offset, log end and lag of each partition: the default. TIME-LAG is the age of the first
     /// record that is not read.
     #[arg(long, group = "what")]
     offsets: bool,
-    /// Who is in the group.
+    /// The group's members.
     #[arg(long, group = "what")]
     members: bool,
     /// The group's state and assignor.
@@ -116,8 +116,8 @@ async fn describe(client: &Client, arguments: &DescribeArguments) -> Result<Repo
     let mut report = Report::new(json!(rows), text);
     report.failure = (!damaged.is_empty()).then(|| {
         CommandError::Failed(format!(
-            "part of the log of offsets is lost, and with it perhaps the last commits of {}; \
-             `highwater group accept-loss` shows what is known and goes on from there",
+            "part of __consumer_offsets is lost, possibly with the last commits of {}; `highwater \
+             group accept-loss` shows the surviving commits and resumes from them",
             damaged.join(", ")
         ))
     });

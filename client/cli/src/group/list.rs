@@ -14,8 +14,8 @@ use crate::output::{Lean, Table, age, grouped, or_dash};
 use crate::watch::{Report, Watched};
 
 /// The error behind a list that may lack groups.
-const LACKS_GROUPS: &str = "there may be other groups: part of the log of offsets is lost; \
-    `highwater group accept-loss` shows what is known of those above";
+const LACKS_GROUPS: &str = "there may be other groups: part of __consumer_offsets is lost; `highwater \
+ group accept-loss` shows the surviving commits";
 
 #[derive(Debug, Args)]
 pub struct ListArguments {

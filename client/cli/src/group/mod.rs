@@ -36,14 +36,13 @@ pub enum GroupCommand {
 TIME-LAG is the age of the oldest record that a group has not read."
     )]
     List(list::ListArguments),
-    /// Show how far groups are in each partition and who reads it.
+    /// Show the committed offset, lag and consumer of each partition of a group.
     #[command(after_help = "Examples:
   highwater group describe billing              offsets, lag and members
-  highwater group describe billing --members    who is in it and how much each one has
+  highwater group describe billing --members    members and their partitions
   highwater group describe --all --state        one line per group")]
     Describe(describe::DescribeArguments),
-    /// Move the committed offsets of a group that has no members. Shows what it would do; --execute
-    /// does it.
+    /// Reset the committed offsets of a group that has no members. A dry run unless --execute is given.
     #[command(after_help = "Examples:
   highwater group reset-offsets billing --topic orders --to-earliest
   highwater group reset-offsets billing --topic orders:0,1 --to-offset 1000 --execute
@@ -52,27 +51,28 @@ TIME-LAG is the age of the oldest record that a group has not read."
   highwater group reset-offsets billing --topic orders --shift-by -100 --execute
   highwater group reset-offsets billing --from-file offsets.csv --execute
 
-Each line of a file is TOPIC,PARTITION,OFFSET. Offsets that lie outside the log are moved to its
-nearer end.")]
+Each line of a file is TOPIC,PARTITION,OFFSET. Offsets that are out of range are clamped to the
+start or end of the log.")]
     ResetOffsets(reset::ResetArguments),
-    /// Where part of the log of offsets is lost, take the offsets that are known for what there is.
-    /// Shows what is known; --execute does it.
+    /// After data loss in `__consumer_offsets`, resume groups from their last surviving commits.
+    /// Consumers may reread records. A dry run unless --execute is given.
     #[command(after_help = "Examples:
-  highwater group accept-loss               what is known, what may be older than what was committed
-  highwater group accept-loss --execute     and consumers go on there
+  highwater group accept-loss               show the surviving commits, which may be stale
+  highwater group accept-loss --execute     resume consumers from them
 
-Until then consumers wait whose last commit may be lost. A group for which the offset that is known
-will not do is moved first, with `highwater group reset-offsets`.")]
+Until then, consumers whose last commit may be lost are blocked. To resume a group from another
+offset, first run `highwater group reset-offsets`.")]
     AcceptLoss(accept_loss::AcceptLossArguments),
     /// Delete groups that have no members, with all their committed offsets.
     #[command(
         visible_alias = "rm",
         after_help = "Examples:
-  highwater group delete billing reports         asks first
+  highwater group delete billing reports         prompts on a terminal
   highwater group delete 'console-*' --dry-run"
     )]
     Delete {
-        /// Names or patterns of groups.
+        /// Names or patterns of groups. An exact name wins over a pattern. Without a terminal, patterns
+        /// need --yes.
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
         #[command(flatten)]
@@ -237,7 +237,10 @@ async fn delete_offsets(
     }
     let (mut text, mut rows) = (String::new(), Vec::new());
     for at in &call.partitions {
-        text += &line(&format!("{} the offset of group {group} in {at}", deleted(executes)));
+        text += &line(&format!(
+            "{} the offset of group {group} in {at}",
+            deleted(executes)
+        ));
         rows.push(json!({"topic": at.topic, "partition": at.partition}));
     }
     let document = json!({"group": group, "deleted": rows, "executed": executes});

@@ -45,7 +45,7 @@ pub struct ResetArguments {
     /// Commit the new offsets; without it they are only shown.
     #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
-    /// Only show the new offsets: what happens without --execute.
+    /// Only show the new offsets (the default).
     #[arg(long)]
     dry_run: bool,
 }
@@ -53,10 +53,10 @@ pub struct ResetArguments {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct TargetArguments {
-    /// To the first record that is still there.
+    /// To the log start offset.
     #[arg(long)]
     to_earliest: bool,
-    /// To the end: only what comes from now on is read.
+    /// To the log end offset: only new records are read.
     #[arg(long)]
     to_latest: bool,
     /// To this offset.
@@ -68,10 +68,10 @@ struct TargetArguments {
     /// By this many records, backwards where negative.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// To what came in this long ago or later, like 15m (s, m, h, d).
+    /// To the first record that is at most this old, like 15m (s, m, h, d).
     #[arg(long, value_name = "DURATION")]
     by_duration: Option<Moment>,
-    /// To what a file says, in lines of TOPIC,PARTITION,OFFSET.
+    /// To the offsets in a file, with lines of TOPIC,PARTITION,OFFSET.
     #[arg(long, value_name = "CSV")]
     from_file: Option<PathBuf>,
 }
@@ -134,7 +134,7 @@ async fn refuse_with_members(client: &Client, group: &str) -> Result<(), Command
     match members.len() {
         0 => Ok(()),
         count => Err(CommandError::Failed(format!(
-            "group {group:?} has {count} members, which would go on where they are; stop them \
+            "group {group:?} has {count} members, which would overwrite the new offsets; stop them \
              (`highwater group describe GROUP --members` shows them), wait until the group is \
              Empty and try again"
         ))),

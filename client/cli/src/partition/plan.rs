@@ -77,7 +77,7 @@ pub fn drain(
             }
             return Err(format!(
                 "{}-{} has {} replicas, and without broker {leaving} there are {} brokers: add one first, \
-                 or go on with fewer replicas for a while (--fewer-replicas)",
+                 or reduce the replication factor (--fewer-replicas)",
                 place.topic,
                 place.partition,
                 place.brokers.len(),
@@ -100,7 +100,7 @@ pub fn drain(
 pub fn resize(places: &[Place], racks: &Racks, replicas: usize) -> Result<Vec<Place>, String> {
     if replicas == 0 || replicas > racks.len() {
         return Err(format!(
-            "a partition cannot have {replicas} replicas; allowed are 1 to {}, the brokers that there are",
+            "a partition cannot have {replicas} replicas; allowed are 1 to {}, the number of brokers",
             racks.len()
         ));
     }

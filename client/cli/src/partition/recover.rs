@@ -14,10 +14,10 @@ use crate::output::{Lean, Table, listed, print_either};
 const LOOKS_MAX: usize = 100;
 
 const WHAT_IS_DECIDED: &str = "\
-If the nodes that are gone can be started, start them: then nothing is lost.
-With --execute the replica with the longest log of those that are there leads instead. You decide by it:
+If the nodes that are down can be started, start them: then nothing is lost.
+With --execute the available replica with the longest log becomes the leader. The consequences:
   * Acknowledged records that it lacks are lost, and new records get their offsets.
-  * Consumers may have read those records, and groups may have committed offsets behind the new end.
+  * Consumers may have read those records, and groups may have committed offsets after the new end.
   * Every other replica puts its log into quarantine, also one that comes back with all records.
 ";
 
@@ -29,7 +29,7 @@ pub struct RecoverArguments {
     topic: Option<String>,
     /// Only this partition.
     partition: Option<i32>,
-    /// Do it, and accept the loss of acknowledged records. Without it nothing changes.
+    /// Run the election, and accept the loss of acknowledged records. Without it nothing changes.
     #[arg(long)]
     execute: bool,
 }
@@ -105,6 +105,7 @@ async fn elect(client: &Client, elections: &[ElectUncleanLeaders]) -> Result<(),
         }
         tokio::time::sleep(LOOK_AGAIN).await;
     }
-    let why = "no replica answers the election; the logs of their nodes say why they are offline";
+    let why =
+        "no replica responds to the election; the logs of their nodes say why they are offline";
     Err(CommandError::Failed(why.to_owned()))
 }

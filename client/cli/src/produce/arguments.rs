@@ -21,16 +21,17 @@ use crate::settings::SettingArguments;
 
 With --json a line is an object as `highwater consume --json` prints it:
   {"key": "customer7", "value": {"paid": true}, "headers": [{"name": "source", "value": "shop"}]}
-Only value is required; null is a tombstone. key_base64 and value_base64 hold bytes that are no text;
+Only value is required; null is a tombstone. key_base64 and value_base64 hold binary data;
 timestamp and partition are honored. If the topic lacks that partition, the key selects one.
 
-It ends when every record is acknowledged, and prints nothing unless something fails or a terminal
-watches. After Ctrl-C it delivers what it has read and ends with 130."#)]
+The command exits when every record is acknowledged. Without a terminal it prints only warnings and
+errors. After Ctrl-C it delivers what it has read and exits with 130."#)]
 pub struct ProduceArguments {
     /// Name of the topic; it has to exist.
     #[arg(required_unless_present = "properties", value_name = "TOPIC")]
     pub(super) topic: Option<String>,
-    /// Files to read instead of standard input. Each is one record, unless it is said how to divide them.
+    /// Files to read instead of standard input. Each is one record, unless a delimiter or --lines is
+    /// given.
     #[arg(value_name = "FILE")]
     pub(super) files: Vec<PathBuf>,
     #[command(flatten)]
@@ -49,7 +50,7 @@ pub(super) struct InputArguments {
     /// A record to send instead of reading any; may be repeated.
     #[arg(short, long = "message", value_name = "TEXT", conflicts_with_all = ["files", "division"])]
     pub messages: Vec<String>,
-    /// Each line is a record: how standard input is read anyway.
+    /// Each line is a record (the default for standard input).
     #[arg(short, long, group = "division")]
     pub lines: bool,
     /// Records end with this instead, which may have escapes like \t, \n\n or \x1e.
@@ -58,21 +59,21 @@ pub(super) struct InputArguments {
     /// Records end with NUL, as from `find -print0`.
     #[arg(short = '0', long, group = "division")]
     pub null: bool,
-    /// All of the input is one record: how files are read anyway.
+    /// The whole input is one record (the default for files).
     #[arg(long, group = "division")]
     pub whole: bool,
     /// The input is what `highwater consume --raw` prints: batches go to their partitions as they are.
     #[arg(long, group = "division", conflicts_with_all = ["json", "key_separator", "key", "headers",
         "timestamp", "tombstones", "max_records", "ignore_partition"])]
     pub raw: bool,
-    /// With --raw: every record gets the offset that it had, or the command fails. An empty partition is
-    /// moved up to the first one by records that are written and deleted; nobody else may use it meanwhile.
+    /// With --raw: preserve the original offsets, or fail. An empty partition is advanced to the first
+    /// offset by writing and deleting filler records; no other client may use it meanwhile.
     #[arg(long, requires = "raw")]
     pub keep_offsets: bool,
     /// Each line is a JSON object with key, value, headers, timestamp and partition; reports are JSON too.
     #[arg(short = 'J', long, conflicts_with = "key_separator")]
     pub json: bool,
-    /// With --json: choose the partition by the key, whatever an object says.
+    /// With --json: ignore each object's partition and partition by key.
     #[arg(long, requires = "json")]
     pub ignore_partition: bool,
     /// End after this many records.
@@ -114,14 +115,14 @@ pub(super) struct DeliveryArguments {
     /// How to compress batches [default: none]
     #[arg(short = 'z', long, value_enum)]
     compression: Option<Compression>,
-    /// When a record counts as written: `all` when it is committed (each exactly once), 1 when the
-    /// leader has it (a cluster can still lose it), 0 when it was sent [default: all]
+    /// Required acknowledgements: `all` when it is committed (each exactly once), 1 when the leader has
+    /// it (a cluster can still lose it), 0 when it was sent [default: all]
     #[arg(short, long, value_enum, allow_hyphen_values = true)]
     acks: Option<AcksArgument>,
     /// Largest record before compression; the topic's max.message.bytes has to allow it [default: 1000000]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i32).range(1..))]
     max_message_bytes: Option<i32>,
-    /// Give a record up that is not acknowledged after this long [default: 2m]
+    /// Delivery timeout: fail a record that is not acknowledged within this time [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     timeout: Option<Duration>,
     /// Let a batch wait this long for more records [default: 0ms]

@@ -54,7 +54,7 @@ impl<'a> KeptOffsets<'a> {
         if end != wanted {
             return Err(CommandError::Failed(format!(
                 "{topic}-{partition} would give offset {end} to the record that had {wanted}; copy to \
-                 a new topic, or read the original with --offset {end}, or do without --keep-offsets"
+                 a new topic, or read the original with --offset {end}, or omit --keep-offsets"
             )));
         }
         self.ends.insert(partition, header.next_offset().0);
@@ -72,8 +72,8 @@ impl<'a> KeptOffsets<'a> {
         }
         if wanted - end > FILLERS_MAX {
             return Err(CommandError::Failed(format!(
-                "{topic}-{partition} would have to be moved up from offset {end} to {wanted}, allowed \
-                 are {} offsets; do without --keep-offsets",
+                "{topic}-{partition} would have to advance from offset {end} to {wanted}, but the \
+                 limit is {} offsets; omit --keep-offsets",
                 grouped(FILLERS_MAX as u64)
             )));
         }
@@ -110,7 +110,8 @@ impl<'a> KeptOffsets<'a> {
         {
             None => Ok(()),
             Some(((partition, end), found)) => Err(CommandError::Failed(format!(
-                "{}-{partition} ends at offset {found} instead of {end}: somebody else has written to it, \
+                "{}-{partition} ends at offset {found} instead of {end}: another producer has written \
+                 to it, \
                  and offsets may differ from the original",
                 self.topic
             ))),

@@ -125,14 +125,16 @@ async fn explain(
         tokio::time::sleep(LOOK_EVERY).await;
         let outstanding = producer.outstanding_records() as u64;
         if let Some(progress) = &mut progress {
-            let more = || format!("{} on their way", grouped(outstanding));
+            let more = || format!("{} in flight", grouped(outstanding));
             progress.show(client.now(), deliveries.borrow().delivered, more);
         }
         if look == LOOKS_PER_REPORT {
             waiting.report(producer.trouble().filter(|_| outstanding > 0));
             if interrupt.has_come() && !std::mem::replace(&mut has_told_interrupt, true) {
                 let records = counted(outstanding, "record");
-                complain(&format!("waiting for {records}; another Ctrl-C gives up"));
+                complain(&format!(
+                    "waiting for {records}; press Ctrl-C again to abort"
+                ));
             }
         }
     }

@@ -113,7 +113,7 @@ impl<'a> Sender<'a> {
         // A name that is misspelt is found before the first record has left.
         if let Some(missing) = files.iter().find(|path| !path.exists()) {
             return Err(CommandError::Usage(format!(
-                "there is no file {}; to send that as a text, write it behind --message",
+                "there is no file {}; to send it as a value, use --message",
                 missing.display()
             )));
         }
@@ -217,8 +217,13 @@ impl<'a> Sender<'a> {
         let own = own.map(|(name, value)| (name.as_str(), value.as_deref()));
         let common = given.headers.iter();
         let common = common.map(|(name, value)| (name.as_str(), Some(value.as_bytes())));
-        let may_exist = |it: &i32| self.last_partition.is_none_or(|last| (0..=last).contains(it));
-        let named = parsed.partition.filter(|it| !input.ignore_partition && may_exist(it));
+        let may_exist = |it: &i32| {
+            self.last_partition
+                .is_none_or(|last| (0..=last).contains(it))
+        };
+        let named = parsed
+            .partition
+            .filter(|it| !input.ignore_partition && may_exist(it));
         let mut record = RecordToSend {
             key: key.or(given.key.as_deref().map(str::as_bytes)),
             value: value.filter(|value| !(given.tombstones && value.is_empty())),

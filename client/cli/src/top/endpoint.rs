@@ -108,7 +108,8 @@ fn get<T: DeserializeOwned>(agent: &Agent, address: &str, path: &str) -> Result<
     let answer = agent.get(format!("http://{address}{path}")).call();
     let body = answer.and_then(|mut answer| answer.body_mut().read_to_vec());
     let body = body.map_err(|error| format!("{address}: {error}"))?;
-    serde_json::from_slice(&body).map_err(|error| format!("{address} is no Highwater: {error}"))
+    serde_json::from_slice(&body)
+        .map_err(|error| format!("{address} is not a Highwater operations endpoint: {error}"))
 }
 
 pub(super) fn sample(agent: &Agent, address: &str, at_ns: u64) -> Result<Sample, String> {

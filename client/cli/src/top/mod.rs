@@ -40,19 +40,19 @@ const INTERVAL_MIN: Duration = Duration::from_millis(200);
   highwater top --json | jq .produce
 
 The stages of a produce: queue until its batch is appended, disk until that is durable on the leader,
-replication until enough other nodes have it, reply until the kernel has the answer. total is that of
+replication until enough other nodes have it, reply until the kernel has the response. total is that of
 whole requests without the reply. Percentiles are as exact as the buckets of /metrics.
 
-Nodes and groups are asked for by Kafka's protocol, all else at each node's ops_listen. That is on
+Nodes and groups are read over the Kafka protocol, the rest from each node's ops_listen. That is on
 127.0.0.1 by default: run top on the node, let it listen on 0.0.0.0, or name a tunnel to it.")]
 pub struct TopArguments {
-    /// Time between two looks.
+    /// Refresh interval.
     #[arg(short = 'd', long, value_name = "DURATION", value_parser = duration, default_value = "1s")]
     interval: Duration,
-    /// Print all tables of one interval and end; so it does without a terminal, or with --json.
+    /// Print all tables for one interval and exit (the default without a terminal, or with --json).
     #[arg(long)]
     once: bool,
-    /// The operations endpoint of a node, where it is not reached at the address it tells; may be repeated.
+    /// The operations endpoint of a node, if its advertised address is unreachable; may be repeated.
     #[arg(long, value_name = "HOST:PORT")]
     ops_address: Vec<String>,
     #[command(flatten)]

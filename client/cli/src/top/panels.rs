@@ -98,7 +98,13 @@ fn nodes(view: &View) -> Table {
         2,
     );
     for node in &view.nodes {
-        let names = [node.node.to_string(), node.state.to_string()];
+        // The JSON values are older than the labels, and are an interface.
+        let label = match node.state {
+            "there" => "up",
+            "gone" => "down",
+            other => other,
+        };
+        let names = [node.node.to_string(), label.to_string()];
         let cpu = node.cpu_percent.map(|percent| format!("{percent}%"));
         let used = [
             cpu,

@@ -39,7 +39,7 @@ pub(super) struct Sampler {
 async fn in_time<T>(asked: impl Future<Output = Result<T, CommandError>>) -> Result<T, String> {
     match tokio::time::timeout(ANSWER_WITHIN, asked).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", ANSWER_WITHIN.as_secs())),
+        Err(_) => Err(format!("no response within {} s", ANSWER_WITHIN.as_secs())),
     }
 }
 
@@ -118,7 +118,7 @@ impl Sampler {
                     .get(&address)
                     .cloned()
                     .unwrap_or(format!("{address} is another node")),
-                None => "it names no endpoint".to_string(),
+                None => "it advertises no operations endpoint".to_string(),
             };
             problems.push(format!(
                 "node {id}: {why}; see its ops_listen, or --ops-address"

@@ -85,7 +85,10 @@ impl Screen {
         ];
         let [heading, below, body, keys] = Layout::vertical(rows).areas(frame.area());
         let paused = if self.is_paused { "  PAUSED" } else { "" };
-        let (cluster, time) = (printable::line(&self.view.cluster_id), time_of_day(self.view.timestamp));
+        let (cluster, time) = (
+            printable::line(&self.view.cluster_id),
+            time_of_day(self.view.timestamp),
+        );
         frame.render_widget(
             Line::from(format!("highwater top  {cluster}  {time}{paused}")),
             heading,

@@ -277,7 +277,7 @@ fn damage_text(on_disk: &BTreeMap<i32, PartitionOnDisk>) -> String {
     };
     for (partition, disk) in on_disk {
         if let Some(reason) = &disk.offline {
-            let rest = "everything else is served; the broker's log tells what to do";
+            let rest = "other partitions are unaffected; see the broker's log for the remedy";
             add_line(partition, format!("is offline: {reason}; {rest}"));
         }
         if !disk.holes.is_empty() {
@@ -290,14 +290,14 @@ fn damage_text(on_disk: &BTreeMap<i32, PartitionOnDisk>) -> String {
                 partition,
                 format!(
                     "has lost offsets {}: reading them fails with KAFKA_STORAGE_ERROR, all others are \
-                     served, and it takes no new records",
+                     served, and it rejects new records",
                     ranges.join(", ")
                 ),
             );
         }
         if disk.unvouched {
-            let what = "is not vouched for: the marks that say how far it was durable were lost, so \
-                        that records at its end may be missing unseen";
+            let what = "has an unverified log end: its durability marks were lost, so records at its \
+             end may be missing undetected";
             add_line(partition, what.to_string());
         }
     }

@@ -62,10 +62,10 @@ impl Health {
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct HealthFilter {
-    /// Only what lacks a replica in sync, or worse. Exit code 3 when nothing does.
+    /// Only under-replicated, corrupt or unavailable partitions. Exit code 3 if there are none.
     #[arg(long, alias = "under-replicated-partitions")]
     under_replicated: bool,
-    /// Only what takes no records. Exit code 3 when everything does.
+    /// Only partitions that reject writes. Exit code 3 if there are none.
     #[arg(
         long,
         alias = "unavailable-partitions",

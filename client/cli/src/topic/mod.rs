@@ -36,8 +36,8 @@ pub enum TopicCommand {
   highwater topic create orders --partitions 6
   highwater topic create clicks views -p 12 --config retention.ms=86400000 --if-not-exists")]
     Create(CreateArguments),
-    /// Show the partitions of topics (leader, health, offsets, size, the times of the oldest and the newest
-    /// record) and what of their configuration is not the built-in default.
+    /// Show the partitions of topics (leader, health, offsets, size, the times of the oldest and the
+    /// newest record) and their non-default configuration.
     #[command(after_help = "Examples:
   highwater topic describe orders
   highwater topic describe '*' --unavailable
@@ -50,8 +50,8 @@ pub enum TopicCommand {
     #[command(
         visible_alias = "rm",
         after_help = "Examples:
-  highwater topic delete orders                 asks first
-  highwater topic delete 'test-*' --dry-run     which ones that would be
+  highwater topic delete orders                 prompts for confirmation
+  highwater topic delete 'test-*' --dry-run     list the matching topics
   highwater topic delete orders --yes           for scripts"
     )]
     Delete(deletion::DeleteArguments),
@@ -99,7 +99,7 @@ pub struct ListArguments {
     syntax: Syntax,
     #[command(flatten)]
     filter: HealthFilter,
-    /// Leave out the topics that Kafka's protocol keeps for itself.
+    /// Omit internal topics such as `__consumer_offsets`.
     #[arg(long)]
     exclude_internal: bool,
     #[command(flatten)]
@@ -114,14 +114,14 @@ pub struct CreateArguments {
     /// Number of partitions; without it the broker's default.
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Copies of each partition; without it the broker's default.
+    /// Replicas of each partition; without it the broker's default.
     #[arg(short, long, alias = "replicas", value_name = "N",
         value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Configuration of the topic. May be repeated.
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     configs: Vec<(String, String)>,
-    /// A topic of this name that exists is fine.
+    /// Do not fail if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]

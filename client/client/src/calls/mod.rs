@@ -68,7 +68,7 @@ pub enum AnswerError {
     #[error("{0}")]
     Decode(#[from] DecodeError),
     /// An answer that leaves out what was requested.
-    #[error("the answer does not mention {0}")]
+    #[error("the response does not contain {0}")]
     Missing(String),
     /// The broker refused.
     #[error("{0}")]

@@ -72,7 +72,7 @@ impl Call for ApiVersions {
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<BrokerVersions, AnswerError> {
         Self::decode_any(version, body)?
-            .ok_or_else(|| AnswerError::Missing("a version both sides know".to_string()))
+            .ok_or_else(|| AnswerError::Missing("a version that both sides support".to_string()))
     }
 }
 
@@ -132,7 +132,9 @@ mod tests {
             .pick(ApiKey::Fetch, i16::MAX)
             .expect_err("not offered");
         assert!(
-            error.to_string().contains("answers Fetch in versions none"),
+            error
+                .to_string()
+                .contains("supports Fetch in versions none"),
             "{error}"
         );
     }

@@ -312,7 +312,7 @@ impl<R: Runtime> Shared<R> {
         link.filter(|link| link.is_open())
             .ok_or_else(|| ClientError::Disconnected {
                 address: "the group's coordinator".to_string(),
-                reason: "it is being looked for".to_string(),
+                reason: "the coordinator lookup is in progress".to_string(),
             })
     }
 

@@ -85,7 +85,7 @@ impl Link {
                 link.close(error.clone());
                 Err(match error {
                     ClientError::Timeout { timeout_ms, .. } => failed(format!(
-                        "it takes the connection and sends nothing within {timeout_ms} ms"
+                        "it accepts the connection but sends nothing within {timeout_ms} ms"
                     )),
                     ClientError::Disconnected { reason, .. } => failed(reason),
                     other => other,
@@ -111,7 +111,7 @@ impl Link {
                 None => continue,
             }
         }
-        Err(self.protocol("ApiVersions is not answered in version 0"))
+        Err(self.protocol("the broker does not support ApiVersions version 0"))
     }
 
     /// The error for bytes that make no sense.
@@ -224,7 +224,7 @@ impl Link {
 
     /// Ends the link because it is not needed any more.
     pub(super) fn end(&self) {
-        self.lost("the client ended it".to_string());
+        self.lost("the client closed it".to_string());
     }
 
     fn lost(&self, reason: String) {
@@ -267,9 +267,9 @@ async fn connect<R: Runtime>(
     let late = |what: &str| format!("{what} within {} ms", timeout.as_millis());
     let resolved = match R::timeout(timeout, R::resolve(address)).await {
         Some(resolved) => resolved.map_err(|error| error.to_string())?,
-        None => return Err(late("its name was not looked up")),
+        None => return Err(late("its host name was not resolved")),
     };
-    let mut reason = "the name has no address".to_string();
+    let mut reason = "the host name resolves to no address".to_string();
     for candidate in resolved {
         match R::timeout(timeout, R::connect(candidate)).await {
             Some(Ok(connected)) => return Ok(connected),

@@ -61,7 +61,7 @@ pub struct Assignment {
 
 /// Bytes that are neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{what} of a group member ends early or has an impossible length")]
+#[error("{what} of a group member is truncated or has an invalid length")]
 pub struct ProtocolError {
     what: &'static str,
 }

@@ -102,8 +102,7 @@ impl Batch {
         first_token: u64,
         now_ns: u64,
     ) -> Result<Batch, ClientError> {
-        let wrong =
-            |why: &dyn Display| ClientError::Usage(format!("this is no record batch: {why}"));
+        let wrong = |why: &dyn Display| ClientError::Usage(format!("invalid record batch: {why}"));
         let header = BatchHeader::parse(bytes).map_err(|error| wrong(&error))?;
         header.verify_crc(bytes).map_err(|error| wrong(&error))?;
         let count = header.record_count;

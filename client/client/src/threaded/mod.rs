@@ -136,7 +136,7 @@ fn start_thread(run: impl FnOnce() + Send + 'static) -> Result<(), ClientError> 
     match named.spawn(run) {
         Ok(_) => Ok(()),
         Err(error) => Err(ClientError::Usage(format!(
-            "the system has no thread for the client: {error}; allow the process more"
+            "cannot start the client's thread: {error}; raise the process's thread limit"
         ))),
     }
 }
