@@ -31,7 +31,7 @@ parts:
   reassignment   the same of a replica that moves
   partitions     a node with 10,000 replicas is killed, and comes back
 
-Needs root, for network namespaces. perf/README.md has the method and the keys of --json.
+Needs root, for network namespaces. docs/internals/benchmarking.md has the method and the JSON keys.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:

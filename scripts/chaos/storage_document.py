@@ -1,4 +1,4 @@
-"""The disk format as docs/storage-format.md defines it: its tables, and a reader that follows them.
+"""The tables of docs/internals/storage-format.md, and a reader that follows them.
 
 Nothing here knows a format: paths, positions, types, constants and checksums come from the
 document. Every byte that is read is noted under its field's name, so that the bytes without a field
@@ -13,7 +13,7 @@ from kit.binary import ROOT
 from kit.encoding import Reader
 from kit.records import crc32c
 
-DOCUMENT = ROOT / "docs" / "storage-format.md"
+DOCUMENT = ROOT / "docs" / "internals" / "storage-format.md"
 NUMBERS = {
     f"{sign}{8 * size}{order}": struct.Struct(("<", ">")[order == "be"] + letter)
     for size, letters in ((1, "Bb"), (2, "Hh"), (4, "Ii"), (8, "Qq"))

@@ -1,4 +1,4 @@
-"""Reads every file of a data directory as docs/storage-format.md describes it, and holds them
+"""Reads every file of a data directory by docs/internals/storage-format.md, and holds them
 against each other: ledgers, checkpoints and indexes must agree with the segments.
 
 `read_directory` raises `Difference` at the first thing that the document does not explain. It is
