@@ -2,11 +2,13 @@
 
 import json
 import statistics
+import textwrap
 
 from . import peers_rows
 from .peers_rows import ALL_CORES, HIGHWATER, KAFKA, KAFKA_SYNC, LABELS, ONE_CORE, PLACEMENTS
 from .report import number, spread
 
+LINE_CHARS_MAX = 108
 HEAD = ["measured", "unit", "Highwater", "against", "other side", "ratio", "target", "met"]
 VERDICT = {None: "", True: "met", False: "MISSED"}
 MET = {None: "", True: "yes", False: "**no**"}
@@ -38,8 +40,8 @@ METHOD = """\
   that the kernel does for a broker in threads of its own (writing back the page cache for Kafka,
   completing direct writes for Highwater) is in the line of the machine less the load.
 * **Memory.** `VmRSS` right after that load; what it has in the page cache does not count.
-* **Start.** From starting the process, with a directory that holds two topics and was left in good
-  order, to the first acknowledged record, tried every 2 ms over a plain socket.
+* **Start.** From starting the process, with a directory that holds two topics and was stopped
+  cleanly, to the first acknowledged record, tried every 2 ms over a plain socket.
 * **Floor.** `highwater-floor durable-server` writes the same bytes durably without being a broker.
   It speaks no Kafka: `durable-load` drives it, open loop at the same rates; its knee is found by
   bisection. A target against Kafka without sync is only shown where the floor misses it, too.
@@ -49,7 +51,7 @@ WHY = """\
 * **Durable produce.** Kafka calls `fsync` on a file that grows, inside the partition's lock: each
   flush commits the filesystem's journal, and requests to a partition wait for one another.
   Highwater writes with `O_DIRECT|O_DSYNC` into blocks that exist already, and everything that
-  arrives while a write is under way rides the next one.
+  arrives while a write is under way joins the next one.
 * **Without sync.** Kafka's time is then handing a request between its network and I/O threads, and
   what the collector and the compiler take from it; the tail is theirs and that of the page cache's
   write-back. Highwater's includes the disk.
@@ -60,9 +62,9 @@ WHY = """\
   on the way. Kafka sends fetched data by `sendfile` too; its cost is per request and per thread
   change.
 * **Memory.** Kafka's is mostly heap, which a collector lets grow to the size it was given.
-  Highwater's buffers have bounds; the tail cache is the largest.
-* **Start.** A virtual machine that loads classes and interprets at first, and a raft quorum of one
-  that elects itself; Highwater reads its superblock, its checkpoint and the metadata log.
+  Highwater's buffers have limits; the tail cache is the largest.
+* **Start.** Kafka's JVM loads classes and interprets at first, and its Raft quorum of one holds an
+  election. Highwater reads its superblock, its checkpoint and the metadata log.
 """
 
 
@@ -240,7 +242,16 @@ def markdown(data, reading=""):
         *noise_section(data),
         "All figures of all rounds are in [report/figures.json](report/figures.json).",
     ]
-    return "\n\n".join(part.strip() for part in parts if part.strip()) + "\n"
+    text = "\n\n".join(part.strip() for part in parts if part.strip())
+    return "".join(f"{wrapped(line)}\n" for line in text.splitlines())
+
+
+def wrapped(line):
+    """Breaks a long line of prose; table rows stay whole."""
+    if len(line) <= LINE_CHARS_MAX or line.startswith("|"):
+        return line
+    indent = "  " if line.startswith("* ") else ""
+    return textwrap.fill(line, LINE_CHARS_MAX, subsequent_indent=indent, break_on_hyphens=False)
 
 
 def as_json(data):
