@@ -1,7 +1,7 @@
 """Faults after which a node does not have what it wrote: another disk, an old one, a damaged one.
 
 They are kinds for the `Rotation` of `cluster_faults`, and mix with no others: a cluster of three
-outlives one such disk at a time. A node that is refused gets a new disk as docs/cluster.md says,
+outlives one such disk at a time. A node that is refused gets a new disk as docs/operations.md says,
 while clients go on; the one that it had stays beside it, to be looked at.
 """
 

@@ -1,6 +1,6 @@
 """Highwater's data directory as a destroyer sees it: segments and where each batch lies in them.
 
-Names and positions are those of docs/storage-format.md. It reads only directories that are whole;
+Names and positions follow docs/internals/storage-format.md. It reads only intact directories;
 what it knows of the superblock, the marks ledger and the checkpoint is where they are.
 """
 

@@ -22,6 +22,7 @@ Checks and the machine:
     checks          runs checks, prints which pass and fail, and sets the exit code
     waiting         until a condition holds
     tables          results in Markdown
+    pages           generated parts of the documents
     binary          which build is tested
     machine         ports, descriptors, memory, cached pages, directories to work in
     type_check      mypy over new source

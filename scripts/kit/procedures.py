@@ -1,4 +1,4 @@
-"""What docs/cluster.md tells an operator to do, done to a `Cluster` that runs."""
+"""What the manual tells an operator to do, done to a `Cluster` that runs."""
 
 import json
 import shutil

@@ -7,7 +7,7 @@
 //! refused where it cannot fit. A node that is ended by the kernel in the night is worse than none.
 //!
 //! Not counted: the page cache, which is the system's, and what grows with the number of topics and
-//! partitions (`idle_partition_bytes` in `perf/README.md`).
+//! partitions (`idle_partition_bytes` in `docs/internals/benchmarking.md`).
 
 use highwater_base::limits::{DISK_OPERATIONS_MAX, FOREIGN_COPY_BYTES_MAX, WRITE_COPY_BYTES_MAX};
 use highwater_meta::config::{NodeConfig, Origin};

@@ -67,12 +67,12 @@ pub enum Order {
 pub enum Refusal {
     #[error(
         "a later process has started on this disk: the data directory is a copy, or an old state of it. \
-         Start from the one that was used last; if that is gone, see \"A lost disk\" in docs/cluster.md"
+         Start from the one that was used last; if that is gone, see \"A lost disk\" in docs/operations.md"
     )]
     Outdated,
     #[error(
         "a node with this node_id has joined with another data directory, and what it acknowledged there \
-         is missing in this one: start it on that one, or see \"A lost disk\" in docs/cluster.md"
+         is missing in this one: start it on that one, or see \"A lost disk\" in docs/operations.md"
     )]
     Taken,
 }

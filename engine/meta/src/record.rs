@@ -125,7 +125,7 @@ pub enum MetadataRecord {
     },
 }
 
-/// A reader looks for the record so far from the archive's end; see docs/storage-format.md.
+/// A reader looks for the record so far from the archive's end; see docs/internals/storage-format.md.
 const _: () = assert!(size_of::<ArchivedMetadataRecord>() == 48);
 
 /// Metadata bytes that cannot be understood.

@@ -27,7 +27,7 @@ use crate::spares;
 pub const HELP: &str = "\
 Use it only if most voters have lost their disks for good, or to restore a cluster from the backup of one
 node. Acknowledged records that this node lacks are lost, and the other nodes' data directories can never
-join again. Stop all nodes first. docs/backup.md has the procedure.
+join again. Stop all nodes first. docs/operations.md has the procedure.
 
 Examples:
   highwater cluster recover --data-dir /var/lib/highwater              what would be kept and lost

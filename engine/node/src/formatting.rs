@@ -103,7 +103,7 @@ pub fn require_empty(boot: &OsBootDisk, data_dir: &Path) -> Result<(), BootError
         return Err(BootError(format!(
             "the superblock of {} is gone or blank, and {}/ is there: a node has run here. On a \
              standalone node, restore the file \"superblock\" from a backup of this directory, or move \
-             the directory away to start empty; on a cluster member, replace the disk (docs/cluster.md)",
+             the directory away to start empty; on a cluster member, replace the disk (docs/operations.md)",
             data_dir.display(),
             entry.name
         )));

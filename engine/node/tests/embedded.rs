@@ -1,4 +1,4 @@
-//! A broker of its own for a test in Rust; `docs/embedded/README.md` has the same for other languages.
+//! A broker of its own for a test in Rust; `docs/clients.md` has the same for other languages.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader};

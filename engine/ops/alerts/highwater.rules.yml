@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. Thresholds are where a node of any size needs a look; tune them to yours.
-# METRICS.md says what each metric means, docs/runbooks.md what to do at each alert.
+# docs/metrics.md says what each metric means, docs/runbooks.md what to do at each alert.
 groups:
   - name: highwater
     rules:

@@ -1,4 +1,4 @@
-//! Every metric there is: name, type, help. `METRICS.md` explains each; a test keeps the two
+//! Every metric there is: name, type, help. `docs/metrics.md` explains each; a test keeps the two
 //! equal. Names are a promise: one that is exported keeps its meaning.
 
 /// What a metric is to Prometheus.
@@ -230,7 +230,7 @@ mod tests {
 
     use super::*;
 
-    const DOCUMENT: &str = include_str!("../METRICS.md");
+    const DOCUMENT: &str = include_str!("../../../docs/metrics.md");
 
     #[test]
     fn every_metric_is_documented_and_nothing_else() {

@@ -2,7 +2,7 @@
 //! thread of its own.
 //!
 //! The thread owns nothing of the node. It queries the cores through [`Cores`], one bounded
-//! [`Question`] at a time, and puts their answers together; `METRICS.md` explains each metric. It
+//! [`Question`] at a time, and puts their answers together; `docs/metrics.md` explains each metric. It
 //! decides nothing and changes nothing.
 
 #![forbid(unsafe_code)]

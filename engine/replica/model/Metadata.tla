@@ -1,6 +1,6 @@
 ------------------------------------------ MODULE Metadata ------------------------------------------
 (* How the voters of the metadata log elect its leader when one disk loses the end of its log. The rules are
-   those of "The metadata log" in ../SPEC.md. Run by scripts/model.
+   those of "The metadata log" in docs/internals/replication.md. Run by scripts/model.
 
    What is modelled: terms and durable votes, votes in doubt, abstention, crashes, and one disk that loses
    the end of its log in a crash, either unnoticed or together with its marks.
@@ -14,7 +14,7 @@
 EXTENDS Integers, Sequences, FiniteSets, TLC
 
 CONSTANTS Voters, MaxTerm, MaxRecords, MaxCrashes,
-    Mutant          \* the rule that is taken out, as docs/mutants.md numbers it
+    Mutant          \* the rule that is taken out, as docs/internals/mutants.md numbers it
 
 VARIABLES
     log,            \* the term of each record; a leader appends one when it is elected

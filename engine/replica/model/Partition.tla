@@ -1,6 +1,6 @@
 ------------------------------------------ MODULE Partition ------------------------------------------
 (* How the replicas of one partition come to the same log, how one of them comes to lead, and how others
-   come to vote. The words and the rules are those of ../SPEC.md; each action says which rule it stands
+   come to vote. See docs/internals/replication.md; each action says which rule it stands
    for. Run by scripts/model.
 
    What is modelled: the log of each replica, in memory and on its disk, with the table of its epochs;
@@ -28,7 +28,7 @@ CONSTANTS
     Voters, CommitSize, \* so many replicas vote at first, and so many disks of these have what is committed
     MaxEpoch, MaxRecords, MaxRestarts, MaxLosses, MaxChanges, MaxLeaves,
     SilentLoss,         \* a loss looks like a torn write, so every restart leaves a tail in doubt
-    Mutant              \* the rule that is taken out, as docs/mutants.md numbers it, or a word for it
+    Mutant              \* the rule that is taken out, as docs/internals/mutants.md numbers it, or a word
 
 VARIABLES
     \* The log of each replica, and what of it is on the disk.

@@ -2,7 +2,8 @@
 //!
 //! A voter set counts for a node from when it is on its disk. The leader changes it only when a majority of
 //! the present voters has the present set and everything that is committed: then no earlier set can elect
-//! anybody any more, and whoever the next one elects has it all. `SPEC.md` has the rules.
+//! anybody any more, and whoever the next one elects has it all. `docs/internals/replication.md` has the
+//! rules.
 
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;

@@ -8,7 +8,8 @@
 //!              committed: on the disks of a quorum that has the beginning of the leader's epoch
 //! ```
 //!
-//! `SPEC.md` beside this crate has the rules and why they are safe. A [`Replica`] is a state machine: it is
+//! `docs/internals/replication.md` has the rules and why they are safe.
+//! A [`Replica`] is a state machine: it is
 //! told what the metadata says, what other replicas send and what the store has done, and it says what is
 //! to happen in an [`Output`]. It has no socket, file or clock, never sees a record, and keeps nothing that
 //! the log knows: each call is shown the log as it is ([`Log`]).

@@ -74,7 +74,8 @@ pub(crate) enum Role {
 #[derive(Debug)]
 pub struct Replica {
     pub(crate) me: Incarnation,
-    /// It follows no earlier epoch. Forgotten when the process ends: see `SPEC.md`, "Registration".
+    /// It follows no earlier epoch. Forgotten when the process ends: see `docs/internals/replication.md`,
+    /// "Registration".
     pub(crate) promised: Epoch,
     /// Of the last assignment. Who knows only an older one may have been given the log anew since.
     pub(crate) version: u32,

@@ -1,7 +1,7 @@
 //! Models of stock idempotent producers: librdkafka and the Java client.
 //!
 //! One client runs several short-lived producers at a time. Each has five batches in flight from its first
-//! one on, draws its library's conclusions from responses (`docs/producers.md`), and reports to the oracle
+//! one on, draws its library's conclusions from responses (`docs/clients.md`), and reports to the oracle
 //! what it would tell the application.
 
 mod partition;

@@ -21,7 +21,7 @@ use highwater_base::{DiskId, NodeId};
 use highwater_peer::{Hello, History};
 use highwater_replica::VoterSet;
 
-const LOST_DISK: &str = "see \"A lost disk\" in docs/cluster.md";
+const LOST_DISK: &str = "see \"A lost disk\" in docs/operations.md";
 
 /// Why two nodes are not linked, as one of them logs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl std::fmt::Display for Rejection {
                 to,
                 "node {} has the same cluster id as this node but a different history, so they reject each \
                  other: the cluster was founded twice, or was recovered without one of them. Stop the \
-                 nodes of the history that you do not want; see \"Two histories\" in docs/backup.md",
+                 nodes of the history that you do not want; see \"Two histories\" in docs/operations.md",
                 peer.0
             ),
             Rejection::TheirDisk(peer) => write!(

@@ -1,4 +1,4 @@
-"""A rolling restart as docs/cluster.md has it, for `rolling` and for `perf/run cluster`."""
+"""A rolling restart as docs/operations.md has it, for `rolling` and for `perf/run cluster`."""
 
 
 def restart(topic, node, binary=None):

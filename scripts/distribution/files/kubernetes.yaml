@@ -1,4 +1,4 @@
-# One node of Highwater; docs/packages.md says what it needs of the machine, and why there is only one.
+# One node of Highwater; docs/install.md says what it needs of the machine, and why there is only one.
 # Clients connect to highwater-0.highwater:9092.
 apiVersion: v1
 kind: Service

@@ -57,7 +57,7 @@ def follow_all(heading, do):
 
 
 def on_new_brokers(args, heading):
-    filling = re.search(r"```sh\n(.*?)```", part("Habits"), re.DOTALL)[1]
+    filling = re.search(r"```sh\n(.*?)```", part("Equivalents of other tools"), re.DOTALL)[1]
 
     def do(habit):
         with machine.directory("habit") as home, Dev(args.binary, "--memory") as broker:

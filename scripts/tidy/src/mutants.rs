@@ -1,5 +1,5 @@
-//! Holds the table of mutants, `docs/mutants.md`, against the source: the same ids, where the table
-//! says they are, in its order, and each killer a test or a script that is there.
+//! Holds the table of mutants, `docs/internals/mutants.md`, against the source: the same ids, where the
+//! table says they are, in its order, and each killer a test or a script that is there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::Finding;
 
 /// The table, from the repository's root.
-pub const TABLE: &str = "docs/mutants.md";
+pub const TABLE: &str = "docs/internals/mutants.md";
 /// How a cell begins that names no killer because none can be.
 const SECOND_LINE: &str = "second line of defence";
 /// The cell of a mutant that survives: a test is missing.

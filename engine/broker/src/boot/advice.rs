@@ -5,7 +5,7 @@
 pub(super) fn remedy(is_member: bool) -> &'static str {
     match is_member {
         true => {
-            "replace this node's disk (\"A lost disk\" in docs/cluster.md); the other nodes refill it. \
+            "replace this node's disk (\"A lost disk\" in docs/operations.md); the other nodes refill it. \
              Never put an older copy of a member's files back into a running cluster"
         }
         false => "restore the whole data directory from a backup, or move it away to start empty",

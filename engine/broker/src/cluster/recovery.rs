@@ -200,7 +200,7 @@ impl Member {
             tracing::warn!(
                 "completing `highwater cluster recover`: this node takes over every partition and \
                  removes all other nodes. Each partition has one replica until new nodes have joined; \
-                 see docs/backup.md"
+                 see docs/operations.md"
             );
         }
     }

@@ -38,7 +38,7 @@ pub fn check_directory(boot: &dyn BootDisk, configured: Option<ClusterId>) -> Re
         Err(SuperblockError::Absent) => Err(format!(
             "is not formatted, and cluster_id says that this node is a member of cluster {configured}. \
              Check that the volume is mounted. For a new node run `highwater cluster format` or \
-             `highwater cluster join`; if the disk was replaced, see \"A lost disk\" in docs/cluster.md"
+             `highwater cluster join`; if the disk was replaced, see \"A lost disk\" in docs/operations.md"
         )),
         Ok(found) if found != configured => Err(format!(
             "belongs to cluster {found}, but cluster_id is {configured}. Check that the right volume is \

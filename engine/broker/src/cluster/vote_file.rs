@@ -114,7 +114,7 @@ fn restore(
         format!(
             "the file {STATE_PATH} is damaged or gone, and with it what this node has promised in \
              elections, or a newer version has written it; if not that, see \"A lost disk\" in \
-             docs/cluster.md"
+             docs/operations.md"
         )
     })?;
     let written = boot.write_whole(STATE_PATH, &encode_state(&state));

@@ -1,7 +1,7 @@
 //! The retriable rejections that one connection's idempotent producers have not retried yet.
 //!
 //! A client has up to five batches of a partition in flight. After a rejection it resends them in order,
-//! beginning with the oldest one that has no final result. Two rules follow (`docs/producers.md`):
+//! beginning with the oldest one that has no final result. Two rules follow (`docs/clients.md`):
 //!
 //! * A gap that a rejection has left is no OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka would bump its epoch
 //!   and resend every unacknowledged batch under new sequences, including those that are stored.

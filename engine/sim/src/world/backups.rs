@@ -1,5 +1,5 @@
 //! Situations in which an operator goes back to an older state of a disk: the procedure that
-//! `docs/backup.md` describes, and the mistake that it warns of.
+//! `docs/operations.md` describes, and the mistake that it warns of.
 
 use highwater_base::prng::Prng;
 use highwater_base::{DiskId, Epoch};

@@ -1,4 +1,5 @@
-//! The bytes of a journal: blocks of 4 KiB, each whole in itself. `docs/storage-format.md` has the tables.
+//! The bytes of a journal: blocks of 4 KiB, each whole in itself. `docs/internals/storage-format.md` has
+//! the tables.
 //!
 //! Every block begins with a header, so that no record's value is ever taken for one, and damage costs no
 //! more than the block that it is in. An append that does not fit goes on as an entry of the next block.
