@@ -161,7 +161,7 @@ def add_common(command, rounds=ROUNDS):
 
 def make_bench(options):
     """The bench the options describe."""
-    binaries = target_dir() / "release"
+    binaries = target_dir() / "dist"
     broker = options.binary.resolve() if options.binary else binaries / "highwater"
     floor = broker.with_name("highwater-floor")
     rounds = options.rounds or ROUNDS

@@ -98,7 +98,7 @@ def toolchain(valgrind):
 
 def build():
     """Builds the program that has the pieces, as the broker is built; returns where it is."""
-    command = ["cargo", "build", "--release", "--quiet", "-p", PACKAGE]
+    command = ["cargo", "build", "--profile=dist", "--quiet", "-p", PACKAGE]
     say("building: " + " ".join(command))
     environment = {
         name: value for name, value in os.environ.items()
@@ -111,7 +111,7 @@ def build():
         raise CannotCount(f"cargo: {error}") from error
     if result.returncode != 0:
         raise CannotCount("the build failed; its errors are above")
-    return target_dir() / "release" / PACKAGE
+    return target_dir() / "dist" / PACKAGE
 
 
 def pieces_of(binary, only):

@@ -26,8 +26,8 @@ def say(text):
 
 
 def build():
-    """Builds both release binaries."""
-    command = ["cargo", "build", "--release", "-p", "highwater-floor", "-p", "highwater-node"]
+    """Builds both binaries as packages have them."""
+    command = ["cargo", "build", "--profile=dist", "-p", "highwater-floor", "-p", "highwater-node"]
     say("building: " + " ".join(command))
     result = subprocess.run(command, cwd=ROOT, stdout=sys.stderr, check=False)
     if result.returncode != 0:

@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from distribution import MACHINE, VERSION
+from distribution import MACHINE, VERSION, notices
 from kit import commands, machine
 from kit.binary import ROOT, target_dir
 from kit.highwater import Highwater
@@ -43,7 +43,7 @@ class Build:
 
 def compile_binary(libc):
     """Cargo shows its progress."""
-    command = ["cargo", "build", "--locked", "--release", "--package", "highwater-node"]
+    command = ["cargo", "build", "--locked", "--profile=dist", "--package", "highwater-node"]
     environment, directory = dict(os.environ), target_dir()
     if libc == "musl":
         require(**{"musl-gcc": "musl-tools"})
@@ -51,7 +51,7 @@ def compile_binary(libc):
         environment[f"CC_{STATIC_TARGET.replace('-', '_')}"] = "musl-gcc"
         command, directory = [*command, "--target", STATIC_TARGET], directory / STATIC_TARGET
     subprocess.run(command, cwd=ROOT, env=environment, check=True)
-    return directory / "release" / "highwater"
+    return directory / "dist" / "highwater"
 
 
 def build(libc, work):
@@ -65,6 +65,7 @@ def build(libc, work):
     if "MUTANTS" in commands.output(built.program, "--version"):
         raise RuntimeError("this build can lack rules; unset HIGHWATER_MUTANTS")
     add_documents(built.program, built.tree / "share")
+    notices.write(built.tree / "share" / "doc" / "highwater" / notices.NAME, libc)
     return built
 
 

@@ -1,4 +1,4 @@
-"""The OCI image: the static binary and nothing else, built by umoci without a daemon.
+"""The OCI image: the static binary and its licence notices, built by umoci without a daemon.
 
 Its trial runs it with runc as the example for Kubernetes says: that user, no capability, a root
 that cannot be written, that memory, those probes. No Kubernetes runs here; the example is held to
@@ -41,6 +41,7 @@ def pack(built, work, output):
     for directory, owner in (("/usr/bin", 0), (DATA_DIR, USER), ("/tmp", USER)):
         run(["install", "-d", "-o", owner, "-g", owner, f"{root}{directory}"])
     shutil.copy(built.program, root / "usr" / "bin")
+    shutil.copytree(built.tree / "share" / "doc", root / "usr" / "share" / "doc")
     run(["umoci", "repack", "--image", image, bundle])
     settings = [
         ("user", f"{USER}:{USER}"), ("entrypoint", "/usr/bin/highwater"), ("cmd", "serve"),

@@ -81,7 +81,8 @@ def main() -> None:
     runnable = [step for step in chosen if not obstacles[step]]
     install([needs.CC, *(need for step in runnable for need in step.needs)])
     runner.run(runnable)
-    runner.results += [Result(step, "skipped", reason=why) for step, why in obstacles.items() if why]
+    skipped = [Result(step, "skipped", reason=why) for step, why in obstacles.items() if why]
+    runner.results += skipped
     sys.exit(0 if runner.sum_up() else 1)
 
 

@@ -1,4 +1,4 @@
-"""What a step needs of the machine: whether it is there, can be installed, or rules the step out."""
+"""What a step needs of the machine: it is there, can be installed, or rules the step out."""
 
 import ctypes
 import functools

@@ -56,7 +56,8 @@ def of_source(is_full: bool) -> list[Step]:
         Step("licences", "licences and sources of dependencies",
              "cargo deny --log-level error check bans licenses sources", (needs.CARGO_DENY,)),
         _full("fuzz", "the fuzz targets compile",
-              "cargo check --quiet --manifest-path fuzz/Cargo.toml --target-dir $TARGET", needs.CXX),
+              "cargo check --quiet --manifest-path fuzz/Cargo.toml --target-dir $TARGET",
+              needs.CXX),
         Step("rust", f"unit, property and simulation tests ({losses} power losses)",
              f"TEST_POWER_LOSSES={losses} {NEXTEST} -E 'not {FLOOR}'", (needs.NEXTEST,)),
         Step("floor", "tests of the raw baselines", f"{NEXTEST} -E '{FLOOR}'",
@@ -103,7 +104,7 @@ def of_one_node(is_full: bool) -> list[Step]:
         _full("power-cuts", "power cuts in virtual machines and on a loop device",
               _chaos("power_cut", "--quick"), needs.ROOT_USER),
         _full("power-cuts-epoll", "power cuts without io_uring",
-              f"env HIGHWATER_IO_DRIVER=epoll {_chaos('power_cut', '--quick')}", needs.ROOT_USER),
+              _chaos("power_cut", "--quick --set io_driver=epoll"), needs.ROOT_USER),
     ]
 
 

@@ -31,7 +31,7 @@ static ALLOCATOR: highwater_reactor::CountingAllocator = highwater_reactor::Coun
 #[derive(Debug, Parser)]
 #[command(
     name = "highwater",
-    version = highwater_node::VERSION,
+    version = highwater_node::version_with_commit(),
     propagate_version = true,
     arg_required_else_help = true,
     after_help = highwater_cli::HELP_EXAMPLES

@@ -20,19 +20,19 @@ class Highwater:
     # An idempotent producer that goes on after a cut finds its last five batches known.
     resumes = True
 
-    def __init__(self, binary, cores=2):
-        self.binary, self.cores = str(binary), cores
+    def __init__(self, binary, cores=2, more_settings=()):
+        self.binary, self.cores, self.sets = str(binary), cores, (*SETTINGS, *more_settings)
 
     def prepare(self):
         """Nothing to fetch."""
 
     def settings(self):
-        return [f"cores={self.cores}", *SETTINGS]
+        return [f"cores={self.cores}", *self.sets]
 
     def start(self, directory):
         """On a directory of a mounted file system; has `port` and `kill`."""
         data = Path(directory, "highwater")
-        return HighwaterServer(self.binary, data, cores=self.cores, sets=SETTINGS)
+        return HighwaterServer(self.binary, data, cores=self.cores, sets=self.sets)
 
     def facts(self, directory):
         """What `highwater doctor` found there, by check."""

@@ -33,12 +33,12 @@ spec:
         runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        # The runtimes' default profiles refuse io_uring. A Localhost profile that allows
-        # io_uring_setup, io_uring_enter and io_uring_register besides is narrower.
-        seccompProfile: {type: Unconfined}
+        # The runtimes' default profiles refuse io_uring, so the node uses epoll. For io_uring, name a
+        # Localhost profile that also allows io_uring_setup, io_uring_enter and io_uring_register.
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: highwater
-          image: highwater:0.1.0
+          image: highwater:0.2.0
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

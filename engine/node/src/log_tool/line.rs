@@ -3,6 +3,7 @@
 
 use std::io::{self, Write};
 
+use highwater_cli::printable;
 use serde_json::{Map, Value};
 
 use super::Format;
@@ -45,14 +46,19 @@ impl Line {
                 object.insert("type".to_string(), self.kind.into());
                 let fields = self.fields.into_iter();
                 object.extend(fields.map(|(name, value)| (name.to_string(), value)));
-                writeln!(out, "{}", Value::Object(object))
+                writeln!(
+                    out,
+                    "{}",
+                    printable::json(&Value::Object(object).to_string())
+                )
             }
             Format::Text => {
                 write!(out, "{:<9}", self.kind)?;
                 for (name, value) in &self.fields {
                     match value {
                         Value::String(text) if is_plain(text) => write!(out, " {name}={text}")?,
-                        value => write!(out, " {name}={value}")?,
+                        Value::Number(number) => write!(out, " {name}={number}")?,
+                        value => write!(out, " {name}={}", printable::json(&value.to_string()))?,
                     }
                 }
                 writeln!(out)
@@ -71,4 +77,20 @@ fn is_plain(text: &str) -> bool {
 pub(super) fn bytes_value(bytes: &[u8]) -> Value {
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("hex:{hex}").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_control_character_reaches_the_terminal() {
+        for format in [Format::Text, Format::Json] {
+            let (line, mut out) = (Line::new("record"), Vec::new());
+            let line = line.with("key", "a\u{1b}\u{9b}\u{202e}b");
+            line.write(format, &mut out).expect("it is in memory");
+            let text = String::from_utf8(out).expect("it is text");
+            assert!(text.contains(r"a\u001b\u009b\u202eb"), "{text}");
+        }
+    }
 }
