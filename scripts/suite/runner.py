@@ -15,7 +15,7 @@ from suite import needs
 from suite.steps import Step
 
 # With its tests, so that nothing is built twice: each set of packages has other features.
-DEBUG_BUILD = Step("build", "build with tests", "cargo test --workspace --no-run --quiet")
+DEBUG_BUILD = Step("build", "build with tests", "cargo test --workspace --no-run")
 DIST_BUILD = Step(
     "build-dist", "build as for packages",
     "cargo build --profile dist --package highwater-node --package highwater-floor "
