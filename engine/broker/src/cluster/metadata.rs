@@ -173,12 +173,14 @@ impl Shard {
             self.core.reads.remove(key);
             match lookup {
                 Lookup::Ready(slice) => self.apply_committed(now, slice.bytes(), out),
-                Lookup::Busy | Lookup::Pending => {
-                    let metadata = self.metadata_replica().expect("it was there");
-                    metadata.retry_at_ns = Some(now.plus_ms(RETRY_MS));
-                    return;
-                }
+                Lookup::Busy | Lookup::Pending => {}
                 Lookup::Empty => return,
+            }
+            // A read skips a hole, and nothing after one can be applied until it is repaired.
+            let metadata = self.metadata_replica().expect("it was there");
+            if metadata.applied_here() == from {
+                metadata.retry_at_ns = Some(now.plus_ms(RETRY_MS));
+                return;
             }
         }
     }
