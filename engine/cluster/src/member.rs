@@ -79,8 +79,8 @@ impl Member {
         self.may_ask = true;
     }
 
-    /// Whether it asks to be registered. Until then a registration with its disk and its number of starts is
-    /// that of another process: this one may run on an old copy of the disk.
+    /// Whether it asks to be registered. Until then a registration with its disk and its number of starts
+    /// is that of another process: this one may run on an old copy of the disk.
     #[must_use]
     pub fn may_ask(&self) -> bool {
         self.may_ask

@@ -231,6 +231,7 @@ impl Local {
         if let Some((from, log)) = self.replica_for(step, sender, partition) {
             let (replicas, out) = (&mut self.replicas, &mut self.out.replication);
             replicas.take_producers(step.now, step.store, (log, offset), (from, state), out);
+            Local::follow_deletion(step, log, offset);
             // Invalid state counts as no response.
             let _ = step
                 .store

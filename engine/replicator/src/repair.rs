@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{Digest, NodeId, Now, Offset};
 use highwater_cluster::version;
 use highwater_links::Peer;
@@ -238,6 +239,15 @@ impl Replicator {
         );
         let batches = (!is_damaged).then(|| pieces.into_iter().map(to_send));
         link.found(partition, from, batches, step.out);
+        if let (Some(log), Some(Err(ReadError::OutOfRange { log_start, .. }))) = (log, read)
+            && from < log_start
+            && partition != self.local.metadata
+        {
+            // The producer state at the log start tells the other node how far the log is deleted.
+            let Local { replicas, out, .. } = &mut self.local;
+            let (at, out) = ((log, log_start), &mut out.replication);
+            replicas.export_producers(step.now, step.store, at, peer.node, out);
+        }
     }
 }
 
@@ -246,6 +256,19 @@ impl Local {
     pub fn compare<M>(&self, step: &mut Step<'_, M>, partition: Partition, digest: Digest) {
         if let Some(log) = self.log_of(partition) {
             step.store.compare(step.now, log, digest);
+        }
+    }
+
+    /// Another replica has deleted the records before `log_start`. A hole there will never be repaired, and
+    /// retention waits for repairs, so this log deletes it too.
+    pub fn follow_deletion<M>(step: &mut Step<'_, M>, log: LogId, log_start: Offset) {
+        let mut holes = step.store.holes(log).iter();
+        let last = holes.rfind(|hole| hole.from < log_start.0);
+        if let Some(end) = last.map(|hole| log_start.min(Offset(hole.to)))
+            && log_start <= step.store.committed_end(log)
+            && !mutant("P50")
+        {
+            step.store.follow_log_start(log, end);
         }
     }
 

@@ -1,8 +1,9 @@
 //! The helper threads on which a core without a ring reads and writes files.
 //!
-//! A thread is started when a call finds none idle, up to [`THREADS_MAX`], so a durable write does not queue
-//! behind slow reads. The threads inherit the core's CPU. The number of calls is limited by the tasks that
-//! make them, each of which has two at most. Threads and core share one mutex, which a ring does without.
+//! A thread is started when a call finds none idle, up to [`THREADS_MAX`], so a durable write does not
+//! queue behind slow reads. The threads inherit the core's CPU. The number of calls is limited by the tasks
+//! that make them, each of which has two at most. Threads and core share one mutex, which a ring does
+//! without.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

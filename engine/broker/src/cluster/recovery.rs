@@ -331,11 +331,15 @@ mod tests {
             config: vec![("log.retention.ms".to_owned(), ms.to_owned())],
         };
         apply(&mut image, &[retention(1, "100"), retention(2, "9000")]);
+        let mut in_force = Vec::new();
         for record in plan(&image, &[1]) {
             apply(&mut image, &[record]);
             let topic = image.topic(TopicId([1; 16])).expect("it stays");
-            assert_eq!(topic.config.retention_ms, 9000);
+            in_force.push(topic.config.retention_ms);
         }
+        // It is unlimited while only nodes are left that have published nothing.
+        in_force.dedup();
+        assert_eq!(in_force, [9000, -1, 9000]);
     }
 
     #[test]

@@ -110,6 +110,8 @@ fn every_replica_is_repaired_from_others_which_lack_something_else() {
 #[test]
 fn what_every_replica_has_lost_halts_the_partition() {
     let mut world = world(7);
+    // The marks of every replica cover the batch: after them it would count as torn.
+    world.pass(50_000_000);
     // Nobody has it in memory.
     (0..NODES).for_each(|node| world.kill(node));
     for node in 0..NODES {

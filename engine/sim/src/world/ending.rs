@@ -126,8 +126,8 @@ impl World {
             let leader = self.leader_of(*partition).map(|it| it.0);
             let leading = replicas.iter().find(|it| Some(it.0.machine) == leader);
             let [first_start, _, first_end] = leading.unwrap_or(&replicas[0]).1;
-            // A former leader may have deleted expired records before any follower heard of it. The next one
-            // has other segments or another clock, and deletes them after the end of the run.
+            // A former leader may have deleted expired records before any follower heard of it. The next
+            // one has other segments or another clock, and deletes them after the end of the run.
             let may_be_ahead = self.shape.retention_ms.is_some();
             let is_same = |(_, [start, committed, end]): &(Place, [Offset; 3])| {
                 (*start == first_start || (*start > first_start && may_be_ahead))

@@ -5,7 +5,6 @@ use highwater_meta::METADATA_TOPIC;
 use highwater_sim_machines::network::Datagrams;
 
 use super::*;
-use crate::corruption;
 use crate::plan::Profile;
 use crate::programs::{self, mover};
 use crate::shape::Situation;
@@ -334,6 +333,27 @@ fn a_follower_is_in_sync_once_its_hole_is_deleted() {
 }
 
 #[test]
+fn a_leader_deletes_a_hole_whose_records_have_expired_on_the_others() {
+    for seed in SEEDS {
+        let (mut world, node) = (expiring(seed), seed as usize % 3);
+        world.pass(300 * MS);
+        world.kill(node);
+        let disk = world.machines.disk(node);
+        for path in disk.paths("topics/orders/") {
+            disk.damage(&path, |bytes| {
+                bytes.iter_mut().skip(4_200).take(1).for_each(|it| *it ^= 1)
+            });
+        }
+        world.pass(4 * SECOND);
+        // Its log is as long as any, so it is elected for some partitions.
+        (0..3).for_each(|node| world.kill(node));
+        world.heal();
+        world.add_program("producer", |it| programs::produce(it, 5, Prng::new(seed)));
+        world.settle("all is sent", World::are_clients_done);
+    }
+}
+
+#[test]
 fn a_recovered_survivor_keeps_what_it_had_and_reuses_no_producer_id() {
     assert!(play(Situation::LostMajority, 8).recoveries > 0);
 }
@@ -408,16 +428,18 @@ fn a_node_starts_after_a_topic_was_deleted_and_created_again() {
 #[test]
 fn a_coordinator_loads_its_groups_only_after_a_repair() {
     for seed in 1..=12 {
-        let clients = [Kind::Members, Kind::Members, Kind::Committers];
-        let (mut world, mut detail) = (with_clients(seed, &clients), Prng::new(seed));
-        world.settle("the group is stable", |it| it.counts().assignments > 1);
+        let mut world = with_clients(seed, &[Kind::Members; 3]);
+        world.settle("the group is stable", |it| it.counts().assignments > 2);
         world.pass(SECOND);
         (0..3).for_each(|node| world.kill(node));
-        for _ in 0..4 {
-            let disk = world.machines.disk(seed as usize % 3);
-            corruption::in_segments(disk, &["__consumer_offsets"], &mut detail);
+        let node = seed as usize % 3;
+        let disk = world.machines.disk(node);
+        for path in disk.paths("topics/__consumer_offsets/") {
+            disk.damage(&path, |bytes| {
+                bytes.iter_mut().skip(4_096).for_each(|it| *it = 0)
+            });
         }
-        world.corrupted = Some(seed as usize % 3);
+        world.corrupted = Some(node);
         world.heal();
         world.pass(2 * SECOND);
         world.end();

@@ -17,8 +17,8 @@ use crate::truncate::decode_exported;
 const MARKER_ID: i64 = -1;
 
 impl ProducerTable {
-    /// Batches from `offset` on were deleted unseen. Their segments stay until a snapshot has the marker, or
-    /// what another replica has supplied.
+    /// Batches from `offset` on were deleted unseen. Their segments stay until a snapshot has the marker,
+    /// or what another replica has supplied.
     pub(crate) fn mark_incomplete(&mut self, offset: Offset) {
         let marker = Producer {
             producer_id: MARKER_ID,

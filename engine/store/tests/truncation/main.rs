@@ -254,6 +254,8 @@ fn recover(
         .store
         .recover(&mut world.disk, replica_spec(), &image, world.now);
     let (log, report) = recovered.expect("recovers");
+    // An interrupted reset may have left it waiting for another replica, and there is none.
+    world.store.accept_incomplete_producers(log);
     forget_former_process(&mut world.disk, cores).expect("removable");
     world.settle();
     (world, log, report)
@@ -320,8 +322,6 @@ fn lose_power(replica: &Replica, keep: Keep, prng: &mut Prng, context: &str) {
         planned_starts: Vec::new(),
         cuts: 0,
     };
-    // An interrupted reset may have left it waiting for another replica, and there is none.
-    next.world.store.accept_incomplete_producers(log);
     let last_epoch = next.world.store.last_epoch(log);
     next.begin_epoch(Epoch(last_epoch.map_or(1, |last| last.0 + 5)));
     for _ in 0..3 {
