@@ -180,7 +180,7 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
             &[
                 PausedFollowers,
                 PausedFollowers,
-                PausedFollowers,
+                RestoredBackup,
                 ResetReplica,
                 ResetReplica,
                 LastingFullDisks,
