@@ -10,7 +10,6 @@ TEST_POWER_LOSSES, TEST_SEEDS.
 
 import argparse
 import os
-import shutil
 import sys
 
 from kit import binary
@@ -72,8 +71,6 @@ def main() -> None:
         print("scripts/test: HIGHWATER_MUTANTS is set; scripts/mutants tests mutants",
               file=sys.stderr)
         sys.exit(2)
-    if not shutil.which("cargo"):
-        sys.exit("scripts/test: cargo is missing; install Rust with https://rustup.rs")
     if why := needs.CC.obstacle(not args.no_install):
         sys.exit(f"scripts/test: {why}")
     runner = Runner(args.full, args.binary)
