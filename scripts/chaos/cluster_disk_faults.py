@@ -17,7 +17,7 @@ from kit import machine, procedures
 from kit.waiting import until
 
 START_LIMIT_S = 60
-TURNED_AWAY = "a node was turned away"
+TURNED_AWAY = "a node was rejected"
 LAST_WORDS = re.compile(r"^highwater: .*", re.MULTILINE | re.DOTALL)
 # Between the making of an image and its return.
 STARTS_SINCE_IMAGE = (1, 2)

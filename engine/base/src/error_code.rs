@@ -77,7 +77,7 @@ error_codes! {
     InvalidSessionTimeout = 26, "the session timeout is out of range", "INVALID_SESSION_TIMEOUT";
     RebalanceInProgress = 27, "the group is rebalancing, join it again", "REBALANCE_IN_PROGRESS";
     InvalidCommitOffsetSize = 28,
-        "the commit is too large for the log of offsets",
+        "the commit is too large for __consumer_offsets",
         "INVALID_COMMIT_OFFSET_SIZE";
     TopicAuthorizationFailed = 29, "topic authorisation failed", "TOPIC_AUTHORIZATION_FAILED";
     GroupAuthorizationFailed = 30, "group authorisation failed", "GROUP_AUTHORIZATION_FAILED";
@@ -154,20 +154,20 @@ error_codes! {
         "another member with the same group.instance.id has replaced this one",
         "FENCED_INSTANCE_ID";
     EligibleLeadersNotAvailable = 83,
-        "no replica that may lead is there",
+        "no eligible replica is available",
         "ELIGIBLE_LEADERS_NOT_AVAILABLE";
     ElectionNotNeeded = 84,
-        "the partition is led as wanted",
+        "the preferred replica is already the leader",
         "ELECTION_NOT_NEEDED";
     NoReassignmentInProgress = 85,
-        "the partition is not being moved",
+        "the partition is not being reassigned",
         "NO_REASSIGNMENT_IN_PROGRESS";
     GroupSubscribedToTopic = 86,
         "the group is subscribed to the topic",
         "GROUP_SUBSCRIBED_TO_TOPIC";
-    InvalidRecord = 87, "the record was refused by validation", "INVALID_RECORD";
+    InvalidRecord = 87, "the record failed validation", "INVALID_RECORD";
     UnstableOffsetCommit = 88,
-        "there are commits to the offset that are not settled, ask again",
+        "commits to this offset are still pending; retry",
         "UNSTABLE_OFFSET_COMMIT";
     ThrottlingQuotaExceeded = 89, "the quota is exceeded", "THROTTLING_QUOTA_EXCEEDED";
     InvalidUpdateVersion = 95, "the feature cannot have this version", "INVALID_UPDATE_VERSION";

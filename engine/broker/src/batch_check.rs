@@ -109,8 +109,7 @@ impl BatchCheck {
         if is_stamped && (config.log_append_time || header.max_timestamp == NO_TIMESTAMP) {
             return Err(Refusal::new(
                 ErrorCode::InvalidTimestamp,
-                "the batch says that its timestamps are the broker's (LogAppendTime); only the \
-                 broker may say so",
+                "the batch has the timestamp type LogAppendTime, which only the broker may set",
             ));
         }
         header.attributes &= !ATTRIBUTE_LOG_APPEND_TIME;
@@ -304,7 +303,7 @@ fn check_fields(header: &BatchHeader, version: i16) -> Result<Codec, Refusal> {
     if header.attributes & ATTRIBUTE_TRANSACTIONAL != 0 {
         return Err(Refusal::new(
             ErrorCode::InvalidTxnState,
-            "transactions do not exist here yet",
+            "transactions are not supported",
         ));
     }
     if header.is_idempotent() && (header.base_sequence < 0 || header.producer_epoch < 0) {

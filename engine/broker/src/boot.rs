@@ -97,16 +97,17 @@ fn report_moved(moved: &Moved) {
             tracing::error!(
                 directory = %from,
                 %entry,
-                "the metadata log knows neither this topic nor its deletion; its data is kept in \
-                 quarantine: `highwater log quarantine restore` puts it back, `purge` removes it"
+                "the metadata log has neither this topic nor its deletion, so its data is kept in \
+                 quarantine; `highwater log quarantine restore` restores it, and `purge` removes \
+                 it"
             );
         }
         Moved::ToQuarantine { from, entry } => {
             tracing::info!(directory = %from, %entry, "moved data of a deleted topic to quarantine");
         }
         Moved::Failed { from, error } => {
-            tracing::error!(directory = %from, %error, "data that no topic has cannot be moved to \
-                quarantine; it stays where it is and is not served");
+            tracing::error!(directory = %from, %error, "cannot move the data of an unknown topic \
+                to quarantine; it stays in place and is not served");
         }
     }
 }
@@ -337,8 +338,8 @@ impl BootFacts<'_> {
         }
         if records.iter().any(|record| record.of_cluster().is_some()) {
             return Err(
-                "the metadata log is that of a cluster, but the file cluster.toml is gone from the data \
-                 directory: copy it from another node of the cluster, where it is the same"
+                "the metadata log belongs to a cluster, but cluster.toml is missing from the data \
+                 directory; copy it from another node of the cluster"
                     .to_owned(),
             );
         }
@@ -354,9 +355,10 @@ impl BootFacts<'_> {
         self.plan_removals(boot, &mut leader);
         if image.topic_by_name(OFFSETS_TOPIC).is_none() && set_aside::holds_offsets(boot) {
             tracing::error!(
-                "the metadata log has lost the topic of offsets, whose data is in quarantine: groups wait. \
-                 Put it back (`highwater log quarantine restore`, then a start), or let them go on without \
-                 their offsets (`highwater group accept-loss --execute`)"
+                "the metadata log has lost __consumer_offsets, whose data is in quarantine, so \
+                 groups are unavailable. Restore it (`highwater log quarantine restore`, then \
+                 restart), or continue without the offsets (`highwater group accept-loss \
+                 --execute`)"
             );
             leader.controller.note_lost_offsets_topic();
         }
@@ -466,7 +468,7 @@ impl BootFacts<'_> {
             .map_err(|error| Unusable::of("recovered", &error))?;
         if !report.holes.is_empty() && !mutant("B10") {
             return Err(Unusable::Damaged(format!(
-                "the metadata log is damaged at offsets {}",
+                "the metadata log is corrupt at offsets {}",
                 partitions::ranges(&report.holes)
             )));
         }
@@ -477,14 +479,14 @@ impl BootFacts<'_> {
         // No checksum covers the offset of a batch.
         if report.holes.is_empty() && report.log_start.plus(records.len() as i64) != report.end {
             return Err(Unusable::Damaged(
-                "the metadata log has damaged offsets".to_owned(),
+                "the metadata log has corrupt offsets".to_owned(),
             ));
         }
         if self.cluster.is_none() && !report.vouch && records.is_empty() && self.has_served {
             return Err(Unusable::Otherwise(
-                "the metadata log is empty and so are the marks that would say how far it \
-                        went, but this node has served; restore the directories topics and marks \
-                        from a backup, or move the data directory away to start empty"
+                "the metadata log and its marks are empty, but this node has served before; \
+                        restore the directories topics and marks from a backup, or move the data \
+                        directory away to start empty"
                     .to_string(),
             ));
         }
@@ -521,8 +523,8 @@ impl BootFacts<'_> {
         match set_aside::set_aside(boot, image, tombstones, retention, self.now.wall_ms) {
             Ok(moved) => moved.iter().for_each(report_moved),
             Err(error) => {
-                tracing::error!(%error, "topics/ cannot be gone through: data that no topic \
-                has stays where it is")
+                tracing::error!(%error, "cannot list topics/; data of unknown topics stays in \
+                place")
             }
         }
     }
@@ -534,7 +536,7 @@ impl BootFacts<'_> {
                 .into_iter()
                 .for_each(|entry| leader.removals.add(self.now, entry)),
             Err(error) => {
-                tracing::error!(%error, "quarantine/ cannot be listed: nothing in it is removed")
+                tracing::error!(%error, "cannot list quarantine/; nothing in it is removed")
             }
         }
     }
@@ -548,7 +550,8 @@ fn restore_topics(
     let unreadable = |error| format!("quarantine: {error}");
     let found = restored::restored(boot, image).map_err(unreadable)?;
     for (entry, why) in &found.refused {
-        tracing::error!(%entry, why, "a topic in quarantine cannot be restored: its data goes back");
+        tracing::error!(%entry, why, "cannot restore a topic from quarantine; its data returns \
+            there");
     }
     for (record, _) in &found.records {
         if let MetadataRecord::Topic {

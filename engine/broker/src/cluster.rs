@@ -136,8 +136,12 @@ impl Member {
 
 fn report_ailment(ailment: Option<Ailment>) {
     match ailment.map(Ailment::words) {
-        Some(because) => tracing::warn!(because, "this node asks others to lead in its place"),
-        None => tracing::info!("this node is fit to lead again"),
+        Some(because) => tracing::warn!(
+            because,
+            "this node is unhealthy and asks the controller \
+            to move its leaderships"
+        ),
+        None => tracing::info!("this node is healthy and can lead again"),
     }
 }
 
@@ -203,17 +207,15 @@ impl Shard {
             });
         match self.member_mut().replicator.standing() {
             Some(Standing::Replaced) => out.fatal(
-                "highwater: another process has joined the cluster as this node; this one ends"
-                    .into(),
+                "highwater: another process has joined the cluster as this node; exiting".into(),
             ),
             Some(Standing::Removed) => out.fatal(
-                "highwater: this node was removed from its cluster; started again, it joins it anew"
+                "highwater: this node was removed from its cluster; if it is restarted, it joins \
+                 again"
                     .into(),
             ),
             Some(Standing::Refused(why)) => {
-                out.fatal(format!(
-                    "highwater: the cluster does not let this node in: {why}"
-                ));
+                out.fatal(format!("highwater: the cluster rejected this node: {why}"));
             }
             Some(Standing::Joined(_)) => {
                 // Other cores were sent the registration before: they have joined when a client comes.
@@ -293,7 +295,7 @@ impl Shard {
                 self.serve_request(now, (from, ticket), &body, out);
             }
             Effect::Reply { ticket, body } => self.take_reply(now, ticket, &body, out),
-            Effect::Stranger(why) => tracing::warn!(%why, "a node was turned away"),
+            Effect::Stranger(why) => tracing::warn!(%why, "a node was rejected"),
         }
     }
 

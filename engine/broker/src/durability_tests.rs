@@ -223,5 +223,5 @@ fn a_fatal_error_of_the_disk_ends_the_process() {
     produce(&mut node, client, 0, &records);
     node.fail_held(0, DiskError::Io(EIO));
     let said = node.take_fatal(0).expect("the process is to end");
-    assert!(said.contains("stopping so that recovery decides"), "{said}");
+    assert!(said.contains("exiting, so that recovery checks"), "{said}");
 }

@@ -89,8 +89,8 @@ impl MemoryBudget {
 /// A configuration whose budget cannot fit the memory there is.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the node may take {wanted_mb} MiB of memory, and the limit is {limit_mb} MiB ({set_by}): the kernel \
-     would end it. Give it more, or lower {keys}, or set fewer cores"
+    "the node may use {wanted_mb} MiB of memory, but the limit is {limit_mb} MiB ({set_by}), so \
+     the kernel could kill it. Give it more memory, lower {keys}, or set fewer cores"
 )]
 pub struct DoesNotFit {
     pub wanted_mb: u64,

@@ -143,7 +143,7 @@ impl Shard {
                 }
             }
             Err(error) => {
-                let message = format!("the metadata log refuses the change: {error}");
+                let message = format!("the metadata log rejected the change: {error}");
                 self.change_failed(now, &message, out);
             }
         }
@@ -167,7 +167,8 @@ impl Shard {
                 MetadataWrite::Snapshot => {
                     let log = self.leader().log_id();
                     if let Err(error) = self.core.store.delete_records(log, base_offset) {
-                        tracing::warn!(%error, "metadata log keeps what is before its snapshot");
+                        tracing::warn!(%error, "cannot delete the metadata log before its \
+                            snapshot");
                     }
                 }
                 MetadataWrite::Restored(entries) => {
@@ -220,10 +221,10 @@ impl Shard {
         (from, error): (Offset, DiskError),
         out: &mut Outbox<Message>,
     ) {
-        tracing::error!(%error, "a metadata change was given up");
+        tracing::error!(%error, "a metadata change was aborted");
         let mut discarded = self.leader().log.discard_from(from);
         if discarded.any(|write| matches!(write, MetadataWrite::Change(_))) {
-            self.change_failed(now, "the disk is full; make room and try again", out);
+            self.change_failed(now, "the disk is full; free some space and retry", out);
         }
         self.drive_controller(now, out);
     }
@@ -454,7 +455,7 @@ impl Shard {
             return;
         }
         while let Some(entry) = leader.removals.pop_due(now) {
-            tracing::info!(%entry, "removes data of a deleted topic from quarantine");
+            tracing::info!(%entry, "removing data of a deleted topic from quarantine");
             self.core.store.discard(entry.path(), out.disk());
         }
     }
@@ -540,7 +541,8 @@ impl Shard {
         let (records, entries): (Vec<_>, Vec<_>) = restored.into_iter().unzip();
         let write = MetadataWrite::Restored(entries);
         if let Err(error) = self.append_metadata(now, &records, write) {
-            tracing::error!(%error, "restored topics are not logged; the next start tries again");
+            tracing::error!(%error, "cannot record restored topics in the metadata log; the next \
+                startup retries");
         }
     }
 
@@ -553,7 +555,7 @@ impl Shard {
         }
         let snapshot = self.core.image.snapshot();
         if let Err(error) = self.append_metadata(now, &snapshot, MetadataWrite::Snapshot) {
-            tracing::warn!(%error, "metadata log stays long");
+            tracing::warn!(%error, "cannot shorten the metadata log");
         }
     }
 }

@@ -429,7 +429,8 @@ impl Produces {
             return self.acknowledge(core, log, Stored { durable, committed }, out);
         }
         let reason = if error == DiskError::Full {
-            "the disk is full; the broker takes records again as soon as there is room".to_owned()
+            "the disk is full; the broker accepts records again as soon as there is free space"
+                .to_owned()
         } else {
             format!("the end of the partition's log cannot be read: {error}")
         };

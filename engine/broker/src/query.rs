@@ -278,7 +278,7 @@ impl Queries {
                 Err(code) => Some(QueryResult::Error(code)),
             },
             Err(error) => {
-                tracing::error!(%error, "timestamp look-up could not read its segment");
+                tracing::error!(%error, "a timestamp lookup could not read its segment");
                 Some(QueryResult::Error(ErrorCode::KafkaStorageError))
             }
         };

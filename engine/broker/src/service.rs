@@ -398,14 +398,16 @@ impl Shard {
             | StoreEvent::Quiet { .. } => {}
             StoreEvent::Differs { log, digest } => self.report_difference(log, digest),
             StoreEvent::DamagedHeader { path, error, .. } => {
-                tracing::error!(%error, path, "a segment's header block is damaged, its batches are not");
+                tracing::error!(%error, path, "a segment's header block is corrupt; its batches \
+                    are intact");
             }
             StoreEvent::DamagedSidecar { path } => {
-                tracing::warn!(%path, "a damaged file beside a segment is replaced; no record is lost");
+                tracing::warn!(%path, "replacing a corrupt auxiliary file of a segment; no record \
+                    is lost");
             }
             StoreEvent::Quarantined(copy) => crate::quarantine::log_truncated(&copy.0, &copy.1),
             StoreEvent::StaysBehind { path, error } => {
-                tracing::error!(%path, %error, "cannot be moved, written or removed; it is tried again");
+                tracing::error!(%path, %error, "cannot move, write or remove a file; retrying");
             }
             StoreEvent::ShutdownComplete => {
                 tracing::info!(core = self.core.id.0, "everything is on disk");
@@ -415,7 +417,8 @@ impl Shard {
                 // The state of the page or the device is unknown: go down and recover from disk.
                 if !mutant("B05") {
                     out.fatal(format!(
-                        "highwater: {error} on {path}; stopping so that recovery decides"
+                        "highwater: {error} on {path}; exiting, so that recovery checks the data \
+                         at the next startup"
                     ));
                 }
             }
@@ -487,7 +490,7 @@ impl Shard {
             self.metadata_discarded(now, (from, error), out);
             return;
         }
-        tracing::warn!(%error, %from, "records were refused before they were on disk");
+        tracing::warn!(%error, %from, "records were rejected before they were durable");
         let core = &mut self.core;
         self.produces.discard(core, log, (from, error), out);
         if let Tenant::Offsets(partition) = tenant {

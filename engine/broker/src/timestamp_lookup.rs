@@ -32,7 +32,7 @@ pub struct Found {
 #[derive(Debug, thiserror::Error)]
 pub enum SearchError {
     /// The bytes that were read are not the batches they should be.
-    #[error("the segment is damaged")]
+    #[error("the segment is corrupt")]
     Damaged,
     /// A batch that was stored unchecked, by an earlier version or as `record.validation` says.
     #[error("the records of the batch at offset {offset} cannot be read: {flaw}")]

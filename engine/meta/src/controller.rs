@@ -468,8 +468,7 @@ fn check_topic_name(name: &str) -> Result<(), ChangeError> {
         return Ok(());
     }
     if name == METADATA_TOPIC {
-        let message =
-            format!("topic {name} is the broker's own: it is neither created nor changed");
+        let message = format!("topic {name} is internal and cannot be created or changed");
         return refuse(ErrorCode::InvalidRequest, message);
     }
     refuse(
@@ -513,10 +512,7 @@ fn check_not_internal(name: &str) -> Result<(), ChangeError> {
     }
     refuse(
         ErrorCode::InvalidRequest,
-        format!(
-            "topic {name} is the broker's own: once it is there it is neither configured, extended \
-             nor deleted"
-        ),
+        format!("topic {name} is internal and cannot be configured, extended or deleted"),
     )
 }
 

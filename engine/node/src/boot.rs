@@ -190,7 +190,7 @@ impl ShardFactory {
             spares::keep(&mut boot, &superblock);
         }
         highwater_store::forget_former_process(&mut boot, cores).map_err(|error| {
-            format!("what the former process left for recovery cannot be removed: {error}")
+            format!("cannot remove the recovery files of the previous process: {error}")
         })
     }
 
@@ -234,17 +234,15 @@ fn describe_replay(replayed: &Replayed) {
         );
     }
     for path in &replayed.mended {
-        tracing::warn!(
-            path,
-            "a segment was damaged where the journal still had its bytes; it is mended"
-        );
+        tracing::warn!(path, "a corrupt segment was repaired from the journal");
     }
     for (path, blocks) in &replayed.damaged {
         tracing::error!(
             path,
             blocks,
-            "blocks of the journal are damaged: what only they had is lost on this disk. Its partitions \
-             tell of holes, but for records of the last ledger_lag_ms, which are cut as a torn tail"
+            "blocks of the journal are corrupt, and records that only they held are lost on this \
+             disk. The partitions report holes, except for records of the last ledger_lag_ms, \
+             which are truncated as a torn tail"
         );
     }
 }
@@ -254,8 +252,8 @@ fn describe_ledgers(ledgers: &LedgerImage, superblock: &Superblock) {
     for core in ledgers.old_copies() {
         tracing::error!(
             core = core.0,
-            "the marks ledger of this core is older than the last run of the node: an old copy was \
-             put back; it is not believed, logs are scanned and nothing that is valid is cut"
+            "the marks ledger of this core is older than the last run of the node: an old copy \
+             was restored; recovery ignores it, scans the logs and keeps all valid records"
         );
     }
     for core in ledgers.missing() {
@@ -268,13 +266,13 @@ fn describe_ledgers(ledgers: &LedgerImage, superblock: &Superblock) {
         tracing::error!(
             sequence = superblock.sequence,
             newest_run = ledgers.newest_run(),
-            "the superblock is older than the marks ledgers: an old copy was put back"
+            "the superblock is older than the marks ledgers: an old copy was restored"
         );
     }
     if !ledgers.is_readable() {
         tracing::error!(
-            "a marks ledger is missing, old, or damaged in both copies: recovery cannot tell a torn \
-             tail from lost records, and keeps whatever is valid"
+            "a marks ledger is missing, old, or corrupt in both copies: recovery cannot \
+             distinguish a torn tail from lost records, and keeps all valid records"
         );
     }
 }
@@ -315,7 +313,7 @@ pub fn hold_addresses(
         for core in 0..cores.min(config.direct_cores_max) {
             let port = u16::try_from(usize::from(listen.port()) + 1 + core).map_err(|_| {
                 BootError(format!(
-                    "listen port {} leaves no room for direct ports",
+                    "listen port {} is too high for the direct ports that follow it",
                     listen.port()
                 ))
             })?;

@@ -272,6 +272,6 @@ fn a_hole_in_the_metadata_log_refuses_the_start() {
     disk.remove(&files).expect("removed");
     let error = directory.factory(1).make(CoreId(0)).err();
     let error = error.expect("a start without its metadata is refused");
-    assert!(error.contains("damaged at offsets"), "{error}");
+    assert!(error.contains("corrupt at offsets"), "{error}");
     assert!(error.contains("backup"), "{error}");
 }

@@ -25,21 +25,20 @@ const VOTERS_ALLOWED: [usize; 2] = [1, 3];
 /// Flags of `highwater cluster format`.
 #[derive(Debug, Args)]
 pub struct FormatArgs {
-    /// Directory that holds everything of the node; created when absent. That of a node alone keeps all it
-    /// has, and becomes a cluster of one.
+    /// Data directory; created if absent. A standalone node's directory keeps its data and becomes a
+    /// cluster of one.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Identity of this node: one of those in --voters, or a new one that joins them and gives --address.
     #[arg(long, value_name = "ID")]
     node_id: i32,
-    /// Where this node listens for the others, if it is none of the voters.
+    /// Where this node listens for other nodes, if it is not a voter.
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
     /// The same for all nodes of the cluster; `highwater cluster random-id` makes one.
     #[arg(long, value_name = "ID", value_parser = cluster_id, allow_hyphen_values = true)]
     cluster_id: ClusterId,
-    /// The nodes that keep the cluster's metadata, and where each of them listens for the others: one, or
-    /// three.
+    /// The metadata voters, one or three, with the addresses where they listen for other nodes.
     #[arg(
         long,
         value_name = "ID@HOST:PORT",
@@ -54,7 +53,7 @@ pub struct FormatArgs {
 pub struct JoinArgs {
     #[command(flatten)]
     connect: Connect,
-    /// Empty directory that is to hold everything of the node; created when absent.
+    /// Empty data directory; created if absent.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Identity of this node: one that the cluster does not have.
@@ -88,7 +87,7 @@ impl std::str::FromStr for Voter {
 
     fn from_str(text: &str) -> Result<Voter, String> {
         let wrong =
-            || format!("{text:?} is no voter; allowed is ID@HOST:PORT, as in 1@10.0.0.1:9093");
+            || format!("{text:?} is not a voter; allowed is ID@HOST:PORT, as in 1@10.0.0.1:9093");
         let (id, address) = text.split_once('@').ok_or_else(wrong)?;
         let node_id: i32 = id.trim().parse().map_err(|_| wrong())?;
         let port = address
@@ -106,7 +105,7 @@ impl std::str::FromStr for Voter {
 
 fn cluster_id(text: &str) -> Result<ClusterId, String> {
     let allowed = "allowed are 22 characters as `highwater cluster random-id` prints them";
-    ClusterId::parse(text).ok_or_else(|| format!("{text:?} is no id of a cluster; {allowed}"))
+    ClusterId::parse(text).ok_or_else(|| format!("{text:?} is not a cluster id; {allowed}"))
 }
 
 fn check(voters: &[Voter], node_id: i32, address: Option<&str>) -> Result<(), String> {
@@ -128,13 +127,14 @@ fn check(voters: &[Voter], node_id: i32, address: Option<&str>) -> Result<(), St
     match (ids.contains(&node_id), port) {
         (true, None) | (false, Some(Some(Ok(_)))) => Ok(()),
         (true, Some(_)) => Err(format!(
-            "--address is for a node that is none of the voters; node {node_id} listens where --voters says"
+            "--address is only for a node that is not a voter; node {node_id} listens at its \
+             address in --voters"
         )),
         (false, None) => Err(format!(
-            "node {node_id} is none of the voters, {ids:?}; to join them, it says with --address HOST:PORT \
-             where it listens for them"
+            "node {node_id} is not one of the voters, {ids:?}; to join them, give --address \
+             HOST:PORT, where it listens for other nodes"
         )),
-        (false, Some(_)) => Err("--address is no address; allowed is HOST:PORT".to_owned()),
+        (false, Some(_)) => Err("--address is not an address; allowed is HOST:PORT".to_owned()),
     }
 }
 
@@ -157,7 +157,7 @@ pub fn join(args: JoinArgs) -> Result<String, BootError> {
         args.node_id,
     );
     if running.voters.is_empty() {
-        let why = "that broker runs alone; `highwater cluster format` makes it a cluster first";
+        let why = "that broker is standalone; convert it with `highwater cluster format` first";
         return Err(BootError(why.to_owned()));
     }
     if running.nodes.contains(&node_id) {
@@ -244,9 +244,9 @@ fn is_alone(args: &FormatArgs, disk: &OsBootDisk) -> Result<bool, BootError> {
         return Ok(!is_there);
     }
     Err(BootError(format!(
-        "{} belongs to a node already, which runs alone. It can become the only node of a cluster, and \
-         keep its topics, with --node-id {node} --cluster-id {cluster} and itself as the only one of \
-         --voters; for another node choose an empty or new directory",
+        "{} already belongs to a standalone node. It can become the only node of a cluster, and \
+         keep its topics, with --node-id {node} --cluster-id {cluster} and itself as the only one \
+         of --voters; for another node choose an empty or new directory",
         args.data_dir.display()
     )))
 }
@@ -297,8 +297,9 @@ impl ClusterFile {
         let path = data_dir.join(FILE);
         let unreadable = |why: String| {
             BootError(format!(
-                "{} cannot be read: {why}; its voters are the same on every node of the cluster, so copy \
-                 it from another one (a node that is none of them has its own `address` in front)",
+                "{} cannot be read: {why}; its voters are the same on every node of the cluster, \
+                 so copy it from another one (a node that is not a voter also has its own \
+                 `address` at the top)",
                 path.display()
             ))
         };
@@ -337,8 +338,8 @@ impl ClusterFile {
         let address = voter.map(|voter| &voter.address).or(self.address.as_ref());
         address.map(String::as_str).ok_or_else(|| {
             BootError(format!(
-                "{FILE} is of another node: {node_id} is none of the voters, and no `address` says where \
-                 it listens for them"
+                "{FILE} belongs to another node: {node_id} is not a voter, and the file has no \
+                 `address` for it"
             ))
         })
     }
@@ -398,7 +399,7 @@ mod tests {
         let refused = |voters, node, address| check(voters, node, address).expect_err("refused");
         assert!(refused(&three, 4, None).contains("--address HOST:PORT"));
         assert!(refused(&three, 4, Some("d")).contains("allowed is HOST:PORT"));
-        assert!(refused(&three, 2, Some("b:1")).contains("--voters says"));
+        assert!(refused(&three, 2, Some("b:1")).contains("its address in --voters"));
         assert!(refused(&three[..2], 1, None).contains("one, or three"));
         let twice = voters("1@a:1,2@b:1,1@c:1");
         assert!(refused(&twice, 1, None).contains("twice"));

@@ -36,7 +36,7 @@ Examples:
 /// Flags of `highwater cluster recover`.
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
-    /// Data directory of the stopped node that is to be the only one.
+    /// Data directory of the stopped node that becomes the only voter.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Where this node listens for other nodes from now on; by default where it did before.

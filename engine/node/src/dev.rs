@@ -16,8 +16,9 @@ use crate::{logging, output, serve};
 
 /// Where Linux has a file system in memory for everybody.
 const MEMORY_DIRECTORY: &str = "/dev/shm";
-const MEMORY_NOTICE: &str = "records are kept in memory only: an acknowledgement does not mean that one \
-    is on disk, nothing bounds them but retention, and times measured here say nothing about a real node";
+const MEMORY_NOTICE: &str = "records are kept in memory only: acknowledged records are not \
+    durable, only retention limits their size, and latencies measured here do not apply to a real \
+    node";
 
 /// Many may run at once, beside whatever they are tested with.
 const SETTINGS: [(&str, &str); 7] = [
@@ -124,7 +125,7 @@ fn parent_of(args: &DevArgs) -> Result<PathBuf, String> {
     match mounts.contains(&format!(" {} tmpfs ", resolved.display())) {
         true => Ok(path),
         false => Err(format!(
-            "{MEMORY_DIRECTORY} is no tmpfs here; mount one there, or do without --memory"
+            "{MEMORY_DIRECTORY} is not a tmpfs; mount one there, or omit --memory"
         )),
     }
 }

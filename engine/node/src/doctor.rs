@@ -172,7 +172,7 @@ fn judge_space(space: VolumeSpace) -> Check {
     if usable_bytes < SPACE_MIN_BYTES {
         problem(
             "disk space",
-            format!("{found}: producers are refused"),
+            format!("{found}: producers are rejected"),
             remedy,
         )
     } else if usable_bytes < SPACE_PLENTY_BYTES || usable_bytes < total_bytes / 10 {
@@ -189,7 +189,7 @@ fn check_flushes(probe: &DiskProbe) -> Check {
         Some(why) => problem(
             "flushes",
             why.clone(),
-            "change it as described; `serve` refuses the directory unless allow_no_barrier is set",
+            "change it as described; `serve` rejects the directory unless allow_no_barrier is set",
         ),
     }
 }
@@ -312,8 +312,8 @@ fn judge_memory(config: &NodeConfig, limit: &MemoryLimit, cores: usize) -> Check
         budget >> 20
     );
     if MemoryBudget::of(config, cores).total_bytes() as u64 > budget {
-        let remedy = "the defaults are reduced to fit: fewer connections and groups, smaller requests, \
-                      less in memory; give it more memory";
+        let remedy = "the defaults are reduced to fit: fewer connections and groups, smaller \
+                      requests, a smaller cache; add memory";
         return advice("memory", found, remedy);
     }
     // Readers of older records live from the page cache: it should get as much again.
@@ -349,10 +349,10 @@ fn check_descriptors(
         )
     };
     if budget.connections_max < connections_max {
-        let what = "the broker refuses more connections than that";
+        let what = "the broker rejects further connections";
         advice("open files", found, &remedy(what))
     } else if budget.open_files_max < open_files_max {
-        let what = "fine unless a core works on more segments at once, which are then opened anew \
+        let what = "sufficient unless a core uses more segments at once, which it then reopens \
                     for each use";
         match budget.open_files_max >= FILES_PER_CORE_PLENTY {
             true => ok("open files", found),
@@ -502,7 +502,7 @@ mod tests {
         assert_eq!(judge(5 << 10).verdict, Verdict::Advice);
         let full = judge(1);
         assert_eq!(full.verdict, Verdict::Problem);
-        assert!(full.found.contains("producers are refused"), "{full:?}");
+        assert!(full.found.contains("producers are rejected"), "{full:?}");
     }
 
     #[test]

@@ -101,16 +101,17 @@ pub fn require_empty(boot: &OsBootDisk, data_dir: &Path) -> Result<(), BootError
         .find(|entry| OF_A_NODE.contains(&entry.name.as_str()));
     if let Some(entry) = ours {
         return Err(BootError(format!(
-            "the superblock of {} is gone or blank, and {}/ is there: a node has run here. On a \
-             standalone node, restore the file \"superblock\" from a backup of this directory, or move \
-             the directory away to start empty; on a cluster member, replace the disk (docs/operations.md)",
+            "the superblock of {} is missing or blank, but {}/ exists, so a node has run here. On \
+             a standalone node, restore the file \"superblock\" from a backup of this directory, \
+             or move the directory away to start empty; on a cluster member, replace the disk \
+             (docs/operations.md)",
             data_dir.display(),
             entry.name
         )));
     }
     if let Some(entry) = foreign.next() {
         return Err(BootError(format!(
-            "{} holds {:?} but no superblock, so it is no data directory of Highwater; choose an \
+            "{} holds {:?} but no superblock, so it is not a Highwater data directory; choose an \
              empty or new directory as data_dir",
             data_dir.display(),
             entry.name

@@ -66,8 +66,8 @@ fn log_queue() -> io::Result<&'static LineQueue> {
     let queue = start("log", &io::stderr(), |lines| {
         tracing::warn!(
             lines,
-            "log lines were lost: they came faster than they could be written, or their reader or \
-             their disk took none"
+            "log lines were lost: they came faster than they could be written, or the pipe or \
+             disk rejected them"
         );
     })?;
     Ok(LOG.get_or_init(|| queue))

@@ -54,11 +54,11 @@ struct Cli {
 enum Command {
     /// Run a node until SIGTERM, SIGHUP or Ctrl-C.
     Serve(ServeArgs),
-    /// Run a throw-away node for trying things out or for tests; everything is gone when it ends.
+    /// Run a throw-away node for trying things out or for tests; its data is removed when it ends.
     Dev(dev::DevArgs),
     /// Check kernel, filesystem, limits, CPU and clock, and say what to change.
     Doctor(doctor::DoctorArgs),
-    /// Look into the files of a stopped node: print them explained, or check them for damage.
+    /// Inspect the files of a stopped node, or check them for corruption.
     #[command(subcommand, after_help = log_tool::HELP)]
     Log(log_tool::LogCommand),
     /// Print a configuration file that documents every key, with the defaults commented out.
@@ -78,7 +78,7 @@ enum Command {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Form a cluster of several nodes, and show who is in it and how it is.
+    /// Form a cluster, change its members, and show its status.
     #[command(subcommand, after_help = highwater_cli::HELP_CLUSTER)]
     Cluster(ClusterCommand),
     #[command(flatten)]
@@ -91,9 +91,9 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Make an empty data directory one of a cluster's nodes.
+    /// Format an empty data directory for a node of a new cluster.
     Format(FormatArgs),
-    /// The same for a node that joins a running cluster, which is asked for its id and its voters.
+    /// Format an empty data directory for a node that joins a running cluster.
     Join(JoinArgs),
     /// Make a stopped node the only node of its cluster, after most voters have lost their disks.
     #[command(after_help = cluster_recover::HELP)]
@@ -110,7 +110,7 @@ struct ServeArgs {
     /// Configuration file (TOML); `highwater config-template` prints one.
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Directory that holds everything; created when absent.
+    /// Data directory; created if absent.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Address clients connect to.
@@ -179,7 +179,7 @@ fn run_serve(args: &ServeArgs) -> Result<(), String> {
         Ending::ToStartAgain => {
             let Err(error) = start_again(pulse);
             Err(format!(
-                "this node has to be started again, and cannot do that itself: {error}"
+                "this node must restart and cannot restart itself: {error}"
             ))
         }
     }

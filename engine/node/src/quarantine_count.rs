@@ -44,7 +44,7 @@ fn fresh_count(
     }
     let disk = OsBootDisk::new(data_dir, false);
     let figures = count(&disk).unwrap_or_else(|error| {
-        tracing::warn!(%error, "quarantine/ cannot be gone through");
+        tracing::warn!(%error, "cannot list quarantine/");
         Vec::new()
     });
     *last = Some((now.plus_ms(COUNT_HOLDS_MS), figures.clone()));

@@ -135,7 +135,7 @@ fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError
     match Superblock::open(&disk) {
         Err(SuperblockError::Absent) => {
             return Err(BootError(format!(
-                "{} was not formatted to its end; run `highwater cluster format` again",
+                "the formatting of {} is incomplete; run `highwater cluster format` again",
                 config.data_dir.display()
             )));
         }
@@ -148,7 +148,7 @@ fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError
     }
     if config.advertise == Advertise::Core {
         return Err(BootError(
-            "advertise = \"core\" shows the cores of a node alone; in a cluster it is \"node\""
+            "advertise = \"core\" works only on a standalone node; in a cluster use \"node\""
                 .to_owned(),
         ));
     }
@@ -278,14 +278,14 @@ fn require_flushes(probe: &DiskProbe, allowed: bool) -> Result<(), BootError> {
         Some(why) if allowed => {
             tracing::warn!(
                 %why,
-                "allow_no_barrier is set: what is acknowledged is lost when the power fails, unless \
-                 a battery keeps the device's cache"
+                "allow_no_barrier is set: acknowledged records are lost when the power fails, \
+                 unless a battery protects the device's cache"
             );
             Ok(())
         }
         Some(why) => Err(BootError(format!(
-            "{why}. What is acknowledged there is lost when the power fails; if a battery keeps the \
-             device's cache alive, set allow_no_barrier = true"
+            "{why}. Acknowledged records are lost there when the power fails; if a battery \
+             protects the device's cache, set allow_no_barrier = true"
         ))),
     }
 }

@@ -11,7 +11,7 @@ use crate::cluster_format::{FILE, read_text};
 /// Restores what is damaged or gone and has a spare.
 pub(crate) fn restore(disk: &mut dyn BootDisk) -> Result<(), BootError> {
     if Superblock::restore(disk).map_err(BootError::of)? {
-        tracing::warn!("the superblock was damaged or gone, and is restored from its spare");
+        tracing::warn!("the superblock was corrupt or missing, and is restored from its spare");
     }
     if let Some(spare) = Spare::read(disk, FILE)
         && read_text(disk).as_ref() != Ok(&spare.content)
@@ -19,8 +19,8 @@ pub(crate) fn restore(disk: &mut dyn BootDisk) -> Result<(), BootError> {
         let restored = disk.write_whole(FILE, &spare.content);
         restored.map_err(|error| BootError(format!("{FILE} cannot be restored: {error}")))?;
         tracing::warn!(
-            "{FILE} was changed or gone, and is restored from its spare; to change it on purpose, \
-             remove {} as well",
+            "{FILE} was changed or missing, and is restored from its spare; to change it on \
+             purpose, remove {} as well",
             Spare::path_of(FILE)
         );
     }
@@ -36,6 +36,6 @@ pub(crate) fn keep(disk: &mut dyn BootDisk, superblock: &Superblock) {
         kept = kept.and(spare.and_then(|spare| spare.write(disk, FILE)));
     }
     if let Err(error) = kept {
-        tracing::warn!(%error, "spares cannot be written; the next start tries again");
+        tracing::warn!(%error, "cannot write the spares; the next startup retries");
     }
 }

@@ -42,10 +42,10 @@ pub fn or_without(started: io::Result<Option<Pulse>>) -> Option<Pulse> {
     started.unwrap_or_else(|error| {
         tracing::warn!(
             %error,
-            "this node runs without a watchdog: should it stand still, its clients wait for their own \
-             timeouts instead of going to other nodes. Allow it the system call pidfd_getfd, in the \
-             seccomp profile of the container and with kernel.yama.ptrace_scope below 2; watchdog = false \
-             does without it"
+            "this node runs without a watchdog: if it hangs, its clients wait for their own \
+             timeouts instead of moving to other nodes. Allow the system call pidfd_getfd, in the \
+             seccomp profile of the container and with kernel.yama.ptrace_scope below 2; or set \
+             watchdog = false"
         );
         None
     })
@@ -57,19 +57,19 @@ fn watch(mut watchdog: Watchdog) {
         match watchdog.close_clients() {
             Ok(connections) => tracing::warn!(
                 connections,
-                "this node stands still, and others lead its partitions: its watchdog has closed the \
-                 connections of its clients, which go there; new ones are refused until it goes on"
+                "this node is unresponsive, and other nodes lead its partitions: its watchdog has \
+                 closed its client connections, and rejects new ones until the node resumes"
             ),
             Err(error) => tracing::warn!(
                 %error,
-                "this node stands still, and its watchdog cannot close the connections of its clients: \
-                 they wait for their own timeouts; end the process and start it again"
+                "this node is unresponsive, and its watchdog cannot close its client connections, \
+                 so clients wait for their own timeouts; restart the process"
             ),
         }
         let stood_still_ms = watchdog.wait_until_it_goes_on().as_millis() as u64;
         tracing::info!(
             stood_still_ms,
-            "this node goes on, and accepts clients again"
+            "this node has resumed and accepts clients again"
         );
     }
 }

@@ -14,8 +14,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: highwater, instance: a}
             exp_annotations:
-              summary: a does not tell its metrics
-              description: The process is gone, starts, or one of its cores does not answer within three seconds; GET /health says which.
+              summary: a does not serve its metrics
+              description: The process is down or starting, or one of its cores does not respond within three seconds; GET /health says which.
 
   - name: a disk that fills and is full
     interval: 1m
@@ -34,15 +34,15 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a has 5% of its disk left
-              description: Producers are refused when it is full. Shorten retention, delete topics or enlarge the volume.
+              description: Producers are rejected when it is full. Shorten retention, delete topics or enlarge the volume.
       - {eval_time: 20m, alertname: HighwaterDiskFull, exp_alerts: []}
       - eval_time: 25m
         alertname: HighwaterDiskFull
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: "a refuses records for 3 partitions: its disk is full"
-              description: GET /health says since when. Free some room or enlarge the volume; it goes on by itself.
+              summary: "a rejects records for 3 partitions: its disk is full"
+              description: GET /health says since when. Free some space or enlarge the volume; writes then resume.
 
   - name: a group that falls back, and one that is far behind but catches up
     interval: 1m
@@ -61,8 +61,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, group: slow, topic: t}
             exp_annotations:
-              summary: Group slow is 24000 records behind on t and falls back
-              description: Its consumers are too slow or stand still.
+              summary: Group slow is 24000 records behind on t and its lag grows
+              description: Its consumers are too slow or hang.
       - {eval_time: 40m, alertname: HighwaterGroupStuck, exp_alerts: []}
 
   - name: a group that commits nothing
@@ -122,7 +122,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, bound: connections}
             exp_annotations:
               summary: a uses 95% of connections
-              description: At the bound new ones are refused. Raise the key of that name, or find out who uses it.
+              description: At the limit new ones are rejected. Raise the key of that name, or find out who uses it.
       - {eval_time: 20m, alertname: HighwaterMemory, exp_alerts: []}
 
   - name: damage on disk
@@ -147,8 +147,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: a has 3 damaged partitions
-              description: "Records are lost or cannot be read, and in a cluster no other replica has brought them back. GET /health names the partitions, the log what to do."
+              summary: a has 3 corrupt partitions
+              description: "Records are lost or cannot be read, and in a cluster no other replica has supplied them. GET /health names the partitions, the log what to do."
       - {eval_time: 4m, alertname: HighwaterUnknownTopics, exp_alerts: []}
       - eval_time: 10m
         alertname: HighwaterUnknownTopics
@@ -192,36 +192,36 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster_id: c}
             exp_annotations:
-              summary: Cluster c has 0 coordinators instead of one
-              description: "With none, topics cannot be changed and no leader is replaced: start the nodes that are gone. highwater cluster status names them."
+              summary: Cluster c has 0 controllers instead of one
+              description: "With none, topics cannot be changed and no leader is replaced: start the nodes that are down. highwater cluster status names them."
       - eval_time: 15m
         alertname: HighwaterControllerUnknown
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: a cannot reach the coordinator of its cluster
-              description: Changes of topics that clients ask it for fail. Start the nodes that are gone; if all are there, mend the network between them.
+              summary: a cannot reach the controller of its cluster
+              description: Topic changes that clients send to it fail. Start the nodes that are down; if all are up, fix the network between them.
       - eval_time: 15m
         alertname: HighwaterNodesUnreachable
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a cannot reach 2 nodes of its cluster
-              description: GET /health names them. Start them again, or mend the network; their replicas catch up by themselves.
+              description: GET /health names them. Restart them, or fix the network; their replicas catch up by themselves.
       - eval_time: 15m
         alertname: HighwaterPartitionsWithoutLeader
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: a knows no leader of 4 partitions
-              description: They are neither written nor read. Start the nodes that have their replicas; if all are there, GET /health names what is damaged.
+              description: They are neither written nor read. Start the nodes that have their replicas; if all are up, GET /health names the corrupt partitions.
       - eval_time: 15m
         alertname: HighwaterUnderMinIsr
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: a cannot acknowledge records of 3 partitions
-              description: Too few replicas are in sync for acks=all. Start the nodes that are gone.
+              description: Too few replicas are in sync for acks=all. Start the nodes that are down.
       - {eval_time: 8m, alertname: HighwaterUnderReplicated, exp_alerts: []}
       - eval_time: 15m
         alertname: HighwaterUnderReplicated
@@ -229,7 +229,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a leads 3 partitions that lack replicas
-              description: They are served, and the next node that fails may stop them. Start the one that is gone.
+              description: They are served, and the next node that fails may stop them. Start the node that is down.
 
   - name: a node that finds no other
     interval: 1m
@@ -245,7 +245,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: a has not joined its cluster
-              description: "It serves no client. It joins when a majority of the nodes have found each other: start the others, and open the port for nodes between them."
+              description: "It serves no client. It joins when a majority of the nodes is connected: start the others, and open the port for nodes between them."
 
   - name: an election in doubt before the first scrape
     interval: 1m
@@ -282,18 +282,18 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: 4 partitions cannot elect a leader
-              description: Too few of their replicas are there and whole. Start the nodes that are gone; highwater partition recover says what else can be decided.
+              description: Too few of their replicas are up and intact. Start the nodes that are down; highwater partition recover shows the remaining options.
       - eval_time: 10m
         alertname: HighwaterNodeUnfit
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: a has asked others to lead in its place
-              description: Its disk is full or takes nothing, or a core stands still; GET /health says which.
+              summary: a is unhealthy and has asked the controller to move its leaderships
+              description: Its disk is full or stalled, or a core is unresponsive; GET /health says which.
       - eval_time: 10m
         alertname: HighwaterReplicasDiffer
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: a has other committed records than their leader
-              description: The checksums of both are right. Its log names partition and offsets.
+              summary: a has committed records that differ from the leader's
+              description: The checksums of both are valid. Its log names partition and offsets.

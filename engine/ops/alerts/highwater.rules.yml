@@ -8,8 +8,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not tell its metrics"
-          description: "The process is gone, starts, or one of its cores does not answer within three seconds; GET /health says which."
+          summary: "{{ $labels.instance }} does not serve its metrics"
+          description: "The process is down or starting, or one of its cores does not respond within three seconds; GET /health says which."
       - alert: HighwaterRestarted
         expr: changes(highwater_process_start_time_seconds[1h]) > 2
         labels: {severity: warning}
@@ -22,42 +22,42 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has not joined its cluster"
-          description: "It serves no client. It joins when a majority of the nodes have found each other: start the others, and open the port for nodes between them."
+          description: "It serves no client. It joins when a majority of the nodes is connected: start the others, and open the port for nodes between them."
       - alert: HighwaterActiveControllers
         expr: sum by (cluster_id) (highwater_active_controller * on (instance) group_left (cluster_id) highwater_info) != 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Cluster {{ $labels.cluster_id }} has {{ $value }} coordinators instead of one"
-          description: "With none, topics cannot be changed and no leader is replaced: start the nodes that are gone. highwater cluster status names them."
+          summary: "Cluster {{ $labels.cluster_id }} has {{ $value }} controllers instead of one"
+          description: "With none, topics cannot be changed and no leader is replaced: start the nodes that are down. highwater cluster status names them."
       - alert: HighwaterControllerUnknown
         expr: highwater_controller_known == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot reach the coordinator of its cluster"
-          description: "Changes of topics that clients ask it for fail. Start the nodes that are gone; if all are there, mend the network between them."
+          summary: "{{ $labels.instance }} cannot reach the controller of its cluster"
+          description: "Topic changes that clients send to it fail. Start the nodes that are down; if all are up, fix the network between them."
       - alert: HighwaterNodesUnreachable
         expr: highwater_nodes_unreachable > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $value }} nodes of its cluster"
-          description: "GET /health names them. Start them again, or mend the network; their replicas catch up by themselves."
+          description: "GET /health names them. Restart them, or fix the network; their replicas catch up by themselves."
       - alert: HighwaterPartitionsWithoutLeader
         expr: highwater_partitions_without_leader > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} knows no leader of {{ $value }} partitions"
-          description: "They are neither written nor read. Start the nodes that have their replicas; if all are there, GET /health names what is damaged."
+          description: "They are neither written nor read. Start the nodes that have their replicas; if all are up, GET /health names the corrupt partitions."
       - alert: HighwaterDeadlocked
         expr: highwater_partitions_deadlocked > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions cannot elect a leader"
-          description: "Too few of their replicas are there and whole. Start the nodes that are gone; highwater partition recover says what else can be decided."
+          description: "Too few of their replicas are up and intact. Start the nodes that are down; highwater partition recover shows the remaining options."
       - alert: HighwaterElectionInDoubt
         # The second term covers a counter that is above 0 at its first scrape.
         expr: >
@@ -72,47 +72,47 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has asked others to lead in its place"
-          description: "Its disk is full or takes nothing, or a core stands still; GET /health says which."
+          summary: "{{ $labels.instance }} is unhealthy and has asked the controller to move its leaderships"
+          description: "Its disk is full or stalled, or a core is unresponsive; GET /health says which."
       - alert: HighwaterReplicasDiffer
         expr: sum by (instance) (highwater_digests_different_total) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has other committed records than their leader"
-          description: "The checksums of both are right. Its log names partition and offsets."
+          summary: "{{ $labels.instance }} has committed records that differ from the leader's"
+          description: "The checksums of both are valid. Its log names partition and offsets."
       - alert: HighwaterUnderMinIsr
         expr: sum by (instance) (highwater_partitions_under_min_isr) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot acknowledge records of {{ $value }} partitions"
-          description: "Too few replicas are in sync for acks=all. Start the nodes that are gone."
+          description: "Too few replicas are in sync for acks=all. Start the nodes that are down."
       - alert: HighwaterUnderReplicated
         expr: sum by (instance) (highwater_partitions_under_replicated) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} leads {{ $value }} partitions that lack replicas"
-          description: "They are served, and the next node that fails may stop them. Start the one that is gone."
+          description: "They are served, and the next node that fails may stop them. Start the node that is down."
       - alert: HighwaterDiskFull
         expr: sum by (instance) (highwater_partitions_disk_full) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses records for {{ $value }} partitions: its disk is full"
-          description: "GET /health says since when. Free some room or enlarge the volume; it goes on by itself."
+          summary: "{{ $labels.instance }} rejects records for {{ $value }} partitions: its disk is full"
+          description: "GET /health says since when. Free some space or enlarge the volume; writes then resume."
       - alert: HighwaterDiskNearlyFull
         expr: highwater_disk_usable_bytes / (highwater_disk_bytes > 0) < 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
-          description: "Producers are refused when it is full. Shorten retention, delete topics or enlarge the volume."
+          description: "Producers are rejected when it is full. Shorten retention, delete topics or enlarge the volume."
       - alert: HighwaterLogLost
         expr: increase(highwater_log_lines_lost_total[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} lost {{ $value | humanize }} lines of its log"
-          description: "Whoever reads the log is gone or stopped, or the disk that it is on is full."
+          description: "The reader of the log has ended or hangs, or the log's disk is full."
       - alert: HighwaterBarrierSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(highwater_barrier_seconds_bucket[5m]))) > 0.25
         for: 10m
@@ -133,21 +133,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Core {{ $labels.core }} of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for one turn"
-          description: "It does more than it can, or the processor is given to others."
+          description: "The core is overloaded, or other processes use its CPU."
       - alert: HighwaterBoundNear
         expr: highwater_bound_used{bound=~"connections|topics|partitions|groups"} / highwater_bound_limit > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.bound }}"
-          description: "At the bound new ones are refused. Raise the key of that name, or find out who uses it."
+          description: "At the limit new ones are rejected. Raise the key of that name, or find out who uses it."
       - alert: HighwaterConnectionsRefused
         expr: sum by (instance) (rate(highwater_bound_met_total{bound="connections"}[5m])) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses connections"
-          description: "There are as many as connections_max, or as the descriptors are enough for."
+          summary: "{{ $labels.instance }} rejects connections"
+          description: "The node has reached connections_max or its limit of open files."
       - alert: HighwaterBackPressure
         expr: sum by (instance) (rate(highwater_deferrals_total[5m])) > 1
         for: 15m
@@ -161,7 +161,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} takes {{ $value | humanize1024 }}B, more than its budget"
-          description: "Partitions take memory beside the budget; else it is worth a report."
+          description: "Partitions use memory outside the budget; if they do not explain it, report a bug."
       - alert: HighwaterDescriptors
         expr: highwater_process_open_descriptors / highwater_process_descriptors_max > 0.9
         for: 5m
@@ -174,20 +174,20 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} still loads {{ $value }} partitions of offsets"
+          summary: "{{ $labels.instance }} still loads {{ $value }} partitions of __consumer_offsets"
           description: "Consumers of the groups in them wait."
       - alert: HighwaterOffsetsDamaged
         expr: sum by (instance) (highwater_group_partitions_damaged + highwater_group_partitions_unavailable) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has lost a part of {{ $value }} partitions of committed offsets"
-          description: "Consumers whose last commit may be lost wait; highwater group accept-loss shows what is known and goes on from there."
+          description: "Consumers whose last commit may be lost wait; highwater group accept-loss shows the surviving commits and resumes from them."
       - alert: HighwaterGroupWritesFail
         expr: sum by (instance) (increase(highwater_group_writes_failed_total[5m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} gives up writes of consumer groups"
-          description: "Commits and rebalances are refused; the disk may be full."
+          summary: "{{ $labels.instance }} aborts writes of consumer groups"
+          description: "Commits and rebalances are rejected; the disk may be full."
       - alert: HighwaterGroupRebalances
         expr: changes(highwater_group_generation[10m]) > 10
         labels: {severity: warning}
@@ -201,8 +201,8 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.group }} is {{ $value }} records behind on {{ $labels.topic }} and falls back"
-          description: "Its consumers are too slow or stand still."
+          summary: "Group {{ $labels.group }} is {{ $value }} records behind on {{ $labels.topic }} and its lag grows"
+          description: "Its consumers are too slow or hang."
       - alert: HighwaterGroupStuck
         expr: |
           sum by (instance, group, topic) (highwater_group_lag_records) > 0
@@ -217,14 +217,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} damaged partitions"
-          description: "Records are lost or cannot be read, and in a cluster no other replica has brought them back. GET /health names the partitions, the log what to do."
+          summary: "{{ $labels.instance }} has {{ $value }} corrupt partitions"
+          description: "Records are lost or cannot be read, and in a cluster no other replica has supplied them. GET /health names the partitions, the log what to do."
       - alert: HighwaterUnvouched
         expr: sum by (instance) (highwater_partitions_unvouched) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} partitions whose marks were lost"
-          description: "Whether records at their ends are missing is not known: marks/ was deleted, damaged or replaced by an old copy."
+          description: "Whether records at their ends are missing is not known: marks/ was deleted, corrupted or replaced by an old copy."
       - alert: HighwaterUnknownTopics
         expr: highwater_quarantine_topics{reason="unknown"} > 0
         labels: {severity: critical}

@@ -85,7 +85,7 @@ pub(crate) fn router(node: Arc<Node>) -> Router {
 }
 
 async fn unknown() -> Response {
-    let body = json!({"error": "no such path; /v1/openapi.json lists those there are"});
+    let body = json!({"error": "no such path; /v1/openapi.json lists all paths"});
     (StatusCode::NOT_FOUND, Json(body)).into_response()
 }
 

@@ -10,8 +10,8 @@ use crate::node::NotReady;
 use crate::refusals::Refusal;
 use crate::text::Exposition;
 
-const NOT_JOINED: &str = "the node has not joined its cluster yet: it does when a majority of the nodes \
-     have found each other and it has caught up; start those that are gone";
+const NOT_JOINED: &str = "the node has not joined its cluster yet: it joins when a majority of \
+     the nodes is connected and it has caught up; start the nodes that are down";
 
 /// Something that is missing while clients are served all the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -53,20 +53,24 @@ pub(crate) fn refusals(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<
     if cluster.coordinator.is_none() {
         refusals.push(refusal(
             "changes of topics and settings".to_owned(),
-            "no coordinator can be reached that decides on them: one is being elected, or no majority of \
-             the nodes is there; start those that are gone",
+            "no controller is reachable: an election is in progress, or a majority of the nodes \
+             is down; start the nodes that are down",
         ));
     }
     if replicas.without_leader > 0 {
         refusals.push(refusal(
             format!("everything about {} partition(s)", replicas.without_leader),
-            "no node that can be reached leads them; they go on when a majority of their replicas is there",
+            "they have no reachable leader, and resume when a majority of their replicas is up",
         ));
     }
     if replicas.under_min_isr > 0 {
         refusals.push(refusal(
-            format!("records with acks=all for {} partition(s)", replicas.under_min_isr),
-            "too few of their replicas are in sync to acknowledge them; start the nodes that are gone",
+            format!(
+                "records with acks=all for {} partition(s)",
+                replicas.under_min_isr
+            ),
+            "too few of their replicas are in sync to acknowledge them; start the nodes that are \
+             down",
         ));
     }
     refusals
@@ -83,8 +87,8 @@ pub fn lacks(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<Lack> {
     let nodes = unreachable.map(|node| {
         lack(
             format!("node {node}"),
-            "it cannot be reached from here; start it again, or mend the network between the nodes: its \
-             replicas catch up by themselves",
+            "it is unreachable from here; restart it or fix the network between the nodes, and \
+             its replicas catch up by themselves",
         )
     });
     let under_replicated = (replicas.under_replicated > 0).then(|| {

@@ -34,7 +34,7 @@ pub trait Cores: Send + Sync + 'static {
 
 /// A core that did not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("core {core} did not answer within {} ms", ANSWER_WITHIN.as_millis())]
+#[error("core {core} did not respond within {} ms", ANSWER_WITHIN.as_millis())]
 pub struct Silent {
     pub core: u16,
 }

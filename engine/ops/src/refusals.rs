@@ -32,8 +32,9 @@ pub fn refusals(cores: &[CoreFigures], damage: &DamageFigures) -> Vec<Refusal> {
     if damage.disk_full > 0 {
         refusals.push(Refusal {
             work: format!("records for {} partition(s)", damage.disk_full),
-            because: "the disk is full; it goes on by itself when there is room: delete topics or \
-                      shorten their retention, purge `highwater log quarantine`, or enlarge the volume"
+            because: "the disk is full; writes resume when there is free space: delete topics or \
+                      shorten their retention, purge `highwater log quarantine`, or enlarge the \
+                      volume"
                 .to_owned(),
             since: damage.disk_full_since_ms.map(moment),
         });

@@ -175,7 +175,7 @@ async fn serve(stream: TcpStream, router: axum::Router, seat: Seat) {
             Err(error) => tracing::debug!(%error, "an operations connection failed"),
         },
         () = place.has_to_go.notified() => {
-            tracing::info!("closed an operations connection to make room for another");
+            tracing::info!("closed an operations connection to admit another");
         }
         () = tokio::time::sleep(CONNECTION_WITHIN) => {
             tracing::debug!("an operations connection took too long");

@@ -32,8 +32,8 @@ impl Ailment {
     pub fn words(self) -> &'static str {
         match self {
             Ailment::DiskFull => "its disk is full",
-            Ailment::DiskStalled => "its disk has not ended a write for 3 s",
-            Ailment::CoreStalled => "one of its cores has stood still for 1 s",
+            Ailment::DiskStalled => "its disk has not completed a write for 3 s",
+            Ailment::CoreStalled => "one of its cores has been unresponsive for 1 s",
         }
     }
 

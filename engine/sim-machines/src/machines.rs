@@ -471,7 +471,7 @@ impl<S: Service> Machines<S> {
         let machine = &self.machines[place.machine];
         let has_io_error = machine.process.iter().any(|it| it.queue.has_failed);
         let is_rejected = self.may_be_rejected.contains(&place.machine)
-            && reason.contains("does not let this node in");
+            && reason.contains("the cluster rejected this node");
         assert!(
             has_io_error || is_rejected,
             "{place:?} ends its process: {reason}"

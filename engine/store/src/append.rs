@@ -41,18 +41,18 @@ pub enum AppendError {
     UnknownProducer { found: i32 },
     #[error("producer epoch {found} is fenced by epoch {current}")]
     InvalidProducerEpoch { current: i16, found: i16 },
-    #[error("the disk has no room for the next segment")]
+    #[error("the disk has no space for the next segment")]
     DiskFull,
     #[error("the tail cache is exhausted or the log is busy, try again")]
     Busy,
     #[error("the batch is larger than a segment can hold")]
     TooLarge,
     #[error(
-        "part of the partition's log is lost: it takes no new records until that is restored or given \
-         up; `highwater topic describe` shows the offsets"
+        "part of the partition's log is lost: it rejects new records until that part is restored \
+         or deleted; `highwater topic describe` shows the offsets"
     )]
     Offline,
-    #[error("too many idempotent producers have batches under way")]
+    #[error("too many idempotent producers have batches in flight")]
     TooManyProducers,
 }
 

@@ -67,7 +67,7 @@ pub enum ReadError {
         high_watermark: Offset,
     },
     /// The batches from `from` up to `to` are lost or corrupt.
-    #[error("the log is damaged from offset {from} to {to}")]
+    #[error("the log is corrupt from offset {from} to {to}")]
     Hole { from: Offset, to: Offset },
     /// Where the offset lies in its segment is being looked up: read again on
     /// [`crate::StoreEvent::Located`].

@@ -100,7 +100,7 @@ pub enum RecoverError {
         base: Offset,
         end: Offset,
     },
-    #[error("{path}: batch at position {position} is damaged")]
+    #[error("{path}: batch at position {position} is corrupt")]
     Damaged { path: String, position: u64 },
 }
 

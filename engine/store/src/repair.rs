@@ -38,9 +38,9 @@ const EIO: i32 = 5;
 pub enum RepairError {
     #[error("the log or its disk is busy, try again")]
     Busy,
-    #[error("nothing is missing there any more")]
+    #[error("the range is no longer missing")]
     Outdated,
-    #[error("they are not what is missing: {0}")]
+    #[error("the batches do not match the missing range: {0}")]
     Refused(&'static str),
 }
 

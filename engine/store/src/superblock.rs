@@ -72,9 +72,10 @@ pub enum SuperblockError {
     Absent,
     /// Too few copies agree.
     #[error(
-        "the superblock is damaged ({agreeing} of 4 copies agree, {damaged} are unreadable, 2 must \
-         agree and none may be newer); on a standalone node, restore the directory from a backup or \
-         move it away to start empty; on a cluster member, replace the disk (docs/operations.md)"
+        "the superblock is corrupt ({agreeing} of 4 copies agree, {damaged} are unreadable, 2 \
+         must agree and none may be newer); on a standalone node, restore the directory from a \
+         backup or move it away to start empty; on a cluster member, replace the disk \
+         (docs/operations.md)"
     )]
     Unreadable { agreeing: usize, damaged: usize },
     /// Written by a version with another format.

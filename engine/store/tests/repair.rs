@@ -203,7 +203,7 @@ fn only_what_is_missing_is_taken() {
     assert_eq!(offer(&short), refused("they are longer or shorter"));
     let mut long = Batch::of(RECORDS as i32 + 1, 1000).bytes();
     patch_offset_and_epoch(&mut long, first, Epoch(0));
-    assert_eq!(offer(&long), refused("they reach into what is there"));
+    assert_eq!(offer(&long), refused("they overlap existing batches"));
     assert_eq!(offer(&right), Ok(()));
     assert_eq!(offer(&right), Err(RepairError::Busy), "one at a time");
     world.settle();

@@ -261,7 +261,7 @@ impl Links {
             }
         }
         while let Some(late) = self.take_greeting(|it| now.reached(it.until_ns)) {
-            let reason = format!("it has not said who it is within {GREETING_MS} ms");
+            let reason = format!("it has not identified itself within {GREETING_MS} ms");
             out.close(late.connection, CloseReason::new(reason));
             self.miss(now, &late);
         }

@@ -60,9 +60,7 @@ pub enum Stranger {
         theirs: ClusterId,
         mine: ClusterId,
     },
-    #[error(
-        "it means to speak to node {wanted}, and this is node {me}: an address belongs to another node"
-    )]
+    #[error("it expects node {wanted}, but this is node {me}: an address belongs to another node")]
     Node { wanted: i32, me: i32 },
     #[error(
         "another process uses this node's id {0}, or an address in the configuration leads back to this \

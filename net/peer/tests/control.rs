@@ -300,7 +300,7 @@ fn nodes_that_do_not_belong_together_know_why() {
         ..two.clone()
     };
     assert!(strange(one.agree(&elsewhere)).contains("belongs to cluster"));
-    assert!(strange(one.agree(&hello(2, 9))).contains("means to speak to node 9"));
+    assert!(strange(one.agree(&hello(2, 9))).contains("expects node 9"));
     assert!(strange(one.agree(&hello(3, 1))).contains("node"));
 }
 

@@ -23,7 +23,7 @@ pub enum ConnectFailure {
     #[error("no reply within {limit_ms} ms")]
     TimedOut { limit_ms: u64 },
     /// This node has as many connections to peers, or is making as many at once, as it may.
-    #[error("{limit} connections to peers are open or under way, and no more are allowed")]
+    #[error("{limit} connections to peers are open or being opened, and no more are allowed")]
     TooMany { limit: usize },
     /// Any other error, in the system's words.
     #[error("{0}")]

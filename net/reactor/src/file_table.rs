@@ -270,9 +270,9 @@ fn require_direct(opened: &std::fs::File, path: &Path) -> io::Result<()> {
             tracing::error!(
                 file = %path.display(),
                 %why,
-                "the file is opened for direct I/O, which its directory had when the node started; \
-                 a start of the node looks at the directories again, and a copy of the file takes \
-                 its place without such a flag"
+                "the file is opened for direct I/O, which its directory supported at startup; a \
+                 restart checks the directories again, or replace the file by a copy without the \
+                 flag that prevents direct I/O"
             );
             Err(io::ErrorKind::Unsupported.into())
         }

@@ -68,10 +68,10 @@ impl Codec {
 #[derive(Debug, thiserror::Error)]
 pub enum CompressionError {
     /// More than the caller allows.
-    #[error("{codec} data unpacks to more than the {allowed} bytes allowed")]
+    #[error("{codec} data decompresses to more than the {allowed} bytes allowed")]
     TooLarge { codec: &'static str, allowed: usize },
     /// Not data of the codec.
-    #[error("{codec} data is damaged: {reason}")]
+    #[error("{codec} data is corrupt: {reason}")]
     Damaged { codec: &'static str, reason: String },
 }
 

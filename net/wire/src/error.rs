@@ -21,7 +21,7 @@ pub enum DecodeError {
     #[error("{field} is not valid UTF-8")]
     Utf8 { field: &'static str },
     /// Bytes left over behind the message.
-    #[error("{left} bytes behind the end of the message")]
+    #[error("{left} bytes after the end of the message")]
     Trailing { left: usize },
 }
 

@@ -262,7 +262,7 @@ impl Unpacker {
             Some(context) => context,
             none => none.insert(
                 DCtx::try_create()
-                    .ok_or_else(|| damaged(Codec::Zstd, "there is no memory to unpack it"))?,
+                    .ok_or_else(|| damaged(Codec::Zstd, "there is no memory to decompress it"))?,
             ),
         };
         if self.stage == Stage::Start {
@@ -387,7 +387,7 @@ impl Unpacker {
         // What claims more than the format can hold is not worth the memory.
         let possible = (block.len() as u64).saturating_mul(Codec::Snappy.expansion_max());
         if length as u64 > possible {
-            let reason = format!("{} bytes cannot unpack to {length}", block.len());
+            let reason = format!("{} bytes cannot decompress to {length}", block.len());
             return Err(damaged(Codec::Snappy, reason));
         }
         self.make_room(length);

@@ -49,7 +49,7 @@ fn last_segment_epoch(boot: &dyn BootDisk, directory: &str) -> Option<Epoch> {
 }
 
 fn disk_trouble(error: DiskError) -> Unusable {
-    Unusable::Otherwise(format!("the metadata log cannot be copied anew: {error}"))
+    Unusable::Otherwise(format!("cannot copy the metadata log again: {error}"))
 }
 
 /// How far the log has to be committed, if a copy was begun.
@@ -98,8 +98,8 @@ impl BootFacts<'_> {
         };
         tracing::warn!(
             why,
-            "this node copies the metadata log from the others, and then starts again; it waits for as \
-             long as they have no coordinator. What it had is kept in {DAMAGED_PATH}"
+            "this node copies the metadata log from the other nodes and then restarts; it waits \
+             until they have a controller. Its former log is kept in {DAMAGED_PATH}"
         );
         if wanted.is_none() {
             boot.remove(DAMAGED_PATH).map_err(disk_trouble)?;

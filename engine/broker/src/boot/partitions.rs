@@ -100,27 +100,28 @@ impl BootFacts<'_> {
         if report.torn {
             tracing::info!(topic = %topic.name, partition, end = report.end.0,
                 ledger_lag_ms = self.identity.config.ledger_lag_ms,
-                "cut a torn tail: writes that had not ended when the process did; a record acknowledged \
-                 within the last ledger_lag_ms is among them only if the disk lost it");
+                "truncated a torn tail: writes that were incomplete when the process ended; it \
+                 includes a record acknowledged within the last ledger_lag_ms only if the disk \
+                 lost that record");
         }
         if !report.set_aside.is_empty() {
             tracing::error!(topic = %topic.name, partition, files = ?report.set_aside,
-                "files that are named like segments are no part of the log: their headers say that they \
-                 are something else, or another file holds more of the same segment; they are left as \
-                 they are, {} tells more",
+                "ignored files that are named like segments: their headers do not match, or \
+                 another file holds more of the same segment; they are left unchanged, and {} has \
+                 details",
                 self.verify_command(topic, partition));
         }
         if !report.holes.is_empty() && self.cluster.is_some() {
             tracing::warn!(topic = %topic.name, partition, holes = %ranges(&report.holes),
-                "records are lost or damaged on disk; other replicas are asked for them");
+                "records are lost or corrupt on disk; requesting them from other replicas");
         } else if !report.holes.is_empty() {
             tracing::error!(topic = %topic.name, partition, holes = %ranges(&report.holes),
                 log_start = report.log_start.0, end = report.end.0,
-                "records are lost or damaged on disk: the offsets in holes are answered with \
-                 KAFKA_STORAGE_ERROR, all others are served, and the partition takes no new records \
-                 while it has holes; {} tells where. A copy of the directory from a backup brings the \
-                 records back; `highwater topic delete-records {} --partition {partition} --before {}` \
-                 gives them up, and all before them",
+                "records are lost or corrupt on disk: reads in holes fail with \
+                 KAFKA_STORAGE_ERROR, all other offsets are served, and the partition rejects new \
+                 records while it has holes; {} lists them. Restore the directory from a backup \
+                 to get the records back, or discard them and all earlier ones with `highwater \
+                 topic delete-records {} --partition {partition} --before {}`",
                 self.verify_command(topic, partition), topic.name,
                 report.holes.last().map_or(0, |hole| hole.to));
         }
@@ -128,9 +129,9 @@ impl BootFacts<'_> {
 
     fn report_offline(&self, topic: &Topic, partition: u32, error: &RecoverError) {
         tracing::error!(topic = %topic.name, partition, %error,
-            "the partition is offline: it cannot be read as a log, and its files are left as they are; \
-             everything else is served. {} tells more. Fix the cause and restart the node; if that \
-             is not possible, {}",
+            "the partition is offline: it cannot be read as a log, and its files are left \
+             unchanged; other partitions are served. {} has details. Fix the cause and restart \
+             the node; if that is not possible, {}",
             self.verify_command(topic, partition), advice::remedy(self.cluster.is_some()));
     }
 

@@ -55,13 +55,13 @@ pub fn read_note(boot: &dyn BootDisk, entry: Entry) -> Result<Note, String> {
     let mut bytes = vec![0; NOTE_BYTES_MAX];
     let got = boot.read(&path, 0, &mut bytes);
     let got = got.map_err(|error| format!("{path}: {error}"))?;
-    Note::decode(&bytes[..got]).ok_or_else(|| format!("{path} is not what was written there"))
+    Note::decode(&bytes[..got]).ok_or_else(|| format!("{path} is corrupt"))
 }
 
 fn check(boot: &dyn BootDisk, image: &Image, entry: Entry, note: Note) -> Result<Note, String> {
     let topic = &note.topic;
     if !is_topic_name(topic) && !is_internal(topic) {
-        return Err(format!("{topic:?} is no name of a topic"));
+        return Err(format!("{topic:?} is not a valid topic name"));
     }
     if let Some(other) = image.topic_by_name(topic) {
         return Err(format!(

@@ -20,10 +20,10 @@ const PATIENCE_MS: u64 = 10_000;
 /// Who was no coordinator any more, or not yet, is asked again after this time.
 const RETRY_MS: u64 = 20;
 
-const NOBODY_DECIDES: &str = "no majority of the voters of the metadata log can be reached, so that nobody \
-     decides on changes; `highwater cluster status` shows who is missing";
-const OUTCOME_UNKNOWN: &str = "the coordinator was lost before it said what came of the change: look \
-     whether it is there before you try again";
+const NOBODY_DECIDES: &str = "no controller is available, because a majority of the metadata \
+     voters is unreachable; `highwater cluster status` shows which nodes are down";
+const OUTCOME_UNKNOWN: &str = "lost the connection to the controller; the change may have been \
+     applied, so check before retrying";
 
 /// What the coordinator says.
 #[derive(Debug, Serialize, Deserialize)]
@@ -217,8 +217,8 @@ impl Shard {
             }
             Ok(_) => self.reply_to(from, ticket, &Reply::NotHere),
             Err(error) => {
-                tracing::error!(%error, node = from.0, "a change that another node has passed on is not \
-                    understood; are the versions of the nodes the same?");
+                tracing::error!(%error, node = from.0, "cannot decode a change that another node \
+                    forwarded; check that the nodes run the same version");
                 self.reply_to(from, ticket, &Reply::NotHere);
             }
         }
@@ -263,7 +263,7 @@ impl Shard {
                 self.deliver_known(now, settled, out);
             }
             Err(error) => {
-                let message = format!("the reply of the coordinator is not understood: {error}");
+                let message = format!("cannot decode the controller's response: {error}");
                 let outcome = failed(&one.change, ErrorCode::UnknownServerError, &message);
                 self.deliver_change(now, one.origin, outcome, out);
             }

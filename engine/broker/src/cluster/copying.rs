@@ -56,11 +56,11 @@ impl Shard {
         out: &mut Outbox<Message>,
     ) {
         if let Err(error) = result {
-            tracing::error!(%error, "{COPY_PATH} cannot be written; it is tried again");
+            tracing::error!(%error, "cannot write {COPY_PATH}; retrying");
             let note_at_ns = now.plus_ms(AGAIN_MS);
             self.metadata_replica().expect("core 0 copies").copying = Some(Copying { note_at_ns });
         } else {
-            tracing::info!("the metadata log is whole again; this node starts again with it");
+            tracing::info!("the metadata log has been copied; restarting to load it");
             out.start_again();
         }
     }

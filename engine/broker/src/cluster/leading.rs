@@ -77,7 +77,7 @@ impl Shard {
         match is_isolated {
             true => tracing::warn!(
                 core,
-                "this node is cut off from its cluster: it sends clients to others until it is back"
+                "this node is cut off from its cluster (network partition) and redirects clients"
             ),
             false => tracing::info!(core, "this node is back in its cluster"),
         }

@@ -201,7 +201,7 @@ impl Shard {
             }
             Err(error) => {
                 metadata.retry_at_ns = Some(now.plus_ms(RETRY_MS));
-                tracing::error!(%error, "the metadata log cannot be read; it is tried again");
+                tracing::error!(%error, "cannot read the metadata log; retrying");
             }
         }
     }
@@ -399,9 +399,9 @@ impl Shard {
                 let metadata = self.metadata_replica().expect("core 0 decides");
                 metadata.change_end = Some(end);
             }
-            Ok(None) => self.change_failed(now, "another node leads the metadata log now", out),
+            Ok(None) => self.change_failed(now, "another node is the controller now", out),
             Err(error) => {
-                let message = format!("the metadata log refuses the change: {error}");
+                let message = format!("the metadata log rejected the change: {error}");
                 self.change_failed(now, &message, out);
             }
         }
@@ -420,7 +420,7 @@ impl Shard {
         let nodes: Vec<i32> = voters.nodes().iter().map(|node| node.0).collect();
         let former = self.leader().controller.know_metadata_nodes(nodes.clone());
         if former != nodes {
-            tracing::info!(?nodes, "other nodes keep the cluster's metadata now");
+            tracing::info!(?nodes, "this node is no longer a metadata voter");
         }
     }
 
@@ -455,8 +455,8 @@ impl Shard {
         let result = first.and(result);
         let state = states.under_way.take().expect("one was written");
         if let Err(error) = result {
-            tracing::error!(%error, "a vote or the voters cannot be written: this node takes no part in \
-                elections until they can");
+            tracing::error!(%error, "cannot write a vote or the voter set; this node takes no \
+                part in elections until the write succeeds");
         }
         if let Some(next) = states.next.take() {
             states.write(&mut core.store, next);

@@ -85,7 +85,8 @@ impl Shard {
                 self.groups
                     .host(&mut self.core, topic.partitions, &[(number, log.0)]);
             }
-            tracing::info!(topic = %topic.name, partition = number, "a replica comes to this node");
+            tracing::info!(topic = %topic.name, partition = number, "a replica is assigned to \
+                this node");
             self.become_replica(now, partition, log, out);
         }
     }
@@ -138,7 +139,7 @@ impl Shard {
         aside: Option<Entry>,
         out: &mut Outbox<Message>,
     ) {
-        tracing::info!(topic, partition, "a replica leaves this node");
+        tracing::info!(topic, partition, "a replica is removed from this node");
         self.cease_to_lead(now, log, out);
         self.close_partition(now, log, out);
         match aside {

@@ -19,8 +19,8 @@ impl Shard {
         for node in nodes.filter(|node| node.0 != core.node.config.node_id) {
             let why = match member.replicator.version_with(node) {
                 Some(known) if known >= version => continue,
-                Some(known) => format!("knows version {known} at most: update it first"),
-                None => "is gone: start it with the new release, or remove it".to_owned(),
+                Some(known) => format!("supports version {known} at most: upgrade it first"),
+                None => "is down: start it with the new release, or remove it".to_owned(),
             };
             let message = format!("node {} {why}", node.0);
             return Err(ChangeError::new(ErrorCode::InvalidUpdateVersion, message));

@@ -29,7 +29,8 @@ impl Shard {
         tracing::info!(
             topic,
             partition,
-            "damaged records are repaired from another replica: the partition's log is whole again"
+            "corrupt records were repaired from another replica; the partition's log is complete \
+             again"
         );
         let core = &mut self.core;
         if let Tenant::Offsets(partition) = core.logs[log].tenant {
@@ -40,15 +41,15 @@ impl Shard {
     /// They could not be written to their place.
     pub(crate) fn not_repaired(&self, log: LogId, error: DiskError) {
         let (topic, partition) = self.core.name_of(log);
-        tracing::warn!(topic, partition, %error, "damaged records are not repaired yet");
+        tracing::warn!(topic, partition, %error, "corrupt records are not repaired yet");
     }
 
     /// What a node has sent in their place is something else.
     pub(super) fn refuse_repair(&self, log: LogId, (node, from): (NodeId, Offset), why: &str) {
         let (topic, partition) = self.core.name_of(log);
         tracing::error!(topic, partition, node = node.0, %from, why,
-            "another replica has other records than this one had where they are damaged; nothing of it \
-             is taken, and somebody has to look");
+            "repair rejected: the fetched batches do not match the local log; compare the \
+             replicas with `highwater log dump`");
     }
 
     /// The leader of a log has other records than this replica.
@@ -59,8 +60,8 @@ impl Shard {
             partition,
             from = digest.from.0,
             to = digest.to.0,
-            "this replica has other committed records than its leader, though their checksums are right; \
-             see HighwaterReplicasDiffer in docs/runbooks.md"
+            "this replica's committed records differ from its leader's, although their checksums \
+             are valid; see HighwaterReplicasDiffer in docs/runbooks.md"
         );
     }
 
@@ -84,8 +85,8 @@ impl Shard {
             partition,
             from = from.map_or(-1, |hole| hole.from),
             to = to.map_or(-1, |hole| hole.to),
-            "records are damaged in every replica: reads of them fail, and the partition takes no more. \
-             `highwater topic delete-records` gives them up, with all before them"
+            "records are corrupt in every replica: reads of them fail, and the partition rejects \
+             new records. `highwater topic delete-records` discards them and all earlier ones"
         );
         // They learn that it is no use to wait.
         self.fetches.wake_waiters(log, out);

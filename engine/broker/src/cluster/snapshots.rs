@@ -113,7 +113,7 @@ impl Shard {
         };
         metadata.snapshots.written = None;
         if let Err(error) = self.core.store.delete_records(metadata.log(), begin) {
-            tracing::warn!(%error, "the metadata log keeps what is before its snapshot");
+            tracing::warn!(%error, "cannot delete the metadata log before its snapshot");
         }
     }
 
@@ -134,8 +134,8 @@ impl Shard {
             metadata.skip_to(start);
         } else if !std::mem::replace(&mut metadata.snapshots.has_missed, true) {
             tracing::warn!(
-                "the metadata log of the cluster goes on behind what this node knows; it starts again, and \
-                 begins with the snapshot"
+                "the local metadata log ends before the controller's log start offset; restarting \
+                 to load a snapshot"
             );
             out.start_again();
         }

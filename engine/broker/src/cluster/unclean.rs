@@ -51,13 +51,14 @@ impl Shard {
             Recovery::NotNeeded => (ErrorCode::ElectionNotNeeded, "it has a leader"),
             Recovery::NoReplica => (
                 ErrorCode::EligibleLeadersNotAvailable,
-                "no replica of it is there. Start a node that has one; or to go on without any of its \
-                 records, move it to nodes that are there (`highwater partition move --no-wait`) and ask \
-                 again",
+                "all its replicas are down. Start a node that has one; or, to continue without \
+                 any of its records, reassign it to running nodes (`highwater partition move \
+                 --no-wait`) and retry",
             ),
             Recovery::NotFinalized => (
                 ErrorCode::EligibleLeadersNotAvailable,
-                "the cluster's version knows no unclean election; `highwater cluster upgrade` raises it",
+                "the cluster's version does not support unclean elections; `highwater cluster \
+                 upgrade` raises it",
             ),
         };
         Err(ChangeError::new(

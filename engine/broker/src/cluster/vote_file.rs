@@ -99,7 +99,7 @@ pub fn recover_state(
     superblock.keeps_vote = true;
     let [_, (path, spare)] = files(&state, superblock.sequence);
     if let Err(error) = boot.write_whole(&path, &spare) {
-        tracing::warn!(%error, "{path} cannot be written; the next vote tries again");
+        tracing::warn!(%error, "cannot write {path}; the next vote retries");
     }
     Ok(state)
 }
@@ -110,16 +110,18 @@ fn restore(
     served_run: u64,
 ) -> Result<QuorumState, String> {
     let spare = spare.filter(|spare| spare.run >= served_run || mutant("B25"));
-    let state = spare.and_then(|spare| decode_state(&spare.content)).ok_or_else(|| {
-        format!(
-            "the file {STATE_PATH} is damaged or gone, and with it what this node has promised in \
-             elections, or a newer version has written it; if not that, see \"A lost disk\" in \
+    let state = spare
+        .and_then(|spare| decode_state(&spare.content))
+        .ok_or_else(|| {
+            format!(
+                "the file {STATE_PATH}, which holds this node's votes, is corrupt or missing, or a \
+             newer version has written it; in the first two cases see \"A lost disk\" in \
              docs/operations.md"
-        )
-    })?;
+            )
+        })?;
     let written = boot.write_whole(STATE_PATH, &encode_state(&state));
     written.map_err(|error| format!("{STATE_PATH} cannot be restored: {error}"))?;
-    tracing::warn!("the file {STATE_PATH} was damaged or gone, and is restored from its spare");
+    tracing::warn!("the file {STATE_PATH} was corrupt or missing, and is restored from its spare");
     Ok(state)
 }
 

@@ -25,7 +25,7 @@ impl Fetches {
             tracing::warn!(
                 path,
                 position,
-                "a range of a segment could not be sent; it is checked"
+                "cannot send a range of a segment; verifying it"
             );
             core.store.suspect(&path, position);
             return;
@@ -55,7 +55,7 @@ pub(crate) fn report_damage(core: &Core, log: LogId, hole: Hole) {
             partition,
             from,
             to,
-            "records are damaged on disk; other replicas are asked for them"
+            "records are corrupt on disk; requesting them from other replicas"
         );
         return;
     }
@@ -64,7 +64,7 @@ pub(crate) fn report_damage(core: &Core, log: LogId, hole: Hole) {
         partition,
         from,
         to,
-        "records are damaged on disk: reads of them fail, and the partition takes no more; \
-         `highwater log verify` on the stopped node says what is wrong"
+        "records are corrupt on disk: reads of them fail, and the partition rejects new records; \
+         `highwater log verify` on the stopped node has details"
     );
 }

@@ -170,7 +170,7 @@ impl Fetches {
             // Another replica may have them: then they are there in a moment.
             Err(ReadError::Hole { .. }) if core.store.awaits_repair(log) => read.locating = true,
             Err(ReadError::Hole { from, to }) => {
-                tracing::error!(%from, %to, "fetch meets damaged records");
+                tracing::error!(%from, %to, "a fetch found corrupt records");
                 read.error = ErrorCode::KafkaStorageError;
             }
             // Woken like a fetch that waits for records, once the position is known.

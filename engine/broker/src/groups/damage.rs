@@ -45,7 +45,7 @@ impl GroupHost {
             Ok(partition) => {
                 tracing::warn!(
                     partition,
-                    "an operator accepts what is known of a damaged partition of offsets"
+                    "an operator accepted the data loss in a partition of __consumer_offsets"
                 );
                 self.accepting.push((partition, reply_to));
                 self.drive(core, now, out);
@@ -69,7 +69,8 @@ impl GroupHost {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, partition, %offset, "the log of offsets stays long");
+                tracing::warn!(%error, partition, %offset, "cannot shorten a partition of \
+                    __consumer_offsets");
                 self.refuse_accepting(partition, ErrorCode::KafkaStorageError);
             }
         }
@@ -80,7 +81,7 @@ impl GroupHost {
         tracing::error!(
             code = error.kafka_name(),
             partition,
-            "the known offsets cannot be written again; the damage is as it was"
+            "cannot rewrite the surviving offsets; the partition remains corrupt"
         );
         self.refuse_accepting(partition, error);
     }
@@ -104,7 +105,10 @@ impl GroupHost {
         self.coordinator.log_start_moved(partition, offset);
         if damaged && !self.is_damaged(partition) {
             core.logs[self.logs[&partition].id()].is_unvouched = false;
-            tracing::info!(partition, "a partition of offsets is whole again");
+            tracing::info!(
+                partition,
+                "a partition of __consumer_offsets is complete again"
+            );
         }
     }
 
@@ -153,9 +157,9 @@ impl GroupHost {
                 partition,
                 lost = ?damage.lost,
                 uncertain_offsets = damage.uncertain_offsets,
-                "part of a partition of __consumer_offsets is lost: groups are not told offsets \
-                 that may be older than what they committed; `highwater group accept-loss` shows \
-                 them and takes what is known for what there is"
+                "part of a partition of __consumer_offsets is lost: offsets that may be older \
+                 than a group's last commit are withheld; `highwater group accept-loss` shows \
+                 them and resumes the groups from them"
             );
         }
     }

@@ -202,8 +202,8 @@ impl GroupHost {
             }
             Err(error) => {
                 if self.loads.failed.insert(partition) {
-                    tracing::error!(%error, partition, "the log of offsets cannot be read; its \
-                        groups wait, and it is tried again");
+                    tracing::error!(%error, partition, "cannot read a partition of \
+                        __consumer_offsets; its groups are unavailable until a retry succeeds");
                 }
                 self.stall_load(now, partition);
             }
@@ -243,7 +243,7 @@ impl GroupHost {
                 }
             };
             if let Err(error) = understood {
-                tracing::error!(error, partition, %from, "records of the log of offsets are lost");
+                tracing::error!(error, partition, %from, "records of __consumer_offsets are lost");
             }
         }
         if *next == before {

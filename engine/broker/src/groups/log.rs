@@ -43,9 +43,9 @@ impl GroupHost {
             let code = code_of(error);
             // Clients try again after this one, and there may be many of them.
             if code == ErrorCode::CoordinatorNotAvailable {
-                tracing::debug!(%error, partition, "the log of offsets refuses a write");
+                tracing::debug!(%error, partition, "__consumer_offsets rejected a write");
             } else {
-                tracing::warn!(%error, partition, "the log of offsets refuses a write");
+                tracing::warn!(%error, partition, "__consumer_offsets rejected a write");
             }
             code
         })?;
@@ -102,7 +102,7 @@ impl GroupHost {
         let log = log.expect("the log has this tenant");
         // The coordinator gives up all later writes with the first.
         if let Some(write) = log.discard_from(from).next() {
-            tracing::error!(%error, partition, "group changes were given up");
+            tracing::error!(%error, partition, "group changes were aborted");
             self.write_failed(now, partition, write, ErrorCode::KafkaStorageError);
             self.drive(core, now, out);
         }

@@ -183,8 +183,8 @@ fn describe(core: &Core, requested: &RequestedResource<'_>, room: usize) -> Reso
     let mut found = match requested.resource_type {
         RESOURCE_TOPIC | RESOURCE_BROKER | RESOURCE_BROKER_LOGGER if room == 0 => {
             let message = format!(
-                "one answer holds the configurations of {RESOURCES_PER_ANSWER_MAX} resources; \
-                 ask for the others in a further request"
+                "a response holds the configurations of at most {RESOURCES_PER_ANSWER_MAX} \
+                 resources; request the others separately"
             );
             Resource::refused(ErrorCode::InvalidRequest, message)
         }

@@ -72,7 +72,7 @@ fn encode(
         Some(Err(error)) => refuse(error.code, &error.message, version, bytes),
         Some(Ok(_)) | None => refuse(
             ErrorCode::UnknownServerError,
-            "the coordinator answers something else",
+            "the controller sent an unexpected response",
             version,
             bytes,
         ),

@@ -34,7 +34,7 @@ const TRANSACTION_MESSAGE: &str = "this broker has no transactions yet; configur
 const SHARE_MESSAGE: &str = "this broker has no share groups";
 const TYPE_MESSAGE: &str = "unknown type of key; allowed are 0 (group) and 1 (transaction)";
 const OFFLINE_MESSAGE: &str = "the partition that holds the offsets of this group is offline; the \
-     broker's log tells why";
+     broker's log has the cause";
 const LEADERLESS_MESSAGE: &str =
     "the partition that holds the offsets of this group has no leader now";
 const GROUP_MESSAGE: &str = "the topic of committed offsets cannot be created now";

@@ -46,7 +46,7 @@ pub(super) fn handle(
     });
     if shard.core.is_isolated() {
         // librdkafka asks the same node again and again for a leader, for as long as it has a connection.
-        let reason = "this node is cut off from its cluster: its clients are to ask another";
+        let reason = "this node is cut off from its cluster: clients must use another node";
         out.close(request.connection, CloseReason::new(reason));
     }
     Ok(())

@@ -37,7 +37,7 @@ pub(super) fn handle(
 
 fn wanted(core: &Core, decoded: &UpdateFeaturesRequest<'_>) -> Result<Change, String> {
     if core.cluster.is_none() {
-        return Err("this node runs alone, and has no features to update".to_owned());
+        return Err("this node is standalone and has no features to update".to_owned());
     }
     let count = decoded.feature_updates.len();
     let Some(update) = decoded.feature_updates.iter().next().filter(|_| count == 1) else {

@@ -57,7 +57,9 @@ impl Produces {
 fn time_out(result: &mut ProduceResult) {
     *result = ProduceResult {
         error: ErrorCode::RequestTimedOut,
-        message: Some("the records were not stored within timeout_ms; they may be yet".into()),
+        message: Some(
+            "the records were not stored within timeout_ms; they may still be stored".into(),
+        ),
         ..ProduceResult::pending(result.index, result.partition)
     };
 }

@@ -113,7 +113,7 @@ pub(super) fn visit(
 /// Logs why a look-up by time cannot go on; the error for the client.
 pub(super) fn lookup_failed(core: &Core, log: LogId, error: &SearchError) -> ErrorCode {
     let partition = core.store.key(log);
-    tracing::error!(%error, ?partition, "timestamp look-up could not go on");
+    tracing::error!(%error, ?partition, "a timestamp lookup failed");
     match error {
         SearchError::Damaged => ErrorCode::KafkaStorageError,
         SearchError::Unreadable { .. } => ErrorCode::UnknownServerError,

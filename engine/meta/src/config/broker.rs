@@ -126,7 +126,7 @@ const FIXED: [FixedRow; 20] = [
     (
         "fetch.max.bytes",
         ConfigType::Int,
-        "Largest answer to one fetch request.",
+        "Largest response to one fetch request.",
         |node| node.fetch_bytes_max.to_string(),
     ),
     (
@@ -168,8 +168,8 @@ const FIXED: [FixedRow; 20] = [
     (
         "log.retention.check.interval.ms",
         ConfigType::Long,
-        "How often logs are looked at for segments that retention no longer keeps; one whose \
-         retention.ms is shorter is looked at as often as that.",
+        "Interval of retention checks. A log with a shorter retention.ms is checked at that \
+         interval.",
         |node| node.log_retention_check_interval_ms.to_string(),
     ),
     (
@@ -196,7 +196,7 @@ const FIXED: [FixedRow; 20] = [
     (
         "offset.metadata.max.bytes",
         ConfigType::Int,
-        "Largest text a member may leave with a committed offset.",
+        "Largest metadata string of a committed offset.",
         |node| node.offset_metadata_bytes_max.to_string(),
     ),
     (
@@ -208,7 +208,7 @@ const FIXED: [FixedRow; 20] = [
     (
         "offsets.topic.num.partitions",
         ConfigType::Int,
-        "Partitions of the topic of offsets, when it is created.",
+        "Partitions of __consumer_offsets, when it is created.",
         |node| node.offsets_topic_partitions.to_string(),
     ),
     (
@@ -220,7 +220,7 @@ const FIXED: [FixedRow; 20] = [
     (
         OPS_LISTENER,
         ConfigType::String,
-        "Where the node serves metrics and health over HTTP; empty where it does not.",
+        "HTTP address of metrics and health checks; empty if disabled.",
         |node| node.ops_listen.clone(),
     ),
 ];
@@ -270,7 +270,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
         BrokerKey {
             name: PRODUCER_ID_EXPIRATION,
             kind: ConfigType::Int,
-            documentation: "When a silent producer id is forgotten.",
+            documentation: "Time after which an idle producer id expires.",
             setting: Setting::ProducerIdExpiration,
         },
         BrokerKey {
@@ -289,13 +289,13 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
         },
         throttle_key(
             FOLLOWER_RATE,
-            "Bytes a second that the broker gets for replicas that come to it, of those that the \
-             topics list. Replicas that vote are not bounded.",
+            "Bytes per second that the broker receives for throttled replicas during a \
+             reassignment. Voting replicas are not throttled.",
         ),
         throttle_key(
             LEADER_RATE,
-            "Bytes a second that the broker sends to replicas that come to others, of the partitions \
-             that the topics list. Replicas that vote are not bounded.",
+            "Bytes per second that the broker sends to throttled replicas during a reassignment. \
+             Voting replicas are not throttled.",
         ),
         throttle_key(
             "replica.alter.log.dirs.io.max.bytes.per.second",
@@ -304,8 +304,8 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
         BrokerKey {
             name: SCRUB_REQUESTED,
             kind: ConfigType::Long,
-            documentation: "Everything stored is read and checked once more, unless that began at \
-                            this time, in milliseconds since 1970, or later.",
+            documentation: "Requests a scrub of all data, unless one began at or after this time, \
+                            in milliseconds since 1970.",
             setting: Setting::ScrubRequested,
         },
     ];

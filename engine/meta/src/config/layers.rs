@@ -50,7 +50,7 @@ impl fmt::Display for Origin {
             Origin::File(path) => write!(out, "from {}", path.display()),
             Origin::Variable(name) => write!(out, "from the environment variable {name}"),
             Origin::CommandLine => write!(out, "from the command line"),
-            Origin::Memory => write!(out, "from the memory there is"),
+            Origin::Memory => write!(out, "derived from the available memory"),
         }
     }
 }
@@ -124,7 +124,9 @@ fn unknown_key(name: &str, value: &Value, place: &str) -> ConfigError {
                 let alike = did_you_mean(&name.replace(['.', '-'], "_"), known);
                 format!("{alike}; `highwater config-template` prints every key")
             });
-        return ConfigError::new(format!("{name} is no configuration key, {place}{advice}"));
+        return ConfigError::new(format!(
+            "{name} is not a configuration key, {place}{advice}"
+        ));
     };
     let advice = match (
         key_of(of_topic, value),
@@ -134,7 +136,9 @@ fn unknown_key(name: &str, value: &Value, place: &str) -> ConfigError {
         (None, Some(advice)) => format!("; {advice}"),
         (None, None) => did_you_mean(of_topic, topic::KEYS.iter().map(|known| known.name)),
     };
-    ConfigError::new(format!("{name} is no topic configuration, {place}{advice}"))
+    ConfigError::new(format!(
+        "{name} is not a topic configuration, {place}{advice}"
+    ))
 }
 
 /// A value of one source, as it was written.

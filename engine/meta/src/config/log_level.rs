@@ -22,7 +22,7 @@ pub fn directives(text: &str) -> Result<String, String> {
             true => None,
             false => level.parse::<LevelFilter>().ok(),
         };
-        let parsed = parsed.ok_or_else(|| format!("{level:?} is no level"))?;
+        let parsed = parsed.ok_or_else(|| format!("{level:?} is not a log level"))?;
         match word.contains('=') {
             true => parts.push(word.to_owned()),
             false => all = parsed,
@@ -47,7 +47,7 @@ mod tests {
             "=",
         ] {
             let error = directives(wrong).expect_err(wrong);
-            assert!(error.contains("is no level"), "{wrong}: {error}");
+            assert!(error.contains("is not a log level"), "{wrong}: {error}");
         }
         for (text, meant) in [
             ("warn", "warn"),

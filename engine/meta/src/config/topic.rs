@@ -311,8 +311,8 @@ impl Rule {
             Rule::RangeOr(low, high, other) => format!("{low} to {high}, or {other}"),
             Rule::OneOf(values) => values.join(", "),
             Rule::CleanupPolicy => {
-                "delete, or nothing to keep everything (compaction does not exist \
-                                    yet, so compact is refused)"
+                "delete, or an empty list to keep everything (compaction is not supported, so \
+                                    compact is rejected)"
                     .to_string()
             }
             Rule::Boolean => "true or false".to_string(),
@@ -341,7 +341,7 @@ mod tests {
             .set("cleanup.policy", "compact")
             .expect_err("refused");
         assert!(
-            error.to_string().contains("compaction does not exist yet"),
+            error.to_string().contains("compaction is not supported"),
             "{error}"
         );
     }

@@ -27,7 +27,7 @@ impl Controller {
         if self.lacks_offsets_topic {
             return refuse(
                 ErrorCode::CoordinatorNotAvailable,
-                "the log of offsets is in quarantine, because the metadata log has lost its topic",
+                "__consumer_offsets is in quarantine, because the metadata log has lost that topic",
             );
         }
         let partitions = self.config.offsets_topic_partitions;

@@ -24,7 +24,7 @@ impl Controller {
             if former.is_empty() {
                 return refuse(
                     ErrorCode::NoReassignmentInProgress,
-                    format!("partition {}-{number} is not being moved", topic.name),
+                    format!("partition {}-{number} is not being reassigned", topic.name),
                 );
             }
             records.push(MetadataRecord::Reassigned {
@@ -47,8 +47,8 @@ impl Controller {
             return refuse(
                 ErrorCode::InvalidReplicationFactor,
                 format!(
-                    "partition {}-{number} has {count} replicas, {} are asked for, and the request forbids \
-                     to change how many there are",
+                    "partition {}-{number} has {count} replicas and {} were requested, but the \
+                     request forbids changing the replication factor",
                     topic.name,
                     brokers.len()
                 ),
@@ -111,7 +111,7 @@ pub(super) fn delete_records(
     records: &mut Vec<MetadataRecord>,
 ) -> Result<Changed, ChangeError> {
     if image.topic(deletion.topic_id).is_none() {
-        return refuse(ErrorCode::UnknownTopicOrPartition, "the topic is gone");
+        return refuse(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
     }
     records.push(MetadataRecord::RecordsDeleted {
         topic_id: deletion.topic_id.0,
@@ -141,7 +141,7 @@ pub(super) fn unregister(
     // Clients ask again.
     if config.metadata_nodes.contains(&broker) {
         let message = format!(
-            "node {broker} keeps the cluster's metadata with others, who are about to go on without it"
+            "node {broker} is still a metadata voter; the controller is removing it from the voters"
         );
         return refuse(ErrorCode::RequestTimedOut, message);
     }
@@ -162,8 +162,8 @@ pub(super) fn finalize(
     let present = image.cluster.version();
     if version < present {
         let message = format!(
-            "the cluster has version {present}, and cannot go back to {version}: its metadata may have \
-             what that does not know"
+            "the cluster has version {present} and cannot go back to {version}, which may not \
+             understand its metadata"
         );
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }

@@ -51,7 +51,7 @@ pub(super) fn run(args: &DumpArgs, out: &mut dyn Write) -> Result<(), LogToolErr
     dump.descend(&target, start, &mut shown)?;
     match shown {
         0 => Err(LogToolError::Usage(format!(
-            "{} is no file that Highwater writes, and holds none",
+            "{} is not a Highwater file and contains none",
             args.path.display()
         ))),
         _ => Ok(()),

@@ -150,7 +150,7 @@ impl<'a, 'd> SegmentView<'a, 'd> {
         let mut start = position + HEADER_BYTES as u64;
         if header.codec() != 0 && self.dump.args.bytes {
             start = 0;
-            let note = "positions of the records below count from the unpacked bytes' beginning";
+            let note = "the positions of the records below refer to the decompressed bytes";
             let line = Line::new("unpacked").with("position", position);
             self.dump
                 .line(line.with("bytes", body.len()).with("note", note))?;

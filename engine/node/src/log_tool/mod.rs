@@ -52,12 +52,12 @@ What the lines of a segment say:
   padding   zeros to the end of the file, reserved for what comes";
 
 const HELP_VERIFY: &str = "\
-Reads everything, changes nothing, and judges as recovery does: a record that the marks ledger
-calls durable must be there; what lies behind that mark may be torn. So a directory that kill -9
-or a power failure left verifies clean, with notes of what was left unfinished. Damage is what a
+Reads everything, changes nothing, and applies the rules of recovery: a record that the marks ledger
+calls durable must exist, and data after that mark may be torn. A directory therefore verifies clean
+after kill -9 or a power failure, with notes on unfinished writes. Corruption is anything that a
 crash does not explain.
 
-Exit codes: 0 no damage, 1 damage, 2 wrong usage or the directory is in use by a running node.
+Exit codes: 0 intact, 1 corruption, 2 wrong usage or the directory is in use by a running node.
 
 Examples:
   highwater log verify highwater-data
@@ -68,10 +68,9 @@ Kinds of findings have names that do not change (batch-crc, segment-gap, torn-ta
 scripts may look for them.";
 
 const HELP_SCRUB: &str = "\
-A running node reads everything it stores once in `scrub_interval_hours` by itself, slowly and behind
-everything else; this asks for it now, unless it has begun since. Damaged records are then in the
-log and the metrics of the node, reads of them fail, and all others are served. Of a stopped node,
-`highwater log verify` says the same and more.
+A running node reads everything it stores once in `scrub_interval_hours` at low priority. This command
+starts a pass now. The node reports corrupt records in its log and metrics; reads of them fail, and
+all other records are served. For a stopped node, use `highwater log verify`.
 
 Examples:
   highwater log scrub                                              all nodes
@@ -83,13 +82,13 @@ pub enum LogCommand {
     /// Print what is in the files of a stopped node, every field explained.
     #[command(after_help = HELP_DUMP)]
     Dump(DumpArgs),
-    /// Check the files of a stopped node for damage.
+    /// Check the files of a stopped node for corruption.
     #[command(after_help = HELP_VERIFY)]
     Verify(VerifyArgs),
     /// Ask running nodes to read and check everything that they store.
     #[command(after_help = HELP_SCRUB)]
     Scrub(highwater_cli::ScrubArguments),
-    /// Data that no topic has: show it, put it back, remove it.
+    /// List, restore or remove the data of deleted and unknown topics.
     #[command(subcommand, after_help = quarantine::HELP)]
     Quarantine(quarantine::QuarantineCommand),
 }
@@ -105,7 +104,7 @@ pub struct DumpArgs {
     /// Begin with the batch that holds this offset.
     #[arg(long, value_name = "OFFSET", default_value_t = 0)]
     from_offset: i64,
-    /// Stop after so many records (with --records), batches, index entries or ledger blocks.
+    /// Stop after this many records (with --records), batches, index entries or ledger blocks.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     /// Show the bytes of each field beside its name and value.

@@ -79,8 +79,8 @@ impl Target {
 /// not mounted must not pass a nightly check.
 pub(super) fn not_ours(path: &Path) -> LogToolError {
     LogToolError::Usage(format!(
-        "{} is no data directory (it has no superblock) and holds no segments; name the data_dir of a \
-         node, and check that its volume is mounted",
+        "{} is not a data directory (it has no superblock) and holds no segments; name the \
+         data_dir of a node, and check that its volume is mounted",
         path.display()
     ))
 }

@@ -23,15 +23,15 @@ use super::verify::topics_of;
 use super::{Format, LogToolError};
 
 pub(super) const HELP: &str = "\
-Data that the metadata does not have is never served and not removed either: what was deleted waits
-for delete_retention_hours, what nobody deleted (the metadata log lost its end, or is an old copy)
-waits until somebody decides. Bytes that were truncated from the end of a log are kept for
+Data of a topic that is not in the metadata is never served. A deleted topic is kept for
+delete_retention_hours. An unknown topic (the metadata log lost its end, or is an old copy) is kept
+until an operator decides. Bytes that were truncated from the end of a log are kept for
 delete_retention_hours too; `highwater log dump` shows their records.
 
 Examples:
   highwater log quarantine list highwater-data
   highwater log quarantine restore highwater-data 1764559200000-deleted-AAAAAAAAAAAAAAAAAAAAAA
-  highwater log quarantine purge highwater-data --deleted          room at once";
+  highwater log quarantine purge highwater-data --deleted          free the space now";
 
 const HELP_RESTORE: &str = "\
 The node must be stopped. The data goes back to where it was and the next start registers the topic
@@ -46,7 +46,7 @@ Example:
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub enum QuarantineCommand {
-    /// Show what waits in quarantine, and how much room it takes.
+    /// List the entries in quarantine and their sizes.
     List {
         /// The data directory.
         path: std::path::PathBuf,
@@ -54,10 +54,10 @@ pub enum QuarantineCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Put a topic back into a stopped node.
+    /// Restore a topic on a stopped node.
     #[command(after_help = HELP_RESTORE)]
     Restore(RestoreArgs),
-    /// Remove data in quarantine for good, and free its room.
+    /// Remove data in quarantine permanently.
     Purge(PurgeArgs),
 }
 
@@ -124,7 +124,7 @@ fn at(path: &str) -> impl Fn(DiskError) -> LogToolError + '_ {
 fn open(path: &Path) -> Result<OsBootDisk, LogToolError> {
     match is_data_directory(path) {
         true => Ok(OsBootDisk::new(path, false)),
-        false => usage(format!("{} is no data directory", path.display())),
+        false => usage(format!("{} is not a data directory", path.display())),
     }
 }
 
@@ -181,7 +181,7 @@ fn named(disk: &OsBootDisk, name: &str) -> Result<Entry, LogToolError> {
     match Entry::parse(name).filter(|entry| known.contains(entry)) {
         Some(entry) => Ok(entry),
         None => usage(format!(
-            "there is no {name:?} in quarantine; `highwater log quarantine list` shows what is"
+            "there is no {name:?} in quarantine; `highwater log quarantine list` shows the entries"
         )),
     }
 }
@@ -200,7 +200,7 @@ fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), LogToolError> 
     let held = look_into(&disk, entry)?;
     let Some(former) = held.topic.clone() else {
         return usage(format!(
-            "{entry} holds no data: it is followed at the next start"
+            "{entry} holds no data: the next startup applies it"
         ));
     };
     let topic = args.new_name.clone().unwrap_or_else(|| former.clone());
@@ -232,17 +232,17 @@ fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), LogToolError> 
 
 fn check_name(disk: &OsBootDisk, topic: &str, id: TopicId) -> Result<(), LogToolError> {
     if !is_topic_name(topic) && !is_internal(topic) {
-        return usage(format!("{topic:?} is no name of a topic"));
+        return usage(format!("{topic:?} is not a valid topic name"));
     }
     let Some(known) = topics_of(disk) else {
-        return usage("the metadata log is damaged; `highwater log verify` tells where");
+        return usage("the metadata log is corrupt; `highwater log verify` has details");
     };
     if let Some(name) = known.get(&id) {
-        return usage(format!("the topic is there, as {name}; nothing was moved"));
+        return usage(format!("the topic exists, as {name}; nothing was moved"));
     }
     match known.values().any(|name| name == topic) {
         true => usage(format!(
-            "there is another topic {topic} by now; give it a new name with --as NAME"
+            "another topic {topic} exists now; choose a new name with --as NAME"
         )),
         false => Ok(()),
     }

@@ -102,7 +102,7 @@ fn check_records(header: &BatchHeader, body: &[u8], late: &mut Option<String>) -
         }
     }
     let left = used.left();
-    (left > 0).then(|| format!("{left} bytes are left behind the last of {walked} records"))
+    (left > 0).then(|| format!("{left} bytes are left after the last of {walked} records"))
 }
 
 /// The first record of a batch of the broker's own logs that the broker would not understand.

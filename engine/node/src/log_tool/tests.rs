@@ -731,7 +731,7 @@ fn a_topic_whose_name_is_taken_is_put_back_under_another() {
         assert!(std::path::Path::new(&node.at(&segment)).exists());
     };
     refused(&["--as", "orders"], "--as NAME");
-    refused(&["--as", "a/b"], "no name of a topic");
+    refused(&["--as", "a/b"], "not a valid topic name");
     let other = run(&["quarantine", "restore", &node.at(""), "5-deleted-x"]);
     assert!(other.1.is_err());
     restore(&["--as", "found", "--partitions", "4"]).expect("restores");

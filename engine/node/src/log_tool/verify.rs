@@ -249,7 +249,7 @@ fn verify_directory(target: &Target, listener: &mut Listener<'_>) {
                 true => FindingKind::DeletedTopic,
                 false => FindingKind::UnknownTopic,
             };
-            let detail = format!("partition {} is of no topic there is", place.name());
+            let detail = format!("partition {} belongs to no known topic", place.name());
             listener.finding(Finding::of(kind, &place.directory, detail));
         } else if target.reaches_into(&place.directory) {
             verify_place(place, &facts, target, listener);
@@ -276,7 +276,7 @@ fn report_quarantine(disk: &dyn BootDisk, listener: &mut Listener<'_>) {
             Reason::Moved => format!("partitions of topic {topic} are on other nodes"),
             Reason::Unknown => "neither the topic nor its deletion was in the metadata".to_string(),
             Reason::Truncated => "copies of bytes that were truncated from a log".to_string(),
-            Reason::Restoring => format!("topic {topic} was put back"),
+            Reason::Restoring => format!("topic {topic} was restored"),
         };
         if let (Reason::Restoring, Some(note)) = (entry.reason, note) {
             listener.topics.names.insert(entry.topic_id, note.topic);
@@ -356,7 +356,7 @@ fn report_missing(facts: &NodeFacts, places: &[PartitionPlace], listener: &mut L
         if !is_there && persisted_end > log_start {
             let directory = format!("topics/{topic}/{}/{}", key.topic_id, key.partition.0);
             let detail = format!(
-                "the directory is not there; the ledger says it holds offsets {log_start} to {}",
+                "the directory is missing; the ledger says it holds offsets {log_start} to {}",
                 persisted_end.0 - 1
             );
             let finding = Finding::of(FindingKind::RecordsMissing, &directory, detail);

@@ -313,7 +313,7 @@ fn a_core_that_does_not_answer_is_named() {
     for path in ["/metrics", "/health", "/ready", "/v1/topics", "/v1/groups"] {
         let (status, body) = get(&endpoint, path);
         assert_eq!(status, 503, "{path}");
-        assert!(body.contains("core 1 did not answer"), "{path}: {body}");
+        assert!(body.contains("core 1 did not respond"), "{path}: {body}");
     }
     assert_eq!(json(&endpoint, "/v1/config")["node_id"], 7);
 }

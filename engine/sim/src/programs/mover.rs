@@ -24,7 +24,7 @@ fn may_fail(error: &ClientError) -> bool {
         || matches!(error, ClientError::UnknownTopic { .. })
         || [
             "does not exist",
-            "is not being moved",
+            "is not being reassigned",
             "allowed is one or several of",
         ]
         .iter()

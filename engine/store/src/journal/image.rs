@@ -22,8 +22,8 @@ use crate::segment::{
 /// A journal that cannot be replayed.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the journal cannot be replayed: {path}: {error}; it may hold acknowledged records that are nowhere \
-     else, so mend that and start again"
+    "the journal cannot be replayed: {path}: {error}; it may hold the only copy of acknowledged \
+     records, so fix the cause and restart"
 )]
 pub struct JournalError {
     pub path: String,

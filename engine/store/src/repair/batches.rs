@@ -20,7 +20,7 @@ impl Log {
         while next < place.to {
             let found = match self.next_missing(next, &bytes[len..]) {
                 Ok(header) if header.next_offset() > place.to => {
-                    Err(RepairError::Refused("they reach into what is there"))
+                    Err(RepairError::Refused("they overlap existing batches"))
                 }
                 found => found,
             };

@@ -143,7 +143,7 @@ fn try_direct(directory: &Path, findings: &mut Findings) {
         }
         Err(error) => {
             let why = match error.raw_os_error() {
-                Some(libc::EINVAL) => "it refuses O_DIRECT".to_string(),
+                Some(libc::EINVAL) => "it rejects O_DIRECT".to_string(),
                 _ => format!("direct I/O cannot be tried: {error}"),
             };
             findings.found_buffered(directory, why);

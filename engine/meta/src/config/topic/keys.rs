@@ -12,8 +12,8 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::List,
         "delete",
         Rule::CleanupPolicy,
-        "What happens to old segments: delete, or with an empty list nothing. Compaction does not \
-         exist yet.",
+        "What happens to old segments: delete, or nothing if the list is empty. Compaction is not \
+         supported.",
     ),
     key(
         "compression.gzip.level",
@@ -142,9 +142,9 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::String,
         "full",
         Rule::OneOf(&["full", "uncompressed"]),
-        "Whether the records of compressed batches are looked at before they are stored. uncompressed \
-         saves unpacking them and believes their headers: wrong ones mislead look-ups by time and \
-         retention, and batches that no consumer can read are stored.",
+        "Whether the broker validates the records of compressed batches. uncompressed skips \
+         decompression and trusts the batch header: a wrong header misleads retention and \
+         timestamp lookups, and unreadable batches are stored.",
     ),
     key(
         "retention.bytes",
@@ -172,14 +172,14 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::Int,
         "10485760",
         Rule::Range(4, INT_MAX),
-        "No effect: index files take what they need.",
+        "No effect: index files grow as needed.",
     ),
     key(
         "segment.jitter.ms",
         ConfigType::Long,
         "0",
         Rule::Range(0, LONG_MAX),
-        "No effect: rolling a segment is not a burst here.",
+        "No effect: rolling a segment causes no burst of I/O.",
     ),
     key(
         "segment.ms",
@@ -222,24 +222,24 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::Boolean,
         "false",
         Rule::Boolean,
-        "Whether a partition that has had no leader for 10 s is led by the best replica that is there, \
-         though acknowledged records may be lost by it.",
+        "Whether the best running replica becomes leader after 10 s without one, which may lose \
+         acknowledged records.",
     ),
     key(
         "leader.replication.throttled.replicas",
         ConfigType::List,
         "",
         Rule::Replicas,
-        "Leaders whose leader.replication.throttled.rate holds when they fill replicas of the topic that \
-         come to other brokers, as PARTITION:BROKER, or * for all.",
+        "Leaders to which leader.replication.throttled.rate applies during a reassignment, as \
+         PARTITION:BROKER, or * for all.",
     ),
     key(
         "follower.replication.throttled.replicas",
         ConfigType::List,
         "",
         Rule::Replicas,
-        "Replicas for which their broker's follower.replication.throttled.rate holds while they come to \
-         it, as PARTITION:BROKER, or * for all.",
+        "Replicas to which follower.replication.throttled.rate applies during a reassignment, as \
+         PARTITION:BROKER, or * for all.",
     ),
     key(
         "remote.log.copy.disable",
@@ -260,6 +260,6 @@ pub const KEYS: &[ConfigKey] = &[
         ConfigType::Boolean,
         "false",
         Rule::Off,
-        "Tiered storage does not exist here.",
+        "Tiered storage is not supported.",
     ),
 ];
