@@ -398,12 +398,10 @@ impl Shard {
             | StoreEvent::Quiet { .. } => {}
             StoreEvent::Differs { log, digest } => self.report_difference(log, digest),
             StoreEvent::DamagedHeader { path, error, .. } => {
-                tracing::error!(%error, path, "a segment's header block is corrupt; its batches \
-                    are intact");
+                tracing::error!(%error, path, "a segment's header is corrupt, its batches are not");
             }
             StoreEvent::DamagedSidecar { path } => {
-                tracing::warn!(%path, "replacing a corrupt auxiliary file of a segment; no record \
-                    is lost");
+                tracing::warn!(%path, "replacing a corrupt file beside a segment; no record is lost");
             }
             StoreEvent::Quarantined(copy) => crate::quarantine::log_truncated(&copy.0, &copy.1),
             StoreEvent::StaysBehind { path, error } => {
