@@ -170,11 +170,16 @@ impl Store {
         }
         let producers = state.producers.as_ref();
         let saved = producers.map_or(start, |producers| producers.saved.upto());
-        let removed = state.segments.remove_below(match mutant("S44") {
+        let mut upto = match mutant("S44") {
             true => start,
             false => start.min(saved),
-        });
-        let last = state.segments.last();
+        };
+        let kept = state.segment_before_hole(start);
+        if let Some(base) = kept {
+            upto = upto.min(Offset(base.0 - 1));
+        }
+        let removed = state.segments.remove_below(upto);
+        let last = state.segments.last().filter(|_| kept.is_none());
         if last.is_some_and(|last| last.is_finished() && last.next_offset <= start) {
             // It is the last one, and its snapshot goes with it.
             self.snapshot_producers(log);
@@ -239,6 +244,16 @@ impl Log {
             return segment.is_finished();
         }
         segment.data_bytes() > 0 && self.is_quiet() && segment.file.naming == Naming::Final
+    }
+
+    /// The base of a segment whose known batches end at or before `start`, where a repairable hole lies. It
+    /// stays: if the marks were lost, recovery would take the next segment for the start of the log.
+    fn segment_before_hole(&self, start: Offset) -> Option<Offset> {
+        let segment = self.segments.holding(start)?;
+        let awaits_repair =
+            self.holes.at(start).is_some() && self.holes.may_be_had(self.ends.quorum());
+        (awaits_repair && segment.next_offset <= start && !mutant("S83"))
+            .then_some(segment.base_offset)
     }
 
     /// A hole hides how young the records of its segment are, and where they end.

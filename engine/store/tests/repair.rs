@@ -563,6 +563,35 @@ fn a_segment_does_not_expire_while_a_hole_hides_its_timestamps() {
 }
 
 #[test]
+fn a_hole_at_the_log_start_is_found_again_without_marks() {
+    let (mut world, _, peer) = whole();
+    world.disk.damage(&segments(&world)[0], |bytes| {
+        bytes[BLOCK + 3 * BATCH_BYTES..].fill(0);
+    });
+    for path in world.disk.paths(&directory(0)) {
+        // Otherwise recovery would trust the sealed segments.
+        if !path.ends_with(".log") {
+            world.disk.remove(&path).expect("it was written");
+        }
+    }
+    let log = restart(&mut world, Keep::All);
+    let deleted = world.store.delete_records(log, Offset(10));
+    deleted.expect("it is committed");
+    world.pass_ms(10_000);
+    world.settle();
+    let hole = world.store.holes(log)[0];
+    assert_eq!(hole.from, 10);
+
+    world.shutdown();
+    world.disk.remove("marks").expect("removed");
+    let log = restart(&mut world, Keep::All);
+    assert!(world.store.log_start(log) <= Offset(10));
+    assert_eq!(world.store.holes(log), [Hole { from: 6, ..hole }]);
+    repair(&mut world, log, &peer, 7);
+    assert_eq!(peer_of(&world, log), peer);
+}
+
+#[test]
 fn no_follower_is_reset_to_an_offset_that_may_lie_inside_a_batch() {
     let (mut world, log, peer) = whole();
     let deleted = world.store.delete_records(log, Offset(3));
