@@ -587,8 +587,30 @@ fn a_hole_at_the_log_start_is_found_again_without_marks() {
     let log = restart(&mut world, Keep::All);
     assert!(world.store.log_start(log) <= Offset(10));
     assert_eq!(world.store.holes(log), [Hole { from: 6, ..hole }]);
+    commit(&mut world, log, END);
     repair(&mut world, log, &peer, 7);
     assert_eq!(peer_of(&world, log), peer);
+}
+
+#[test]
+fn a_corrupt_last_segment_stays_until_its_repair() {
+    let (mut world, log, peer) = whole();
+    let deleted = world.store.delete_records(log, Offset(END - 4));
+    deleted.expect("it is committed");
+    world.pass_ms(10_000);
+    world.settle();
+    let paths = segments(&world);
+    let first = &paths[0];
+    world.disk.damage(first, |bytes| bytes[BLOCK..].fill(0));
+    let log = restart(&mut world, Keep::All);
+    let hole = Hole {
+        from: END - 4,
+        to: END,
+    };
+    assert_eq!(world.store.holes(log), [hole]);
+    assert!(segments(&world).contains(first));
+    repair(&mut world, log, &peer, 7);
+    assert_eq!(world.consume(log, END - 4, 10_000).len(), 2);
 }
 
 #[test]

@@ -221,6 +221,12 @@ impl Walk<'_> {
             // It has not ended there but is damaged, and is the only copy of what lies behind.
             return Ok(());
         }
+        if start < self.durable && !mutant("S83") {
+            // Without it, a recovery that lacks the marks would take the next segment for the log start.
+            self.declare_hole(last.next_offset, self.durable);
+            self.expected = self.durable;
+            return Ok(());
+        }
         let (base, epoch) = (last.base_offset, last.epoch);
         self.log.segments.pop_from(base);
         if self.producers.saved.upto() < start {
