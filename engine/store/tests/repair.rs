@@ -599,16 +599,17 @@ fn a_corrupt_last_segment_stays_until_its_repair() {
     deleted.expect("it is committed");
     world.pass_ms(10_000);
     world.settle();
-    let paths = segments(&world);
-    let first = &paths[0];
-    world.disk.damage(first, |bytes| bytes[BLOCK..].fill(0));
+    let mut paths = segments(&world);
+    paths.retain(|path| path.contains("/000"));
+    let last = paths.last().expect("it has segments");
+    world.disk.damage(last, |bytes| bytes[BLOCK..].fill(0));
     let log = restart(&mut world, Keep::All);
     let hole = Hole {
         from: END - 4,
         to: END,
     };
     assert_eq!(world.store.holes(log), [hole]);
-    assert!(segments(&world).contains(first));
+    assert!(segments(&world).contains(last));
     repair(&mut world, log, &peer, 7);
     assert_eq!(world.consume(log, END - 4, 10_000).len(), 2);
 }
