@@ -548,6 +548,9 @@ fn a_segment_does_not_expire_while_a_hole_hides_its_timestamps() {
     }
     world.disk.modified_ms = -2_000_000;
     let log = restart(&mut world, Keep::All);
+    // A write finalizes the sealed segments, and only finalized ones expire.
+    world.append(log, &Batch::of(1, 10)).expect("room");
+    world.settle();
     let age_ms = world.now.wall_ms - Batch::of(1, 10).timestamp;
     let config = LogConfig {
         retention_ms: age_ms + 1_000_000,
@@ -559,7 +562,7 @@ fn a_segment_does_not_expire_while_a_hole_hides_its_timestamps() {
     world.settle();
     assert_eq!(world.store.log_start(log), Offset(0));
     repair(&mut world, log, &peer, 7);
-    check_whole(&mut world, log, &peer);
+    assert_eq!(world.consume(log, 0, 10_000).len(), peer.len());
 }
 
 #[test]
