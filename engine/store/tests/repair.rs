@@ -613,7 +613,13 @@ fn a_corrupt_last_segment_stays_until_its_repair() {
     };
     assert_eq!(world.store.holes(log), [hole]);
     assert!(segments(&world).contains(last));
+    assert_eq!(world.store.first_offset(log), Offset(END - 4));
     repair(&mut world, log, &peer, 7);
+    let first = world.store.first_offset(log);
+    let read = world
+        .store
+        .read_for_replication(log, first, 1 << 20, &mut Vec::new());
+    assert!(!matches!(read, Ok(it) if it.bytes == 0), "a gap at {first}");
     assert_eq!(world.consume(log, END - 4, 10_000).len(), 2);
 }
 
