@@ -41,9 +41,9 @@ pub(crate) struct Local {
     /// The protocol version of the link to each of them.
     pub versions: BTreeMap<Peer, u16>,
     pub log_limit: LogLimit,
-    /// Logs with holes.
     /// See [`Mail::MayJoin`].
     pub may_join: bool,
+    /// Logs with holes.
     pub repairs: Repairs,
     pub producer_repairs: ProducerRepairs,
     /// What replicas and control plane want, until the replicator has done it.
