@@ -265,7 +265,7 @@ impl Local {
         let mut holes = step.store.holes(log).iter();
         let last = holes.rfind(|hole| hole.from < log_start.0);
         if let Some(end) = last.map(|hole| log_start.min(Offset(hole.to)))
-            && log_start <= step.store.committed_end(log)
+            && end <= step.store.committed_end(log)
             && !mutant("P50")
         {
             step.store.follow_log_start(log, end);

@@ -106,6 +106,29 @@ fn every_replica_is_repaired_from_others_which_lack_something_else() {
     }
 }
 
+/// As when an earlier leader deleted the records, and this one did not hear of it.
+#[test]
+fn a_leader_deletes_a_hole_whose_records_the_followers_have_deleted() {
+    let mut world = world(3);
+    let leader = world.leaders(PARTITION)[0];
+    for node in (0..NODES).filter(|node| *node != leader.machine) {
+        let place = replica(&world, node);
+        world.machines.step(place, |core, _, _| {
+            let log = core.logs[&PARTITION];
+            let second = core.store.segments(log).nth(1).expect("it has several");
+            core.store.follow_log_start(log, second.base_offset);
+        });
+    }
+    world.pass(100_000_000);
+    damage(&mut world, leader.machine, 3);
+    scrub(&mut world, leader.machine);
+    wait(&mut world, |world| {
+        let core = world.machines.service(leader).expect("it runs");
+        let log = core.logs[&PARTITION];
+        core.store.log_start(log) > Offset::ZERO && core.store.holes(log).is_empty()
+    });
+}
+
 /// Nothing is made up, and somebody has to know.
 #[test]
 fn what_every_replica_has_lost_halts_the_partition() {
