@@ -120,6 +120,8 @@ pub fn metadata_spec(quorum: Quorum) -> PartitionSpec {
         topic: METADATA_TOPIC.to_string(),
         partition: METADATA_PARTITION,
         quorum,
+        // A metadata log without marks is copied as a whole.
+        has_peers: false,
         config: highwater_store::LogConfig {
             retention_ms: -1,
             retention_bytes: -1,

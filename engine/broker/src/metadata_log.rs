@@ -575,6 +575,7 @@ pub fn partition_spec(topic: &Topic, partition: u32, quorum: Quorum) -> Partitio
         topic: topic.name.to_string(),
         partition: PartitionIndex(partition as i32),
         quorum,
+        has_peers: false,
         config: topic.config.log_config(),
     }
 }

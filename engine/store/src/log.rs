@@ -74,6 +74,8 @@ pub struct PartitionSpec {
     pub topic: String,
     pub partition: PartitionIndex,
     pub quorum: Quorum,
+    /// Other replicas can tell recovery whether the records before the oldest segment file were deleted.
+    pub has_peers: bool,
     pub config: LogConfig,
 }
 

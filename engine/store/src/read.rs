@@ -344,23 +344,9 @@ impl Log {
 
     /// Offset of the first batch that is there, after any corruption in deleted records.
     pub(crate) fn first_offset(&self) -> Offset {
-        let start = self.ends.start();
-        // A segment that was kept for a repair may end before a gap.
-        let (mut first, mut reached) = (start, None);
-        for segment in self
-            .segments
-            .iter()
-            .take_while(|it| it.base_offset <= start)
-        {
-            if reached != Some(segment.base_offset) {
-                first = segment.base_offset;
-            }
-            reached = Some(segment.next_offset);
-        }
-        match reached >= Some(start) {
-            true => first.max(self.holes.forgotten_upto()).min(start),
-            false => start,
-        }
+        let (first, start) = (self.segments.first(), self.ends.start());
+        let first = first.map_or(start, |first| first.base_offset);
+        first.max(self.holes.forgotten_upto()).min(start)
     }
 
     /// Whether there is something at `offset` to be read by somebody for whom the log goes from `log_start`

@@ -123,7 +123,7 @@ impl Store {
         marks: &LedgerImage,
         now: Now,
     ) -> Result<(LogId, RecoveryReport), RecoverError> {
-        let quorum = spec.quorum;
+        let (quorum, has_peers) = (spec.quorum, spec.has_peers);
         let log = self.empty_log(spec);
         let mut known = marks.get(&log.key).cloned().unwrap_or_default();
         let is_believed = marks.is_readable() && !self.former_checkpoint.is_out_of_date();
@@ -140,6 +140,7 @@ impl Store {
             durable: clean.map_or(known.persisted_end, |at| at.end.max(known.persisted_end)),
             clean_end: clean.map(|at| at.end),
             trust: Trust::of(marks, &log.key),
+            has_peers,
             stopped_cleanly: marks.stopped_cleanly(),
             // Of a quorum of one all that is found is committed.
             committed: match quorum {

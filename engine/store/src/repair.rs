@@ -156,7 +156,7 @@ impl Store {
         }
         let state = &self.logs[log];
         let place = state.with_deleted_records(place, bytes);
-        let (headers, len) = state.take_missing(&place, bytes)?;
+        let (headers, len) = state.take_missing(&place, bytes, self.is_unverified(log))?;
         let place = state.place_for(place, &headers, len);
         let before = place.before();
         let buffer = AlignedBuffer::with_capacity((before.end - before.start) as usize);

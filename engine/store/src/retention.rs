@@ -112,10 +112,14 @@ impl Store {
         }
         let refuses = state.holes.refuse_appends(state.ends.quorum());
         let is_left_alone = refuses || state.truncation.is_some();
-        if state.segments.is_empty() || is_left_alone || !state.decides_retention {
+        if state.segments.is_empty() || is_left_alone {
             return;
         }
-        let Some(start) = state.retention_start(now) else {
+        // Only finalized segments are removed. In an idle log no write finalizes what recovery found.
+        self.finalize_sealed(log);
+        let state = &self.logs[log];
+        let start = state.decides_retention.then(|| state.retention_start(now));
+        let Some(start) = start.flatten() else {
             return;
         };
         let active = state.segments.active();
@@ -170,16 +174,11 @@ impl Store {
         }
         let producers = state.producers.as_ref();
         let saved = producers.map_or(start, |producers| producers.saved.upto());
-        let mut upto = match mutant("S44") {
+        let removed = state.segments.remove_below(match mutant("S44") {
             true => start,
             false => start.min(saved),
-        };
-        let kept = state.segment_before_hole(start);
-        if let Some(base) = kept {
-            upto = upto.min(Offset(base.0 - 1));
-        }
-        let removed = state.segments.remove_below(upto);
-        let last = state.segments.last().filter(|_| kept.is_none());
+        });
+        let last = state.segments.last();
         if last.is_some_and(|last| last.is_finished() && last.next_offset <= start) {
             // It is the last one, and its snapshot goes with it.
             self.snapshot_producers(log);
@@ -244,16 +243,6 @@ impl Log {
             return segment.is_finished();
         }
         segment.data_bytes() > 0 && self.is_quiet() && segment.file.naming == Naming::Final
-    }
-
-    /// The base of a segment whose known batches end at or before `start`, where a repairable hole lies. It
-    /// stays: if the marks were lost, recovery would take the next segment for the start of the log.
-    fn segment_before_hole(&self, start: Offset) -> Option<Offset> {
-        let segment = self.segments.holding(start)?;
-        let awaits_repair =
-            self.holes.at(start).is_some() && self.holes.may_be_had(self.ends.quorum());
-        (awaits_repair && segment.next_offset <= start && !mutant("S83"))
-            .then_some(segment.base_offset)
     }
 
     /// A hole hides how young the records of its segment are, and where they end.

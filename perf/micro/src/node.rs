@@ -62,6 +62,7 @@ pub fn log_spec(config: LogConfig) -> PartitionSpec {
         topic: TOPIC_NAME.to_owned(),
         partition: PartitionIndex(0),
         quorum: Quorum::OfOne,
+        has_peers: false,
         config,
     }
 }

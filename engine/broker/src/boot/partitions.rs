@@ -59,7 +59,8 @@ impl BootFacts<'_> {
                     continue;
                 }
                 let is_there = there.is_some_and(|topic| partition < topic.partitions);
-                let spec = partition_spec(topic, partition, self.quorum());
+                let mut spec = partition_spec(topic, partition, self.quorum());
+                spec.has_peers = self.has_peers(known, topic, partition);
                 match store.recover(boot, spec, &ledgers, self.now) {
                     Ok((log, report)) if !is_there => {
                         let log = (log, report.vouch);
@@ -94,6 +95,15 @@ impl BootFacts<'_> {
             }
         }
         Ok(found)
+    }
+
+    /// Whether another node has a replica of a partition.
+    fn has_peers(&self, image: &Image, topic: &Topic, partition: u32) -> bool {
+        let assignment = image.cluster.partition(topic.partition(partition));
+        assignment.is_some_and(|it| {
+            let mut nodes = it.quorum.voters().iter().chain(&it.target.nodes);
+            nodes.any(|node| node.0 != self.identity.config.node_id)
+        })
     }
 
     fn report_recovered(&self, topic: &Topic, partition: u32, report: &RecoveryReport) {

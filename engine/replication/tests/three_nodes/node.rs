@@ -57,6 +57,7 @@ impl Node {
             topic: "orders".to_owned(),
             partition: PARTITION.1,
             quorum: highwater_store::Quorum::OfSeveral,
+            has_peers: true,
             config: LogConfig::default(),
         });
         let mut replicas = Replicas::default();

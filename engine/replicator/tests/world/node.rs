@@ -41,6 +41,7 @@ fn spec((topic_id, partition): Partition) -> PartitionSpec {
         topic: format!("topic-{}", topic_id.0[0]),
         partition,
         quorum: Quorum::OfSeveral,
+        has_peers: true,
         config: LogConfig {
             segment_bytes: 24 << 10,
             ..LogConfig::default()

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_base::ErrorCode;
 use highwater_client::ClientError;
 use highwater_client::calls::{Call, CommittedOffset, OffsetCommit, OffsetFetch};
 use highwater_client::connection::Response;
@@ -142,7 +143,14 @@ impl OffsetRequests {
                 expected,
                 is_behind,
             } => {
-                let found = may_pass(call.decode(response.version, &response.body)).ok();
+                let found = may_pass(call.decode(response.version, &response.body));
+                let code = found.as_ref().err().and_then(ClientError::code);
+                assert_ne!(
+                    code,
+                    Some(ErrorCode::KafkaStorageError),
+                    "offsets are reported as lost, although an intact replica has them"
+                );
+                let found = found.ok();
                 if let Some(found) = &found {
                     scene.oracle.offsets.read(&call.group, &expected, found);
                     scene.counts.offsets_read += 1;

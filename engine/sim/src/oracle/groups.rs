@@ -18,6 +18,8 @@ pub struct Groups {
     newest: BTreeMap<String, i32>,
     /// By group and number of the client; only stable members have one.
     standings: BTreeMap<(String, usize), Standing>,
+    /// By group and number of the client: the last generation in which its member was stable.
+    reached: BTreeMap<(String, usize), i32>,
 }
 
 /// Where the members are.
@@ -59,7 +61,17 @@ impl Groups {
     }
 
     /// Where the member of a client is; `None` unless it is stable.
+    ///
+    /// # Panics
+    /// When the client was stable in a later generation before.
     pub fn stands(&mut self, group: &str, client: usize, standing: Standing) {
+        if let Some((generation, _)) = standing {
+            let before = self.reached.insert((group.to_owned(), client), generation);
+            assert!(
+                before <= Some(generation),
+                "group {group} goes back from generation {before:?} to {generation}"
+            );
+        }
         self.standings.insert((group.to_owned(), client), standing);
     }
 

@@ -3,8 +3,11 @@
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_meta::METADATA_TOPIC;
 use highwater_sim_machines::network::Datagrams;
+use highwater_store::segment::HEADER_BLOCK_BYTES;
 
 use super::*;
+use crate::client::TOPIC;
+use crate::durable::logs_of;
 use crate::plan::Profile;
 use crate::programs::{self, mover};
 use crate::shape::Situation;
@@ -42,6 +45,11 @@ impl World {
     fn leaders(&self) -> Vec<(usize, Epoch)> {
         let partitions = self.logs().into_keys();
         partitions.filter_map(|it| self.leader_of(it)).collect()
+    }
+
+    fn are_replicas_empty(&self) -> bool {
+        let mut replicas = self.logs().into_values().flatten();
+        replicas.all(|(_, [start, _, end])| start == end)
     }
 
     /// The machine that leads the first partition.
@@ -311,21 +319,26 @@ fn a_controller_keeps_its_metadata_until_its_own_disk_has_the_snapshot() {
     }
 }
 
+/// A node that is down with corrupt segments, whose records have expired on the others since.
+fn with_expired_hole(seed: u64, corrupt: fn(&mut Vec<u8>)) -> World {
+    let (mut world, node) = (expiring(seed), seed as usize % 3);
+    world.pass(300 * MS);
+    world.kill(node);
+    let disk = world.machines.disk(node);
+    for path in disk.paths("topics/orders/") {
+        disk.damage(&path, corrupt);
+    }
+    world.pass(4 * SECOND);
+    world
+}
+
 #[test]
 fn a_follower_is_in_sync_once_its_hole_is_deleted() {
     for seed in SEEDS {
-        let (mut world, node) = (expiring(seed), seed as usize % 3);
-        world.pass(300 * MS);
-        world.kill(node);
-        let disk = world.machines.disk(node);
-        for path in disk.paths("topics/orders/") {
-            disk.damage(&path, |bytes| {
-                bytes.iter_mut().skip(4_200).for_each(|it| *it = 0)
-            });
-        }
-        // The records expire on the others, so that nobody can repair them.
-        world.pass(4 * SECOND);
-        world.start(node);
+        let mut world = with_expired_hole(seed, |bytes| {
+            bytes.iter_mut().skip(4_200).for_each(|it| *it = 0);
+        });
+        world.start(seed as usize % 3);
         world.settle("all are in sync", |it| {
             it.are_all_ready() && it.are_in_sync()
         });
@@ -335,21 +348,49 @@ fn a_follower_is_in_sync_once_its_hole_is_deleted() {
 #[test]
 fn a_leader_deletes_a_hole_whose_records_have_expired_on_the_others() {
     for seed in SEEDS {
-        let (mut world, node) = (expiring(seed), seed as usize % 3);
-        world.pass(300 * MS);
-        world.kill(node);
-        let disk = world.machines.disk(node);
-        for path in disk.paths("topics/orders/") {
-            disk.damage(&path, |bytes| {
-                bytes.iter_mut().skip(4_200).take(1).for_each(|it| *it ^= 1)
-            });
-        }
-        world.pass(4 * SECOND);
-        // Its log is as long as any, so it is elected for some partitions.
+        let mut world = with_expired_hole(seed, |bytes| {
+            bytes.iter_mut().skip(4_200).take(1).for_each(|it| *it ^= 1);
+        });
+        // Its log is as long as that of the one other node that starts, so it leads some partitions.
         (0..3).for_each(|node| world.kill(node));
+        world.start(seed as usize % 3);
+        world.start((seed + 1 + seed / 3 % 2) as usize % 3);
+        world.pass(15 * SECOND);
+        world.settle("both replicas are empty", World::are_replicas_empty);
         world.heal();
         world.add_program("producer", |it| programs::produce(it, 5, Prng::new(seed)));
         world.settle("all is sent", World::are_clients_done);
+    }
+}
+
+#[test]
+fn a_replica_that_lost_its_marks_and_its_oldest_segment_deletes_nothing() {
+    for seed in SEEDS {
+        let mut world = at_work(seed, 200, Datagrams::Arrive);
+        // Each leader epoch has a segment of its own.
+        for node in 0..3 {
+            world.pass(300 * MS);
+            world.kill(node);
+            world.pass(SECOND);
+            world.restore_health();
+        }
+        world.settle("all is sent", World::are_clients_done);
+        let node = seed as usize % 3;
+        world.kill(node);
+        let disk = world.machines.disk(node);
+        for path in disk.paths("marks/") {
+            disk.damage(&path, Vec::clear);
+        }
+        let mut logs = logs_of(disk, TOPIC);
+        logs.retain(|_, segments| segments.len() > 1);
+        assert!(!logs.is_empty(), "seed {seed}");
+        for segments in logs.values() {
+            disk.remove(&segments[0].path).expect("it is in memory");
+        }
+        world.corrupted = Some(node);
+        world.restore_health();
+        world.add_program("elector", mover::elect_preferred_leaders);
+        world.end();
     }
 }
 
@@ -381,10 +422,7 @@ fn expiring(seed: u64) -> World {
 
 #[test]
 fn followers_of_an_idle_partition_delete_what_has_expired() {
-    expiring(1).settle("all replicas are empty", |world| {
-        let mut replicas = world.logs().into_values().flatten();
-        replicas.all(|(_, [start, _, end])| start == end)
-    });
+    expiring(1).settle("all replicas are empty", World::are_replicas_empty);
 }
 
 /// Three healthy nodes with these clients beside the first producer.
@@ -428,16 +466,21 @@ fn a_node_starts_after_a_topic_was_deleted_and_created_again() {
 #[test]
 fn a_coordinator_loads_its_groups_only_after_a_repair() {
     for seed in 1..=12 {
-        let mut world = with_clients(seed, &[Kind::Members; 3]);
-        world.settle("the group is stable", |it| it.counts().assignments > 2);
+        let mut world = with_clients(seed, &[Kind::Committers; 3]);
+        world.settle("offsets are read", |it| it.counts().offsets_read > 20);
         world.pass(SECOND);
         (0..3).for_each(|node| world.kill(node));
         let node = seed as usize % 3;
         let disk = world.machines.disk(node);
-        for path in disk.paths("topics/__consumer_offsets/") {
-            disk.damage(&path, |bytes| {
-                bytes.iter_mut().skip(4_096).for_each(|it| *it = 0)
-            });
+        // Many holes take longer to repair than the election takes.
+        for segment in logs_of(disk, "__consumer_offsets").into_values().flatten() {
+            let mut end = HEADER_BLOCK_BYTES as usize;
+            for (at, batch) in segment.batches.iter().enumerate() {
+                end += batch.total_bytes();
+                if (segment.batches.len() - at) % 4 != 0 {
+                    disk.damage(&segment.path, |bytes| bytes[end - 1] ^= 1);
+                }
+            }
         }
         world.corrupted = Some(node);
         world.heal();

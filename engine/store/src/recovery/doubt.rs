@@ -22,6 +22,12 @@ impl Store {
         marks.is_some_and(|marks| marks.is_tail_in_doubt)
     }
 
+    /// Whether the marks of a log were lost, and the replica has not caught up since.
+    pub(crate) fn is_unverified(&self, log: LogId) -> bool {
+        let marks = self.ledger.marks(&self.logs[log].key);
+        marks.is_some_and(|marks| marks.unvouched_below > marks.log_start)
+    }
+
     /// Records that the tail of a partition is in doubt. The partition need not have a log.
     pub fn doubt_tail(&mut self, key: PartitionKey) {
         let marks = self.ledger.marks(&key);

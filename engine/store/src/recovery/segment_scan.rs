@@ -73,7 +73,12 @@ impl Walk<'_> {
         let is_first = self.log.segments.is_empty();
         let is_marked = self.trust == Trust::Marked;
         let has_batches = (is_first || !is_marked) && self.hold_batches(files)?;
-        if has_batches && is_first && !is_marked {
+        let is_start_unknown = has_batches && is_first && !is_marked;
+        if is_start_unknown && self.has_peers && !mutant("S84") {
+            // Older files were deleted or lost. A peer sends either the records or its log start.
+            self.report.vouch = false;
+            self.declare_hole(self.expected, base);
+        } else if is_start_unknown {
             // Retention took what came before; the mark that said so is lost.
             self.log_start = base;
         } else if has_batches || self.was_durable(self.expected) {

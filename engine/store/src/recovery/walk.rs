@@ -38,6 +38,8 @@ pub(super) struct Walk<'a> {
     /// Where the log ended at the clean stop before this start, if that is what it was.
     pub clean_end: Option<Offset>,
     pub trust: Trust,
+    /// See [`crate::PartitionSpec::has_peers`].
+    pub has_peers: bool,
     /// By the superblock.
     pub stopped_cleanly: bool,
     /// Everything below is committed, as far as the ledger knows.
@@ -219,12 +221,6 @@ impl Walk<'_> {
         };
         if start < self.durable && self.log.ends.quorum() == Quorum::OfOne {
             // It has not ended there but is damaged, and is the only copy of what lies behind.
-            return Ok(());
-        }
-        if start < self.durable && !mutant("S83") {
-            // Without it, a recovery that lacks the marks would take the next segment for the log start.
-            self.declare_hole(last.next_offset, self.durable);
-            self.expected = self.durable;
             return Ok(());
         }
         let (base, epoch) = (last.base_offset, last.epoch);

@@ -2,7 +2,7 @@
 //! what this node asked it for: only what fits in every respect is taken.
 
 use highwater_base::mutants::mutant;
-use highwater_base::{BatchHeader, Offset};
+use highwater_base::{BatchHeader, Epoch, Offset};
 
 use super::RepairError;
 use super::place::{Place, Upto};
@@ -14,11 +14,15 @@ impl Log {
         &self,
         place: &Place,
         bytes: &[u8],
+        is_unverified: bool,
     ) -> Result<(Vec<BatchHeader>, usize), RepairError> {
+        // Without marks, only the segment files tell which epochs there were.
+        let may_begin_epoch =
+            is_unverified && !matches!(place.upto, Upto::Batch(_)) && !mutant("S85");
         let (mut headers, mut len) = (Vec::new(), 0);
         let mut next = place.at.1;
         while next < place.to {
-            let found = match self.next_missing(next, &bytes[len..]) {
+            let found = match self.next_missing(next, &bytes[len..], may_begin_epoch) {
                 Ok(header) if header.next_offset() > place.to => {
                     Err(RepairError::Refused("they overlap existing batches"))
                 }
@@ -46,7 +50,12 @@ impl Log {
     }
 
     /// The batch at the front of `bytes`, if it is the one that this log had at `offset`.
-    fn next_missing(&self, offset: Offset, bytes: &[u8]) -> Result<BatchHeader, RepairError> {
+    fn next_missing(
+        &self,
+        offset: Offset,
+        bytes: &[u8],
+        may_begin_epoch: bool,
+    ) -> Result<BatchHeader, RepairError> {
         let refused = |why| Err(RepairError::Refused(why));
         let Ok(header) = BatchHeader::parse(bytes) else {
             return refused("no batch begins there");
@@ -60,7 +69,9 @@ impl Log {
         let epoch = header.partition_leader_epoch;
         let is_other =
             |offset| self.epochs.at(offset).map(|it| it.as_leader_epoch()) != Some(epoch);
-        if (is_other(offset) || is_other(header.last_offset())) && !mutant("S63") {
+        let is_known = !is_other(offset) && !is_other(header.last_offset());
+        let is_forgotten = may_begin_epoch && self.could_begin_epoch(&header);
+        if !is_known && !is_forgotten && !mutant("S63") {
             return refused("they are of another epoch than this log had there");
         }
         let batch = bytes.get(..header.total_bytes());
@@ -69,6 +80,21 @@ impl Log {
             true => Ok(header),
             false => refused("a checksum does not match"),
         }
+    }
+
+    /// Whether the epoch of a batch lies between those of the records before and after it.
+    fn could_begin_epoch(&self, header: &BatchHeader) -> bool {
+        let (Ok(epoch), last) = (
+            u32::try_from(header.partition_leader_epoch),
+            header.last_offset(),
+        ) else {
+            return false;
+        };
+        let next_epoch = self.epochs.starts().iter().find(|it| it.1 > last);
+        let next_segment = self.segments.iter().find(|it| it.base_offset > last);
+        self.epochs.at(last) < Some(Epoch(epoch))
+            && next_epoch.is_some_and(|next| Epoch(epoch) <= next.0)
+            && next_segment.is_some_and(|next| Epoch(epoch) <= next.epoch)
     }
 }
 

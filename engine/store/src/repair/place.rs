@@ -216,6 +216,7 @@ impl Log {
             let offset = place.at.1;
             self.ends.relocate(LogEnd { offset, ..before }, now);
         }
+        self.epochs.note(place.epoch, place.at.1);
         self.holes.fill(place.at.1, end.1);
         self.note_hole_behind(place.segment_base, end);
         self.positions = Default::default();

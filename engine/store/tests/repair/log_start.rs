@@ -18,9 +18,6 @@ fn a_segment_does_not_expire_while_a_hole_hides_its_timestamps() {
     }
     world.disk.modified_ms = -2_000_000;
     let log = restart(&mut world, Keep::All);
-    // A write finalizes the sealed segments, and only finalized ones expire.
-    world.append(log, &Batch::of(1, 10)).expect("room");
-    world.settle();
     let age_ms = world.now.wall_ms - Batch::of(1, 10).timestamp;
     let config = LogConfig {
         retention_ms: age_ms + 1_000_000,
@@ -66,7 +63,7 @@ fn a_hole_at_the_log_start_is_found_again_without_marks() {
 }
 
 #[test]
-fn a_corrupt_last_segment_stays_until_its_repair() {
+fn a_corrupt_last_segment_at_the_log_start_is_repaired() {
     let (mut world, log, peer) = whole();
     let deleted = world.store.delete_records(log, Offset(END - 4));
     deleted.expect("it is committed");
@@ -82,7 +79,6 @@ fn a_corrupt_last_segment_stays_until_its_repair() {
         to: END,
     };
     assert_eq!(world.store.holes(log), [hole]);
-    assert!(segments(&world).contains(last));
     assert_eq!(world.store.first_offset(log), Offset(END - 4));
     repair(&mut world, log, &peer, 7);
     let first = world.store.first_offset(log);
@@ -127,4 +123,90 @@ fn corrupt_batches_before_the_log_start_are_not_replicated() {
     world.settle();
     assert_eq!(world.store.holes(log), []);
     assert_eq!(world.store.first_offset(log), Offset(3 * RECORDS));
+}
+
+/// The log after the loss of its marks and of these segment files.
+fn without_marks_and(lost: impl Fn(usize) -> bool) -> (World, LogId, Peer) {
+    let (mut world, _, peer) = whole();
+    world.shutdown();
+    world.disk.remove("marks").expect("removed");
+    for (at, path) in segments(&world).iter().enumerate() {
+        if lost(at) {
+            world.disk.remove(path).expect("removed");
+        }
+    }
+    let log = restart(&mut world, Keep::All);
+    commit(&mut world, log, END);
+    (world, log, peer)
+}
+
+#[test]
+fn a_replica_without_marks_does_not_take_lost_segments_for_deleted() {
+    // The first epoch has two files, so that both epochs lose their beginning.
+    for count in 1..=3 {
+        let (mut world, log, peer) = without_marks_and(|at| at < count);
+        assert_eq!(world.store.log_start(log), Offset(0));
+        // The doubt outlasts the marks that this startup has written.
+        world.shutdown();
+        let log = restart(&mut world, Keep::All);
+        commit(&mut world, log, END);
+        assert_eq!(world.store.holes(log)[0].from, 0);
+        repair(&mut world, log, &peer, 7);
+        assert_eq!(peer_of(&world, log), peer);
+        assert_eq!(
+            world.store.epochs(log).last(),
+            Some(&(Epoch(3), Offset(107 * RECORDS)))
+        );
+        check_whole(&mut world, log, &peer);
+    }
+}
+
+#[test]
+fn a_replica_without_marks_finds_the_beginning_of_an_epoch_in_a_lost_segment() {
+    let (mut world, log, peer) = without_marks_and(|at| at == 2);
+    repair(&mut world, log, &peer, 7);
+    check_whole(&mut world, log, &peer);
+}
+
+#[test]
+fn a_replica_without_marks_rejects_an_epoch_after_that_of_its_next_segment() {
+    let (mut world, log, peer) = without_marks_and(|at| at == 0);
+    let mut batch = peer[&0].clone();
+    patch_offset_and_epoch(&mut batch, Offset(0), Epoch(3));
+    let taken = world.store.repair(log, Offset(0), &batch);
+    assert!(matches!(taken, Err(RepairError::Refused(_))), "{taken:?}");
+}
+
+#[test]
+fn the_only_replica_takes_its_oldest_segment_for_the_log_start() {
+    let (mut world, _, _) = whole();
+    world.shutdown();
+    world.disk.remove("marks").expect("removed");
+    world.disk.remove(&segments(&world)[0]).expect("removed");
+    let image = world.restart(test_config(), Keep::All);
+    let alone = PartitionSpec {
+        has_peers: false,
+        ..replica()
+    };
+    let (log, report) = world.recover(&image, alone).expect("recovers");
+    assert!(report.log_start > Offset(0) && world.store.holes(log).is_empty());
+}
+
+#[test]
+fn a_repaired_log_expires_without_another_write() {
+    let (mut world, _, peer) = whole();
+    let last = segments(&world).pop().expect("it has segments");
+    world.disk.damage(&last, |bytes| bytes[BLOCK + 100] ^= 1);
+    let log = restart(&mut world, Keep::All);
+    repair(&mut world, log, &peer, 7);
+    let config = LogConfig {
+        retention_ms: 1,
+        ..replica().config
+    };
+    world.store.set_config(log, config);
+    world.store.set_decides_retention(log, true);
+    world.now.wall_ms += Batch::of(1, 10).timestamp.abs();
+    world.pass_ms(5_000);
+    world.settle();
+    assert_eq!(world.store.log_start(log), Offset(END));
 }

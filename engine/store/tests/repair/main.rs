@@ -34,6 +34,7 @@ fn replica() -> PartitionSpec {
     };
     PartitionSpec {
         quorum: Quorum::OfSeveral,
+        has_peers: true,
         ..spec(0, config)
     }
 }

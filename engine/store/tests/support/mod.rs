@@ -112,6 +112,7 @@ pub fn spec(partition: i32, config: LogConfig) -> PartitionSpec {
         topic: "orders".to_owned(),
         partition: PartitionIndex(partition),
         quorum: Quorum::OfOne,
+        has_peers: false,
         config,
     }
 }
