@@ -4,12 +4,11 @@
 //! of a busy socket. Under epoll an operation on a ready descriptor returns at once, and one such task
 //! would keep the core for itself. So it waits for the runtime's next poll instead: [`suspending`].
 
-use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::pin::pin;
-use std::task::{Poll, Waker};
+use std::task::Poll;
 
 use monoio::buf::IoBufMut;
 use monoio::fs::File;
@@ -17,17 +16,11 @@ use monoio::net::{TcpStream, UnixStream};
 
 use crate::driver::is_epoll;
 use crate::mailbox::Doorbell;
-use crate::signal::Signal;
+use crate::signal::WaitList;
 
 thread_local! {
-    static SUSPENDED: Suspended = Suspended::default();
-}
-
-/// Tasks of this thread that wait for the next poll.
-#[derive(Default)]
-struct Suspended {
-    tasks: RefCell<Vec<Waker>>,
-    any: Signal,
+    /// Tasks that wait for the next poll.
+    static SUSPENDED: WaitList = WaitList::default();
 }
 
 /// Runs an operation, and suspends the task at least once. Needs [`wake_suspended`] on the same thread.
@@ -43,10 +36,7 @@ pub(crate) async fn suspending<T>(operation: impl Future<Output = T>) -> T {
         if std::mem::replace(&mut was_suspended, true) {
             return Poll::Ready(());
         }
-        SUSPENDED.with(|list| {
-            list.tasks.borrow_mut().push(context.waker().clone());
-            list.any.set();
-        });
+        SUSPENDED.with(|list| list.push(context));
         Poll::Pending
     })
     .await;
@@ -58,7 +48,7 @@ pub(crate) async fn suspending<T>(operation: impl Future<Output = T>) -> T {
 pub(crate) async fn wake_suspended(bell: Doorbell, reader: UnixStream) {
     let mut tasks = Vec::new();
     loop {
-        poll_fn(|context| SUSPENDED.with(|list| list.any.poll(context))).await;
+        poll_fn(|context| SUSPENDED.with(|list| list.poll(context))).await;
         let (mut has_rung, mut read) = (false, pin!(read_counter(&reader)));
         poll_fn(|context| {
             let polled = read.as_mut().poll(context);
@@ -68,11 +58,7 @@ pub(crate) async fn wake_suspended(bell: Doorbell, reader: UnixStream) {
             polled
         })
         .await;
-        SUSPENDED.with(|list| {
-            list.any.clear();
-            std::mem::swap(&mut tasks, &mut *list.tasks.borrow_mut());
-        });
-        tasks.drain(..).for_each(Waker::wake);
+        SUSPENDED.with(|list| list.wake_all(&mut tasks));
     }
 }
 

@@ -47,15 +47,35 @@ impl Signal {
     }
 }
 
-thread_local! {
-    static YIELDED: Yielded = Yielded::default();
-}
-
-/// Tasks of this thread that let others run first.
+/// Tasks of one thread that another task wakes together.
 #[derive(Default)]
-struct Yielded {
+pub(crate) struct WaitList {
     tasks: RefCell<Vec<Waker>>,
     any: Signal,
+}
+
+impl WaitList {
+    pub fn push(&self, context: &Context<'_>) {
+        self.tasks.borrow_mut().push(context.waker().clone());
+        self.any.set();
+    }
+
+    /// Ready once a task has been pushed.
+    pub fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.any.poll(context)
+    }
+
+    /// Wakes the tasks. `spare` is an empty vector that lends its memory.
+    pub fn wake_all(&self, spare: &mut Vec<Waker>) {
+        self.any.clear();
+        std::mem::swap(spare, &mut *self.tasks.borrow_mut());
+        spare.drain(..).for_each(Waker::wake);
+    }
+}
+
+thread_local! {
+    /// Tasks that let others run first.
+    static YIELDED: WaitList = WaitList::default();
 }
 
 /// Lets every other ready task of the core run first; needs [`wake_yielded`] on the same thread.
@@ -68,10 +88,7 @@ pub(crate) async fn yield_now() {
             return Poll::Ready(());
         }
         yielded = true;
-        YIELDED.with(|list| {
-            list.tasks.borrow_mut().push(context.waker().clone());
-            list.any.set();
-        });
+        YIELDED.with(|list| list.push(context));
         Poll::Pending
     })
     .await;
@@ -81,8 +98,7 @@ pub(crate) async fn yield_now() {
 pub(crate) async fn wake_yielded() {
     let mut tasks = Vec::new();
     loop {
-        poll_fn(|context| YIELDED.with(|list| list.any.poll(context))).await;
-        YIELDED.with(|list| std::mem::swap(&mut tasks, &mut *list.tasks.borrow_mut()));
-        tasks.drain(..).for_each(Waker::wake);
+        poll_fn(|context| YIELDED.with(|list| list.poll(context))).await;
+        YIELDED.with(|list| list.wake_all(&mut tasks));
     }
 }
