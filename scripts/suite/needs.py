@@ -122,6 +122,18 @@ class Root(Need):
         return None if may_become_root() else "it needs root, or sudo without a password"
 
 
+@dataclass(frozen=True)
+class Commit(Need):
+    """A shallow clone or a source archive lacks it."""
+
+    name: str
+
+    def obstacle(self, _may_install: bool) -> str | None:
+        probe = ["git", "-C", str(ROOT), "cat-file", "-e", f"{self.name}^{{commit}}"]
+        is_there = shutil.which("git") and _succeeds(probe)
+        return None if is_there else f"the git history of this checkout lacks {self.name}"
+
+
 class Ring(Need):
     def obstacle(self, _may_install: bool) -> str | None:
         libc = ctypes.CDLL(None, use_errno=True)
@@ -144,4 +156,5 @@ PURE_PYTHON = (VENV, Downloads("kafka-python and aiokafka", "pure-python"))
 KCAT = Package("kcat", "kcat")
 GO = Package("go", "golang-go")
 NEXTEST, CARGO_DENY = CargoTool("cargo-nextest"), CargoTool("cargo-deny")
+SEMVER_CHECKS = CargoTool("cargo-semver-checks")
 PROMTOOL = UnpackedPromtool("promtool", "prometheus")

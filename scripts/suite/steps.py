@@ -12,6 +12,8 @@ NEXTEST = "cargo nextest run --workspace"
 # Its programs measure io_uring itself.
 FLOOR = "package(highwater-floor)"
 
+LAST_RELEASE = "1dc8713"
+
 
 @dataclass(frozen=True)
 class Step:
@@ -58,6 +60,10 @@ def of_source(is_full: bool) -> list[Step]:
         _full("fuzz", "the fuzz targets compile",
               "cargo check --quiet --manifest-path fuzz/Cargo.toml --target-dir $TARGET",
               needs.CXX),
+        # Without --release-type, a step from 0.1 to 0.2 would allow every change.
+        _full("client-api", "the Rust client's API of the last release",
+              "cargo semver-checks --package highwater-client --all-features --release-type minor "
+              f"--baseline-rev {LAST_RELEASE}", needs.SEMVER_CHECKS, needs.Commit(LAST_RELEASE)),
         Step("rust", f"unit, property and simulation tests ({losses} power losses)",
              f"TEST_POWER_LOSSES={losses} {NEXTEST} -E 'not {FLOOR}'", (needs.NEXTEST,)),
         Step("floor", "tests of the raw baselines", f"{NEXTEST} -E '{FLOOR}'",
