@@ -262,6 +262,7 @@ impl Local {
     /// Another replica has deleted the records before `log_start`. A hole there will never be repaired, and
     /// retention waits for repairs, so this log deletes it too.
     pub fn follow_deletion<M>(step: &mut Step<'_, M>, log: LogId, log_start: Offset) {
+        step.store.note_peer_start(log, log_start);
         let mut holes = step.store.holes(log).iter();
         let last = holes.rfind(|hole| hole.from < log_start.0);
         if let Some(end) = last.map(|hole| log_start.min(Offset(hole.to)))

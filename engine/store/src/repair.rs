@@ -12,6 +12,7 @@
 //!
 //! One repair at a time, of some hundred KiB or one batch: that is all the memory and disk it takes.
 
+mod backward;
 mod batches;
 mod files;
 mod place;
@@ -120,7 +121,7 @@ impl Repair {
 
 impl Store {
     /// The first range at `from` or behind it that is missing of a log and can be had from others, because
-    /// it is committed. It begins with a whole batch.
+    /// it is committed. It begins with a whole batch, or is one offset of the last missing batch.
     #[must_use]
     pub fn missing(&self, log: LogId, from: Offset) -> Option<Hole> {
         let state = &self.logs[log];
@@ -130,7 +131,8 @@ impl Store {
             .filter(|hole| hole.from >= from.0)
             .map(|hole| state.place_of(hole))
             .find(|place| place.at.1 >= from)?;
-        let (from, to) = (place.at.1.0, place.to.min(state.ends.committed().offset).0);
+        let to = place.to.min(state.ends.committed().offset).0;
+        let from = state.wanted_offset(&place).0;
         (from < to).then_some(Hole { from, to })
     }
 
@@ -149,12 +151,13 @@ impl Store {
         }
         let holes = state.holes.as_slice().iter();
         let mut places = holes.map(|hole| state.place_of(hole));
-        let place = places.find(|place| place.at.1 == from);
+        let place = places.find(|place| state.wanted_offset(place) == from);
         let place = place.ok_or(RepairError::Outdated)?;
         if !(self.leaves_journal(log) && self.logs[log].is_at_rest(&place)) {
             return Err(RepairError::Busy);
         }
         let state = &self.logs[log];
+        let place = state.place_from_end(place, bytes)?;
         let place = state.with_deleted_records(place, bytes);
         let (headers, len) = state.take_missing(&place, bytes, self.is_unverified(log))?;
         let place = state.place_for(place, &headers, len);

@@ -26,6 +26,8 @@ pub(crate) struct Holes {
     unseen_upto: Offset,
     /// The end of the last hole that was forgotten because its records are deleted.
     forgotten_upto: Offset,
+    /// Some other replica has no batches before this offset.
+    peer_start: Offset,
 }
 
 impl Holes {
@@ -137,12 +139,24 @@ impl Holes {
         }
     }
 
+    /// Deleted batches before this offset stay corrupt.
+    pub fn forget_upto(&mut self, offset: Offset) {
+        self.forgotten_upto = self.forgotten_upto.max(offset);
+    }
+
+    pub fn peer_start(&self) -> Offset {
+        self.peer_start
+    }
+
+    pub fn note_peer_start(&mut self, offset: Offset) {
+        self.peer_start = self.peer_start.max(offset);
+    }
+
     /// Holes below the log start are of nothing that exists.
     pub fn forget_below(&mut self, log_start: Offset) {
         let below = self.declared.partition_point(|it| it.to <= log_start.0);
-        if let Some(last) = self.declared.drain(..below).next_back() {
-            self.forgotten_upto = self.forgotten_upto.max(Offset(last.to));
-        }
+        let last = self.declared.drain(..below).next_back();
+        self.forget_upto(last.map_or(Offset::ZERO, |last| Offset(last.to)));
         if let Some(first) = self.declared.first_mut() {
             first.from = first.from.max(log_start.0);
         }

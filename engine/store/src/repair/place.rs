@@ -61,13 +61,16 @@ impl Place {
     pub fn before(&self) -> Range<u64> {
         match self.at.0 {
             HEADER_BLOCK_BYTES => 0..HEADER_BLOCK_BYTES,
-            at => block_floor(self.since.0)..block_ceil(at),
+            at => block_floor(self.since.0)..block_ceil(at.max(self.since.0 + 1)),
         }
     }
 
     /// The largest timestamp in front of them, if these blocks have whole headers up to there.
     pub fn max_timestamp_in(&self, blocks: &[u8]) -> Option<Timestamp> {
         let (mut position, mut max_timestamp) = self.since;
+        if !self.is_read(blocks) {
+            return None;
+        }
         while position < self.at.0 {
             let rest = blocks.get((position - self.before().start) as usize..)?;
             let header = BatchHeader::parse(rest).ok()?;
@@ -80,8 +83,12 @@ impl Place {
     /// The timestamp that the index has, if these blocks were read and only deleted batches precede the
     /// place. No repair restores deleted batches, so their corruption must not stop this one.
     pub fn max_timestamp_of_deleted(&self, blocks: &[u8]) -> Option<Timestamp> {
-        let is_read = self.before().start + blocks.len() as u64 >= self.at.0;
-        (is_read && self.at.1 <= self.start).then_some(self.since.1)
+        (self.is_read(blocks) && self.at.1 <= self.start).then_some(self.since.1)
+    }
+
+    /// Whether these blocks reach the place.
+    fn is_read(&self, blocks: &[u8]) -> bool {
+        self.before().start + blocks.len() as u64 >= self.at.0
     }
 }
 
@@ -199,6 +206,11 @@ impl Log {
         let Some(segment) = self.segments.at_base(place.segment_base) else {
             return false;
         };
+        // Filled from its end, a hole leaves the corrupt bytes of deleted batches before this one.
+        let mut holes = segment.hole_positions.iter();
+        if place.at.1 <= place.start && holes.any(|hole| hole.0 < place.at.0) {
+            self.holes.forget_upto(place.at.1);
+        }
         segment.refill(repair, interval_bytes);
         let now = LogEnd {
             offset: end.1,

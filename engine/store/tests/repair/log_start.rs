@@ -210,3 +210,42 @@ fn a_repaired_log_expires_without_another_write() {
     world.settle();
     assert_eq!(world.store.log_start(log), Offset(END));
 }
+
+#[test]
+fn a_hole_is_repaired_although_the_peers_have_removed_its_deleted_batches() {
+    for start in [20 * RECORDS, 20 * RECORDS + 1] {
+        let (mut world, log, mut peer) = whole();
+        let deleted = world.store.delete_records(log, Offset(start));
+        deleted.expect("it is committed");
+        world.settle();
+        world.disk.damage(&segments(&world)[0], |bytes| {
+            bytes[BLOCK + 3 * BATCH_BYTES..BLOCK + 40 * BATCH_BYTES].fill(0);
+        });
+        for path in world.disk.paths(&directory(0)) {
+            // Otherwise recovery would trust the sealed segments.
+            if path.ends_with(".producers") {
+                world.disk.remove(&path).expect("it was written");
+            }
+        }
+        let log = restart(&mut world, Keep::All);
+        let first = Offset(20 * RECORDS);
+        peer.retain(|base, _| *base >= first.0);
+        world.store.note_peer_start(log, first);
+
+        let wanted = Offset(world.store.missing(log, Offset(0)).expect("a hole").from);
+        assert!(wanted >= first, "no peer has {wanted}");
+        commit(&mut world, log, END);
+        let wrong = world.store.repair(log, wanted, &peer[&first.0]);
+        assert!(matches!(wrong, Err(RepairError::Refused(_))), "{wrong:?}");
+        repair(&mut world, log, &peer, 7);
+        assert_eq!(world.store.first_offset(log), first);
+        scrub(&mut world);
+        assert_eq!(world.store.holes(log), []);
+        assert_eq!(world.consume(log, start, 10_000).len(), peer.len());
+
+        let log = restart(&mut world, Keep::All);
+        scrub(&mut world);
+        assert_eq!(world.store.holes(log), []);
+        assert_eq!(world.consume(log, start, 10_000).len(), peer.len());
+    }
+}
