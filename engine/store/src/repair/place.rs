@@ -255,11 +255,9 @@ impl Log {
     /// Producers whose last batches recovery did not find are known by them again.
     fn replay_producers(&mut self, headers: &[BatchHeader], now_ms: Timestamp) {
         for header in headers.iter().filter(|header| header.is_idempotent()) {
-            if self.producers.is_none() {
-                self.producers = Some(Box::default());
-                self.note_committed();
-            }
-            let producers = self.producers.as_mut().expect("made just now");
+            let producers = self.producers.get_or_insert_default();
+            // A table that an append has created since the last commit knows no committed end yet.
+            producers.commit(self.ends.committed().offset);
             producers.note_found_again(header, now_ms);
         }
     }

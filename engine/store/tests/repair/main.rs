@@ -583,6 +583,34 @@ fn a_batch_in_a_hole_is_not_stored_twice_when_it_is_sent_again() {
 }
 
 #[test]
+fn repaired_batches_keep_their_order_in_a_table_that_replication_has_created() {
+    let mut world = verification::world();
+    let log = world.create(replica());
+    for sequence in 0..3 {
+        world.append(log, &of_producer(sequence)).expect("room");
+    }
+    world.settle();
+    commit(&mut world, log, 3);
+    world.pass_ms(100);
+    world.settle();
+    let (peer, path) = (peer_of(&world, log), &segments(&world)[0]);
+    world.disk.damage(path, |bytes| bytes[BLOCK..].fill(0));
+    let log = restart(&mut world, Keep::All);
+
+    let mut other = Batch::of(1, 10).by_producer(2, 0, 0).bytes();
+    patch_offset_and_epoch(&mut other, Offset(3), Epoch(0));
+    let header = BatchHeader::parse(&other).expect("a batch");
+    let appended = world
+        .store
+        .append_replicated(log, world.now, &header, &other);
+    appended.expect("it continues the log");
+    world.settle();
+    repair(&mut world, log, &peer, 7);
+    let next = world.append(log, &of_producer(3));
+    assert_eq!(next.map(|it| it.base_offset), Ok(Offset(4)));
+}
+
+#[test]
 fn a_producer_goes_on_behind_a_hole_that_was_deleted() {
     let (mut world, log, _) = with_unseen_batch(3);
     world
