@@ -41,6 +41,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, Now, Offset, Position};
 
 use crate::batch_scan::BatchScan;
+use crate::checkpoint::LogImage;
 use crate::config::BARRIERS_IN_FLIGHT_MAX;
 use crate::index::IndexEntry;
 use crate::log::{Hole, Log, LogId, PartitionSpec, Quorum};
@@ -111,6 +112,12 @@ pub(crate) fn at(path: &str) -> impl Fn(DiskError) -> RecoverError + '_ {
     }
 }
 
+/// Whether a checkpoint shows the log that the marks of a clean stop describe.
+fn matches_marks(image: &LogImage, clean: Option<Position>, log_start: Offset) -> bool {
+    let same_end = |at: Position| at.epoch.0 == image.epoch && at.end.0 == image.end;
+    (clean.is_some_and(same_end) || mutant("S20")) && image.log_start >= log_start.0
+}
+
 impl Store {
     /// Recovers one partition before serving. An absent directory is an empty partition.
     ///
@@ -130,10 +137,7 @@ impl Store {
         let clean = known.clean.filter(|_| is_believed);
         let checkpoint = &mut self.former_checkpoint;
         let image = checkpoint.take(boot, marks.checkpoint_run(), log.key);
-        let image = image.filter(|image| {
-            let same_end = |at: Position| at.epoch.0 == image.epoch && at.end.0 == image.end;
-            (clean.is_some_and(same_end) || mutant("S20")) && image.log_start >= known.log_start.0
-        });
+        let image = image.filter(|image| matches_marks(image, clean, known.log_start));
         let mut walk = Walk {
             boot,
             directory: log.directory(),
