@@ -174,11 +174,16 @@ impl Store {
         }
         let producers = state.producers.as_ref();
         let saved = producers.map_or(start, |producers| producers.saved.upto());
-        let removed = state.segments.remove_below(match mutant("S44") {
+        let mut upto = match mutant("S44") {
             true => start,
             false => start.min(saved),
-        });
-        let last = state.segments.last();
+        };
+        let kept = state.only_copy_at_start();
+        if let Some(base) = kept {
+            upto = upto.min(base.plus(-1));
+        }
+        let removed = state.segments.remove_below(upto);
+        let last = state.segments.last().filter(|_| kept.is_none());
         if last.is_some_and(|last| last.is_finished() && last.next_offset <= start) {
             // It is the last one, and its snapshot goes with it.
             self.snapshot_producers(log);
@@ -219,7 +224,9 @@ impl Log {
         let mut kept_bytes = self.segments.data_bytes();
         for segment in self.segments.iter().take_while(|it| self.may_go(it)) {
             let bytes = segment.data_bytes();
-            let below = segment.is_sealed() && segment.next_offset <= self.ends.start();
+            let below = segment.is_sealed()
+                && segment.next_offset <= self.ends.start()
+                && self.only_copy_at_start() != Some(segment.base_offset);
             let too_large = self.config.retention_bytes >= 0
                 && kept_bytes - bytes >= self.config.retention_bytes as u64;
             let is_old =
@@ -243,6 +250,15 @@ impl Log {
             return segment.is_finished();
         }
         segment.data_bytes() > 0 && self.is_quiet() && segment.file.naming == Naming::Final
+    }
+
+    /// The base of the segment with a hole at the log start that no replica can repair. Even if it has
+    /// no valid batch after the log start, an operator may salvage records from its file.
+    fn only_copy_at_start(&self) -> Option<Offset> {
+        let start = self.ends.start();
+        let is_lost = self.holes.at(start).is_some() && !self.holes.may_be_had(self.ends.quorum());
+        let segment = self.segments.holding(start).filter(|_| is_lost)?;
+        Some(segment.base_offset)
     }
 
     /// A hole hides how young the records of its segment are, and where they end.

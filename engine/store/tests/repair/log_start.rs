@@ -249,3 +249,31 @@ fn a_hole_is_repaired_although_the_peers_have_removed_its_deleted_batches() {
         assert_eq!(world.consume(log, start, 10_000).len(), peer.len());
     }
 }
+
+#[test]
+fn the_only_copy_of_a_corrupt_first_segment_stays_until_its_records_are_deleted() {
+    let mut world = verification::world();
+    let alone = || spec(0, LogConfig::default());
+    let log = world.create(alone());
+    for _ in 0..10 {
+        world.append(log, &Batch::of(1, 1000)).expect("room");
+    }
+    world.settle();
+    world.shutdown();
+    let path = segments(&world).swap_remove(0);
+    world
+        .disk
+        .damage(&path, |bytes| bytes.truncate(BLOCK + 100));
+    let image = world.restart(test_config(), Keep::All);
+    let (log, _) = world.recover(&image, alone()).expect("recovers");
+    world.store.allow_appends_behind_holes(log);
+    for (start, stays) in [(0, true), (5, true), (10, false)] {
+        let deleted = world.store.delete_records(log, Offset(start));
+        deleted.expect("it is committed");
+        for _ in 0..3 {
+            world.pass_ms(600_000);
+            world.settle();
+        }
+        assert_eq!(segments(&world).contains(&path), stays, "from {start}");
+    }
+}
