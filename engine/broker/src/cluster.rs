@@ -71,6 +71,8 @@ pub struct Member {
     ahead: BTreeMap<Partition, (LogId, bool)>,
     /// Partitions that come to this core, and when to look whether there is room for them.
     arriving: BTreeMap<Partition, u64>,
+    /// Partitions whose removal is postponed, and when it was decided. `arriving` has their next look.
+    leaving: BTreeMap<Partition, Timestamp>,
     /// Core 0 has it.
     pub(crate) metadata: Option<MetadataReplica>,
     /// What core 0 says once clients can connect; nobody listens for them before.
@@ -98,6 +100,7 @@ impl Member {
             connections: BTreeSet::new(),
             ahead,
             arriving: BTreeMap::new(),
+            leaving: BTreeMap::new(),
             metadata,
             ready_line,
             doubts: StartupDoubts::default(),

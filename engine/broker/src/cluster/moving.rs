@@ -3,6 +3,7 @@
 //! What a replica leaves behind goes to quarantine. While that is under way nothing can be created in its
 //! place: a partition that comes back at once waits.
 
+use highwater_base::mutants::mutant;
 use highwater_base::{Now, Timestamp};
 use highwater_meta::Topic;
 use highwater_meta::image::is_internal;
@@ -55,6 +56,10 @@ impl Shard {
             return;
         }
         let topic = topic.clone();
+        let has_data = matches!(owner, Some(Owner::Here(_) | Owner::Offline));
+        if has_data && self.postpones_removal(now, decided_ms, partition) {
+            return;
+        }
         let aside = self.aside_of_moved(now, (decided_ms, partition), place.is_none());
         let directory = partition_directory(&topic.name, topic.id, partition.1);
         if !is_here {
@@ -89,6 +94,20 @@ impl Shard {
                 this node");
             self.become_replica(now, partition, log, out);
         }
+    }
+
+    /// A process removes no replica before it has joined. Until then its metadata may be older than what the
+    /// previous process applied, which may have acknowledged records in that replica.
+    fn postpones_removal(&mut self, now: Now, decided_ms: Timestamp, partition: Partition) -> bool {
+        let member = self.member_mut();
+        let postpones = !member.has_joined() && !mutant("B55");
+        if postpones {
+            member.leaving.insert(partition, decided_ms);
+            member
+                .arriving
+                .insert(partition, now.plus_ms(LOOK_AGAIN_MS));
+        }
+        postpones
     }
 
     /// A replica stays on this core and begins with an empty log: it leaves, and comes back.
@@ -151,14 +170,16 @@ impl Shard {
         }
     }
 
-    /// Partitions whose former data may be cleared away by now.
+    /// Partitions whose former data may be cleared away by now, or whose removal was postponed.
     pub(super) fn look_at_arriving(&mut self, now: Now, out: &mut Outbox<Message>) {
         let arriving = &mut self.member_mut().arriving;
         let due = arriving.iter().filter(|(_, at_ns)| now.reached(**at_ns));
         let due: Vec<Partition> = due.map(|(partition, _)| *partition).collect();
         for partition in due {
-            self.member_mut().arriving.remove(&partition);
-            self.follow_move(now, now.wall_ms, partition, out);
+            let member = self.member_mut();
+            member.arriving.remove(&partition);
+            let decided_ms = member.leaving.remove(&partition).unwrap_or(now.wall_ms);
+            self.follow_move(now, decided_ms, partition, out);
         }
     }
 }

@@ -510,3 +510,33 @@ fn a_node_that_lost_its_marks_serves_offsets_once_it_has_caught_up() {
         world.end();
     }
 }
+
+/// The marks do not say yet that the assignment is committed, so startup begins with metadata that lack it.
+#[test]
+fn a_new_replica_outlasts_a_crash_right_after_its_assignment() {
+    let replicas = |world: &World| {
+        let mut found = Vec::new();
+        for (partition, logs) in world.logs() {
+            found.extend(logs.iter().map(|it| (partition, it.0.machine)));
+        }
+        found
+    };
+    for seed in SEEDS {
+        let mut world = with_clients(seed, &[Kind::Movers]);
+        world.pass(SECOND);
+        let arrived = (0..60_000).find_map(|_| {
+            let before = replicas(&world);
+            world.pass(MS);
+            let mut now = replicas(&world).into_iter();
+            now.find(|it| !before.contains(it) && before.iter().any(|known| known.0 == it.0))
+        });
+        let (partition, node) = arrived.expect("a partition moves");
+        world.kill(node);
+        world.start(node);
+        let mut shards = world.machines.services().filter(|it| it.0.machine == node);
+        let is_kept = shards.any(|it| it.1.replicated_logs().any(|log| log.0 == partition));
+        drop(shards);
+        assert!(is_kept, "seed {seed}");
+        world.end();
+    }
+}
