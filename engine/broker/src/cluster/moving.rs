@@ -100,7 +100,7 @@ impl Shard {
     /// previous process applied, which may have acknowledged records in that replica.
     fn postpones_removal(&mut self, now: Now, decided_ms: Timestamp, partition: Partition) -> bool {
         let member = self.member_mut();
-        let postpones = !member.has_joined() && !mutant("B55");
+        let postpones = !member.has_joined() && !mutant("B56");
         if postpones {
             member.leaving.insert(partition, decided_ms);
             member

@@ -533,10 +533,7 @@ fn a_new_replica_outlasts_a_crash_right_after_its_assignment() {
         let (partition, node) = arrived.expect("a partition moves");
         world.kill(node);
         world.start(node);
-        let mut shards = world.machines.services().filter(|it| it.0.machine == node);
-        let is_kept = shards.any(|it| it.1.replicated_logs().any(|log| log.0 == partition));
-        drop(shards);
-        assert!(is_kept, "seed {seed}");
+        assert!(replicas(&world).contains(&(partition, node)), "seed {seed}");
         world.end();
     }
 }
