@@ -8,6 +8,7 @@ them; `run` is the whole command of a file whose functions are registered by `ch
 import argparse
 import contextlib
 import functools
+import os
 import subprocess
 import sys
 import time
@@ -21,6 +22,15 @@ FAILURES = (AssertionError, OSError, RuntimeError, subprocess.SubprocessError)
 LOG_LINES_TOLD = 30
 
 
+class SkippedError(Exception):
+    """This machine or user cannot run a check; `run` reports that, with the reason."""
+
+
+def require_root(purpose: str) -> None:
+    if os.geteuid() != 0:
+        raise SkippedError(f"it needs root {purpose}")
+
+
 def reason(failure):
     """What a failure says, or the line that raised it: a bare `assert` says nothing."""
     where = traceback.extract_tb(failure.__traceback__)[-1]
@@ -31,7 +41,7 @@ class Tally:
     """Counts checks; `finish` prints the sum and exits, with 1 unless all passed."""
 
     def __init__(self, name):
-        self.name, self.passed, self.failed = name, 0, 0
+        self.name, self.passed, self.failed, self.skipped = name, 0, 0, 0
 
     def attempt(self, function, *arguments):
         """Runs a check; (what failed or None, the seconds it took)."""
@@ -51,7 +61,8 @@ class Tally:
             self.failed += 1
 
     def finish(self):
-        print(f"{self.name}: {self.passed} passed, {self.failed} failed", flush=True)
+        skipped = f", {self.skipped} skipped" if self.skipped else ""
+        print(f"{self.name}: {self.passed} passed, {self.failed} failed{skipped}", flush=True)
         sys.exit(1 if self.failed or not self.passed else 0)
 
 
@@ -113,7 +124,12 @@ def run(name, description):
     tally = Tally(name)
     for one in chosen:
         print(f"  {one.__name__.replace('_', ' ')} ...", flush=True)
-        failure, seconds = tally.attempt(one, args)
+        try:
+            failure, seconds = tally.attempt(one, args)
+        except SkippedError as why:
+            tally.skipped += 1
+            print(f"    skipped: {why}", flush=True)
+            continue
         if failure:
             print(f"    FAIL (seed {args.seed}): {reason(failure)}", flush=True)
         else:

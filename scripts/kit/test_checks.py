@@ -39,6 +39,23 @@ class Tallies(unittest.TestCase):
         tally.attempt(int, "5")
         self.assertEqual(self.finish(tally)[0], 0)
 
+    def test_a_check_that_needs_root_is_reported_as_skipped(self):
+        def mounts(_args):
+            checks.require_root("to mount")
+
+        out = io.StringIO()
+        with (
+            mock.patch.object(checks, "CHECKS", [mounts, lambda _args: None]),
+            mock.patch("os.geteuid", return_value=1000),
+            mock.patch("sys.argv", ["tried", "--binary", "/bin/true"]),
+            contextlib.redirect_stdout(out),
+            self.assertRaises(SystemExit) as ended,
+        ):
+            checks.run("tried", "")
+        self.assertEqual(ended.exception.code, 0)
+        self.assertIn("skipped: it needs root to mount", out.getvalue())
+        self.assertIn("tried: 1 passed, 0 failed, 1 skipped", out.getvalue())
+
     def test_an_assertion_without_words_is_told_by_its_line(self):
         def wants_two_and_two():
             assert [2] == [2, 2]
