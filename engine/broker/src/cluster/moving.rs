@@ -81,23 +81,32 @@ impl Shard {
                 .arriving
                 .insert(partition, now.plus_ms(LOOK_AGAIN_MS));
         } else {
-            let log = self.log_of_new(&topic, number);
-            self.open_log(log.0, Tenant::Clients);
-            let core = &mut self.core;
-            core.table
-                .move_partition(&core.image, &topic, number, Some(log.0));
-            if is_internal(&topic.name) {
-                self.groups
-                    .host(&mut self.core, topic.partitions, &[(number, log.0)]);
-            }
-            tracing::info!(topic = %topic.name, partition = number, "a replica is assigned to \
-                this node");
-            self.become_replica(now, partition, log, out);
+            self.open_arrived(now, (&topic, number), out);
         }
     }
 
-    /// A process removes no replica before it has joined. Until then its metadata may be older than what the
-    /// previous process applied, which may have acknowledged records in that replica.
+    fn open_arrived(
+        &mut self,
+        now: Now,
+        (topic, number): (&Topic, u32),
+        out: &mut Outbox<Message>,
+    ) {
+        let log = self.log_of_new(topic, number);
+        self.open_log(log.0, Tenant::Clients);
+        let core = &mut self.core;
+        core.table
+            .move_partition(&core.image, topic, number, Some(log.0));
+        if is_internal(&topic.name) {
+            self.groups
+                .host(&mut self.core, topic.partitions, &[(number, log.0)]);
+        }
+        tracing::info!(topic = %topic.name, partition = number, "a replica is assigned to \
+                this node");
+        self.become_replica(now, topic.partition(number), log, out);
+    }
+
+    /// A process removes no replica before it has joined. Until then its metadata may be older than
+    /// those of the previous process, which may have acknowledged records in that replica.
     fn postpones_removal(&mut self, now: Now, decided_ms: Timestamp, partition: Partition) -> bool {
         let member = self.member_mut();
         let postpones = !member.has_joined() && !mutant("B56");
