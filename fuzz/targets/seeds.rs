@@ -13,10 +13,10 @@ use std::path::Path;
 
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::{DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, TopicId};
-use highwater_cluster::{Fence, Order, Registration, Report};
+use highwater_membership::{Fence, Order, Registration, Report};
 use highwater_meta::record::{MetadataRecord, encode_batch};
 use highwater_peer::{Frame, HEADER_BYTES};
-use highwater_replica::{Ballot, Fenced, Incarnation};
+use highwater_consensus::{Ballot, Fenced, Incarnation};
 use highwater_wire::ApiKey;
 use highwater_wire::compression::Codec;
 use highwater_wire::header::{encode_request_header, encode_response_header};
@@ -106,16 +106,16 @@ fn peer_frames(corpus: &Path) -> Result<()> {
         epoch,
         replica: me,
         position: Position::default(),
-        vouches: true,
-        has_damaged_tail: false,
+        is_complete: true,
+        has_corrupt_tail: false,
         is_tail_in_doubt: false,
     };
     let mut frames: [Frame; 7] = Default::default();
     frames[0].report(&Report::Register(registration));
-    frames[1].report(&Report::Beat {
+    frames[1].report(&Report::Heartbeat {
         from: me,
         sent_at_ns: 5,
-        is_fit: true,
+        is_healthy: true,
     });
     frames[2].report(&Report::Fenced(partition, fenced));
     frames[3].report(&Report::Refused {

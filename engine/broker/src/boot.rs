@@ -19,11 +19,11 @@ use std::sync::Arc;
 
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::{CoreId, Now, Offset};
+use highwater_consensus::Partition;
 use highwater_groups::OFFSETS_TOPIC;
 use highwater_meta::controller::ControllerConfig;
 use highwater_meta::record::{MetadataRecord, decode_batch};
 use highwater_meta::{Controller, Image, METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
-use highwater_replica::Partition;
 use highwater_store::segment::SegmentHeaderError;
 use highwater_store::{
     Barrier, LedgerImage, LogId, MarksLedger, PartitionKey, PartitionSpec, Quorum, RecoverError,

@@ -34,18 +34,18 @@ mod unclean;
 pub mod view;
 pub mod vote_file;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Now, Timestamp};
-use highwater_cluster::Standing;
+use highwater_consensus::{Assignment, Notice, Partition};
+use highwater_membership::MemberState;
 use highwater_meta::Topic;
 use highwater_meta::change::Change;
 use highwater_meta::image::is_internal;
 use highwater_meta::record::MetadataRecord;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
-use highwater_replica::{Assignment, Partition};
-use highwater_replicator::{Ailment, Effect, Mail, Replicator, Step};
+use highwater_replication::{Effect, HealthCondition, Mail, Replicator, Step};
 use highwater_store::{LogId, Quorum, Store};
 
 use crate::cluster::doubts::StartupDoubts;
@@ -61,7 +61,7 @@ use crate::shard::core::Tenant;
 pub struct Member {
     pub(crate) replicator: Replicator,
     /// What the replicator wants and was not done yet, in its order.
-    effects: Vec<Effect>,
+    effects: VecDeque<Effect>,
     /// Somebody is doing it; what comes up meanwhile is for him.
     is_heeding: bool,
     /// Connections to other nodes.
@@ -95,7 +95,7 @@ impl Member {
     ) -> Member {
         Member {
             replicator,
-            effects: Vec::new(),
+            effects: VecDeque::new(),
             is_heeding: false,
             connections: BTreeSet::new(),
             ahead,
@@ -137,8 +137,8 @@ impl Member {
     }
 }
 
-fn report_ailment(ailment: Option<Ailment>) {
-    match ailment.map(Ailment::words) {
+fn report_ailment(ailment: Option<HealthCondition>) {
+    match ailment.map(HealthCondition::words) {
         Some(because) => tracing::warn!(
             because,
             "this node is unhealthy and asks the controller \
@@ -189,15 +189,12 @@ impl Shard {
     }
 
     fn heed_all(&mut self, now: Now, out: &mut Outbox<Message>) {
-        loop {
-            let effects = std::mem::take(&mut self.member_mut().effects);
-            if effects.is_empty() {
-                break;
-            }
-            for effect in effects {
-                if !self.is_dropped(effect.log()) {
-                    self.heed(now, effect, out);
-                }
+        while let Some(effect) = self.member_mut().effects.pop_front() {
+            if !self.is_dropped(effect.log()) {
+                self.replicate(now, out, |replicator, step| {
+                    replicator.observe(step, &effect)
+                });
+                self.heed(now, effect, out);
             }
         }
         self.member_mut().is_heeding = false;
@@ -208,38 +205,38 @@ impl Shard {
                 true => tracing::info!(node = node.0, core, "node reached"),
                 false => tracing::warn!(node = node.0, core, "node lost"),
             });
-        match self.member_mut().replicator.standing() {
-            Some(Standing::Replaced) => out.fatal(
+        match self.member_mut().replicator.state() {
+            Some(MemberState::Replaced) => out.fatal(
                 "highwater: another process has joined the cluster as this node; exiting".into(),
             ),
-            Some(Standing::Removed) => out.fatal(
+            Some(MemberState::Removed) => out.fatal(
                 "highwater: this node was removed from its cluster; if it is restarted, it joins \
                  again"
                     .into(),
             ),
-            Some(Standing::Refused(why)) => {
+            Some(MemberState::Refused(why)) => {
                 out.fatal(format!("highwater: the cluster rejected this node: {why}"));
             }
-            Some(Standing::Joined(_)) => {
+            Some(MemberState::Joined(_)) => {
                 // Other cores were sent the registration before: they have joined when a client comes.
                 if let Some(line) = self.member_mut().ready_line.take() {
                     out.listen();
                     out.report(line);
                 }
             }
-            Some(Standing::Joining) | None => {}
+            Some(MemberState::Joining) | None => {}
         }
     }
 
     fn heed(&mut self, now: Now, effect: Effect, out: &mut Outbox<Message>) {
         match effect {
             Effect::Store(event) => self.heed_event(now, event, out),
-            Effect::Leads(log, _) => self.begin_to_lead(now, log, out),
-            Effect::Pauses(log, _) => self.pause_leading(now, log, out),
-            Effect::Resigns(log, _) => self.cease_to_lead(now, log, out),
+            Effect::Replica(log, Notice::Leads(_)) => self.begin_to_lead(now, log, out),
+            Effect::Replica(log, Notice::Pauses(_)) => self.pause_leading(now, log, out),
+            Effect::Replica(log, Notice::Resigns(_)) => self.cease_to_lead(now, log, out),
             Effect::Down(nodes) => self.core.cluster_view().down = nodes,
-            Effect::Ails(ailment) => report_ailment(ailment),
-            Effect::Confirmed(log) => {
+            Effect::Health(ailment) => report_ailment(ailment),
+            Effect::Replica(log, Notice::Confirmed) => {
                 if let Tenant::Offsets(partition) = self.core.logs[log].tenant {
                     self.groups.confirmed(&mut self.core, now, partition, out);
                 }
@@ -265,19 +262,20 @@ impl Shard {
                 metadata.to_write.extend(member.takeover.drain(..));
                 metadata.to_write.push_back((&record).into());
             }
-            Effect::Conflict { log, leader, at } => {
+            Effect::Replica(log, Notice::Conflict { leader, at }) => {
                 let partition = self.core.store.key(log);
                 tracing::error!(?partition, leader = leader.node.0, %at,
                     "the leader of a partition lacks records that are committed here: this replica does \
                      not follow it; its data directory or the leader's is an old copy");
             }
+            Effect::Replica(..) | Effect::Fence(_) | Effect::ResendReports => {}
             Effect::Rejected(rejection) => peer_input::log_rejection(&rejection),
             Effect::CorruptionReported { log, node, offset } => {
                 peer_input::log_corruption_report(self.core.store.key(log), node, offset);
             }
-            Effect::Lacks(log) => self.halt_damaged(log, out),
+            Effect::Unrepairable(log) => self.halt_damaged(log, out),
             Effect::LostProducers(log) => self.warn_of_lost_producers(log),
-            Effect::Unfit {
+            Effect::RepairRejected {
                 log,
                 node,
                 from,
@@ -298,7 +296,7 @@ impl Shard {
                 self.serve_request(now, (from, ticket), &body, out);
             }
             Effect::Reply { ticket, body } => self.take_reply(now, ticket, &body, out),
-            Effect::Stranger(why) => tracing::warn!(%why, "a node was rejected"),
+            Effect::PeerRejected(why) => tracing::warn!(%why, "a node was rejected"),
         }
     }
 
@@ -473,6 +471,7 @@ impl Shard {
         }
         self.ask_others(now, out);
         self.replicate(now, out, |replicator, step| replicator.end_turn(step));
+        self.replicate(now, out, |replicator, step| replicator.send_frames(step));
         self.answer_awaiting(now, out);
     }
 

@@ -79,13 +79,13 @@ pub enum Message {
     /// To core 0, after a signal: what a core has counted.
     Counters(CoreCounters),
     /// About the replicas of the cores.
-    Replicator(highwater_replicator::Mail),
+    Replicator(highwater_replication::Mail),
     /// From the operations thread: a question, with the way back.
     Ops(highwater_ops::OpenQuestion),
 }
 
-impl From<highwater_replicator::Mail> for Message {
-    fn from(mail: highwater_replicator::Mail) -> Message {
+impl From<highwater_replication::Mail> for Message {
+    fn from(mail: highwater_replication::Mail) -> Message {
         Message::Replicator(mail)
     }
 }

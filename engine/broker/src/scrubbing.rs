@@ -4,7 +4,7 @@ use highwater_base::disk::BootDisk;
 use highwater_meta::Image;
 use highwater_meta::config::NodeConfig;
 use highwater_ops::figures::ScrubFigures;
-use highwater_replicator::Repaired;
+use highwater_replication::Repaired;
 use highwater_store::{ScrubConfig, Store};
 
 use crate::shard::core::Core;

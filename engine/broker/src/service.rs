@@ -346,8 +346,14 @@ impl Shard {
     }
 
     fn handle_event(&mut self, now: Now, event: StoreEvent, out: &mut Outbox<Message>) {
-        self.replicate(now, out, |replicator, step| replicator.handle(step, &event));
-        self.heed_event(now, event, out);
+        let mut event = Some(event);
+        self.replicate(now, out, |_, step| {
+            step.effects
+                .extend(event.take().map(highwater_replication::Effect::Store))
+        });
+        if let Some(event) = event {
+            self.heed_event(now, event, out);
+        }
     }
 
     /// Whether something earlier in the same turn had a log dropped: who waited for it knows.

@@ -15,9 +15,9 @@ use std::sync::Arc;
 pub use highwater_base::LookupMap;
 use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
 use highwater_base::{CoreId, NodeId, Offset, PartitionIndex, TopicId};
-use highwater_cluster::{Change, Cluster, Record};
+use highwater_consensus::Partition;
 use highwater_groups::OFFSETS_TOPIC;
-use highwater_replica::Partition;
+use highwater_membership::{Change, Cluster, Record};
 
 use super::METADATA_TOPIC;
 use super::record::MetadataRecord;

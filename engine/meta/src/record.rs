@@ -112,7 +112,7 @@ pub enum MetadataRecord {
     /// Only in a cluster: a node has left for good. It has no effect while the node has replicas, or
     /// when it has registered since.
     NodeRemoved { node_id: i32, registration: u64 },
-    /// Only in a cluster: every node knows this [`highwater_cluster::version`].
+    /// Only in a cluster: every node knows this [`highwater_membership::version`].
     VersionFinalized { version: u16 },
     /// Only in a cluster of version 3: a replica leads a partition, and is its only voter, though it may
     /// lack committed records.

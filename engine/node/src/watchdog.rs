@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use highwater_cluster::LEASE_NS;
+use highwater_membership::LEASE_NS;
 use highwater_meta::config::NodeConfig;
 use highwater_reactor::{OsBootDisk, Pulse, Watchdog, start_watchdog};
 

@@ -1,25 +1,53 @@
-//! The replicas of one core: what the protocol of each decides (`highwater-replica`) is carried out on its
-//! log (`highwater-store`), and what happens to the log is told to it.
+//! One core's part in replication: its replicas, its links to other nodes, and on core 0 the control plane.
 //!
 //! ```text
-//!  metadata, other nodes ──▶ Replicas ──▶ Replica ── outputs ──▶ Store
-//!                               ▲  │                               │
-//!                               │  └──▶ Outbox: to other nodes     │
-//!                               └────────── store events ◀─────────┘
+//!  frames, metadata records, time          ┌──▶ Links ─────────▶ frames
+//!  ───────────────────────────▶ Replicator ┼──▶ Replicas ──────▶ the store
+//!          ▲                      │    ▲   └──▶ ControlPlane (core 0)
+//!          └── host's queue ◀─ Effect  └─ Mail from other cores
 //! ```
 //!
-//! The host owns the store, the connections and the clock. It calls [`Replicas`] with what arrives and what
-//! the store says, and sends what is in the [`Outbox`].
+//! The host, a shard, owns the store, the metadata image and the clock, and lends them for each call in a
+//! [`Step`]. It appends clients' records and metadata records itself.
+//!
+//! No call loops over its own consequences. It queues them as [`Effect`]s, and the host passes each to
+//! [`Replicator::observe`] before it acts on it. The host empties the queue before its next input.
 
 #![forbid(unsafe_code)]
 
-mod batches;
-mod catch_up;
+mod control_plane;
+mod effect;
+mod gossip;
+mod health;
+mod in_sync;
+mod isolation;
+mod local;
+mod observing;
 mod outbox;
-mod pace;
+mod producer_repair;
+mod receiving;
+mod repair;
 mod replicas;
+mod replicator;
+mod sending;
+mod validation;
 
-pub use batches::{Batches, DamagedBatch};
-pub use outbox::{Notice, Outbox, Sent, ToSend};
-pub use pace::{Bounds, Limits};
+pub use control_plane::doubts::Doubts;
+pub use control_plane::{ControlPlane, ControlPlaneStart};
+pub use effect::{Effect, Mail, Rejection, Step};
+pub use health::{CoreHealth, HealthCondition};
+pub use highwater_gossip::{Liveness, Rumour};
+pub use outbox::{ControlMessage, Outbox, Sent, ToSend};
+pub use repair::Repaired;
 pub use replicas::Replicas;
+pub use replicas::batches::{Batches, CorruptBatch};
+pub use replicas::throttle::{Limits, ThrottledBy};
+pub use replicator::{Replicator, Start};
+
+#[cfg(test)]
+fn at_ms(ms: u64) -> highwater_base::Now {
+    highwater_base::Now {
+        monotonic_ns: ms * 1_000_000,
+        wall_ms: 0,
+    }
+}

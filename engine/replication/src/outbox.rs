@@ -1,10 +1,13 @@
-//! What the replicas of a core want to be sent, and what their host has to know.
+//! The output of the replicas and the control plane during one call of the replicator.
 
 use std::ops::Range;
 
 use highwater_base::{Epoch, NodeId, Offset};
-use highwater_replica::{Fenced, Incarnation, Message, Proposal};
+use highwater_consensus::{Ballot, Message, VoterSet};
+use highwater_membership::{Order, Report};
 use highwater_store::{LogId, ReadPiece, StoreEvent};
+
+use crate::effect::Effect;
 
 /// Something for another node.
 #[derive(Debug)]
@@ -34,43 +37,28 @@ pub enum Sent {
     ProducersRequest(Offset),
     /// The response.
     Producers(Offset, Vec<u8>),
+    Control(Box<ControlMessage>),
 }
 
-/// What became of a replica.
+/// A message between the control planes of two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
-    /// It leads: clients may produce.
-    Leads(Epoch),
-    /// It leads, and clients may not produce until it says again that it does.
-    Pauses(Epoch),
-    /// It does not any more. What was not committed may stay or go.
-    Resigns(Epoch),
-    /// For the coordinator: it wants to lead with other voters.
-    Propose(Proposal),
-    /// There was no later leader when [`crate::Replicas::confirm`] asked last.
-    Confirmed,
-    /// The leader's log begins there. This one follows with [`highwater_store::Store::follow_log_start`],
-    /// once its host has no use for what is in front of it.
-    StartAt(Offset),
-    /// For the coordinator, who fenced it.
-    Fenced(Fenced),
-    /// For the coordinator: a later epoch was promised already.
-    Refused { epoch: Epoch, promised: Epoch },
-    /// For the coordinator: nobody can lead in this epoch any more, as a later one was promised.
-    Abandoned { epoch: Epoch, promised: Epoch },
-    /// Its leader lacks what is committed here. It follows nobody; somebody has to look.
-    Conflict { leader: Incarnation, at: Offset },
+pub enum ControlMessage {
+    Ballot(Ballot),
+    /// The voters of the metadata log, as far as the sender knows.
+    Voters(VoterSet),
+    Report(Report),
+    Order(Order),
 }
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Outbox {
     pub to_send: Vec<ToSend>,
-    /// Batches that are sent; empty again when everything is.
+    /// The bytes of [`Sent::Batches`].
     pub pieces: Vec<ReadPiece>,
-    pub notices: Vec<(LogId, Notice)>,
-    /// Input of other nodes that was not applied, and why.
+    /// Input from other nodes that was rejected, with the reason.
     pub rejected: Vec<(LogId, NodeId, String)>,
-    /// What the store said when something was committed.
-    pub events: Vec<StoreEvent>,
+    pub effects: Vec<Effect>,
+    /// Scratch space for the events of a commit.
+    pub(crate) events: Vec<StoreEvent>,
 }

@@ -3,20 +3,24 @@
 //! What a replica says is done before it is asked again, so it always sees its log as it is. A leader's
 //! followers get more at the end of a turn, once for everything that has happened in it.
 
+pub(crate) mod batches;
+mod catch_up;
 mod receiving;
 mod reset;
+pub(crate) mod throttle;
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId, Now, Offset};
-use highwater_replica::{Assignment, Incarnation, Log, Output, Quorum, Replica};
+use highwater_consensus::{Assignment, Incarnation, Log, Output, Quorum, Replica};
 use highwater_store::{LogId, ReadError, Store, StoreEvent};
 
-use crate::catch_up::CatchUp;
-use crate::outbox::{Notice, Outbox, Sent, ToSend};
-use crate::pace::{Limits, Pace};
+use crate::effect::Effect;
+use crate::outbox::{Outbox, Sent, ToSend};
+use crate::replicas::catch_up::CatchUp;
+use crate::replicas::throttle::{Limits, Throttle};
 use reset::{ExportBudget, Reset};
 
 /// Bytes of batches in one piece for a follower, but at least one batch.
@@ -30,7 +34,7 @@ struct Entry {
     /// When it is looked at, if it is: not later than it wants to be.
     wakes_at_ns: Option<u64>,
     /// It is in the line of those without room.
-    lacks_room: bool,
+    is_out_of_memory: bool,
     /// While it is reset with its leader's producer state, or waits for that.
     reset: Option<Box<Reset>>,
 }
@@ -46,8 +50,8 @@ pub struct Replicas {
     wakes: BinaryHeap<Reverse<(u64, LogId)>>,
     /// Logs for whose batches there was no memory. One of them asks for them again whenever something has
     /// become durable on this core.
-    without_room: VecDeque<LogId>,
-    pace: Pace,
+    out_of_memory: VecDeque<LogId>,
+    throttle: Throttle,
     catch_up: CatchUp,
     export_budget: ExportBudget,
     /// Of the replica that is being asked; empty otherwise.
@@ -70,16 +74,16 @@ fn view(store: &Store, log: LogId) -> Log<'_> {
 
 impl Replicas {
     /// A log that was recovered or created is a replica of this node from now on. `promised` is the epoch
-    /// that the metadata had when the node had registered; `vouches` as recovery reports it.
+    /// that the metadata had when the node had registered; `is_complete` as recovery reports it.
     pub fn add(
         &mut self,
         store: &Store,
         log: LogId,
         me: Incarnation,
         promised: Epoch,
-        vouches: bool,
+        is_complete: bool,
     ) {
-        let mut replica = Replica::new(me, promised, &view(store, log), vouches);
+        let mut replica = Replica::new(me, promised, &view(store, log), is_complete);
         if store.is_tail_in_doubt(log) {
             replica.doubt_tail();
         }
@@ -92,7 +96,7 @@ impl Replicas {
             replica,
             has_news: false,
             wakes_at_ns: None,
-            lacks_room: false,
+            is_out_of_memory: false,
             reset: None,
         });
     }
@@ -186,7 +190,7 @@ impl Replicas {
 
     /// An operator bounds how fast replicas that come to other nodes are filled.
     pub fn limit(&mut self, limits: Limits) {
-        for log in self.pace.limit(limits) {
+        for log in self.throttle.limit(limits) {
             self.appended(log);
         }
     }
@@ -243,7 +247,7 @@ impl Replicas {
         }
     }
 
-    /// The metadata says who leads a log. Every one is assigned again when there is another coordinator.
+    /// The metadata says who leads a log. Every one is assigned again when there is another controller.
     pub fn assign(
         &mut self,
         now: Now,
@@ -285,7 +289,7 @@ impl Replicas {
     }
 
     /// The preferred replica is to lead after this epoch, if this node leads in it.
-    pub fn hand_over(
+    pub fn transfer_leadership(
         &mut self,
         now: Now,
         store: &mut Store,
@@ -294,11 +298,11 @@ impl Replicas {
         out: &mut Outbox,
     ) {
         self.step(store, log, out, |replica, log, outputs| {
-            replica.hand_over(now.monotonic_ns, log, epoch, outputs);
+            replica.transfer_leadership(now.monotonic_ns, log, epoch, outputs);
         });
     }
 
-    /// Asks whether there is a later leader of a log than this node; [`Notice::Confirmed`] when there is
+    /// Asks whether there is a later leader of a log than this node; `Notice::Confirmed` when there is
     /// none.
     pub fn confirm(&mut self, store: &mut Store, log: LogId, out: &mut Outbox) {
         self.step(store, log, out, |replica, _, outputs| {
@@ -306,7 +310,7 @@ impl Replicas {
         });
     }
 
-    /// The coordinator looks for a leader of a later epoch.
+    /// The controller looks for a leader of a later epoch.
     pub fn fence(
         &mut self,
         store: &mut Store,
@@ -357,7 +361,7 @@ impl Replicas {
         match *event {
             StoreEvent::Advanced { log, .. } => {
                 self.step(store, log, out, Replica::persisted);
-                self.offer_room(store, out);
+                self.offer_memory(store, out);
             }
             // It has less than it had, or more.
             StoreEvent::Damaged { log, .. } | StoreEvent::Repaired { log, .. } => {
@@ -384,7 +388,7 @@ impl Replicas {
 
     /// Does what is due.
     pub fn tick(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
-        while let Some(log) = self.pace.take_due(now) {
+        while let Some(log) = self.throttle.take_due(now) {
             self.appended(log);
         }
         while let Some(Reverse((at_ns, log))) = self.wakes.peek().copied()
@@ -413,7 +417,7 @@ impl Replicas {
         let wakes_at_ns = self.wakes.peek().map(|Reverse((at_ns, _))| *at_ns);
         let all = [
             wakes_at_ns,
-            self.pace.deadline_ns(),
+            self.throttle.deadline_ns(),
             self.catch_up.deadline_ns(),
         ];
         all.into_iter().flatten().min()
@@ -464,7 +468,7 @@ impl Replicas {
         }
         let bytes_max = match counts {
             true => SEND_BYTES_MAX,
-            false => match self.pace.allow(now, to, SEND_BYTES_MAX) {
+            false => match self.throttle.allow(now, to, SEND_BYTES_MAX) {
                 Some(bytes_max) => bytes_max,
                 None => return false,
             },
@@ -480,7 +484,7 @@ impl Replicas {
                     self.catch_up.sent(now, to, upto);
                 }
                 if !counts {
-                    self.pace.sent(now, to, read.bytes);
+                    self.throttle.sent(now, to, read.bytes);
                 }
                 let sent = Sent::Batches {
                     epoch,
@@ -520,7 +524,6 @@ fn carry_out(
     output: Output,
     out: &mut Outbox,
 ) -> Result<(), &'static str> {
-    let mut notify = |notice| out.notices.push((log, notice));
     match output {
         Output::BeginEpoch(epoch) => store.begin_epoch(log, epoch),
         Output::Truncate { to, .. } if !store.can_truncate(log, to) => {
@@ -528,21 +531,15 @@ fn carry_out(
         }
         Output::Truncate { to, upto_epoch } => store.truncate(log, to, upto_epoch),
         Output::Reset { to } => reset::begin(store, log, to, reset.as_deref_mut())?,
-        Output::Commit(upto) => store.commit(log, upto, &mut out.events),
+        Output::Commit(upto) => {
+            store.commit(log, upto, &mut out.events);
+            out.effects.extend(out.events.drain(..).map(Effect::Store));
+        }
         Output::Send(to, message) => {
             let sent = Sent::Message(message);
             out.to_send.push(ToSend { to, log, sent });
         }
-        Output::StartAt(offset) => notify(Notice::StartAt(offset)),
-        Output::Leads(epoch) => notify(Notice::Leads(epoch)),
-        Output::Pauses(epoch) => notify(Notice::Pauses(epoch)),
-        Output::Resigns(epoch) => notify(Notice::Resigns(epoch)),
-        Output::Propose(proposal) => notify(Notice::Propose(proposal)),
-        Output::Confirmed => notify(Notice::Confirmed),
-        Output::Fenced(fenced) => notify(Notice::Fenced(fenced)),
-        Output::Refused { epoch, promised } => notify(Notice::Refused { epoch, promised }),
-        Output::Abandoned { epoch, promised } => notify(Notice::Abandoned { epoch, promised }),
-        Output::Conflict { leader, at } => notify(Notice::Conflict { leader, at }),
+        Output::Notice(notice) => out.effects.push(Effect::Replica(log, notice)),
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ use highwater_base::prng::Prng;
 use highwater_base::{CoreId, Epoch};
 use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::shard::Shard;
-use highwater_replica::Partition;
+use highwater_consensus::Partition;
 use highwater_sim_disk::fate::Fate;
 use highwater_sim_machines::{Machines, Place};
 

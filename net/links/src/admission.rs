@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{DiskId, NodeId};
+use highwater_consensus::VoterSet;
 use highwater_peer::{Hello, History};
-use highwater_replica::VoterSet;
 
 const LOST_DISK: &str = "see \"A lost disk\" in docs/operations.md";
 

@@ -1,9 +1,9 @@
 //! An open connection to another node, and what goes out on it with the next frame.
 
 use highwater_base::{NodeId, Now, Offset};
+use highwater_consensus::{Message, Partition};
 use highwater_peer::{Frame, Lane};
 use highwater_port::{ConnectionId, Outbox, SendPiece};
-use highwater_replica::{Message, Partition};
 
 use crate::links::Process;
 

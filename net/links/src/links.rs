@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
+use highwater_consensus::VoterSet;
 use highwater_peer::{Entries, Entry, Frame, FrameError, Hello, Lane, PROTOCOL};
 use highwater_port::{
     CloseKind, CloseReason, ConnectError, ConnectFailure, ConnectionId, Outbox, SendPiece,
 };
-use highwater_replica::VoterSet;
 
 use crate::admission::{Admission, Rejection};
 use crate::link::Link;

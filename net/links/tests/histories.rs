@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
+use highwater_consensus::{Voter, VoterSet};
 use highwater_links::{Event, Identity, Links, Peer};
 use highwater_peer::{Entry, Frame, Hello, Lane};
 use highwater_port::{Command, ConnectError, ConnectFailure, ConnectionId, Outbox, SendPiece};
-use highwater_replica::{Voter, VoterSet};
 
 const NOW: Now = Now {
     monotonic_ns: 1,

@@ -8,13 +8,13 @@ use std::rc::Rc;
 use highwater_base::disk::DiskCompletion;
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, Epoch, NodeId, Now};
+use highwater_consensus::Ballot;
 use highwater_links::{Event, Identity, Links, Peer, Received};
 use highwater_peer::Entry;
 use highwater_port::{
     CloseReason, ConnectError, ConnectionId, ConnectionInfo, CoreGauges, Frame, FrameVerdict,
     Outbox, Service, UserSignal,
 };
-use highwater_replica::Ballot;
 use highwater_sim_machines::network::Network;
 use highwater_sim_machines::{Machines, Place};
 

@@ -2,8 +2,8 @@
 
 use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, WIPOffset};
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Offset};
-use highwater_cluster::{Order, Refusal, Registration, Report};
-use highwater_replica::Incarnation;
+use highwater_consensus::Incarnation;
+use highwater_membership::{Order, Registration, Rejection, Report};
 
 use crate::FrameError;
 use crate::control_generated as table;
@@ -87,13 +87,13 @@ pub(crate) fn encode_register(registration: &Registration) -> Vec<u8> {
     finish(builder, table::Body::Register, body)
 }
 
-pub(crate) fn encode_beat(from: Incarnation, sent_at_ns: u64, is_fit: bool) -> Vec<u8> {
+pub(crate) fn encode_beat(from: Incarnation, sent_at_ns: u64, is_healthy: bool) -> Vec<u8> {
     let mut builder = Builder::new();
     let fields = table::BeatArgs {
         node: from.node.0,
         registration: from.registration,
         sent_at_ns,
-        is_fit,
+        is_fit: is_healthy,
     };
     let body = table::Beat::create(&mut builder, &fields);
     finish(builder, table::Body::Beat, body)
@@ -109,11 +109,11 @@ pub(crate) fn encode_heard(sent_at_ns: u64, upto: Offset) -> Vec<u8> {
     finish(builder, table::Body::Heard, body)
 }
 
-pub(crate) fn encode_refuse(refusal: Refusal) -> Vec<u8> {
+pub(crate) fn encode_refuse(refusal: Rejection) -> Vec<u8> {
     let mut builder = Builder::new();
     let reason = match refusal {
-        Refusal::Outdated => OUTDATED,
-        Refusal::Taken => TAKEN,
+        Rejection::Outdated => OUTDATED,
+        Rejection::Taken => TAKEN,
     };
     let body = table::Refuse::create(&mut builder, &table::RefuseArgs { reason });
     finish(builder, table::Body::Refuse, body)
@@ -136,13 +136,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Entry<'static>, FrameError> {
             client_address: (register.client_host().to_owned(), register.client_port()),
         }))
     } else if let Some(beat) = control.body_as_beat() {
-        Entry::Report(Report::Beat {
+        Entry::Report(Report::Heartbeat {
             from: Incarnation {
                 node: NodeId(beat.node()),
                 registration: beat.registration(),
             },
             sent_at_ns: beat.sent_at_ns(),
-            is_fit: beat.is_fit(),
+            is_healthy: beat.is_fit(),
         })
     } else if let Some(heard) = control.body_as_heard() {
         let upto = i64::try_from(heard.upto()).map_err(|_| FrameError::Table)?;
@@ -152,8 +152,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Entry<'static>, FrameError> {
         })
     } else if let Some(refuse) = control.body_as_refuse() {
         Entry::Order(Order::Refuse(match refuse.reason() {
-            OUTDATED => Refusal::Outdated,
-            TAKEN => Refusal::Taken,
+            OUTDATED => Rejection::Outdated,
+            TAKEN => Rejection::Taken,
             _ => return Err(FrameError::Table),
         }))
     } else {

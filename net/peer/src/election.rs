@@ -1,10 +1,10 @@
 //! Fences, their answers and votes. There are many at once when a node dies, so they are fixed numbers.
 
 use highwater_base::{Epoch, NodeId, Offset, Position};
-use highwater_cluster::{Fence, Order, Report, version};
-use highwater_replica::{
+use highwater_consensus::{
     Ballot, Fenced, Incarnation, Partition, Proposal, Quorum, SetVersion, VoterSet,
 };
+use highwater_membership::{Fence, Order, Report, version};
 
 use crate::FrameError;
 use crate::control;
@@ -56,15 +56,15 @@ impl Frame {
         self.table(&control::encode_hello(hello));
     }
 
-    /// For the coordinator.
+    /// For the controller.
     pub fn report(&mut self, report: &Report) {
         match report {
             Report::Register(registration) => self.table(&control::encode_register(registration)),
-            Report::Beat {
+            Report::Heartbeat {
                 from,
                 sent_at_ns,
-                is_fit,
-            } => self.table(&control::encode_beat(*from, *sent_at_ns, *is_fit)),
+                is_healthy,
+            } => self.table(&control::encode_beat(*from, *sent_at_ns, *is_healthy)),
             Report::Fenced(partition, fenced) => {
                 let out = &mut self.entries;
                 out.push(FENCED);
@@ -73,7 +73,7 @@ impl Frame {
                 put(out, fenced.replica.node.0.to_le_bytes());
                 put(out, fenced.replica.registration.to_le_bytes());
                 put_position(out, fenced.position);
-                out.push(match (fenced.vouches, fenced.has_damaged_tail) {
+                out.push(match (fenced.is_complete, fenced.has_corrupt_tail) {
                     (false, _) => UNVERIFIED,
                     (true, false) if fenced.is_tail_in_doubt => TAIL_IN_DOUBT,
                     (true, false) => WHOLE,
@@ -120,7 +120,7 @@ impl Frame {
         put(out, promised.0.to_le_bytes());
     }
 
-    /// From the coordinator.
+    /// From the controller.
     pub fn order(&mut self, order: &Order) {
         match order {
             Order::Heard { sent_at_ns, upto } => {
@@ -244,8 +244,8 @@ pub(crate) fn decode(
                 epoch,
                 replica,
                 position,
-                vouches: state != UNVERIFIED,
-                has_damaged_tail: state == DAMAGED_TAIL,
+                is_complete: state != UNVERIFIED,
+                has_corrupt_tail: state == DAMAGED_TAIL,
                 is_tail_in_doubt: state != WHOLE,
             };
             Entry::Report(Report::Fenced(partition, fenced))

@@ -1,7 +1,7 @@
 //! Little-endian numbers, one behind the other.
 
 use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
-use highwater_replica::Partition;
+use highwater_consensus::Partition;
 
 use crate::FrameError;
 

@@ -1,8 +1,8 @@
 //! A frame on its way out, and the entries of one that has arrived.
 
 use highwater_base::{Digest, Epoch, Offset};
-use highwater_cluster::{Order, Report};
-use highwater_replica::{Ballot, Message, Partition, VoterSet};
+use highwater_consensus::{Ballot, Message, Partition, VoterSet};
+use highwater_membership::{Order, Report};
 
 use crate::fields::{Fields, put, put_partition};
 use crate::hello::Hello;

@@ -1,7 +1,7 @@
 //! The first thing on a connection, in both directions: who speaks, and in which versions of the protocol.
 
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId};
-use highwater_cluster::version;
+use highwater_membership::version;
 
 /// The versions of the protocol that this node speaks, first and last.
 pub const PROTOCOL: (u16, u16) = (version::OLDEST, version::NEWEST);

@@ -1,7 +1,7 @@
 //! One end of a connection between two nodes: which alias stands for which partition, in both directions.
 
 use highwater_base::{Epoch, LookupMap, Offset};
-use highwater_replica::{Ack, Lead, Message, Partition};
+use highwater_consensus::{Ack, Lead, Message, Partition};
 
 use crate::FrameError;
 use crate::fields::{Fields, put, put_partition};

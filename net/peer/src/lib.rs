@@ -29,7 +29,7 @@
 //! | 16 | in sync | u8: whether the sender's replicas have all that their leaders had when they came |
 //! | 17, 18 | ask, answer | question u64: whether the other node is there, and that it is |
 //! | 20 | propose | topic id 16, partition i32, node i32, registration u64, epoch u32, a quorum |
-//! | 21 | voters | who keeps the metadata log: `highwater_replica::VoterSet::encode` |
+//! | 21 | voters | who keeps the metadata log: `highwater_consensus::VoterSet::encode` |
 //! | 22 | missing | topic id 16, partition i32, offset i64: the sender's log is damaged from there on |
 //! | 23 | found | topic id 16, partition i32, offset i64, u8: 0 where it is damaged as well, bytes u32 |
 //! | 24 | digest | since version 3: topic id 16, partition i32, from i64, to i64, checksum u32 |

@@ -5,11 +5,11 @@ use highwater_base::prng::Prng;
 use highwater_base::{
     ClusterId, CoreId, Digest, DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, TopicId,
 };
-use highwater_cluster::{Fence, Order, Refusal, Registration, Report};
-use highwater_peer::{Entry, Frame, FrameError, HEADER_BYTES, Hello, Lane, PROTOCOL, Stranger};
-use highwater_replica::{
+use highwater_consensus::{
     Ballot, Fenced, Incarnation, Partition, Proposal, Quorum, SetVersion, Voter, VoterSet,
 };
+use highwater_membership::{Fence, Order, Registration, Rejection, Report};
+use highwater_peer::{Entry, Frame, FrameError, HEADER_BYTES, Hello, Lane, PROTOCOL, Stranger};
 
 fn partition(prng: &mut Prng) -> Partition {
     let index = PartitionIndex(prng.below(1 << 20) as i32);
@@ -68,21 +68,21 @@ fn report(prng: &mut Prng) -> Report {
             address: (prng.next_u64().to_le_bytes().map(u16::from), 9093).into(),
             client_address: ("köln.example".to_owned(), prng.below(1 << 16) as u16),
         }),
-        1 => Report::Beat {
+        1 => Report::Heartbeat {
             from: incarnation(prng),
             sent_at_ns: prng.next_u64(),
-            is_fit: prng.chance(1, 2),
+            is_healthy: prng.chance(1, 2),
         },
         2 => {
-            let vouches = prng.chance(2, 3);
-            let has_damaged_tail = vouches && prng.chance(1, 2);
+            let is_complete = prng.chance(2, 3);
+            let has_corrupt_tail = is_complete && prng.chance(1, 2);
             let fenced = Fenced {
                 epoch: epoch(prng),
                 replica: incarnation(prng),
                 position: position(prng),
-                vouches,
-                has_damaged_tail,
-                is_tail_in_doubt: !vouches || has_damaged_tail || prng.chance(1, 2),
+                is_complete,
+                has_corrupt_tail,
+                is_tail_in_doubt: !is_complete || has_corrupt_tail || prng.chance(1, 2),
             };
             Report::Fenced(partition(prng), fenced)
         }
@@ -114,8 +114,8 @@ fn order(prng: &mut Prng) -> Order {
             sent_at_ns: prng.next_u64(),
             upto: position(prng).end,
         },
-        1 => Order::Refuse(Refusal::Outdated),
-        2 => Order::Refuse(Refusal::Taken),
+        1 => Order::Refuse(Rejection::Outdated),
+        2 => Order::Refuse(Rejection::Taken),
         _ => {
             let version = prng.below(3) as u32;
             let fences = (0..=prng.below(20)).map(|_| Fence {

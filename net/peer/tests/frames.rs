@@ -3,8 +3,8 @@
 use highwater_base::crc::crc32c;
 use highwater_base::prng::Prng;
 use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
+use highwater_consensus::{Ack, Lead, Message, Partition};
 use highwater_peer::{Entry, Frame, FrameError, HEADER_BYTES, Lane};
-use highwater_replica::{Ack, Lead, Message, Partition};
 
 fn partition(number: i32) -> Partition {
     (TopicId([number as u8; 16]), PartitionIndex(number))

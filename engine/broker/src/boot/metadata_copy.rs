@@ -14,8 +14,8 @@ use std::borrow::Cow;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Epoch, NodeId, Offset, PartitionIndex};
+use highwater_consensus::Vote;
 use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
-use highwater_replica::Vote;
 use highwater_store::segment::{FileName, partition_directory};
 use highwater_store::{LedgerImage, PartitionKey, Quorum, Store};
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use highwater_base::CoreId;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
+use highwater_consensus::Partition;
 use highwater_meta::{Image, Topic};
-use highwater_replica::Partition;
 use highwater_store::{Hole, LogId, RecoverError, RecoveryReport, Store};
 
 use super::{BootFacts, advice};

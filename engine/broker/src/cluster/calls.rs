@@ -111,7 +111,7 @@ impl Shard {
     /// Whether this node decides on changes.
     pub(crate) fn decides(&self) -> bool {
         let member = self.member.as_ref();
-        member.is_none_or(|member| member.replicator.coordinates())
+        member.is_none_or(|member| member.replicator.is_controller())
     }
 
     /// A change has come to core 0 of a node that does not decide.
@@ -153,7 +153,7 @@ impl Shard {
             let body = serde_json::to_vec(&one.change).expect("a change is data");
             let ticket = self.calls().last_ticket + 1;
             let member = self.member.as_mut().expect("it passes changes on");
-            let coordinator = member.replicator.coordinator();
+            let coordinator = member.replicator.controller();
             let sent_to =
                 coordinator.filter(|node| member.replicator.request(*node, ticket, &body));
             let calls = self.calls();

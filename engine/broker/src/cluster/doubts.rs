@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Now, Offset, TopicId};
-use highwater_control::Doubts;
 use highwater_meta::change::ReportedElection;
 use highwater_meta::record::MetadataRecord;
 use highwater_meta::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use highwater_port::Outbox;
+use highwater_replication::Doubts;
 use highwater_store::LogId;
 
 use super::Member;

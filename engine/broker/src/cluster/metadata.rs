@@ -10,10 +10,10 @@ use std::sync::Arc;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, CoreId, NodeId, Now, Offset, Timestamp};
-use highwater_cluster::{Change, Record};
+use highwater_consensus::{QuorumState, VoterSet};
+use highwater_membership::{Change, Record};
 use highwater_meta::record::{self, MetadataRecord, decode_batch};
 use highwater_port::Outbox;
-use highwater_replica::{QuorumState, VoterSet};
 use highwater_store::{AppendError, LogId, Lookup, Store};
 
 use super::calls::Calls;
@@ -281,9 +281,9 @@ impl Shard {
             // What its former process led is about to be led again.
             Some(Change::Registered(_)) => self.awaited.expect(now),
             Some(
-                Change::Coordinator(_)
+                Change::Controller(_)
                 | Change::Removed(_)
-                | Change::HandedOver(_)
+                | Change::TransferRequested(_)
                 | Change::Finalized,
             )
             | None => {}

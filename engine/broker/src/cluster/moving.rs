@@ -5,10 +5,10 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Now, Timestamp};
+use highwater_consensus::Partition;
 use highwater_meta::Topic;
 use highwater_meta::image::is_internal;
 use highwater_port::Outbox;
-use highwater_replica::Partition;
 use highwater_store::LogId;
 use highwater_store::segment::partition_directory;
 

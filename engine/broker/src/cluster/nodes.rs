@@ -31,7 +31,7 @@ impl Shard {
     /// The controller learns which nodes are gone, or ask to lead nothing.
     pub(crate) fn note_unfit_nodes(&mut self, now: Now) {
         let control = self.member.as_ref().and_then(|it| it.replicator.control());
-        let Some(coordinator) = control.and_then(|it| it.coordinator()) else {
+        let Some(coordinator) = control.and_then(|it| it.controller()) else {
             return;
         };
         let nodes = self
@@ -40,7 +40,7 @@ impl Shard {
             .cluster
             .nodes()
             .map(|it| it.incarnation.node);
-        let unfit = nodes.filter(|node| !coordinator.is_fit(*node, now.monotonic_ns));
+        let unfit = nodes.filter(|node| !coordinator.is_healthy(*node, now.monotonic_ns));
         let unfit = unfit.map(|node| node.0).collect();
         self.leader().controller.know_unfit_nodes(unfit);
     }

@@ -1,7 +1,7 @@
 //! Log lines about invalid or corrupt data between nodes.
 
 use highwater_base::{NodeId, Offset};
-use highwater_replicator::Rejection;
+use highwater_replication::Rejection;
 use highwater_store::PartitionKey;
 
 pub(super) fn log_rejection(rejection: &Rejection) {

@@ -1,7 +1,7 @@
 //! Who keeps the metadata log, as its leader tells it.
 
 use highwater_base::{NodeId, Now, Offset};
-use highwater_cluster::Node;
+use highwater_membership::Node;
 use highwater_meta::change::{MetadataQuorum, QuorumMember};
 
 use crate::shard::Shard;

@@ -14,11 +14,11 @@ use std::net::SocketAddr;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
 use highwater_base::{DiskId, Epoch, NodeId, Offset};
-use highwater_cluster::{Record, Registration, version};
+use highwater_consensus::{Partition, QuorumState, Vote, Voter, VoterSet};
+use highwater_membership::{Record, Registration, version};
 use highwater_meta::Image;
 use highwater_meta::config::broker::Layer;
 use highwater_meta::record::MetadataRecord;
-use highwater_replica::{Partition, QuorumState, Vote, Voter, VoterSet};
 use highwater_store::spare::Spare;
 use highwater_store::{LedgerImage, PartitionKey, Superblock};
 

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use highwater_base::disk::BootDisk;
 use highwater_base::mutants::mutant;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
-use highwater_cluster::Registration;
-use highwater_control::{Control, Start as ControlStart};
+use highwater_consensus::QuorumState;
 use highwater_links::Identity;
+use highwater_membership::Registration;
 use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC_ID};
-use highwater_replica::QuorumState;
-use highwater_replicator::{Replicator, Start};
+use highwater_replication::{ControlPlane, ControlPlaneStart};
+use highwater_replication::{Replicator, Start};
 use highwater_store::{LogId, Store, Superblock, SuperblockError};
 
 use super::recovery::UNFINISHED_PATH;
@@ -98,7 +98,7 @@ impl ClusterStart {
             cores: node.cores as u16,
         };
         let control = metadata.map(|metadata| {
-            let start = ControlStart {
+            let start = ControlPlaneStart {
                 registration: Registration {
                     node: me,
                     disk: self.disk,
@@ -109,12 +109,12 @@ impl ClusterStart {
                     client_address: node.advertised.clone(),
                 },
                 state: self.state.clone(),
-                vouches: metadata.vouches,
-                election: highwater_replica::Timing::default(),
-                coordination: highwater_cluster::Timing::default(),
+                is_complete: metadata.vouches,
+                election: highwater_consensus::Timing::default(),
+                controller_timing: highwater_membership::Timing::default(),
                 seed,
             };
-            let mut control = Control::new(now, store, metadata.log, start);
+            let mut control = ControlPlane::new(now, store, metadata.log, start);
             if metadata.is_copying {
                 control.only_follow();
             }

@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::{CoreId, NodeId};
+use highwater_consensus::Partition;
 use highwater_meta::Topic;
 use highwater_meta::config::Throttle;
 use highwater_meta::config::topic::THROTTLED_REPLICAS;
-use highwater_replica::Partition;
-use highwater_replicator::{Bounds, Limits};
+use highwater_replication::{Limits, ThrottledBy};
 
 use crate::partition_table::Owner;
 use crate::shard::Shard;
@@ -56,7 +56,7 @@ struct Arriving {
     /// Who fills it.
     from: (NodeId, CoreId),
     to: NodeId,
-    bounds: Bounds,
+    bounds: ThrottledBy,
 }
 
 impl Core {
@@ -78,11 +78,11 @@ impl Core {
                 let core = self.image.cluster.core_of(partition, leader);
                 let voters = placed.quorum.voters();
                 for to in placed.replicas().filter(|node| !voters.contains(node)) {
-                    let bounds = Bounds {
+                    let bounds = ThrottledBy {
                         of_leader: leaders.has(number, leader),
                         of_follower: followers.has(number, to),
                     };
-                    if bounds != Bounds::default() {
+                    if bounds != ThrottledBy::default() {
                         arriving.push(Arriving {
                             partition,
                             from: (leader, core.unwrap_or(CoreId(0))),
@@ -205,7 +205,7 @@ mod tests {
             "voters are not bounded"
         );
         let one = limits(&[(FOLLOWERS, "0:4,2:3")], &rates);
-        let bounds = Bounds {
+        let bounds = ThrottledBy {
             of_leader: false,
             of_follower: true,
         };

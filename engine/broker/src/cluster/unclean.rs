@@ -3,11 +3,11 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, ErrorCode, NodeId, Now, Offset};
-use highwater_cluster::Recovery;
+use highwater_consensus::Partition;
+use highwater_membership::Recovery;
 use highwater_meta::change::{ChangeError, Changed};
 use highwater_meta::controller::known_partition;
 use highwater_port::Outbox;
-use highwater_replica::Partition;
 use highwater_store::LogId;
 
 use crate::message::Message;

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::{ErrorCode, NodeId, Now};
-use highwater_cluster::Node;
+use highwater_consensus::Assignment;
+use highwater_membership::Node;
 use highwater_meta::Topic;
-use highwater_replica::Assignment;
 use highwater_store::LogId;
 
 use crate::identity::AdvertisedBroker;
@@ -245,7 +245,7 @@ impl Core {
         if self.cluster.is_none() {
             return self.node.controller_id();
         }
-        let coordinator = self.image.cluster.coordinator();
+        let coordinator = self.image.cluster.controller();
         coordinator.map_or(NO_LEADER, |(node, _)| node.0)
     }
 
@@ -412,8 +412,8 @@ impl ReplicaLists {
 #[cfg(test)]
 mod tests {
     use highwater_base::Epoch;
+    use highwater_consensus::{Incarnation, Quorum};
     use highwater_meta::MetadataRecord;
-    use highwater_replica::{Incarnation, Quorum};
     use highwater_store::StoreConfig;
 
     use super::*;

@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId};
-use highwater_replica::{QuorumState, Vote, Voter, VoterSet};
+use highwater_consensus::{QuorumState, Vote, Voter, VoterSet};
 use highwater_store::Superblock;
 use highwater_store::spare::Spare;
 

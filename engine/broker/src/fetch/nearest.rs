@@ -15,7 +15,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId, Now, Offset};
 use highwater_meta::config::ReplicaSelector;
 use highwater_meta::image::LookupMap;
-use highwater_replicator::Replicator;
+use highwater_replication::Replicator;
 use highwater_store::LogId;
 
 use super::pending::{PartitionRead, PendingFetch};

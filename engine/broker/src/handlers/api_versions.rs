@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, Now};
-use highwater_cluster::version::{FEATURE, NEWEST, OLDEST};
+use highwater_membership::version::{FEATURE, NEWEST, OLDEST};
 use highwater_port::Outbox;
 use highwater_wire::api_versions::{ApiVersionsRequest, FinalizedFeatureKey, SupportedFeatureKey};
 use highwater_wire::offered::{api_versions_response, offered_apis};

@@ -14,7 +14,7 @@ use crate::shard::Shard;
 /// Groups, or partitions, in one request. No client comes near it.
 const GROUP_ENTRIES_MAX: usize = 500_000;
 
-/// Bounds the entries of a request, each of which is held several times over until it is answered.
+/// ThrottledBy the entries of a request, each of which is held several times over until it is answered.
 pub(super) fn check_group_entries(entries: impl Iterator<Item = usize>) -> Result<(), DecodeError> {
     let found = entries.fold(0usize, usize::saturating_add);
     if found <= GROUP_ENTRIES_MAX {

@@ -56,7 +56,7 @@ use crate::shard::Shard;
 /// full of them would take gigabytes.
 pub(crate) const CHANGE_ENTRIES_MAX: usize = 500_000;
 
-/// Bounds the entries of a request for a change. No client comes near the bound; beyond it even an
+/// ThrottledBy the entries of a request for a change. No client comes near the bound; beyond it even an
 /// answer with a row for each would be too much.
 fn check_entries(entries: impl Iterator<Item = usize>) -> Result<(), DecodeError> {
     let found = entries.fold(0usize, usize::saturating_add);

@@ -2,7 +2,7 @@
 //! node alone has none.
 
 use highwater_base::{ErrorCode, Now};
-use highwater_cluster::version::{FEATURE, NEWEST, OLDEST};
+use highwater_membership::version::{FEATURE, NEWEST, OLDEST};
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome};
 use highwater_port::Outbox;
 use highwater_wire::update_features::{

@@ -1,10 +1,10 @@
 //! What this core tells of its cluster: what metadata show to clients, counted when it is asked for.
 
 use highwater_base::{CoreId, NodeId};
-use highwater_cluster::version;
+use highwater_membership::version;
 use highwater_meta::Topic;
 use highwater_ops::figures::{ClusterFigures, ReplicaFigures};
-use highwater_replicator::{Ailment, Liveness};
+use highwater_replication::{HealthCondition, Liveness};
 
 use crate::shard::Shard;
 
@@ -16,10 +16,10 @@ impl Shard {
         let here = self.core.node.config.node_id;
         // Who was elected here decides once it knows all that was decided before.
         let decides = |node: &i32| match *node == here {
-            true => member.replicator.coordinates(),
+            true => member.replicator.is_controller(),
             false => self.core.is_there(*node),
         };
-        let coordinator = member.replicator.coordinator().map(|node| node.0);
+        let coordinator = member.replicator.controller().map(|node| node.0);
         let nodes = self.core.known_brokers();
         let nodes = nodes.iter().map(|broker| broker.id);
         let (alive, suspected): (Vec<_>, Vec<_>) = member
@@ -29,13 +29,13 @@ impl Shard {
         let said = alive.iter().filter_map(|it| it.status);
         let applied = member.metadata.as_ref()?.settled();
         let farthest = said.clone().fold(applied, |far, it| far.max(it.applied));
-        let in_office = member.replicator.control()?.coordinator();
+        let in_office = member.replicator.control()?.controller();
         let differences = self.core.image.shared().differences();
         Some(ClusterFigures {
             differing_settings: differences.iter().map(ToString::to_string).collect(),
             version: self.core.image.cluster.version(),
             version_known: version::NEWEST,
-            ailment: member.replicator.ailment().map(Ailment::words),
+            ailment: member.replicator.condition().map(HealthCondition::words),
             deadlocked: in_office.map_or(0, |it| {
                 it.deadlocked(self.core.meters.now_ns).count() as u64
             }),

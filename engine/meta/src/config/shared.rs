@@ -12,7 +12,7 @@ use std::fmt;
 
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
-use highwater_cluster::Cluster;
+use highwater_membership::Cluster;
 
 use super::broker::{
     self, BUILT_IN, DynamicConfig, Layer, PRODUCER_ID_EXPIRATION, REPLICATION_FACTOR, Setting,

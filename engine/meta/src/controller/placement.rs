@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_base::{ErrorCode, NodeId, TopicId};
-use highwater_cluster::place;
+use highwater_membership::place;
 
 use super::{ChangeError, Controller, NewTopic, refuse};
 use crate::config::shared::automatic_replication_factor;
@@ -265,7 +265,7 @@ fn min_insync(overrides: &[(String, String)], image: &Image) -> u32 {
 #[cfg(test)]
 mod tests {
     use highwater_base::DiskId;
-    use highwater_cluster::{Record, Registration};
+    use highwater_membership::{Record, Registration};
 
     use super::*;
     use crate::change::{

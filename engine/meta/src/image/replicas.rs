@@ -2,8 +2,8 @@
 //! topics want of their quorums.
 
 use highwater_base::{Epoch, NodeId, PartitionIndex, TopicId};
-use highwater_cluster::{Change, Record};
-use highwater_replica::{Partition, Quorum};
+use highwater_consensus::{Partition, Quorum};
+use highwater_membership::{Change, Record};
 
 use super::{Effect, Image};
 use crate::record::{MetadataRecord, PlacedPartition, Voters, quorum_of};

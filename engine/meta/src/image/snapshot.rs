@@ -2,8 +2,8 @@
 //! an image that has seen what is before them passes them over.
 
 use highwater_base::NodeId;
-use highwater_cluster::{Record, version};
-use highwater_replica::Assignment;
+use highwater_consensus::Assignment;
+use highwater_membership::{Record, version};
 
 use super::{Image, Topic};
 use crate::config::broker::Layer;
@@ -158,9 +158,9 @@ impl Image {
             let offset = node.incarnation.registration;
             [MetadataRecord::WrittenAt { offset }, (&register).into()]
         });
-        let coordinator = self.cluster.coordinator();
+        let coordinator = self.cluster.controller();
         let coordinator = coordinator
-            .map(|(node, term)| MetadataRecord::from(&Record::Coordinate { node, term }));
+            .map(|(node, term)| MetadataRecord::from(&Record::ControllerElected { node, term }));
         registered.chain(coordinator)
     }
 }
@@ -170,8 +170,8 @@ mod tests {
     use std::net::SocketAddr;
 
     use highwater_base::{DiskId, Epoch, PartitionIndex, TopicId};
-    use highwater_cluster::Registration;
-    use highwater_replica::Incarnation;
+    use highwater_consensus::Incarnation;
+    use highwater_membership::Registration;
 
     use super::*;
     use crate::config::TopicConfig;
@@ -237,7 +237,7 @@ mod tests {
             },
             // What it led is still led by the process that has ended.
             register(1, Some(0)),
-            (&Record::Coordinate {
+            (&Record::ControllerElected {
                 node: NodeId(2),
                 term: Epoch(4),
             })

@@ -1,8 +1,8 @@
 //! What the coordinator writes about nodes and leaders, as metadata records have it.
 
 use highwater_base::{DiskId, Epoch, NodeId, Offset, PartitionIndex, TopicId};
-use highwater_cluster::{Record, Registration};
-use highwater_replica::{Incarnation, Quorum};
+use highwater_consensus::{Incarnation, Quorum};
+use highwater_membership::{Record, Registration};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::MetadataRecord;
@@ -101,7 +101,7 @@ impl From<ReplicaId> for Incarnation {
 impl From<&Record> for MetadataRecord {
     fn from(record: &Record) -> MetadataRecord {
         match record {
-            Record::Coordinate { node, term } => MetadataRecord::Coordinator {
+            Record::ControllerElected { node, term } => MetadataRecord::Coordinator {
                 node_id: node.0,
                 term: term.0,
             },
@@ -141,7 +141,7 @@ impl From<&Record> for MetadataRecord {
             }
             Record::ChangeVoters { .. }
             | Record::Reassign { .. }
-            | Record::HandOver { .. }
+            | Record::TransferLeadership { .. }
             | Record::ElectUncleanly { .. }
             | Record::Finalize { .. }
             | Record::Remove(_) => rearranged(record),
@@ -183,7 +183,7 @@ fn rearranged(record: &Record) -> MetadataRecord {
             node_id: incarnation.node.0,
             registration: incarnation.registration,
         },
-        Record::HandOver {
+        Record::TransferLeadership {
             partition: (topic_id, partition),
             epoch,
         } => MetadataRecord::HandedOver {
@@ -199,7 +199,7 @@ fn rearranged(record: &Record) -> MetadataRecord {
             partition: partition.0,
             nodes: nodes.iter().map(|node| node.0).collect(),
         },
-        Record::Coordinate { .. } | Record::Register { .. } | Record::Elect { .. } => {
+        Record::ControllerElected { .. } | Record::Register { .. } | Record::Elect { .. } => {
             unreachable!("the others are written elsewhere")
         }
     }
@@ -233,7 +233,7 @@ impl MetadataRecord {
     #[must_use]
     pub fn of_cluster(&self) -> Option<Record> {
         match self {
-            MetadataRecord::Coordinator { node_id, term } => Some(Record::Coordinate {
+            MetadataRecord::Coordinator { node_id, term } => Some(Record::ControllerElected {
                 node: NodeId(*node_id),
                 term: Epoch(*term),
             }),
@@ -333,7 +333,7 @@ impl MetadataRecord {
                 topic_id,
                 partition,
                 epoch,
-            } => Some(Record::HandOver {
+            } => Some(Record::TransferLeadership {
                 partition: (TopicId(*topic_id), PartitionIndex(*partition)),
                 epoch: Epoch(*epoch),
             }),
@@ -383,7 +383,7 @@ mod tests {
             client_address: ("broker-3".to_owned(), 9092),
         };
         let records = [
-            Record::Coordinate {
+            Record::ControllerElected {
                 node: NodeId(2),
                 term: Epoch(9),
             },
@@ -412,7 +412,7 @@ mod tests {
                 quorum: Quorum::new([4, 1, 5].map(NodeId).to_vec(), 3),
             },
             Record::Remove(replica(4, 9)),
-            Record::HandOver {
+            Record::TransferLeadership {
                 partition: (TopicId([1; 16]), PartitionIndex(4)),
                 epoch: Epoch(2),
             },

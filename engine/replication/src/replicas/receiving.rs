@@ -2,12 +2,12 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, Now, Offset};
-use highwater_replica::{Incarnation, Message, Replica};
+use highwater_consensus::{Incarnation, Message, Replica};
 use highwater_store::{AppendError, LogId, Store};
 
 use super::{Replicas, view};
-use crate::batches::{Batches, DamagedBatch};
 use crate::outbox::{Outbox, Sent, ToSend};
+use crate::replicas::batches::{Batches, CorruptBatch};
 
 impl Replicas {
     /// Another replica of a log has sent a message.
@@ -60,7 +60,7 @@ impl Replicas {
         log: LogId,
         mut batches: Batches<'_>,
         out: &mut Outbox,
-    ) -> Result<(), DamagedBatch> {
+    ) -> Result<(), CorruptBatch> {
         let takes_reports = batches.first.is_some() && !mutant("P40");
         let Err(error) = self.append_all(now, store, log, &mut batches, out) else {
             return Ok(());
@@ -87,7 +87,7 @@ impl Replicas {
         log: LogId,
         batches: &mut Batches<'_>,
         out: &mut Outbox,
-    ) -> Result<(), DamagedBatch> {
+    ) -> Result<(), CorruptBatch> {
         let (leader, committed) = ((batches.leader, batches.epoch), batches.committed);
         let mut rest = *batches;
         while let Some((header, batch)) = rest.take_next()? {
@@ -100,7 +100,7 @@ impl Replicas {
             });
             if continues && !has_epoch {
                 let value = header.partition_leader_epoch.into();
-                return Err(DamagedBatch::field("partition_leader_epoch", value));
+                return Err(CorruptBatch::field("partition_leader_epoch", value));
             }
             *batches = rest;
             if !continues {
@@ -109,7 +109,7 @@ impl Replicas {
             match store.append_replicated(log, now, &header, batch) {
                 Ok(_) => self.step(store, log, out, Replica::appended),
                 Err(AppendError::Busy) => {
-                    self.await_room(log);
+                    self.await_memory(log);
                     break;
                 }
                 // Its leader asks now and then.
@@ -119,21 +119,21 @@ impl Replicas {
         Ok(())
     }
 
-    fn await_room(&mut self, log: LogId) {
+    fn await_memory(&mut self, log: LogId) {
         if let Some(entry) = self.entry(log) {
-            entry.replica.lacks_room();
-            if !std::mem::replace(&mut entry.lacks_room, true) {
-                self.without_room.push_back(log);
+            entry.replica.is_out_of_memory();
+            if !std::mem::replace(&mut entry.is_out_of_memory, true) {
+                self.out_of_memory.push_back(log);
             }
         }
     }
 
     /// Something is durable, and its memory free for others.
-    pub(super) fn offer_room(&mut self, store: &mut Store, out: &mut Outbox) {
-        while let Some(log) = self.without_room.pop_front() {
+    pub(super) fn offer_memory(&mut self, store: &mut Store, out: &mut Outbox) {
+        while let Some(log) = self.out_of_memory.pop_front() {
             let entry = self.entry(log);
             // Others are gone since.
-            if entry.is_some_and(|entry| std::mem::take(&mut entry.lacks_room)) {
+            if entry.is_some_and(|entry| std::mem::take(&mut entry.is_out_of_memory)) {
                 return self.step(store, log, out, Replica::ask_again);
             }
         }

@@ -11,7 +11,7 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId, Now, Offset};
-use highwater_replica::{Incarnation, Lead, Message, Replica, sync_point};
+use highwater_consensus::{Incarnation, Lead, Message, Replica, sync_point};
 use highwater_store::{LogId, Store};
 
 use super::{Replicas, view};

@@ -2,7 +2,7 @@
 //! their acknowledgements.
 
 use highwater_base::{BatchHeader, Epoch, NodeId, Now, Offset};
-use highwater_replica::{Assignment, Quorum};
+use highwater_consensus::{Assignment, Quorum};
 
 use crate::allocations_of_threads::thread_allocations;
 use crate::node::{NODES, Node, batch, incarnation, round};

@@ -4,9 +4,9 @@ use highwater_base::disk::{DiskCompletion, DiskOperation, DiskRequest};
 use highwater_base::{
     BatchHeader, ClusterId, CoreId, Epoch, NodeId, Now, Offset, PartitionIndex, TopicId,
 };
+use highwater_consensus::{Incarnation, Partition};
 use highwater_peer::{Entry, Frame, Lane};
-use highwater_replica::{Incarnation, Partition};
-use highwater_replication::{Batches, Outbox, Replicas, Sent};
+use highwater_replication::{Batches, Effect, Outbox, Replicas, Sent};
 use highwater_sim_disk::SimDisk;
 use highwater_store::{
     LedgerImage, LogConfig, LogId, MarksLedger, PartitionSpec, ReadPiece, Store, StoreConfig,
@@ -31,6 +31,7 @@ pub struct Node {
     requests: Vec<DiskRequest>,
     more: Vec<DiskRequest>,
     events: Vec<StoreEvent>,
+    effects: Vec<Effect>,
     /// The ledger began a new generation: a snapshot, which is not steady state.
     pub has_snapshot: bool,
     /// To each other node.
@@ -70,6 +71,7 @@ impl Node {
             requests: Vec::new(),
             more: Vec::new(),
             events: Vec::new(),
+            effects: Vec::new(),
             has_snapshot: false,
             lanes: Default::default(),
             frames: Default::default(),
@@ -102,15 +104,20 @@ impl Node {
                     token: request.token,
                     result: Ok(bytes),
                 };
-                let events = &mut self.out.events;
+                let events = &mut self.events;
                 self.store.complete(now, completion, &mut self.more, events);
             }
             std::mem::swap(&mut self.requests, &mut self.more);
         }
-        while !self.out.events.is_empty() {
-            std::mem::swap(&mut self.events, &mut self.out.events);
-            for event in self.events.drain(..) {
-                self.replicas.handle(&mut self.store, &event, &mut self.out);
+        self.out
+            .effects
+            .extend(self.events.drain(..).map(Effect::Store));
+        while !self.out.effects.is_empty() {
+            std::mem::swap(&mut self.effects, &mut self.out.effects);
+            for effect in self.effects.drain(..) {
+                if let Effect::Store(event) = effect {
+                    self.replicas.handle(&mut self.store, &event, &mut self.out);
+                }
             }
         }
         let mut pieces = self.out.pieces.drain(..);
@@ -119,7 +126,10 @@ impl Node {
             let (lane, frame) = (&mut self.lanes[to], &mut self.frames[to]);
             match sent.sent {
                 Sent::Message(message) => lane.encode(frame, PARTITION, &message),
-                Sent::Corrupt(_) | Sent::ProducersRequest(_) | Sent::Producers(..) => {
+                Sent::Corrupt(_)
+                | Sent::ProducersRequest(_)
+                | Sent::Producers(..)
+                | Sent::Control(_) => {
                     panic!("{:?}", sent.sent)
                 }
                 Sent::Batches {

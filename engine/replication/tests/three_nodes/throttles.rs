@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use highwater_base::{BatchHeader, Epoch, NodeId, Now, Offset};
-use highwater_replica::{Assignment, Quorum};
-use highwater_replication::{Bounds, Limits};
+use highwater_consensus::{Assignment, Quorum};
+use highwater_replication::{Limits, ThrottledBy};
 
 use crate::node::{NODES, Node, batch, incarnation, round};
 
@@ -39,7 +39,7 @@ fn a_replica_that_comes_is_filled_at_its_pace_and_voters_at_once() {
     let quorum = Quorum::new([0, 1].map(NodeId).to_vec(), 2);
     let mut assignment = Assignment::new(Epoch(1), Some(incarnation(0)), quorum);
     assign(&mut nodes, now, &assignment);
-    let bounds = Bounds {
+    let bounds = ThrottledBy {
         of_leader: true,
         of_follower: false,
     };

@@ -1,5 +1,5 @@
 use highwater_base::{DiskId, TopicId};
-use highwater_cluster::{Record, Registration};
+use highwater_membership::{Record, Registration};
 
 use super::*;
 use crate::{Image, MetadataRecord};

@@ -1,0 +1,337 @@
+//! What the metadata log says of nodes and leaders, up to some record.
+//!
+//! Every node applies the same records in the same order, so all of them come to the same state. Whether a
+//! record has an effect depends on nothing else.
+
+use std::collections::BTreeMap;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{CoreId, Epoch, NodeId};
+use highwater_consensus::{Assignment, Incarnation, Partition, Quorum};
+
+use crate::record::{Record, Registration};
+use crate::version;
+
+/// A node as it registered last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    pub incarnation: Incarnation,
+    pub registration: Registration,
+}
+
+/// A partition, and where it is.
+#[derive(Clone, Debug)]
+struct Placement {
+    /// On each of its nodes it belongs to the core with this number, modulo their count.
+    core_slot: u32,
+    assignment: Assignment,
+}
+
+/// What a record has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    Controller(NodeId),
+    Registered(NodeId),
+    Removed(NodeId),
+    Elected(Partition),
+    /// Its voters are others, or the nodes that are to have it.
+    Reassigned(Partition),
+    /// Its preferred replica is to lead it.
+    TransferRequested(Partition),
+    /// The cluster has a later version.
+    Finalized,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// The last controller, and its term.
+    controller: Option<(NodeId, Epoch)>,
+    nodes: BTreeMap<NodeId, Node>,
+    partitions: BTreeMap<Partition, Placement>,
+    /// How many partitions that others could lead as well each node leads.
+    led: BTreeMap<NodeId, usize>,
+    /// The last version that was finalized.
+    finalized: Option<u16>,
+    /// Some partition has had an unclean election.
+    had_unclean_election: bool,
+}
+
+/// Who leads a partition that others could lead as well.
+fn replaceable_leader(assignment: &Assignment) -> Option<NodeId> {
+    let leader = assignment.leader?;
+    (assignment.quorum.voters().len() > 1).then_some(leader.node)
+}
+
+impl Cluster {
+    /// Applies a record, which has this offset in the metadata log. `None` when it changes nothing, because
+    /// what it rests on is not so any more.
+    pub fn apply(&mut self, offset: u64, record: &Record) -> Option<Change> {
+        match record {
+            Record::ControllerElected { node, term } => {
+                self.controller = Some((*node, *term));
+                Some(Change::Controller(*node))
+            }
+            Record::Register {
+                registration,
+                replaces,
+            } => {
+                let node = registration.node;
+                if self.incarnation(node) != *replaces && !mutant("C01") {
+                    return None;
+                }
+                let incarnation = Incarnation {
+                    node,
+                    registration: offset,
+                };
+                let registration = registration.clone();
+                let known = Node {
+                    incarnation,
+                    registration,
+                };
+                self.nodes.insert(node, known);
+                Some(Change::Registered(node))
+            }
+            Record::Elect {
+                partition,
+                epoch,
+                leader,
+                counted,
+                version,
+            } => {
+                let is_as_fenced =
+                    counted.iter().all(|replica| self.is_current(*replica)) || mutant("C02");
+                let assignment = self.partition(*partition)?;
+                let is_later = *epoch > assignment.epoch || mutant("C03");
+                let is_of_voters = *version == assignment.version || mutant("C06");
+                if !is_as_fenced || !is_later || !is_of_voters {
+                    return None;
+                }
+                self.change(*partition, |assignment| assignment.elect(*epoch, *leader));
+                Some(Change::Elected(*partition))
+            }
+            Record::Finalize { version } => (*version > self.version()).then(|| {
+                self.finalized = Some(*version);
+                Change::Finalized
+            }),
+            Record::ElectUncleanly { .. }
+            | Record::ChangeVoters { .. }
+            | Record::Reassign { .. }
+            | Record::TransferLeadership { .. }
+            | Record::Remove(_) => self.rearrange(record),
+        }
+    }
+
+    /// Other voters, other places, other leaders, or a node less.
+    fn rearrange(&mut self, record: &Record) -> Option<Change> {
+        match record {
+            Record::ChangeVoters {
+                partition,
+                epoch,
+                version,
+                quorum,
+            } => {
+                let known = self.partition(*partition)?;
+                let is_led = known.epoch == *epoch || mutant("C07");
+                if !is_led || known.version != *version && !mutant("C08") {
+                    return None;
+                }
+                self.change(*partition, |assignment| assignment.change_voters(quorum));
+                Some(Change::Reassigned(*partition))
+            }
+            Record::ElectUncleanly {
+                partition,
+                epoch,
+                leader,
+                version,
+                ..
+            } => {
+                let known = self.partition(*partition)?;
+                if *epoch <= known.epoch || *version != known.version || !self.is_current(*leader) {
+                    return None;
+                }
+                self.had_unclean_election = true;
+                self.change(*partition, |it| it.elect_uncleanly(*epoch, *leader));
+                Some(Change::Elected(*partition))
+            }
+            Record::Remove(incarnation) => {
+                let node = incarnation.node;
+                if !self.is_current(*incarnation) || self.has_replicas(node) {
+                    return None;
+                }
+                self.nodes.remove(&node);
+                Some(Change::Removed(node))
+            }
+            Record::TransferLeadership { partition, epoch } => {
+                let known = self.partition(*partition)?;
+                (known.epoch == *epoch).then_some(Change::TransferRequested(*partition))
+            }
+            Record::Reassign { partition, nodes } => {
+                let known = self.partition(*partition)?;
+                if nodes.is_empty() || known.target.nodes == *nodes {
+                    return None;
+                }
+                self.change(*partition, |assignment| assignment.reassign(nodes));
+                Some(Change::Reassigned(*partition))
+            }
+            Record::ControllerElected { .. }
+            | Record::Register { .. }
+            | Record::Elect { .. }
+            | Record::Finalize { .. } => None,
+        }
+    }
+
+    fn change(&mut self, partition: Partition, change: impl FnOnce(&mut Assignment)) {
+        let Some(placement) = self.partitions.get_mut(&partition) else {
+            return;
+        };
+        let former = replaceable_leader(&placement.assignment);
+        change(&mut placement.assignment);
+        let later = replaceable_leader(&placement.assignment);
+        self.count_leader(former, later);
+    }
+
+    /// `min.insync.replicas` and `unclean.leader.election.enable` of a partition are these from now on. Its
+    /// leader sees to it that the quorum becomes so.
+    pub fn configure(&mut self, partition: Partition, min_insync: usize, allows_unclean: bool) {
+        self.change(partition, |assignment| {
+            assignment.target.min_insync = min_insync.max(1);
+            assignment.target.allows_unclean = allows_unclean;
+        });
+    }
+
+    /// A partition that a snapshot has created is in this state.
+    pub fn restore(
+        &mut self,
+        partition: Partition,
+        (version, quorum): (u32, Quorum),
+        [nodes, former]: [Vec<NodeId>; 2],
+    ) {
+        self.change(partition, |assignment| {
+            (assignment.version, assignment.quorum) = (version, quorum);
+            (assignment.target.nodes, assignment.former) = (nodes, former);
+        });
+    }
+
+    /// A snapshot says that a partition had its last unclean election in this epoch.
+    pub fn restore_unclean_epoch(&mut self, partition: Partition, epoch: Epoch) {
+        self.had_unclean_election = true;
+        self.change(partition, |it| it.unclean_epoch = Some(epoch));
+    }
+
+    /// Whether any partition has had an unclean election.
+    #[must_use]
+    pub fn had_unclean_election(&self) -> bool {
+        self.had_unclean_election
+    }
+
+    /// The [`version`] that is finalized.
+    #[must_use]
+    pub fn version(&self) -> u16 {
+        self.finalized.unwrap_or(version::OLDEST)
+    }
+
+    /// There is a new partition. Nothing was ever written to it, so any of its replicas may lead first.
+    pub fn create(
+        &mut self,
+        partition: Partition,
+        (core_slot, quorum): (u32, Quorum),
+        leader: Option<Incarnation>,
+    ) {
+        let epoch = Epoch(u32::from(leader.is_some()));
+        let assignment = Assignment::new(epoch, leader, quorum);
+        self.count_leader(None, replaceable_leader(&assignment));
+        let placement = Placement {
+            core_slot,
+            assignment,
+        };
+        let former = self.partitions.insert(partition, placement);
+        assert!(former.is_none(), "{partition:?} is created once");
+    }
+
+    /// A partition was deleted.
+    pub fn remove(&mut self, partition: Partition) {
+        if let Some(removed) = self.partitions.remove(&partition) {
+            self.count_leader(replaceable_leader(&removed.assignment), None);
+        }
+    }
+
+    fn count_leader(&mut self, former: Option<NodeId>, later: Option<NodeId>) {
+        if let Some(led) = former.and_then(|node| self.led.get_mut(&node)) {
+            *led -= 1;
+        }
+        if let Some(node) = later {
+            *self.led.entry(node).or_default() += 1;
+        }
+    }
+
+    /// Whether a node has any replica.
+    #[must_use]
+    pub fn has_replicas(&self, node: NodeId) -> bool {
+        let mut partitions = self.partitions.values();
+        partitions.any(|placement| placement.assignment.has_replica(node))
+    }
+
+    /// Whether a node leads any partition that others could lead as well.
+    #[must_use]
+    pub fn leads_replaceably(&self, node: NodeId) -> bool {
+        self.led.get(&node).is_some_and(|led| *led > 0)
+    }
+
+    /// The last controller that the log knows, and its term.
+    #[must_use]
+    pub fn controller(&self) -> Option<(NodeId, Epoch)> {
+        self.controller
+    }
+
+    /// The last registration of a node.
+    #[must_use]
+    pub fn node(&self, node: NodeId) -> Option<&Node> {
+        self.nodes.get(&node)
+    }
+
+    /// All nodes that ever registered.
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values()
+    }
+
+    /// The process that runs on a node, as far as the log knows.
+    #[must_use]
+    pub fn incarnation(&self, node: NodeId) -> Option<Incarnation> {
+        self.node(node).map(|node| node.incarnation)
+    }
+
+    /// Whether no later process has registered on the same node.
+    #[must_use]
+    pub fn is_current(&self, incarnation: Incarnation) -> bool {
+        self.incarnation(incarnation.node) == Some(incarnation)
+    }
+
+    /// Who has a partition, and who leads it.
+    #[must_use]
+    pub fn partition(&self, partition: Partition) -> Option<&Assignment> {
+        let placement = self.partitions.get(&partition);
+        placement.map(|placement| &placement.assignment)
+    }
+
+    /// On each of its nodes a partition belongs to the core with this number, modulo their count.
+    #[must_use]
+    pub fn core_slot(&self, partition: Partition) -> Option<u32> {
+        Some(self.partitions.get(&partition)?.core_slot)
+    }
+
+    /// The core that a partition belongs to on a node, if both are known.
+    #[must_use]
+    pub fn core_of(&self, partition: Partition, node: NodeId) -> Option<CoreId> {
+        let core_slot = self.core_slot(partition)?;
+        let cores = self.node(node)?.registration.cores;
+        Some(CoreId((core_slot % u32::from(cores.max(1))) as u16))
+    }
+
+    /// All partitions.
+    pub fn partitions(&self) -> impl Iterator<Item = (Partition, &Assignment)> {
+        self.partitions
+            .iter()
+            .map(|(partition, placement)| (*partition, &placement.assignment))
+    }
+}

@@ -1,0 +1,528 @@
+//! The controller: the node that leads the metadata log looks after leases and finds leaders.
+//!
+//! It knows nothing that a new one could not find out: whoever leads the metadata log next begins with
+//! [`Controller::new`], and every node tells it which partitions go on without a leader.
+
+mod unclean;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_base::mutants::mutant;
+use highwater_base::{Epoch, NodeId};
+use highwater_consensus::{Assignment, Fenced, Incarnation, Partition, Proposal};
+
+pub use self::unclean::Recovery;
+use crate::cluster::{Change, Cluster};
+use crate::election::{Election, ElectionInDoubt};
+use crate::leases::Leases;
+use crate::message::{Fence, Order, Rejection, Report};
+use crate::record::{Record, Registration};
+
+/// Kafka's leader epochs are signed.
+const EPOCH_MAX: u32 = i32::MAX as u32;
+
+/// Leaders that change at once because others are preferred.
+const REBALANCED_MAX: usize = 1_000;
+
+/// Each fence that a node gets along with others gives all of them this much more time. Elections that are
+/// begun anew sooner than thousands can be answered never end.
+const FENCE_NS: u64 = 150_000;
+
+/// [`Timing::lease_ns`], unless a test wants another.
+pub const LEASE_NS: u64 = 600_000_000;
+
+/// How long things take, in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// A node that was not heard for so long is taken for gone.
+    pub lease_ns: u64,
+    /// The same for a controller that has just begun: every node speaks to it at once.
+    pub first_lease_ns: u64,
+    /// An election that does not end is begun anew after this time, and after twice the time each time...
+    pub retry_ns: u64,
+    /// ...up to this.
+    pub retry_ns_max: u64,
+    /// Preferred replicas get to lead again this often, where others do.
+    pub rebalance_ns: u64,
+}
+
+impl Default for Timing {
+    fn default() -> Timing {
+        Timing {
+            lease_ns: LEASE_NS,
+            first_lease_ns: 150_000_000,
+            retry_ns: 100_000_000,
+            retry_ns_max: 1_000_000_000,
+            // As Kafka's leader.imbalance.check.interval.seconds.
+            rebalance_ns: 300_000_000_000,
+        }
+    }
+}
+
+/// What is to happen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    Send(NodeId, Order),
+    /// The metadata log takes this record; then [`Controller::applied`]. When it does not, this node is
+    /// not the controller any more.
+    Write(Record),
+    /// The operator has to know of this election.
+    ElectedInDoubt(ElectionInDoubt),
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Controller {
+    timing: Timing,
+    leases: Leases,
+    elections: BTreeMap<Partition, Election>,
+    /// Fences that leave with the next [`Controller::tick`]: all of one node in one message.
+    fences: BTreeMap<NodeId, Vec<Fence>>,
+    /// Changes of voters that were written and not applied yet: the epoch and version that they rest on.
+    changes: BTreeMap<Partition, (Epoch, u32)>,
+    /// Partitions whose leaders hand over to the preferred replicas.
+    transferred: BTreeSet<Partition>,
+    rebalance_at_ns: u64,
+}
+
+impl Controller {
+    /// This node leads the metadata log, and has applied all of it. Which nodes are there it has to hear.
+    #[must_use]
+    pub fn new(now_ns: u64, cluster: &Cluster, timing: Timing) -> Controller {
+        let mut leases = Leases::default();
+        for node in cluster.nodes() {
+            let until_ns = now_ns + timing.first_lease_ns;
+            leases.extend(node.incarnation.node, until_ns, true);
+        }
+        let mut controller = Controller {
+            timing,
+            leases,
+            elections: BTreeMap::new(),
+            fences: BTreeMap::new(),
+            changes: BTreeMap::new(),
+            transferred: BTreeSet::new(),
+            rebalance_at_ns: now_ns + timing.rebalance_ns,
+        };
+        controller.replace_missing(now_ns, cluster, |_| true);
+        controller
+    }
+
+    /// Whether the metadata names a leader that is there and able to lead.
+    fn has_leader(&self, now_ns: u64, cluster: &Cluster, assignment: &Assignment) -> bool {
+        let leader = assignment.leader;
+        let leader = leader.filter(|it| assignment.quorum.voters().contains(&it.node));
+        leader.is_some_and(|it| cluster.is_current(it) && self.leases.may_lead(it.node, now_ns))
+    }
+
+    /// Looks for leaders of those of some partitions that have none.
+    fn replace_missing(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        is_concerned: impl Fn(&Assignment) -> bool,
+    ) {
+        for (partition, assignment) in cluster.partitions() {
+            let is_concerned = is_concerned(assignment) && !self.elections.contains_key(&partition);
+            if is_concerned && !self.has_leader(now_ns, cluster, assignment) {
+                self.search(now_ns, cluster, partition, Epoch(0));
+            }
+        }
+    }
+
+    /// Looks for leaders of what this node leads or led.
+    fn replace(&mut self, now_ns: u64, cluster: &Cluster, node: NodeId) {
+        let is_of_node = |it: &Assignment| it.leader.is_none_or(|leader| leader.node == node);
+        self.replace_missing(now_ns, cluster, is_of_node);
+    }
+
+    /// Fences the replicas of a partition for an epoch that nobody has promised yet.
+    fn search(&mut self, now_ns: u64, cluster: &Cluster, partition: Partition, promised: Epoch) {
+        let Some(assignment) = cluster.partition(partition) else {
+            self.elections.remove(&partition);
+            return;
+        };
+        let has_leader = self.has_leader(now_ns, cluster, assignment);
+        let leader = assignment.leader.filter(|it| cluster.is_current(*it));
+        let is_down = leader.is_none_or(|it| !self.leases.is_valid(it.node, now_ns));
+        let election = self.elections.entry(partition).or_default();
+        if has_leader && !election.is_needed() {
+            self.elections.remove(&partition);
+            return;
+        }
+        let is_leaderless = is_down || election.is_needed();
+        let since_ns = election.leaderless_since_ns.unwrap_or(now_ns);
+        election.leaderless_since_ns = is_leaderless.then_some(since_ns);
+        election.is_last_resort = unclean::is_allowed(now_ns, cluster, assignment, election);
+        let is_up = |node: &NodeId| self.leases.is_valid(*node, now_ns);
+        let voters = assignment.quorum.voters().iter().copied();
+        let able: Vec<NodeId> = voters
+            .clone()
+            .filter(|node| self.leases.may_lead(*node, now_ns))
+            .collect();
+        let (enough, least_ns) = match election.is_last_resort {
+            true => (1, self.timing.retry_ns_max),
+            false => (assignment.quorum.election_size(), self.timing.retry_ns),
+        };
+        // The preferred one has everything, and must not be too late: others could do without it.
+        let are_few = self.transferred.remove(&partition);
+        // Those that are able may not be enough, for what they have lost.
+        let is_late = now_ns >= since_ns + self.timing.retry_ns_max || election.is_in_doubt();
+        let asked = match able.len() >= enough && !is_late {
+            _ if election.is_last_resort => assignment.replicas().filter(is_up).collect(),
+            true if are_few => able[..enough].to_vec(),
+            true => able,
+            // Who is there and not able to lead well does it better than nobody.
+            false if is_leaderless => voters.filter(is_up).collect(),
+            false => Vec::new(),
+        };
+        let refused = if mutant("C09") { Epoch(0) } else { promised };
+        let latest = assignment.epoch.max(refused).max(election.epoch());
+        if asked.len() < enough || latest.0 >= EPOCH_MAX {
+            election.wait(now_ns + self.timing.retry_ns_max);
+            return;
+        }
+        let epoch = Epoch(latest.0 + 1);
+        let patience = (least_ns, self.timing.retry_ns_max);
+        let version = assignment.version;
+        election.begin((epoch, version), now_ns, patience);
+        for node in asked {
+            self.fences.entry(node).or_default().push(Fence {
+                partition,
+                epoch,
+                version,
+            });
+        }
+    }
+
+    /// A node has sent something.
+    pub fn receive(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        report: Report,
+        out: &mut Vec<Output>,
+    ) {
+        match report {
+            Report::Register(registration) => {
+                out.extend(self.register(cluster, registration));
+            }
+            Report::Heartbeat {
+                from, is_healthy, ..
+            } => {
+                if cluster.is_current(from) {
+                    self.heard(now_ns, cluster, from.node, is_healthy);
+                }
+            }
+            Report::Fenced(partition, fenced) => {
+                out.extend(self.fenced(now_ns, cluster, partition, fenced));
+            }
+            Report::Refused {
+                partition,
+                epoch,
+                promised,
+            } => {
+                let election = self.elections.get(&partition);
+                if election.is_some_and(|it| it.epoch() == epoch) {
+                    self.search(now_ns, cluster, partition, promised);
+                }
+            }
+            Report::Abandoned {
+                partition,
+                epoch,
+                promised,
+            } => self.abandoned(now_ns, cluster, partition, (epoch, promised)),
+            Report::Propose {
+                partition,
+                from,
+                proposal,
+            } => {
+                out.extend(self.proposed(cluster, partition, (from, proposal)));
+            }
+        }
+    }
+
+    /// What is decided about the voters that a leader wants. A refusal is a record as well: it repeats
+    /// those that there are, so that whatever was proposed on this version has no effect any more.
+    fn proposed(
+        &mut self,
+        cluster: &Cluster,
+        partition: Partition,
+        (from, proposal): (Incarnation, Proposal),
+    ) -> Option<Output> {
+        let assignment = cluster.partition(partition)?;
+        let (epoch, version) = (assignment.epoch, assignment.version);
+        let is_latest = (proposal.epoch, proposal.version) == (epoch, version);
+        let is_written = self.changes.get(&partition) == Some(&(epoch, version));
+        if assignment.leader != Some(from) || !is_latest || is_written {
+            return None;
+        }
+        let voters = proposal.quorum.voters();
+        let are_known = voters.iter().all(|node| cluster.node(*node).is_some());
+        self.changes.insert(partition, (epoch, version));
+        Some(Output::Write(Record::ChangeVoters {
+            partition,
+            epoch,
+            version,
+            quorum: match are_known {
+                true => proposal.quorum,
+                false => assignment.quorum.clone(),
+            },
+        }))
+    }
+
+    /// The record that a process asks for, unless it is there already.
+    fn register(&mut self, cluster: &Cluster, registration: Registration) -> Option<Output> {
+        let node = registration.node;
+        let known = cluster.node(node);
+        let refused = match known.map(|known| &known.registration) {
+            Some(known) if known.disk == registration.disk => {
+                if known.starts == registration.starts {
+                    return None;
+                }
+                (known.starts > registration.starts).then_some(Rejection::Outdated)
+            }
+            // The same disk has one process: whoever registers from it again has ended the former one.
+            Some(_) => (!mutant("C10")).then_some(Rejection::Taken),
+            None => None,
+        };
+        Some(match refused {
+            Some(refusal) => Output::Send(node, Order::Refuse(refusal)),
+            None => Output::Write(Record::Register {
+                registration,
+                replaces: known.map(|known| known.incarnation),
+            }),
+        })
+    }
+
+    fn heard(&mut self, now_ns: u64, cluster: &Cluster, node: NodeId, is_healthy: bool) {
+        let could_lead = self.leases.may_lead(node, now_ns);
+        let until_ns = now_ns + self.timing.lease_ns;
+        self.leases.extend(node, until_ns, is_healthy);
+        if could_lead && !is_healthy {
+            self.replace(now_ns, cluster, node);
+        } else if !could_lead && is_healthy {
+            self.elections.values_mut().for_each(Election::hurry);
+        }
+    }
+
+    fn fenced(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        partition: Partition,
+        fenced: Fenced,
+    ) -> Option<Output> {
+        let assignment = cluster.partition(partition)?;
+        if !cluster.is_current(fenced.replica) {
+            return None;
+        }
+        let election = self.elections.get_mut(&partition);
+        let asked = election.as_ref().map_or(Epoch(0), |it| it.epoch());
+        if fenced.epoch > assignment.epoch.max(asked) && !mutant("C05") {
+            // A former controller has asked for it. Whoever led does not any more, and says so only here.
+            let epochs = (assignment.epoch, fenced.epoch);
+            self.abandoned(now_ns, cluster, partition, epochs);
+            return None;
+        }
+        let election = election?;
+        let record = election.note(now_ns, partition, assignment, fenced);
+        record.map(Output::Write)
+    }
+
+    /// Nobody can lead in this epoch any more.
+    fn abandoned(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        partition: Partition,
+        (epoch, promised): (Epoch, Epoch),
+    ) {
+        let assignment = cluster.partition(partition);
+        let is_outdated = assignment.is_none_or(|it| it.epoch != epoch);
+        let election = self.elections.get(&partition);
+        if is_outdated || election.is_some_and(|it| it.covers(promised)) {
+            return;
+        }
+        self.elections.entry(partition).or_default().need();
+        self.search(now_ns, cluster, partition, promised);
+    }
+
+    /// Whether a node was heard lately.
+    #[must_use]
+    pub fn is_up(&self, node: NodeId, now_ns: u64) -> bool {
+        self.leases.is_valid(node, now_ns)
+    }
+
+    /// Whether a node was heard lately, and said that it is able to lead.
+    #[must_use]
+    pub fn is_healthy(&self, node: NodeId, now_ns: u64) -> bool {
+        self.leases.may_lead(node, now_ns)
+    }
+
+    /// A node's connection was reset, and it refuses another one: its process has ended.
+    pub fn lost(&mut self, node: NodeId) {
+        self.leases.end(node);
+    }
+
+    /// The metadata log was applied up to and with this record, which changed that.
+    pub fn applied(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        record: &Record,
+        change: Option<Change>,
+    ) {
+        match (record, change) {
+            (_, Some(Change::Registered(node))) => {
+                let until_ns = now_ns + self.timing.lease_ns;
+                self.leases.extend(node, until_ns, true);
+                self.replace(now_ns, cluster, node);
+                self.elections.values_mut().for_each(Election::hurry);
+            }
+            (
+                Record::Elect { epoch, .. } | Record::ElectUncleanly { epoch, .. },
+                Some(Change::Elected(partition)),
+            ) => {
+                let election = self.elections.get(&partition);
+                if election.is_some_and(|it| it.epoch() <= *epoch) {
+                    self.elections.remove(&partition);
+                }
+                self.ensure_leader_after_election(now_ns, cluster, partition);
+            }
+            (_, Some(Change::TransferRequested(partition))) => {
+                self.transferred.insert(partition);
+            }
+            (_, Some(Change::Reassigned(partition))) => {
+                self.changes.remove(&partition);
+                // Whoever was fenced may not vote any more.
+                match self.elections.contains_key(&partition) {
+                    true => self.search(now_ns, cluster, partition, Epoch(0)),
+                    false => self.ensure_leader(now_ns, cluster, partition),
+                }
+            }
+            (
+                Record::Elect {
+                    partition, epoch, ..
+                }
+                | Record::ElectUncleanly {
+                    partition, epoch, ..
+                },
+                None,
+            ) => {
+                let election = self.elections.get(partition);
+                if election.is_some_and(|it| it.epoch() == *epoch) {
+                    self.search(now_ns, cluster, *partition, Epoch(0));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A partition is new, or has got a leader: looks for one if that one is not there.
+    pub fn ensure_leader(&mut self, now_ns: u64, cluster: &Cluster, partition: Partition) {
+        let assignment = cluster.partition(partition);
+        let has_leader = assignment.is_some_and(|it| self.has_leader(now_ns, cluster, it));
+        if !has_leader && !self.elections.contains_key(&partition) {
+            self.search(now_ns, cluster, partition, Epoch(0));
+        }
+    }
+
+    /// As [`Controller::ensure_leader`]. An unhealthy leader gets time to bring the other replicas up to date
+    /// first: while their tails are in doubt, the next election would choose it again.
+    fn ensure_leader_after_election(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        partition: Partition,
+    ) {
+        let leader = cluster.partition(partition).and_then(|it| it.leader);
+        let is_unhealthy = |it: Incarnation| {
+            cluster.is_current(it)
+                && self.is_up(it.node, now_ns)
+                && !self.is_healthy(it.node, now_ns)
+        };
+        if leader.is_some_and(is_unhealthy) && !self.elections.contains_key(&partition) {
+            let election = self.elections.entry(partition).or_default();
+            return election.wait(now_ns + self.timing.retry_ns);
+        }
+        self.ensure_leader(now_ns, cluster, partition);
+    }
+
+    /// A round of an election is over without a result.
+    fn end_round(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        partition: Partition,
+        out: &mut Vec<Output>,
+    ) {
+        if let Some(election) = self.elections.get_mut(&partition) {
+            let assignment = cluster.partition(partition);
+            if let Some((record, report)) =
+                assignment.and_then(|it| election.end_in_doubt(partition, it))
+            {
+                return out.extend([Output::Write(record), Output::ElectedInDoubt(report)]);
+            }
+            if let Some(record) = election.end_uncleanly(partition) {
+                return out.push(Output::Write(record));
+            }
+        }
+        self.search(now_ns, cluster, partition, Epoch(0));
+    }
+
+    /// Time has passed, or something has happened in this turn.
+    pub fn tick(&mut self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
+        for node in self.leases.take_lapsed(now_ns) {
+            self.replace(now_ns, cluster, node);
+        }
+        let elections = self.elections.iter();
+        let due = elections.filter(|(_, election)| now_ns >= election.retry_at_ns());
+        let due: Vec<Partition> = due.map(|(partition, _)| *partition).collect();
+        for partition in due {
+            self.end_round(now_ns, cluster, partition, out);
+        }
+        if now_ns >= self.rebalance_at_ns {
+            self.rebalance_at_ns = now_ns + self.timing.rebalance_ns;
+            self.rebalance(now_ns, cluster, out);
+        }
+        for (node, fences) in std::mem::take(&mut self.fences) {
+            let delay_ns = (fences.len() as u64 - 1) * FENCE_NS;
+            for fence in &fences {
+                let election = self.elections.get_mut(&fence.partition);
+                election.into_iter().for_each(|it| it.allow_for(delay_ns));
+            }
+            out.push(Output::Send(node, Order::Fence(fences)));
+        }
+    }
+
+    /// When [`Controller::tick`] has something to do.
+    #[must_use]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        if !self.fences.is_empty() {
+            return Some(0);
+        }
+        let retries = self.elections.values().map(Election::retry_at_ns);
+        let deadlines = retries.chain(self.leases.deadline_ns());
+        deadlines.chain([self.rebalance_at_ns]).min()
+    }
+
+    /// Where another replica leads than the preferred one, that one is to, if it can.
+    fn rebalance(&self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
+        let is_to_change = |partition: &Partition, assignment: &Assignment| {
+            let preferred = assignment.target.nodes.first().copied();
+            let leader = assignment.leader.map(|leader| leader.node);
+            let can_lead = |node| self.leases.may_lead(node, now_ns);
+            leader != preferred
+                && assignment.quorum.voters().first().copied() == preferred
+                && preferred.is_some_and(can_lead)
+                && self.has_leader(now_ns, cluster, assignment)
+                && !self.elections.contains_key(partition)
+        };
+        let partitions = cluster.partitions();
+        let to_change = partitions.filter(|(partition, it)| is_to_change(partition, it));
+        out.extend(to_change.take(REBALANCED_MAX).map(|(partition, it)| {
+            let epoch = it.epoch;
+            Output::Write(Record::TransferLeadership { partition, epoch })
+        }));
+    }
+}

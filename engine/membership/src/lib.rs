@@ -1,0 +1,44 @@
+//! Which nodes belong to a cluster, and who leads each partition.
+//!
+//! ```text
+//!  each node                                     the node that leads the metadata log
+//!  ┌──────────┐  Register, Heartbeat                  ┌─────────────┐
+//!  │ Member   ├─────────────────────────────────▶│             │
+//!  ├──────────┤  Fenced, Refused, Abandoned      │ Controller ├── Record ──▶ metadata log ─┐
+//!  │ replicas ├─────────────────────────────────▶│             │                            │
+//!  │          │◀───────────────── Fence ─────────┤             │                            │
+//!  └────▲─────┘                                  └──────▲──────┘                            │
+//!       │ who leads                                     │                                   │
+//!  ┌────┴────────────────────────────────────────────────┴─────┐                            │
+//!  │ Cluster: the same on every node that has applied as much  │◀───────────────────────────┘
+//!  └───────────────────────────────────────────────────────────┘
+//! ```
+//!
+//! The metadata log decides, and nobody else. A [`Controller`] only proposes: what it writes names what it
+//! rests on, and has no effect when that has changed. So two nodes that both take themselves for the
+//! controller do no harm, and a new one needs to know nothing of what the former one did.
+//!
+//! Nodes hold leases. They say when to look for another leader, and never who may write. All of this is
+//! sans-io: no socket, file or clock.
+
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod controller;
+mod election;
+mod leases;
+mod member;
+mod message;
+mod metadata_voters;
+mod placement;
+mod record;
+pub mod version;
+
+pub use cluster::{Change, Cluster, Node};
+pub use controller::{Controller, LEASE_NS, Output, Recovery, Timing};
+pub use election::ElectionInDoubt;
+pub use member::{Member, MemberState};
+pub use message::{Fence, Order, Rejection, Report};
+pub use metadata_voters::next_voters;
+pub use placement::{Placed, place};
+pub use record::{Record, Registration};

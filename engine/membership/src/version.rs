@@ -1,0 +1,31 @@
+//! The version of a cluster: one number for what its nodes say to each other and write down.
+//!
+//! Two nodes speak the highest version that both know. What stays, in the metadata log and on a disk, is of
+//! the version that an operator has finalized when all nodes knew it. Until then any node can go back
+//! to the release before. Clients see it as the feature [`FEATURE`] (KIP-584).
+//!
+//! | version | between two nodes | once it is finalized |
+//! |---|---|---|
+//! | 2 | | |
+//! | 3 | digests of logs | unclean elections; a disk keeps which of its starts has joined last |
+//! | 4 | tails in doubt; producer state for a replica that is reset; reports of corrupt batches | |
+
+/// Its name among Kafka's features.
+pub const FEATURE: &str = "cluster.version";
+/// The oldest one that this release knows, and that of a cluster whose metadata name none.
+pub const OLDEST: u16 = 2;
+/// The newest one, and that of a new cluster.
+pub const NEWEST: u16 = 4;
+
+/// From this one on, replicas compare their logs.
+pub const DIGESTS: u16 = 3;
+/// From this one on, the metadata log may have an unclean election.
+pub const UNCLEAN_ELECTIONS: u16 = 3;
+/// From this one on, a disk keeps [`highwater_consensus::QuorumState::last_start`].
+pub const LAST_START: u16 = 3;
+/// From this one on, a replica reports whether its tail is in doubt.
+pub const TAIL_IN_DOUBT: u16 = 4;
+/// From this one on, a leader sends its producer state to a replica that is reset.
+pub const PRODUCER_STATE: u16 = 4;
+/// From this one on, a follower reports a corrupt batch to its leader and keeps the connection.
+pub const CORRUPTION_REPORTS: u16 = 4;

@@ -1,0 +1,78 @@
+//! What a node does for its cluster while it leads the metadata log, and when it leaves that to another.
+
+use highwater_base::{Epoch, NodeId, Now};
+use highwater_consensus::Partition;
+use highwater_membership::{Cluster, Controller, Record, Recovery, version};
+use highwater_store::Store;
+
+use crate::control_plane::ControlPlane;
+use crate::control_plane::doubts::Doubts;
+use crate::{Effect, Outbox};
+
+/// What this node does for the cluster.
+#[derive(Debug)]
+pub(crate) enum ControllerRole {
+    None,
+    /// It leads the metadata log, and has not applied all that its predecessors wrote.
+    Elected(Epoch),
+    Active(Controller),
+}
+
+impl ControlPlane {
+    /// This node has applied all that its predecessors wrote.
+    pub(crate) fn activate(&mut self, now: Now, cluster: &Cluster, out: &mut Outbox) {
+        let mut controller = Controller::new(now.monotonic_ns, cluster, self.controller_timing);
+        self.ended.iter().for_each(|node| controller.lost(*node));
+        self.office = ControllerRole::Active(controller);
+        if cluster.nodes().next().is_none() {
+            // A new cluster has no release to go back to.
+            let version = version::NEWEST;
+            out.effects
+                .push(Effect::Write(Record::Finalize { version }));
+        }
+    }
+
+    /// The controller, while it is this node.
+    #[must_use]
+    pub fn controller(&self) -> Option<&Controller> {
+        match &self.office {
+            ControllerRole::Active(controller) => Some(controller),
+            ControllerRole::None | ControllerRole::Elected(_) => None,
+        }
+    }
+
+    /// The elections that this node ended in doubt, its own included.
+    #[must_use]
+    pub fn doubts(&self) -> &Doubts {
+        &self.doubts
+    }
+
+    /// As [`Controller::recover`]; `None` when another node is the controller.
+    pub fn recover(
+        &mut self,
+        now: Now,
+        cluster: &Cluster,
+        partition: Partition,
+    ) -> Option<Recovery> {
+        let ControllerRole::Active(controller) = &mut self.office else {
+            return None;
+        };
+        Some(controller.recover(now.monotonic_ns, cluster, partition))
+    }
+
+    /// This node's disk or one of its cores does not keep up, so it may not get to apply what it decides.
+    /// It leaves the metadata log to the others, if those that are fit can do without it.
+    pub fn step_down(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
+        let Some(controller) = self.controller() else {
+            return;
+        };
+        let (now_ns, voters) = (now.monotonic_ns, self.voters().nodes());
+        let is_healthy =
+            |node: &&NodeId| **node != self.me.node && controller.is_healthy(**node, now_ns);
+        if 2 * voters.iter().filter(is_healthy).count() > voters.len() {
+            self.elector.step_down(now_ns, &mut self.choices);
+            self.choose(now, store, out);
+            self.handle_notices(now, store, out);
+        }
+    }
+}

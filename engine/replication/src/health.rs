@@ -1,0 +1,147 @@
+//! Whether a node is fit to lead. One whose disk is full or takes nothing, one of whose cores stands still,
+//! or that is about to stop says so with its lease, and others lead if they can.
+//!
+//! Every core looks at itself ten times a second and tells core 0. Core 0 counts its own looks, and not the
+//! time: when the whole process has stood still, no core has more than another.
+
+use highwater_base::{CoreId, Now};
+use highwater_store::Store;
+
+use crate::effect::{Effect, Mail, Step};
+use crate::replicator::Replicator;
+
+const LOOK_MS: u64 = 100;
+/// A core stands still when it has said nothing during so many looks of core 0.
+const SILENT_LOOKS_MAX: u32 = 10;
+/// A disk takes nothing when a write is under way for so long.
+const WRITE_NS_MAX: u64 = 3_000_000_000;
+/// An condition of the disk is over when it was not seen for so long.
+const RECOVERY_MS: u64 = 3_000;
+
+/// Why a node had better not lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HealthCondition {
+    DiskFull,
+    DiskStalled,
+    CoreStalled,
+}
+
+impl HealthCondition {
+    /// For people.
+    #[must_use]
+    pub fn words(self) -> &'static str {
+        match self {
+            HealthCondition::DiskFull => "its disk is full",
+            HealthCondition::DiskStalled => "its disk has not completed a write for 3 s",
+            HealthCondition::CoreStalled => "one of its cores has been unresponsive for 1 s",
+        }
+    }
+
+    fn of(now: Now, store: &Store) -> Option<HealthCondition> {
+        let since_ns = store.writing_since_ns();
+        match since_ns.is_some_and(|since_ns| now.reached(since_ns + WRITE_NS_MAX)) {
+            true => Some(HealthCondition::DiskStalled),
+            false => store.lacks_room().then_some(HealthCondition::DiskFull),
+        }
+    }
+}
+
+/// What a core says of itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CoreHealth {
+    condition: Option<HealthCondition>,
+    /// It is to stop, and no producer waits for it any more.
+    is_leaving: bool,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    own: CoreHealth,
+    unhealthy_until_ns: u64,
+    look_at_ns: u64,
+    /// On core 0: what each other core said last, and how many looks ago.
+    others: Vec<(CoreHealth, u32)>,
+    /// On core 0: that of the node.
+    pub condition: Option<HealthCondition>,
+}
+
+impl Health {
+    pub fn new(cores: u16) -> Health {
+        let others = vec![Default::default(); usize::from(cores) - 1];
+        Health {
+            others,
+            ..Health::default()
+        }
+    }
+
+    /// Another core has looked at itself.
+    pub fn note(&mut self, core: CoreId, condition: CoreHealth) {
+        let former = std::mem::replace(&mut self.others[usize::from(core.0) - 1], (condition, 0));
+        if former.0 != condition {
+            self.look_at_ns = 0;
+        }
+    }
+
+    pub fn stalled_cores(&self) -> u16 {
+        self.others
+            .iter()
+            .filter(|it| it.1 > SILENT_LOOKS_MAX)
+            .count() as u16
+    }
+
+    fn conditions(&self) -> impl Iterator<Item = CoreHealth> {
+        self.others.iter().map(|it| it.0).chain([self.own])
+    }
+
+    pub fn is_healthy(&self) -> bool {
+        self.condition.is_none() && !self.conditions().all(|it| it.is_leaving)
+    }
+
+    pub fn deadline_ns(&self) -> u64 {
+        self.look_at_ns
+    }
+}
+
+impl Replicator {
+    /// This core is to stop, and no producer waits for it. When all say so, other nodes lead.
+    pub fn leave(&mut self) {
+        if !std::mem::replace(&mut self.health.own.is_leaving, true) {
+            self.health.look_at_ns = 0;
+        }
+    }
+
+    /// Why this node had better not lead. Only core 0 knows.
+    #[must_use]
+    pub fn condition(&self) -> Option<HealthCondition> {
+        self.health.condition
+    }
+
+    /// Looks at this core, if it is time, and on core 0 at the node.
+    pub(crate) fn check_health<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        let (now, health) = (step.now, &mut self.health);
+        if !now.reached(health.look_at_ns) {
+            return;
+        }
+        let is_early = std::mem::replace(&mut health.look_at_ns, now.plus_ms(LOOK_MS)) == 0;
+        let seen = HealthCondition::of(now, step.store);
+        if seen.is_some() || now.reached(health.unhealthy_until_ns) {
+            (health.own.condition, health.unhealthy_until_ns) = (seen, now.plus_ms(RECOVERY_MS));
+        }
+        let Some(control) = &mut self.local.control else {
+            let mail = Mail::CoreHealth(self.local.me.core, health.own);
+            return step.out.mail(CoreId(0), mail.into());
+        };
+        for (_, looks) in &mut health.others {
+            *looks = looks.saturating_add(u32::from(!is_early));
+        }
+        let stalled = (health.stalled_cores() > 0).then_some(HealthCondition::CoreStalled);
+        let condition = stalled.or(health.conditions().find_map(|it| it.condition));
+        if std::mem::replace(&mut health.condition, condition) != condition {
+            step.effects.push_back(Effect::Health(condition));
+        }
+        if condition.is_some() {
+            control.step_down(now, step.store, &mut self.local.out);
+        }
+    }
+}

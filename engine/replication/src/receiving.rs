@@ -1,0 +1,301 @@
+//! Frames from other nodes: each entry goes to the part of this core that it is for.
+//!
+//! An entry about a partition that is not here is ignored: its leader asks again until it is.
+
+use crate::ControlMessage;
+use crate::{Batches, CorruptBatch};
+use highwater_base::mutants::mutant;
+use highwater_base::{NodeId, Now, Offset};
+use highwater_consensus::{Incarnation, Message, Partition};
+use highwater_links::{Peer, Process, Received};
+use highwater_membership::version;
+use highwater_peer::Entry;
+use highwater_port::{CloseReason, ConnectionId, FrameVerdict};
+use highwater_store::LogId;
+
+use crate::effect::{Effect, Mail, Rejection, Step};
+use crate::local::{Local, member_of};
+use crate::replicator::{Replicator, broadcast_in_sync};
+use crate::validation;
+
+/// Log lines about other nodes' input that one core causes in a second, at most.
+const LINES_PER_SECOND_MAX: u32 = 10;
+
+/// Keeps a faulty peer from flooding the log.
+#[derive(Debug, Default)]
+pub(crate) struct LogLimit {
+    lines: u32,
+    ends_at_ns: u64,
+}
+
+impl LogLimit {
+    fn allow(&mut self, now: Now) -> bool {
+        if now.reached(self.ends_at_ns) {
+            (self.lines, self.ends_at_ns) = (0, now.plus_ms(1_000));
+        }
+        self.lines = self.lines.saturating_add(1);
+        self.lines <= LINES_PER_SECOND_MAX
+    }
+}
+
+/// Who has sent a frame.
+#[derive(Clone, Copy, Debug)]
+struct Sender {
+    peer: Peer,
+    process: Process,
+}
+
+impl Sender {
+    /// Replicas of the metadata log know each other by the starts of their processes: they speak before
+    /// anybody has registered.
+    fn as_voter(self) -> Incarnation {
+        Incarnation {
+            node: self.peer.node,
+            registration: self.process.starts,
+        }
+    }
+}
+
+/// Requests in a frame that are answered on its link, once the frame is read.
+#[derive(Default)]
+struct Requests {
+    asked: Option<(Peer, u64)>,
+    /// Whoever asks for a piece waits for the answer.
+    missing: Option<(Peer, Partition, Offset)>,
+}
+
+impl Replicator {
+    /// A frame of another node has arrived, without its length.
+    pub fn receive<M: From<Mail>>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        connection: ConnectionId,
+        frame: &[u8],
+    ) -> FrameVerdict {
+        let (now, heard) = (step.now, &mut self.heard);
+        let received = self.links.receive(now, connection, frame, step.out, heard);
+        let mut requests = Requests::default();
+        let verdict = match received {
+            Ok(Received::Greeting) => FrameVerdict::Continue,
+            Ok(Received::Elsewhere(core)) => {
+                step.out
+                    .hand_over(connection, core, Mail::Connection.into());
+                FrameVerdict::Defer
+            }
+            Ok(Received::Entries {
+                from: peer,
+                process,
+                mut entries,
+            }) => loop {
+                let refuse = |why: String| FrameVerdict::Close(CloseReason::new(why));
+                let entry = match entries.take_next() {
+                    Ok(Some(entry)) => entry,
+                    Ok(None) => break FrameVerdict::Continue,
+                    Err(error) => break refuse(error.to_string()),
+                };
+                let (sender, local) = (Sender { peer, process }, &mut self.local);
+                let checked = validation::check(now, (&local.me, local.metadata), peer, &entry);
+                if let Some(reason) = checked.err().filter(|_| !mutant("P39")) {
+                    local.reject(step, (peer.node, validation::partition_of(&entry)), reason);
+                } else if let Err(damaged) = local.receive(step, sender, entry, &mut requests) {
+                    break refuse(damaged.to_string());
+                }
+            },
+            Err(reason) => FrameVerdict::Close(reason),
+        };
+        if let Some((peer, question)) = requests.asked
+            && let Some(link) = self.links.to(peer)
+        {
+            link.frame().answer(question);
+        }
+        if let Some(missing) = requests.missing {
+            self.send_missing(step, missing);
+        }
+        self.handle_link_events(step);
+        verdict
+    }
+}
+
+impl Local {
+    /// Has the host log why input of another node was not applied.
+    pub fn reject<M>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        (node, partition): (NodeId, Option<Partition>),
+        reason: String,
+    ) {
+        if self.log_limit.allow(step.now) {
+            step.effects.push_back(Effect::Rejected(Rejection {
+                node,
+                partition,
+                reason,
+            }));
+        }
+    }
+
+    fn receive<M: From<Mail>>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        sender: Sender,
+        entry: Entry<'_>,
+        requests: &mut Requests,
+    ) -> Result<(), CorruptBatch> {
+        let (peer, node) = (sender.peer, sender.peer.node);
+        match entry {
+            // The connection has begun long since.
+            Entry::Hello(_) => {}
+            Entry::Ask(question) => requests.asked = Some((peer, question)),
+            Entry::Answer(question) => step.effects.push_back(Effect::Answered(node, question)),
+            Entry::InSync(is_in_sync) => broadcast_in_sync(step, self.me.cores, (node, is_in_sync)),
+            Entry::Missing { partition, from } => requests.missing = Some((peer, partition, from)),
+            Entry::Found {
+                partition,
+                from,
+                batches,
+            } => self.take_found(step, (peer, partition, from), batches),
+            Entry::Digest(partition, digest) => self.compare(step, partition, digest),
+            Entry::Corrupt(partition, offset) => self.verify(step, node, partition, offset),
+            Entry::Ballot(ballot) => self.control(step, node, ControlMessage::Ballot(ballot)),
+            Entry::Voters(voters) => self.control(step, node, ControlMessage::Voters(voters)),
+            Entry::Report(report) => self.control(step, node, ControlMessage::Report(report)),
+            Entry::Order(order) => self.control(step, node, ControlMessage::Order(order)),
+            Entry::Request { ticket, body } => {
+                let (from, body) = (node, body.to_vec());
+                step.effects
+                    .push_back(Effect::Request { from, ticket, body });
+            }
+            Entry::Reply { ticket, body } => {
+                let body = body.to_vec();
+                step.effects.push_back(Effect::Reply { ticket, body });
+            }
+            Entry::Message(partition, message) => self.message(step, sender, partition, message),
+            Entry::ProducersRequest(partition, offset) => {
+                if let Some((_, log)) = self.replica_for(step, sender, partition) {
+                    let (replicas, out) = (&mut self.replicas, &mut self.out);
+                    replicas.export_producers(step.now, step.store, (log, offset), node, out);
+                }
+            }
+            Entry::Producers(partition, offset, state) => {
+                self.take_producers(step, sender, (partition, offset), state);
+            }
+            Entry::Batches {
+                partition,
+                epoch,
+                committed,
+                first,
+                bytes,
+            } => {
+                return self.take(step, sender, partition, |leader| Batches {
+                    leader,
+                    epoch,
+                    committed,
+                    first,
+                    bytes,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn message<M>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        sender: Sender,
+        partition: Partition,
+        message: Message,
+    ) {
+        if partition == self.metadata {
+            if let Some(control) = &mut self.control {
+                let from = sender.as_voter();
+                control.receive_replica(step.now, step.store, from, message, &mut self.out);
+            }
+        } else if let Some((from, log)) = self.replica_for(step, sender, partition) {
+            let out = &mut self.out;
+            let exports = || self.versions.get(&sender.peer) >= Some(&version::PRODUCER_STATE);
+            match message {
+                Message::Lead(lead) if exports() => {
+                    self.replicas
+                        .receive_lead(step.store, log, (from, lead), out);
+                }
+                message => self.replicas.receive(step.store, log, from, message, out),
+            }
+        }
+    }
+
+    fn take_producers<M>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        sender: Sender,
+        (partition, offset): (Partition, Offset),
+        state: &[u8],
+    ) {
+        if let Some((from, log)) = self.replica_for(step, sender, partition) {
+            let (replicas, out) = (&mut self.replicas, &mut self.out);
+            replicas.take_producers(step.now, step.store, (log, offset), (from, state), out);
+            Local::follow_deletion(step, log, offset);
+            // Invalid state counts as no response.
+            let _ = step
+                .store
+                .complete_producers(step.now, log, (offset, state));
+        }
+    }
+
+    fn take<'a, M>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        sender: Sender,
+        partition: Partition,
+        batches: impl FnOnce(Incarnation) -> Batches<'a>,
+    ) -> Result<(), CorruptBatch> {
+        if partition == self.metadata {
+            if let Some(control) = &mut self.control {
+                let batches = batches(sender.as_voter());
+                return control.take(step.now, step.store, batches, &mut self.out);
+            }
+        } else if let Some((from, log)) = self.replica_for(step, sender, partition) {
+            let (batches, out) = (batches(from), &mut self.out);
+            return self.replicas.take(step.now, step.store, log, batches, out);
+        }
+        Ok(())
+    }
+
+    /// A follower has received a corrupt batch. If the copy here is corrupt too, it becomes a hole, which
+    /// `repair` fills.
+    fn verify<M>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        node: NodeId,
+        partition: Partition,
+        offset: Offset,
+    ) {
+        let Some(log) = self.log_of(partition) else {
+            return;
+        };
+        if !mutant("B39") {
+            step.store.distrust(log, offset);
+        }
+        if self.log_limit.allow(step.now) {
+            step.effects
+                .push_back(Effect::CorruptionReported { log, node, offset });
+        }
+    }
+
+    /// Who speaks about a partition, and the log here that it concerns.
+    fn replica_for<M>(
+        &self,
+        step: &Step<'_, M>,
+        sender: Sender,
+        partition: Partition,
+    ) -> Option<(Incarnation, LogId)> {
+        self.member?;
+        let from = member_of(step, sender.peer.node, sender.process)?;
+        Some((from, *self.logs.get(&partition)?))
+    }
+
+    fn control<M>(&mut self, step: &mut Step<'_, M>, from: NodeId, message: ControlMessage) {
+        if let Some(control) = &mut self.control {
+            let message = (from, message);
+            control.receive(step.now, step.store, step.cluster, message, &mut self.out);
+        }
+    }
+}

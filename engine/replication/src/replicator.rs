@@ -1,0 +1,504 @@
+//! See the crate.
+
+use crate::ControlPlane;
+use crate::{Limits, Replicas};
+use highwater_base::{CoreId, NodeId, Now, Offset};
+use highwater_consensus::{Incarnation, Partition, QuorumState, VoterSet};
+use highwater_links::{Event, Identity, Links, Peer};
+use highwater_membership::{Change, Cluster, MemberState, Record, Recovery};
+use highwater_port::{ConnectError, ConnectionId};
+use highwater_store::LogId;
+
+use crate::effect::{Effect, Mail, Step};
+use crate::gossip::GossipState;
+use crate::health::Health;
+use crate::in_sync::InSync;
+use crate::isolation::{Connectivity, Isolation};
+use crate::local::Local;
+use crate::repair::Repaired;
+
+/// What a core knows when its process starts.
+#[derive(Debug)]
+pub struct Start {
+    pub identity: Identity,
+    /// The metadata log as a partition.
+    pub metadata: Partition,
+    /// Core 0 has one.
+    pub control: Option<ControlPlane>,
+    /// Fresh randomness.
+    pub seed: u64,
+}
+
+/// See the crate.
+#[derive(Debug)]
+pub struct Replicator {
+    pub(crate) links: Links,
+    pub(crate) local: Local,
+    isolation: Isolation,
+    pub(crate) health: Health,
+    pub(crate) rumours: Option<GossipState>,
+    /// Of this node. Core 0 has it.
+    in_sync: InSync,
+    /// What core 0 knows of this core's replicas: see [`Mail::Behind`].
+    are_behind: bool,
+    /// What the links have to say; empty between calls.
+    pub(crate) heard: Vec<Event>,
+}
+
+impl Replicator {
+    /// A process has started and has recovered no log but that of the metadata.
+    #[must_use]
+    pub fn new(start: Start) -> Replicator {
+        Replicator {
+            in_sync: InSync::new(start.identity.cores),
+            are_behind: true,
+            health: Health::new(start.identity.cores),
+            rumours: None,
+            links: Links::new(start.identity.clone(), start.seed),
+            local: Local::new(start.identity, start.metadata, start.control),
+            isolation: Isolation::default(),
+            heard: Vec::new(),
+        }
+    }
+
+    /// These nodes keep the metadata log, as far as this one knew when it stopped; here they listen. For
+    /// core 0: all others learn of nodes by their registrations.
+    pub fn know_voters(&mut self, now: Now, voters: &VoterSet) {
+        self.links.know_voters(now, voters);
+    }
+
+    /// On core 0: see [`Links::know_history`].
+    pub fn know_history(&mut self, founders: impl Iterator<Item = NodeId>, cluster: &Cluster) {
+        let registrations = cluster.nodes().map(|node| &node.registration);
+        let disks = registrations.map(|it| (it.node, it.disk));
+        self.links.know_history(founders, disks);
+    }
+
+    /// What this process is to its cluster. Only core 0 knows.
+    #[must_use]
+    pub fn state(&self) -> Option<MemberState> {
+        self.local.control.as_ref().map(ControlPlane::state)
+    }
+
+    /// This process as a member of its cluster, once the core has applied its registration.
+    #[must_use]
+    pub fn member(&self) -> Option<Incarnation> {
+        self.local.member
+    }
+
+    /// What this core has of partitions, for whoever looks for a fault.
+    #[must_use]
+    pub fn replicas(&self) -> &Replicas {
+        &self.local.replicas
+    }
+
+    /// The control plane, on core 0.
+    #[must_use]
+    pub fn control(&self) -> Option<&ControlPlane> {
+        self.local.control.as_ref()
+    }
+
+    /// Whether a log takes what clients append, or the metadata log records.
+    #[must_use]
+    pub fn leads(&self, log: LogId) -> bool {
+        match self.local.control.as_ref().filter(|it| it.log() == log) {
+            Some(control) => control.leads(),
+            None => self.local.replicas.leads(log).is_some(),
+        }
+    }
+
+    /// Whether consumers may read a log here though another node leads it: it lacks nothing that its leader
+    /// had when they met.
+    #[must_use]
+    pub fn may_be_read(&self, log: LogId) -> bool {
+        self.local.replicas.may_be_read(log)
+    }
+
+    /// Whether consumers may read a log that is led here at another node, from `offset` on.
+    #[must_use]
+    pub fn may_be_read_at(&self, log: LogId, node: NodeId, offset: Offset) -> bool {
+        self.local.replicas.may_be_read_at(log, node, offset)
+    }
+
+    /// Consumers read a log that is led here at another node, which hears at once what is committed.
+    pub fn is_read_at(&mut self, log: LogId, node: NodeId) {
+        self.local.replicas.is_read_at(log, node);
+    }
+
+    /// An operator bounds how fast replicas that come to other nodes are filled.
+    pub fn limit(&mut self, limits: Limits) {
+        self.local.replicas.limit(limits);
+    }
+
+    /// A log of this core is a replica of a partition. `is_complete` as recovery reports it; a log that has
+    /// just come to be with its partition lacks nothing.
+    pub fn open<M: From<Mail>>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        partition: Partition,
+        log: LogId,
+        is_complete: bool,
+    ) {
+        self.local.open(step, partition, log, is_complete);
+        self.flush(step);
+    }
+
+    /// The log is gone, with its partition.
+    pub fn close(&mut self, log: LogId) {
+        self.local.close(log);
+    }
+
+    /// There is a new partition, wherever its replicas are: a controller sees to it that it has a leader.
+    pub fn created<M>(&mut self, step: &Step<'_, M>, partition: Partition) {
+        if let Some(control) = &mut self.local.control {
+            control.created(step.now, step.cluster, partition);
+        }
+    }
+
+    /// The node that leads the metadata log, as far as this one knows. Only core 0 does.
+    #[must_use]
+    pub fn controller(&self) -> Option<NodeId> {
+        self.local.control.as_ref().and_then(ControlPlane::leader)
+    }
+
+    /// Whether this node is the controller and knows all of the metadata.
+    #[must_use]
+    pub fn is_controller(&self) -> bool {
+        self.local
+            .control
+            .as_ref()
+            .is_some_and(ControlPlane::is_controller)
+    }
+
+    /// A node is to keep the metadata log no more: see [`ControlPlane::release`].
+    pub fn release(&mut self, node: NodeId) {
+        if let Some(control) = &mut self.local.control {
+            control.release(node);
+        }
+    }
+
+    /// As [`ControlPlane::recover`].
+    pub fn recover<M>(&mut self, step: &Step<'_, M>, partition: Partition) -> Option<Recovery> {
+        self.local
+            .control
+            .as_mut()?
+            .recover(step.now, step.cluster, partition)
+    }
+
+    /// The highest version that this node and another one know; `None` when that cannot be reached.
+    pub fn version_with(&mut self, node: NodeId) -> Option<u16> {
+        let core = CoreId(0);
+        self.links.to(Peer { node, core }).map(|link| link.version)
+    }
+
+    /// The topic of a partition has other settings: its leader may want another quorum.
+    pub fn reconfigured<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, partition: Partition) {
+        self.local.assign(step, partition);
+        self.flush(step);
+    }
+
+    /// Wants something of the host of another node, on core 0. [`Effect::Reply`] follows with the ticket,
+    /// unless [`Effect::Lost`] does. False when the node cannot be reached.
+    pub fn request(&mut self, node: NodeId, ticket: u64, body: &[u8]) -> bool {
+        let link = self.links.to(Peer {
+            node,
+            core: CoreId(0),
+        });
+        link.map(|link| link.frame().request(ticket, body))
+            .is_some()
+    }
+
+    /// Asks every node that can be reached whether it is there. [`Effect::Answered`] follows from those
+    /// that are.
+    pub fn ask(&mut self, question: u64) {
+        for peer in self.local.one_core_each() {
+            if let Some(link) = self.links.to(peer) {
+                link.frame().ask(question);
+            }
+        }
+    }
+
+    /// Replies to [`Effect::Request`]. Whoever cannot be reached any more has heard of that.
+    pub fn reply(&mut self, node: NodeId, ticket: u64, body: &[u8]) {
+        if let Some(link) = self.links.to(Peer {
+            node,
+            core: CoreId(0),
+        }) {
+            link.frame().reply(ticket, body);
+        }
+    }
+
+    /// Starts a ReadIndex check. The replica responds with `Notice::Confirmed` if it is still the latest
+    /// leader, or with `Notice::Resigns`.
+    pub fn confirm<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, log: LogId) {
+        let out = &mut self.local.out;
+        self.local.replicas.confirm(step.store, log, out);
+        self.flush(step);
+    }
+
+    /// The host has appended to a log that is led here.
+    pub fn appended(&mut self, log: LogId) {
+        match self.local.control.as_mut().filter(|it| it.log() == log) {
+            Some(control) => control.appended(),
+            None => self.local.replicas.appended(log),
+        }
+    }
+
+    /// The peer listener has accepted a connection, or another core has handed one over with
+    /// [`Mail::Connection`].
+    pub fn accepted(&mut self, now: Now, connection: ConnectionId) {
+        self.links.accepted(now, connection);
+    }
+
+    /// A connection that was wanted has come about or not.
+    pub fn connected<M: From<Mail>>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        ticket: u64,
+        connected: Result<ConnectionId, ConnectError>,
+    ) {
+        let (now, heard) = (step.now, &mut self.heard);
+        self.links
+            .connected(now, ticket, connected, step.out, heard);
+        self.handle_link_events(step);
+    }
+
+    /// A connection between nodes has ended.
+    pub fn closed<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, connection: ConnectionId) {
+        self.links.closed(step.now, connection, &mut self.heard);
+        self.handle_link_events(step);
+    }
+
+    /// Links have come or gone.
+    pub(crate) fn handle_link_events<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        for event in self.heard.drain(..) {
+            match event {
+                Event::Up { peer, process } => {
+                    if !self.local.reaches(peer.node) {
+                        step.effects.push_back(Effect::Reached(peer.node));
+                    }
+                    if let Some(link) = self.links.to(peer) {
+                        self.local.versions.insert(peer, link.version);
+                    }
+                    self.local.peer_up(step, peer, process);
+                    if self.local.me.core == peer.core
+                        && peer.core == CoreId(0)
+                        && let Some(link) = self.links.to(peer)
+                    {
+                        link.frame().in_sync(self.in_sync.is_published());
+                    }
+                }
+                Event::Down(peer) => {
+                    self.local.peer_down(step, peer);
+                    if self.local.me.core == peer.core && peer.core == CoreId(0) {
+                        broadcast_in_sync(step, self.local.me.cores, (peer.node, false));
+                    }
+                    if !self.local.reaches(peer.node) {
+                        step.effects.push_back(Effect::Lost(peer.node));
+                    }
+                }
+                Event::Ended(node) => {
+                    if let Some(control) = &mut self.local.control {
+                        control.peer_down(step.now, step.store, node, true);
+                    }
+                }
+                Event::Stranger(why) => step.effects.push_back(Effect::PeerRejected(why)),
+            }
+        }
+        self.flush(step);
+    }
+
+    /// Another core of this node has sent something.
+    pub fn mail<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, mail: Mail) {
+        match mail {
+            Mail::Fence(fences) => self.local.fence(step, &fences),
+            Mail::MayJoin => self.local.may_join = true,
+            Mail::ResendReports => self.local.assign_all(step),
+            Mail::Isolated(is_isolated) => step.effects.push_back(Effect::Isolated(is_isolated)),
+            Mail::InSync(node, is_in_sync) => {
+                step.effects.push_back(Effect::InSync(node, is_in_sync));
+            }
+            Mail::Behind(core, are_behind) => self.in_sync.note(step.now, core, are_behind),
+            Mail::Down(nodes) => step.effects.push_back(Effect::Down(nodes)),
+            Mail::CoreHealth(core, condition) => self.health.note(core, condition),
+            Mail::Report(report) => self.local.report(step, report),
+            Mail::Connection => unreachable!("it comes with a connection"),
+        }
+        self.flush(step);
+    }
+
+    /// The next record of the metadata log is committed, and applied to the cluster of this step.
+    pub fn applied<M: From<Mail>>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        record: &Record,
+        change: Option<Change>,
+    ) {
+        if let Some(control) = &mut self.local.control {
+            let out = &mut self.local.out;
+            control.applied(step.now, step.cluster, record, change, out);
+        }
+        match change {
+            Some(Change::Registered(node)) if node == self.local.me.node => {
+                let known = step.cluster.node(node).expect("it has registered");
+                self.links.know_disk(node, known.registration.disk);
+                self.local.join(step);
+            }
+            Some(Change::Registered(node)) => {
+                let known = step.cluster.node(node).expect("it has registered");
+                let registration = &known.registration;
+                let (address, cores) = (registration.address, registration.cores);
+                self.links.know(step.now, node, address, cores);
+                self.links.know_disk(node, registration.disk);
+                self.local.reintroduce(step, node);
+            }
+            Some(Change::Elected(partition) | Change::Reassigned(partition)) => {
+                self.local.assign(step, partition);
+            }
+            Some(Change::Removed(node)) => self.links.forget(node),
+            Some(Change::TransferRequested(partition)) => {
+                self.local.transfer_leadership(step, partition)
+            }
+            Some(Change::Controller(_) | Change::Finalized) | None => {}
+        }
+        if let Some(Change::Registered(_) | Change::Removed(_)) = change {
+            self.know_members(step);
+        }
+        self.flush(step);
+    }
+
+    /// [`Effect::Persist`] was carried out, or could not be.
+    pub fn persisted<M: From<Mail>>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        state: &QuorumState,
+        is_durable: bool,
+    ) {
+        let control = self.local.control.as_mut();
+        let control = control.expect("only core 0 has votes to keep");
+        let persisted = (state, is_durable);
+        control.persisted(step.now, step.store, persisted, &mut self.local.out);
+        self.flush(step);
+    }
+
+    /// Does what is due.
+    pub fn tick<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        self.check_health(step);
+        let (now, out) = (step.now, &mut self.local.out);
+        self.links.tick(now, step.out);
+        self.local.replicas.tick(now, step.store, out);
+        if let Some(control) = &mut self.local.control {
+            control.tick(now, step.store, step.cluster, self.health.is_healthy(), out);
+        }
+        self.check_isolation(step);
+        self.repair(step);
+        self.repair_producers(step);
+        self.gossip(step);
+        self.flush(step);
+    }
+
+    /// What this core has repaired since the process began.
+    #[must_use]
+    pub fn repaired(&self) -> Repaired {
+        self.local.repairs.repaired
+    }
+
+    /// Core 0 looks whether the node is cut off, and tells the others.
+    fn check_isolation<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        let Some(control) = &self.local.control else {
+            return;
+        };
+        let connectivity = Connectivity {
+            has_majority: self.links.has_majority(),
+            heard_ns: control.heard_ns(),
+            is_unhealthy: self.health.condition.is_some(),
+            is_informed: control.is_informed(step.applied),
+        };
+        let news = self.isolation.look(step.now, connectivity);
+        if let Some(is_isolated) = news {
+            step.effects.push_back(Effect::Isolated(is_isolated));
+            step.broadcast(self.local.me.cores, &Mail::Isolated(is_isolated));
+        }
+    }
+
+    /// When [`Replicator::tick`] has something to do.
+    #[must_use]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        let control = self.local.control.as_ref();
+        let deadlines = [
+            self.in_sync.deadline_ns(),
+            Some(self.health.deadline_ns()),
+            self.rumours.as_ref().map(GossipState::deadline_ns),
+            self.links.deadline_ns(),
+            self.isolation.deadline_ns(),
+            self.local.replicas.deadline_ns(),
+            self.local.repairs.deadline_ns(),
+            self.local.producer_repairs.deadline_ns(),
+            control.and_then(ControlPlane::deadline_ns),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Ends a turn: followers get what their logs lack. Empty the queue of effects, then call
+    /// [`Replicator::send_frames`].
+    pub fn end_turn<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        let (now, out) = (step.now, &mut self.local.out);
+        self.local.replicas.end_turn(now, step.store, out);
+        if let Some(control) = &mut self.local.control {
+            control.end_turn(now, step.store, (step.cluster, step.applied), out);
+            if !self.local.may_join && control.asks_to_join() {
+                self.local.may_join = true;
+                step.broadcast(self.local.me.cores, &Mail::MayJoin);
+            }
+        }
+        if self.isolation.is_isolated() {
+            self.check_isolation(step);
+        }
+        self.flush(step);
+    }
+
+    /// Sends the frames of this turn.
+    pub fn send_frames<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        self.publish_in_sync(step);
+        self.links.flush(step.now, step.out);
+    }
+
+    /// Core 0 learns whether this core's replicas have caught up, and all nodes whether this one's have.
+    fn publish_in_sync<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        let (me, are_behind) = (&self.local.me, self.local.replicas.are_behind());
+        if self.local.member.is_some() && are_behind != self.are_behind {
+            self.are_behind = are_behind;
+            match me.core {
+                CoreId(0) => self.in_sync.note(step.now, me.core, are_behind),
+                core => {
+                    let mail = Mail::Behind(core, are_behind);
+                    step.out.mail(CoreId(0), mail.into());
+                }
+            }
+        }
+        if let Some(is_in_sync) = self.in_sync.take_news(step.now) {
+            broadcast_in_sync(step, me.cores, (me.node, is_in_sync));
+            for Peer { node, .. } in self.local.one_core_each() {
+                let core = CoreId(0);
+                if let Some(link) = self.links.to(Peer { node, core }) {
+                    link.frame().in_sync(is_in_sync);
+                }
+            }
+        }
+    }
+
+    /// Whether this is core 0.
+    pub(crate) fn is_first(&self) -> bool {
+        self.local.me.core == CoreId(0)
+    }
+}
+
+/// On core 0: every core learns whether the replicas of a node are in sync.
+pub(crate) fn broadcast_in_sync<M: From<Mail>>(
+    step: &mut Step<'_, M>,
+    cores: u16,
+    (node, is_in_sync): (NodeId, bool),
+) {
+    step.effects.push_back(Effect::InSync(node, is_in_sync));
+    step.broadcast(cores, &Mail::InSync(node, is_in_sync));
+}

@@ -1,0 +1,110 @@
+//! The end of each call: messages go into the frames of this turn, and effects into the host's queue.
+
+use highwater_consensus::Notice;
+use highwater_links::Link;
+use highwater_membership::version::{CORRUPTION_REPORTS, PRODUCER_STATE};
+use highwater_port::SendPiece;
+use highwater_store::ReadPiece;
+
+use crate::{ControlMessage, Effect, Replicator, Sent, Step, ToSend};
+
+impl Replicator {
+    /// Empties the outbox.
+    pub(crate) fn flush<M>(&mut self, step: &mut Step<'_, M>) {
+        if !self.local.out.to_send.is_empty() {
+            self.send(step);
+        }
+        for (log, node, reason) in std::mem::take(&mut self.local.out.rejected) {
+            let partition = self.local.partition_of(log);
+            self.local.reject(step, (node, partition), reason);
+        }
+        let metadata = self.local.control.as_ref().map(|control| control.log());
+        for effect in self.local.out.effects.drain(..) {
+            match effect {
+                // The control plane has caused it, for example by resigning.
+                Effect::Replica(log, notice)
+                    if Some(log) == metadata && !matches!(notice, Notice::Conflict { .. }) => {}
+                effect => step.effects.push_back(effect),
+            }
+        }
+    }
+
+    /// A message without a link is dropped: the replicas start over on the next link.
+    fn send<M>(&mut self, step: &mut Step<'_, M>) {
+        let mut messages = std::mem::take(&mut self.local.out.to_send);
+        let mut all_pieces = std::mem::take(&mut self.local.out.pieces);
+        let mut pieces = all_pieces.drain(..);
+        for ToSend { to, log, sent } in messages.drain(..) {
+            let partition = self.local.partition_of(log);
+            let partition = partition.expect("a replica has a partition");
+            let peer = self.local.peer_with(step, to, partition);
+            let link = peer.and_then(|peer| self.links.to(peer));
+            match (sent, link) {
+                (Sent::Message(message), Some(link)) => link.message(partition, &message),
+                (Sent::Control(message), Some(link)) => send_control(link, &message),
+                (Sent::Corrupt(offset), Some(link)) if link.version >= CORRUPTION_REPORTS => {
+                    link.frame().corrupt(partition, offset);
+                }
+                (Sent::ProducersRequest(offset), Some(link)) if link.version >= PRODUCER_STATE => {
+                    link.frame().request_producers(partition, offset);
+                }
+                (Sent::Producers(offset, state), Some(link)) if link.version >= PRODUCER_STATE => {
+                    link.frame().producers(partition, offset, &state);
+                }
+                (
+                    Sent::Batches {
+                        first,
+                        committed,
+                        pieces: of_batches,
+                        ..
+                    },
+                    link,
+                ) => {
+                    let batches = pieces.by_ref().take(of_batches.len()).map(send_piece);
+                    match link {
+                        Some(link) => {
+                            if link.version >= CORRUPTION_REPORTS {
+                                link.frame().first_offset(first);
+                            }
+                            link.batches(partition, (committed, first), batches, step.out);
+                        }
+                        None => batches.for_each(drop),
+                    }
+                }
+                (_, _) => {}
+            }
+        }
+        drop(pieces);
+        (self.local.out.to_send, self.local.out.pieces) = (messages, all_pieces);
+    }
+}
+
+fn send_control(link: &mut Link, message: &ControlMessage) {
+    let version = link.version;
+    match message {
+        ControlMessage::Ballot(ballot) => link.frame().ballot_in_version(*ballot, version),
+        ControlMessage::Voters(voters) => link.frame().voters(voters),
+        ControlMessage::Report(report) => link.frame().report(report),
+        ControlMessage::Order(order) => link.frame().order(order),
+    }
+}
+
+/// What the store has read, as it is sent. Whoever gets it checks every byte.
+pub(crate) fn send_piece(piece: ReadPiece) -> SendPiece {
+    match piece {
+        ReadPiece::Memory(slice) => SendPiece::Memory(slice),
+        ReadPiece::File {
+            file,
+            offset,
+            len,
+            readable_end,
+            ..
+        } => SendPiece::File {
+            file,
+            offset,
+            len,
+            readable_end,
+            head: None,
+        },
+    }
+}
