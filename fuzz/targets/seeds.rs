@@ -132,7 +132,7 @@ fn peer_frames(corpus: &Path) -> Result<()> {
         sent_at_ns: 5,
         upto: Offset(6),
     });
-    frames[6].ballot(Ballot::Alive {
+    frames[6].ballot(Ballot::Heartbeat {
         term: epoch,
         sent_at_ns: 5,
     });

@@ -135,6 +135,7 @@ def of_clusters(is_full: bool) -> list[Step]:
         Step("shared-settings", "nodes with different defaults", _chaos("shared_settings")),
         _full("unclean-stops", "a corrupt tail beside a lagging node", _chaos("unclean_stops")),
         Step("cluster-of-one", "a standalone node becomes a cluster", _chaos("cluster_of_one")),
+        Step("allocations", "a replicated produce allocates nothing", _chaos("allocations")),
         Step("recovery", "lost disks, recovery and backups", _chaos("cluster_recover")),
     ]
 

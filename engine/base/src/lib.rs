@@ -8,6 +8,7 @@
 
 pub mod batch_verifier;
 pub mod buffer;
+pub mod coordinator;
 pub mod crc;
 pub mod disk;
 pub mod error_code;

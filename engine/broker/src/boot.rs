@@ -14,16 +14,15 @@ pub mod set_aside;
 mod tests;
 
 use highwater_base::mutants::mutant;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::{CoreId, Now, Offset};
-use highwater_consensus::Partition;
 use highwater_groups::OFFSETS_TOPIC;
 use highwater_meta::controller::ControllerConfig;
 use highwater_meta::record::{MetadataRecord, decode_batch};
 use highwater_meta::{Controller, Image, METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
+use highwater_replication::Replicator;
 use highwater_store::segment::SegmentHeaderError;
 use highwater_store::{
     Barrier, LedgerImage, LogId, MarksLedger, PartitionKey, PartitionSpec, Quorum, RecoverError,
@@ -32,12 +31,12 @@ use highwater_store::{
 use set_aside::{Moved, Tombstones};
 
 use crate::cluster::Member;
-use crate::cluster::metadata::MetadataReplica;
 use crate::cluster::start::{ClusterStart, MetadataStart};
 use crate::identity::NodeIdentity;
-use crate::metadata_log::lead;
-use crate::metadata_log::leader::MetadataLeader;
-use crate::quarantine::{DeleteRetention, Entry, Reason};
+use crate::metadata::controller::NodeMetadata;
+use crate::metadata::log::MetadataLog;
+use crate::quarantine::{DeleteRetention, Entry, Reason, Removals};
+use crate::replicas::lead;
 use crate::scrubbing;
 use crate::shard::{Shard, ShardParts};
 
@@ -172,6 +171,8 @@ pub struct BootFacts<'a> {
     pub now: Now,
     /// Fresh randomness, for the ids of topics and of group members.
     pub seeds: [u64; 2],
+    /// The number of records between two snapshots of the metadata log.
+    pub metadata_records_max: u64,
     /// Only in a cluster of several nodes.
     pub cluster: Option<ClusterStart>,
 }
@@ -196,7 +197,7 @@ pub enum Metadata<'a> {
 
 /// What core 0 has found of the metadata.
 struct RecoveredMetadata {
-    leader: MetadataLeader,
+    node: NodeMetadata,
     start: MetadataStart,
     metadata: LoggedMetadata,
 }
@@ -206,18 +207,9 @@ impl LoggedMetadata {
     fn numbered(&self) -> impl Iterator<Item = (u64, &MetadataRecord)> {
         (self.first..).zip(self.records.iter())
     }
-}
 
-trait ApplyLogged {
-    /// Folds in what is committed.
-    fn apply_logged(&mut self, metadata: &LoggedMetadata);
-}
-
-impl ApplyLogged for Image {
-    fn apply_logged(&mut self, metadata: &LoggedMetadata) {
-        for (offset, record) in metadata.numbered().take(metadata.committed) {
-            self.apply_at(offset, record);
-        }
+    fn committed(&self) -> impl Iterator<Item = (u64, &MetadataRecord)> {
+        self.numbered().take(self.committed)
     }
 }
 
@@ -236,29 +228,41 @@ pub fn recover_shard(
     let defaults = config.topic_defaults().map_err(|error| error.to_string())?;
     let mut image = Image::new(config.node_id, defaults);
     let mut store = facts.empty_store(core);
-    let (metadata, replica) = match metadata {
+    let (metadata, mut node, start) = match metadata {
         Metadata::Records(metadata) => {
-            image.apply_logged(&metadata);
-            (metadata, None)
+            metadata
+                .committed()
+                .for_each(|(offset, record)| drop(image.apply_at(offset, record)));
+            (metadata, None, None)
         }
         Metadata::Log { pass_on } => {
-            let replica = facts.recover_metadata(&mut image, &mut store, boot)?;
-            pass_on(replica.metadata.clone());
-            (replica.metadata.clone(), Some(replica))
+            let recovered = facts.recover_metadata(&mut image, &mut store, boot)?;
+            pass_on(recovered.metadata.clone());
+            (
+                recovered.metadata,
+                Some(recovered.node),
+                Some(recovered.start),
+            )
         }
     };
-    let start = replica.as_ref().map(|replica| replica.start);
-    let leader = replica.map(|replica| replica.leader);
     let known = facts.known_topics(&image, &metadata);
     if let Some(expiration_ms) = image.producer_id_expiration_ms() {
         store.set_producer_id_expiration_ms(expiration_ms);
     }
-    let recovered = facts.recover_partitions(core, (&image, &known), &mut store, boot)?;
-    let doubts = facts.cluster.as_ref().map(|_| {
-        let ahead = recovered.ahead.values().map(|it| it.0);
-        let logs = recovered.logs.iter().copied().chain(ahead);
-        facts.record_doubts((core, boot), &mut store, (&known, &metadata), logs)
-    });
+    let mut recovered = facts.recover_partitions(core, (&image, &known), &mut store, boot)?;
+    recovered.replicas.removals = start.map(|_| facts.plan_removals(boot));
+    if let Some(cluster) = &facts.cluster {
+        let (may_lack_metadata, unlisted) = facts.record_doubts(
+            (core, boot),
+            &mut store,
+            (&known, &metadata),
+            &recovered.logs,
+        );
+        recovered.replicas.may_lack_metadata = may_lack_metadata;
+        if let Some(node) = &mut node {
+            (node.log.unlisted, node.takeover) = (unlisted, cluster.takeover(facts, &known));
+        }
+    }
     // Each core's ledger holds what is its own. Core 0 has what no topic has.
     let owned = |key: &PartitionKey| {
         let topic = known.topic(key.topic_id);
@@ -268,30 +272,20 @@ pub fn recover_shard(
     let begun = store.begin_ledger(boot, owned);
     begun.map_err(|error| error.to_string())?;
     scrubbing::begin(&mut store, boot, config, &image);
-    let member = facts.member(core, (&store, boot), start, &metadata, recovered.ahead);
-    let mut member = member
-        .zip(doubts)
-        .map(|(it, doubts)| it.with_doubts(doubts));
-    if let Some(member) = &mut member {
-        member.load_history(facts, &image, &known);
-    }
-    let parts = ShardParts {
+    Ok(Shard::new(ShardParts {
         core,
         node: facts.identity.clone(),
+        cluster: facts.member(core, (&store, &image), boot, start),
         image,
         store,
         table: recovered.table,
-        logs: recovered.logs,
-        unvouched: recovered.unvouched,
-        leader,
-        member,
-        metadata_records_replayed: metadata.records.len(),
+        replicas: recovered.replicas,
+        metadata: node,
         group_id_seed: facts.seeds[1],
-    };
-    Ok(Shard::new(parts, facts.now))
+    }))
 }
 
-/// The records of a metadata log that has other replicas: those behind its committed end may be given up.
+/// The records of the metadata log. In a cluster, those after its committed end may be truncated later.
 fn logged_metadata(store: &Store, log: LogId, records: Vec<MetadataRecord>) -> LoggedMetadata {
     let first = store.log_start(log);
     let committed = match mutant("B18") {
@@ -318,26 +312,49 @@ impl BootFacts<'_> {
             Some(cluster) => self.replay_or_copy(cluster, store, boot),
             None => self.replay_metadata(store, boot),
         };
-        let Replayed { start, mut records } =
+        let Replayed { start, records } =
             replayed.map_err(|why| why.explain(self.cluster.is_some()))?;
-        let retention = DeleteRetention::hours(self.identity.config.delete_retention_hours);
-        let mut leader = MetadataLeader::new(self.controller(), start.log, retention);
-        if self.cluster.is_some() {
-            // Data that no topic has may be of one whose record is still to come.
-            let metadata = logged_metadata(store, start.log, records);
-            image.apply_logged(&metadata);
-            let images = [&*image, &self.known_topics(image, &metadata)];
-            match set_aside::set_moved_aside(boot, images, retention, self.now.wall_ms) {
-                Ok(moved) => moved.iter().for_each(report_moved),
-                Err(error) => return Err(format!("partitions that have left this node: {error}")),
-            }
-            self.plan_removals(boot, &mut leader);
-            return Ok(RecoveredMetadata {
-                leader,
-                start,
-                metadata,
-            });
+        let mut metadata = logged_metadata(store, start.log, records);
+        let mut tombstones = Tombstones::default();
+        for (offset, record) in metadata.committed() {
+            tombstones.note(record, image);
+            image.apply_at(offset, record);
         }
+        let applied = Offset((metadata.first + metadata.committed as u64) as i64);
+        let mut log = MetadataLog::new(start.log, applied, self.identity.cores);
+        if start.is_copying {
+            log.halt();
+        }
+        let run = self.cluster.as_ref().map_or(0, |it| it.starts);
+        let mut node = NodeMetadata::new(self.controller(), log, run, self.metadata_records_max);
+        if self.cluster.is_some() {
+            // Data that no topic has may belong to one whose record is still to come.
+            let images = [&*image, &self.known_topics(image, &metadata)];
+            let moved =
+                set_aside::set_moved_aside(boot, images, self.retention(), self.now.wall_ms);
+            let moved =
+                moved.map_err(|error| format!("partitions that have left this node: {error}"))?;
+            moved.iter().for_each(report_moved);
+        } else {
+            self.restore(&mut node, (image, &mut metadata), boot)?;
+            self.set_aside(image, &tombstones, store, boot);
+            note_lost_offsets(image, boot, &mut node.controller);
+        }
+        Ok(RecoveredMetadata {
+            node,
+            start,
+            metadata,
+        })
+    }
+
+    /// Checks the metadata log of a standalone node, and adds the topics restored from quarantine.
+    fn restore(
+        &self,
+        node: &mut NodeMetadata,
+        (image, metadata): (&mut Image, &mut LoggedMetadata),
+        boot: &mut dyn BootDisk,
+    ) -> Result<(), String> {
+        let records = Arc::make_mut(&mut metadata.records);
         if records.iter().any(|record| record.of_cluster().is_some()) {
             return Err(
                 "the metadata log belongs to a cluster, but cluster.toml is missing from the data \
@@ -345,35 +362,22 @@ impl BootFacts<'_> {
                     .to_owned(),
             );
         }
-        let mut tombstones = Tombstones::default();
-        for record in &records {
-            tombstones.note(record, image);
-            image.apply(record);
+        if metadata.first > 0 && image.version() == 0 {
+            let why = format!(
+                "the metadata log begins at offset {} without a snapshot",
+                metadata.first
+            );
+            return Err(Unusable::Damaged(why).explain(false));
         }
         let restored = restore_topics(image, boot)?;
         records.extend(restored.iter().map(|(record, _)| record.clone()));
-        leader.restore(restored);
-        self.set_aside(image, &tombstones, store, boot);
-        self.plan_removals(boot, &mut leader);
-        if image.topic_by_name(OFFSETS_TOPIC).is_none() && set_aside::holds_offsets(boot) {
-            tracing::error!(
-                "the metadata log has lost __consumer_offsets, whose data is in quarantine, so \
-                 groups are unavailable. Restore it (`highwater log quarantine restore`, then \
-                 restart), or continue without the offsets (`highwater group accept-loss \
-                 --execute`)"
-            );
-            leader.controller.note_lost_offsets_topic();
-        }
-        let metadata = LoggedMetadata {
-            first: 0,
-            committed: records.len(),
-            records: Arc::new(records),
-        };
-        Ok(RecoveredMetadata {
-            leader,
-            start,
-            metadata,
-        })
+        metadata.committed = records.len();
+        node.restore(restored);
+        Ok(())
+    }
+
+    fn retention(&self) -> DeleteRetention {
+        DeleteRetention::hours(self.identity.config.delete_retention_hours)
     }
 
     /// The image with all topics that may have data here: what is not committed of the metadata log may be
@@ -392,11 +396,10 @@ impl BootFacts<'_> {
     fn member(
         &self,
         core: CoreId,
-        (store, boot): (&Store, &dyn BootDisk),
+        recovered: (&Store, &Image),
+        boot: &dyn BootDisk,
         start: Option<MetadataStart>,
-        metadata: &LoggedMetadata,
-        ahead: BTreeMap<Partition, (LogId, bool)>,
-    ) -> Option<Member> {
+    ) -> Option<(Replicator, Member)> {
         let cluster = self.cluster.as_ref()?;
         let cluster = match start.is_some_and(|start| start.is_copying) {
             true => &self.with_followed_term(cluster, boot),
@@ -404,12 +407,9 @@ impl BootFacts<'_> {
         };
         let me = (core, &self.identity);
         let seed = self.seeds[0] ^ u64::from(core.0);
-        let replicator = cluster.replicator(self.now, me, store, start, seed);
-        let applied = Offset((metadata.first + metadata.committed as u64) as i64);
-        let replica =
-            start.map(|start| MetadataReplica::new(start, applied, self.identity.cores, cluster));
-        let ready_line = (core == CoreId(0)).then(|| cluster.ready_line.clone());
-        Some(Member::new(replicator, replica, ahead, ready_line))
+        let replicator = cluster.replicator(self.now, me, recovered, start, seed);
+        let member = start.map(|start| Member::first(cluster, start.is_copying));
+        Some((replicator, member.unwrap_or_default()))
     }
 
     fn empty_store(&self, core: CoreId) -> Store {
@@ -444,11 +444,7 @@ impl BootFacts<'_> {
             broker_ids: self.identity.brokers().iter().map(|b| b.id).collect(),
             num_partitions: config.num_partitions,
             offsets_topic_partitions: config.offsets_topic_partitions,
-            cores: match self.cluster {
-                // Its node sees to it that all cores have applied a change.
-                Some(_) => 1,
-                None => self.identity.cores,
-            },
+            cores: self.identity.cores,
             is_cluster: self.cluster.is_some(),
             metadata_nodes: self.cluster.as_ref().map_or_else(Vec::new, |cluster| {
                 cluster.state.voters.nodes().iter().map(|it| it.0).collect()
@@ -521,8 +517,7 @@ impl BootFacts<'_> {
             id != METADATA_TOPIC_ID && image.topic(id).is_none() && tombstones.has(id)
         });
         store.forget_marks(self.now, gone.copied());
-        let retention = DeleteRetention::hours(self.identity.config.delete_retention_hours);
-        match set_aside::set_aside(boot, image, tombstones, retention, self.now.wall_ms) {
+        match set_aside::set_aside(boot, image, tombstones, self.retention(), self.now.wall_ms) {
             Ok(moved) => moved.iter().for_each(report_moved),
             Err(error) => {
                 tracing::error!(%error, "cannot list topics/; data of unknown topics stays in \
@@ -532,15 +527,29 @@ impl BootFacts<'_> {
     }
 
     /// Core 0 removes deleted data when its time has come.
-    fn plan_removals(&self, boot: &dyn BootDisk, leader: &mut MetadataLeader) {
+    fn plan_removals(&self, boot: &dyn BootDisk) -> Removals {
+        let mut removals = Removals::new(self.retention());
         match set_aside::entries(boot) {
             Ok(entries) => entries
                 .into_iter()
-                .for_each(|entry| leader.removals.add(self.now, entry)),
+                .for_each(|entry| removals.add(self.now, entry)),
             Err(error) => {
                 tracing::error!(%error, "cannot list quarantine/; nothing in it is removed")
             }
         }
+        removals
+    }
+}
+
+fn note_lost_offsets(image: &Image, boot: &dyn BootDisk, controller: &mut Controller) {
+    if image.topic_by_name(OFFSETS_TOPIC).is_none() && set_aside::holds_offsets(boot) {
+        tracing::error!(
+            "the metadata log has lost __consumer_offsets, whose data is in quarantine, so \
+                 groups are unavailable. Restore it (`highwater log quarantine restore`, then \
+                 restart), or continue without the offsets (`highwater group accept-loss \
+                 --execute`)"
+        );
+        controller.note_lost_offsets_topic();
     }
 }
 

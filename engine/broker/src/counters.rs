@@ -4,7 +4,6 @@ use highwater_port::{CoreCounts, Outbox};
 
 use crate::memory_budget::MemoryBudget;
 use crate::message::{CoreCounters, Message};
-use crate::shard::Shard;
 use crate::shard::core::Core;
 
 impl Core {
@@ -24,23 +23,26 @@ impl Core {
     }
 }
 
-impl Shard {
+/// The counters that cores have sent to core 0 so far.
+#[derive(Debug, Default)]
+pub struct CounterReport(Vec<CoreCounters>);
+
+impl CounterReport {
     /// Reports the counters of all cores when the last of them has sent its own.
-    pub(crate) fn gather_counters(&mut self, counters: CoreCounters, out: &mut Outbox<Message>) {
+    pub fn add(&mut self, core: &Core, counters: CoreCounters, out: &mut Outbox<Message>) {
         // A core that is here already has got another signal meanwhile.
-        self.counters_gathered
-            .retain(|known| known.core != counters.core);
-        self.counters_gathered.push(counters);
-        if self.counters_gathered.len() == self.core.cores {
-            self.counters_gathered.sort_by_key(|counters| counters.core);
-            let budget = MemoryBudget::of(&self.core.node.config, self.core.cores);
+        self.0.retain(|known| known.core != counters.core);
+        self.0.push(counters);
+        if self.0.len() == core.cores {
+            self.0.sort_by_key(|counters| counters.core);
+            let budget = MemoryBudget::of(&core.node.config, core.cores);
             let line = serde_json::json!({
                 "event": "counters",
                 "memory_budget_bytes": budget.total_bytes(),
-                "cores": self.counters_gathered,
+                "cores": self.0,
             });
             out.report(format!("{line}\n"));
-            self.counters_gathered.clear();
+            self.0.clear();
         }
     }
 }

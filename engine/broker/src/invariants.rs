@@ -10,6 +10,7 @@ impl Shard {
     /// Panics with the rule when one does not hold.
     pub fn check_invariants(&self) {
         self.core.store.check_invariants();
+        assert!(self.core.effects.is_empty(), "a turn leaves no effect");
         self.check_connections();
         self.check_backlog();
         self.check_memory();

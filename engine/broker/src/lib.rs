@@ -1,9 +1,7 @@
 //! The broker: shards over the log store and the Kafka protocol, without an operating system.
 //!
-//! `shard` says what one is, `service` what happens to it. A record's way, in file names: `admission`
-//! (frame to request) -> `handlers/produce` -> `produce` -> the store's tail cache -> disk -> `produce`
-//! (high-water mark) -> answer; a fetch's: `handlers/fetch` -> `fetch/round` -> tail cache or segment
-//! file -> socket.
+//! `shard` describes the layers, and `service` routes every input. ARCHITECTURE.md follows a produce and a
+//! fetch through the files.
 
 #![forbid(unsafe_code)]
 // A new kind of request, event or message has to be thought of wherever kinds are told apart.
@@ -16,6 +14,7 @@ pub mod boot;
 pub mod cluster;
 mod connection;
 mod connections;
+mod coordinator;
 mod counters;
 #[cfg(test)]
 mod durability_tests;
@@ -26,20 +25,20 @@ mod handlers;
 pub mod identity;
 mod invariants;
 mod log_map;
-mod machine_log;
 pub mod memory_budget;
 pub mod message;
-pub mod metadata_log;
+pub mod metadata;
 mod meters;
 mod offline;
 mod ops;
 pub mod partition_table;
 mod produce;
-mod producer_ids;
 pub mod quarantine;
 mod query;
+pub mod replicas;
 mod request;
 mod request_order;
+mod routing;
 mod scrubbing;
 mod service;
 pub mod shard;

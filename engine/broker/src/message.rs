@@ -4,28 +4,23 @@ use std::sync::Arc;
 
 use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::{CoreId, ErrorCode, Offset, SharedSlice, Timestamp, TopicId};
-use highwater_groups::{GroupAnswer, GroupRequest};
-use highwater_meta::{Change, ChangeOutcome, MetadataRecord};
+use highwater_meta::{Change, ChangeOutcome};
 use highwater_store::{FileName, Hole};
 use highwater_wire::Acks;
 use highwater_wire::produce_response::RecordError;
 
 use crate::connection::Travelling;
+use crate::coordinator::requests::Mail;
 use crate::fetch::nearest::Source;
+use crate::metadata::CommittedBatch;
 
 /// One message. Tickets are the sender's keys and come back with the answer.
 #[derive(Debug)]
 pub enum Message {
-    /// From core 0: these records are durable; fold them in.
-    Metadata {
-        /// The offset of the first of them in the metadata log.
-        first: u64,
-        records: Arc<Vec<MetadataRecord>>,
-        /// When core 0 heard that they are; the same for all cores.
-        decided_ms: Timestamp,
-    },
-    /// To core 0: a `Metadata` message has been folded in, and so has the metadata log up to there.
-    MetadataApplied { upto: u64 },
+    /// From core 0: apply this batch of the metadata log.
+    Metadata(CommittedBatch),
+    /// To core 0: the sender has applied the metadata log up to this offset.
+    MetadataApplied { upto: Offset },
     /// To core 0: change the metadata.
     Change { ticket: u64, change: Change },
     /// From core 0: what came of it.
@@ -63,15 +58,8 @@ pub enum Message {
         ticket: u64,
         results: Vec<(u32, QueryResult)>,
     },
-    /// Ask the coordinator of the receiving core.
-    Groups { ticket: u64, parts: Vec<GroupPart> },
-    /// Some of the answers, with the index of the question; every question gets one.
-    GroupsDone {
-        ticket: u64,
-        results: Vec<(u32, GroupAnswer)>,
-    },
-    /// The client whose request it was is gone.
-    GroupsForget { ticket: u64 },
+    /// Between the group coordinators of two cores.
+    Groups(Mail<highwater_groups::Coordinator>),
     /// These partitions of the sending core could not be recovered.
     Offline(Arc<Vec<(TopicId, u32)>>),
     /// State that travels with a connection.
@@ -185,13 +173,6 @@ pub struct FetchResult {
     /// Nothing could be read yet, because the position is being looked up; `FetchWake` follows.
     pub locating: bool,
     pub pieces: Vec<ForeignPiece>,
-}
-
-/// What a request wants of one group.
-#[derive(Debug)]
-pub struct GroupPart {
-    pub index: u32,
-    pub request: GroupRequest,
 }
 
 /// One question of a request.

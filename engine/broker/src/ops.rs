@@ -24,7 +24,9 @@ use highwater_store::LogId;
 
 use crate::connection::Connection;
 use crate::message::Message;
-use crate::shard::{Shard, Stop};
+use crate::partition_table::Owner;
+use crate::shard::Shard;
+use crate::shard::shutdown::Stop;
 
 /// Kinds of client software a core reports by name.
 const SOFTWARE_MAX: usize = 64;
@@ -115,7 +117,12 @@ impl Shard {
                 from,
                 partitions_max,
                 listed_max,
-            } => self.damage_figures(from, *partitions_max, *listed_max),
+            } => self.core.damage_figures(
+                self.owners.metadata.log_id(),
+                from,
+                *partitions_max,
+                *listed_max,
+            ),
             Question::Groups {
                 after,
                 groups_max,
@@ -123,9 +130,17 @@ impl Shard {
                 detail,
             } => {
                 let after = after.as_ref();
-                Answer::Groups(self.group_page(after, *groups_max, *offsets_max, *detail))
+                Answer::Groups(self.groups.group_page(
+                    self.core.id,
+                    after,
+                    *groups_max,
+                    *offsets_max,
+                    *detail,
+                ))
             }
-            Question::Group { group } => Answer::Group(self.group_figures(group)),
+            Question::Group { group } => {
+                Answer::Group(self.groups.group_figures(self.core.id, group))
+            }
             Question::Marks { partitions } => Answer::Marks(
                 partitions
                     .iter()
@@ -153,11 +168,10 @@ impl Shard {
         let journal = self.core.store.journal_figures();
         let since_ns = journal.unsettled_since_ns.unwrap_or(now.monotonic_ns);
         let space = self.core.node.volume.read();
-        let member = self.member.as_ref();
-        let repaired = member.map(|member| member.replicator.repaired());
+        let repaired = self.core.replicator.as_ref().map(|it| it.repaired());
         CoreFigures {
             core: self.core.id.0,
-            stopping: self.stop != Stop::Serving,
+            stopping: self.core.stop != Stop::Serving,
             requests: self.core.meters.requests(),
             connections: self.core.connections.len() as u64,
             closed: closed_connections(&gauges.counted),
@@ -195,8 +209,17 @@ impl Shard {
             follower_bytes_out: self.core.meters.follower_bytes_out,
             cold_reads: gauges.counted.bounds.cold_reads,
             scrub: self.core.scrub_figures(repaired.unwrap_or_default()),
-            groups: self.coordinator_figures(),
-            cluster: self.cluster_figures(),
+            groups: self.groups.coordinator_figures(),
+            cluster: self.core.cluster_figures(),
+        }
+    }
+
+    /// The log of a partition of this core.
+    fn log_of(&self, topic: &str, partition: u32) -> Option<LogId> {
+        let entry = self.core.table.by_name(topic)?;
+        match entry.owner(i32::try_from(partition).ok()?, self.core.cores)? {
+            Owner::Here(log) => Some(log),
+            Owner::Offline | Owner::Elsewhere(_) | Owner::OtherNode => None,
         }
     }
 
@@ -264,7 +287,7 @@ impl Shard {
         let partitions = first
             .map(|(partition, log)| match log {
                 Ok(log) => self.partition(partition, log),
-                Err(reason) => self.offline_partition(partition, reason),
+                Err(reason) => self.core.offline_partition(partition, reason),
             })
             .collect();
         Answer::Partitions { partitions, next }
@@ -283,7 +306,7 @@ impl Shard {
             leader_epoch: self.core.store.epoch(log).as_leader_epoch(),
             holes: holes.map(|hole| (hole.from, hole.to)).collect(),
             offline: None,
-            vouched: !self.core.is_unvouched(log),
+            vouched: !self.core.is_unverified(log),
         }
     }
 

@@ -60,8 +60,8 @@ pub struct Queries {
     timestamps: Slab<PendingTimestamps>,
     /// DeleteRecords that wait for the ledger, by log.
     trims: LogMap<Vec<PendingTrim>>,
-    /// In a cluster: records that clients delete, for the metadata.
-    deletions: Vec<Deletion>,
+    /// The deletions of this turn, for the metadata: the highest offset for each partition.
+    deletions: BTreeMap<(TopicId, i32), i64>,
     /// Partitions of the log of offsets whose damage an operator accepts. Groups know what that means.
     accepted_losses: Vec<(ReplyTo, LogId)>,
 }
@@ -302,70 +302,87 @@ impl Queries {
         if offset.0 < 0 || offset > high_watermark {
             return Some(QueryResult::Error(ErrorCode::OffsetOutOfRange));
         }
-        let log_start = core.log_start(log);
-        if offset <= log_start {
-            return Some(QueryResult::LogStart(log_start));
+        if offset <= core.store.log_start(log) {
+            return Some(QueryResult::LogStart(core.log_start(log)));
         }
-        if core.cluster.is_some() {
-            let key = core.store.key(log).expect("it is led here");
-            self.deletions.push(Deletion {
-                topic_id: key.topic_id,
-                partition: key.partition.0,
-                before: offset.0,
-            });
-            self.await_log_start(log, PendingTrim { reply_to, offset });
-            return None;
-        }
-        match core.store.delete_records(log, offset) {
-            Ok(()) => {
-                self.await_log_start(log, PendingTrim { reply_to, offset });
-                None
-            }
-            Err(_) => Some(QueryResult::Error(ErrorCode::OffsetOutOfRange)),
-        }
+        let key = core.store.key(log).expect("it is led here");
+        let before = self
+            .deletions
+            .entry((key.topic_id, key.partition.0))
+            .or_default();
+        *before = offset.0.max(*before);
+        let is_recorded = false;
+        self.trims[log].push(PendingTrim {
+            reply_to,
+            offset,
+            is_recorded,
+        });
+        None
     }
 
-    /// A DeleteRecords is answered when the log start has moved.
-    pub fn await_log_start(&mut self, log: LogId, trim: PendingTrim) {
-        self.trims[log].push(trim);
+    /// The deletions since the last call, if there were any.
+    #[inline]
+    pub fn take_deletions(&mut self) -> Option<Vec<Deletion>> {
+        let deletion = |((topic_id, partition), before)| Deletion {
+            topic_id,
+            partition,
+            before,
+        };
+        let take = |it: &mut BTreeMap<_, _>| std::mem::take(it).into_iter().map(deletion).collect();
+        (!self.deletions.is_empty()).then(|| take(&mut self.deletions))
     }
 
-    /// A log start is durable: DeleteRecords up to it are done.
-    pub fn log_start_moved(
-        &mut self,
-        core: &mut Core,
-        log: LogId,
-        offset: Offset,
-        out: &mut Outbox<Message>,
-    ) {
-        let trims = std::mem::take(&mut self.trims[log]).into_iter();
-        let (done, waiting): (Vec<_>, Vec<_>) = trims.partition(|trim| trim.offset <= offset);
-        self.trims[log] = waiting;
-        for trim in done {
-            self.reply(core, trim.reply_to, QueryResult::LogStart(offset), out);
-        }
-    }
-
-    /// Records that clients have deleted since the last call: whoever leads next has to know.
-    pub fn take_deletions(&mut self) -> Vec<Deletion> {
-        std::mem::take(&mut self.deletions)
-    }
-
-    /// The metadata say what was deleted of a log, or the deletion has failed.
-    pub fn deleted(
+    /// The metadata has recorded a deletion, or has failed to.
+    pub fn deletion_recorded(
         &mut self,
         core: &mut Core,
         (log, offset): (LogId, Offset),
-        failed: Option<ErrorCode>,
+        error: Option<ErrorCode>,
         out: &mut Outbox<Message>,
     ) {
-        let Some(code) = failed else {
-            return self.log_start_moved(core, log, offset, out);
+        let is_covered = |trim: &mut PendingTrim| trim.offset <= offset && !trim.is_recorded;
+        let Some(code) = error else {
+            for trim in &mut self.trims[log] {
+                trim.is_recorded |= is_covered(trim);
+            }
+            return self.log_start_moved(core, log, out);
         };
-        let is_its = |trim: &mut PendingTrim| trim.offset == offset;
-        let refused: Vec<PendingTrim> = self.trims[log].extract_if(.., is_its).collect();
-        for trim in refused {
+        for trim in self.trims[log]
+            .extract_if(.., is_covered)
+            .collect::<Vec<_>>()
+        {
             self.reply(core, trim.reply_to, QueryResult::Error(code), out);
+        }
+    }
+
+    /// Responds to a DeleteRecords: with an error, or when the log durably starts at an offset.
+    pub fn await_log_start(
+        &mut self,
+        core: &mut Core,
+        reply_to: ReplyTo,
+        start: Result<(LogId, Offset), ErrorCode>,
+        out: &mut Outbox<Message>,
+    ) {
+        match start {
+            Err(code) => self.reply(core, reply_to, QueryResult::Error(code), out),
+            Ok((log, offset)) => {
+                let is_recorded = true;
+                self.trims[log].push(PendingTrim {
+                    reply_to,
+                    offset,
+                    is_recorded,
+                });
+                self.log_start_moved(core, log, out);
+            }
+        }
+    }
+
+    /// The start of a log may have moved.
+    pub fn log_start_moved(&mut self, core: &mut Core, log: LogId, out: &mut Outbox<Message>) {
+        let start = core.store.log_start(log);
+        let is_done = |trim: &mut PendingTrim| trim.is_recorded && trim.offset <= start;
+        for trim in self.trims[log].extract_if(.., is_done).collect::<Vec<_>>() {
+            self.reply(core, trim.reply_to, QueryResult::LogStart(start), out);
         }
     }
 
@@ -387,9 +404,9 @@ impl Queries {
         }
     }
 
-    /// The losses that were accepted since the last call.
-    pub fn take_accepted_losses(&mut self) -> Vec<(ReplyTo, LogId)> {
-        std::mem::take(&mut self.accepted_losses)
+    /// The next request to accept a loss.
+    pub fn pop_accepted_loss(&mut self) -> Option<(ReplyTo, LogId)> {
+        self.accepted_losses.pop()
     }
 
     /// One reply, to a client of this core, to another core or to the operations thread.
@@ -454,7 +471,7 @@ fn log_size(core: &Core, log: LogId) -> QueryResult {
         log_start: core.log_start(log),
         high_watermark: core.store.committed_end(log),
         holes: core.store.holes(log).to_vec(),
-        vouched: !core.is_unvouched(log),
+        vouched: !core.is_unverified(log),
     }
 }
 

@@ -1,22 +1,21 @@
 //! Steering: a connection whose traffic belongs to another core moves there, between two frames and with
 //! nothing in flight.
 
-use highwater_base::Now;
 use highwater_port::{ConnectionId, Outbox};
 
 use crate::connection::Travelling;
 use crate::message::Message;
-use crate::shard::Shard;
+use crate::shard::core::Core;
 
-impl Shard {
-    /// Starts the move of a connection whose traffic belongs elsewhere.
-    pub(crate) fn consider_steering(
-        &mut self,
-        now: Now,
-        id: ConnectionId,
-        out: &mut Outbox<Message>,
-    ) -> bool {
-        let core = &mut self.core;
+/// The connections that move once nothing of theirs is in flight.
+#[derive(Debug, Default)]
+pub struct Steering {
+    moving: Vec<ConnectionId>,
+}
+
+impl Steering {
+    /// Starts the move of a connection if its traffic belongs elsewhere, and returns whether it does.
+    pub fn consider(&mut self, core: &mut Core, id: ConnectionId) -> bool {
         if !core.node.config.steering || core.cores < 2 {
             return false;
         }
@@ -31,16 +30,15 @@ impl Shard {
         };
         connection.moving_to = Some(target);
         self.moving.push(id);
-        self.fetches.complete_all_early(core, now, id, out);
         true
     }
 
     /// Hands over connections that wait for it and have nothing in flight any more.
-    pub(crate) fn move_connections(&mut self, out: &mut Outbox<Message>) {
+    #[inline]
+    pub fn end_turn(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
         let mut at = 0;
         while at < self.moving.len() {
             let id = self.moving[at];
-            let core = &mut self.core;
             // Its client may be gone.
             let Some(connection) = core.connections.get(id) else {
                 self.moving.swap_remove(at);

@@ -6,20 +6,22 @@ use std::sync::Arc;
 
 use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation, DiskRequest};
 use highwater_base::{BatchHeader, ClusterId, CoreId, NodeId, Now, Offset, TopicId};
+use highwater_meta::change::{Change, Changed, Deletion};
 use highwater_meta::config::NodeConfig;
 use highwater_meta::record::{NodeRegistration, PlacedPartition};
 use highwater_meta::{Image, MetadataRecord};
-use highwater_port::{Outbox, Service, VolumeGauge};
+use highwater_port::{Command, Outbox, Service, VolumeGauge};
 use highwater_store::{LedgerImage, LogId, MarksLedger, Store, StoreConfig};
 use highwater_wire::records::RecordBatchBuilder;
 
-use crate::cluster::view::ClusterView;
 use crate::identity::NodeIdentity;
 use crate::message::{Message, Query, QueryPart};
 use crate::partition_table::{Owner, PartitionTable};
+use crate::replicas::Replicas;
+use crate::routing::view::ClusterView;
 use crate::shard::core::Leadership;
 use crate::shard::{Shard, ShardParts};
-use crate::testing::disk;
+use crate::testing::{apply, disk};
 
 /// The other core of these tests.
 pub const OTHER_CORE: CoreId = CoreId(1);
@@ -64,15 +66,13 @@ impl TestShard {
             },
             store: Store::new(config, ClusterId([1; 16]), ledger.expect("a ledger")),
             table: PartitionTable::default(),
-            logs: Vec::new(),
-            unvouched: Vec::new(),
-            leader: None,
-            member: None,
-            metadata_records_replayed: 0,
+            replicas: Replicas::default(),
+            metadata: None,
+            cluster: None,
             group_id_seed: 1,
         };
         TestShard {
-            shard: Shard::new(parts, now),
+            shard: Shard::new(parts),
             disk,
             pending: VecDeque::new(),
             now,
@@ -85,12 +85,39 @@ impl TestShard {
         step(&mut self.shard, self.now, &mut out);
         self.shard.end_turn(self.now, &mut out);
         self.pending.extend(out.disk().drain(..));
-        format!("{out:?}")
+        let mut sent = format!("{out:?}");
+        for command in out.take_commands() {
+            if let Command::Mail(
+                _,
+                Message::Change {
+                    ticket,
+                    change: Change::DeleteRecords { partitions },
+                },
+            ) = command
+            {
+                sent.push_str(&self.record_deletions(ticket, &partitions));
+            }
+        }
+        sent
+    }
+
+    /// Does the controller's part of a DeleteRecords.
+    fn record_deletions(&mut self, ticket: u64, deletions: &[Deletion]) -> String {
+        let record = |it: &Deletion| MetadataRecord::RecordsDeleted {
+            topic_id: it.topic_id.0,
+            partition: it.partition,
+            before: it.before,
+        };
+        self.apply(&Vec::from_iter(deletions.iter().map(record)));
+        let outcome = vec![Ok(Changed::Done); deletions.len()];
+        self.step(|shard, now, out| {
+            shard.on_message(now, CoreId(0), Message::ChangeDone { ticket, outcome }, out)
+        })
     }
 
     /// Folds metadata records in.
     pub fn apply(&mut self, records: &[MetadataRecord]) {
-        self.step(|shard, now, out| shard.apply_metadata(now, now.wall_ms, (0, records), out));
+        self.step(|shard, now, out| apply(shard, now, records, out));
     }
 
     /// A topic whose even partitions are this core's.

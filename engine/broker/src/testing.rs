@@ -15,7 +15,7 @@ use highwater_base::{BatchHeader, ClusterId, CoreId, Now};
 use highwater_meta::config::{NodeConfig, TopicConfig};
 use highwater_meta::{Image, MetadataRecord};
 use highwater_port::{
-    CloseReason, ConnectionId, ConnectionInfo, FrameVerdict, Input, MemoryHost, Service,
+    CloseReason, ConnectionId, ConnectionInfo, FrameVerdict, Input, MemoryHost, Outbox, Service,
 };
 use highwater_store::{LedgerImage, LogId, MarksLedger, Quorum, Store, StoreConfig};
 use highwater_wire::header::{decode_response_header, encode_request_header};
@@ -27,6 +27,7 @@ use highwater_wire::{ApiKey, Array};
 use crate::boot::{metadata_spec, read_metadata};
 use crate::identity::NodeIdentity;
 use crate::message::Message;
+use crate::metadata::Applied;
 use crate::partition_table::Owner;
 use crate::shard::Shard;
 use crate::testing::core::TestCore;
@@ -60,6 +61,21 @@ fn metadata_of(disk: &mut SimDisk, node: &NodeIdentity) -> Vec<MetadataRecord> {
         .recover(disk, metadata_spec(Quorum::OfOne), &marks, now)
         .expect("recovers");
     read_metadata(&store, disk, log).expect("readable records")
+}
+
+/// A core applies records that are not in the metadata log.
+pub(crate) fn apply(
+    shard: &mut Shard,
+    now: Now,
+    records: &[MetadataRecord],
+    out: &mut Outbox<Message>,
+) {
+    for record in records {
+        let (owners, mut cx) = shard.split(now, out);
+        let applied = Applied::of(&mut cx.core.image, 0, record, now.wall_ms);
+        owners.replicas.apply(&mut cx, applied);
+        shard.drain(now, out);
+    }
 }
 
 /// An image with topics of so many partitions; partition `p` is on core `p % cores`.
@@ -354,7 +370,7 @@ impl TestNode {
     pub fn apply(&mut self, records: &[MetadataRecord]) {
         for core in &mut self.cores {
             let MemoryHost { service, out, .. } = &mut core.host;
-            service.apply_metadata(self.now, self.now.wall_ms, (0, records), out);
+            apply(service, self.now, records, out);
         }
         self.settle();
     }

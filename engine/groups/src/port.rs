@@ -1,17 +1,9 @@
 //! What the coordinator and its host exchange: names for requests and writes, bounds, and what the host has
 //! to do.
 
-use highwater_base::{ErrorCode, Offset};
+pub use highwater_base::coordinator::{Ticket, WriteId};
 
 use crate::answer::GroupAnswer;
-
-/// The host's name for a request; comes back with its answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
-
-/// A write to one partition of the log of offsets; grows by one with each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WriteId(pub u64);
 
 /// Bounds and delays, by their names in the configuration.
 #[derive(Clone, Debug)]
@@ -33,24 +25,8 @@ pub struct GroupConfig {
     pub offsets_retention_ms: u64,
 }
 
-/// What the host has to do, in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    /// Send this answer.
-    Answer(Ticket, GroupAnswer),
-    /// Append this record batch to the partition, behind the writes before it; then report
-    /// [`crate::Coordinator::durable`] or [`crate::Coordinator::failed`].
-    Append {
-        partition: u32,
-        write: WriteId,
-        batch: Vec<u8>,
-    },
-    /// Everything in front of this offset has been written again: delete it, and report
-    /// [`crate::Coordinator::log_start_moved`].
-    TruncateBefore { partition: u32, offset: Offset },
-    /// What [`crate::Coordinator::accept_loss`] began could not be written; the damage is as it was.
-    LossNotAccepted { partition: u32, error: ErrorCode },
-}
+/// An action for the host.
+pub type Output = highwater_base::coordinator::Output<GroupAnswer>;
 
 /// Collects what the host has to do.
 pub type Outbox = Vec<Output>;

@@ -427,8 +427,8 @@ impl Controller {
         }
     }
 
-    /// As [`Controller::ensure_leader`]. An unhealthy leader gets time to bring the other replicas up to date
-    /// first: while their tails are in doubt, the next election would choose it again.
+    /// As [`Controller::ensure_leader`]. An unhealthy leader gets time to bring the other replicas up to
+    /// date first: while their tails are in doubt, the next election would choose it again.
     fn ensure_leader_after_election(
         &mut self,
         now_ns: u64,

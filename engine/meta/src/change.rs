@@ -1,4 +1,5 @@
-//! Requests to the controller, and their outcomes.
+//! Requests to the controller, and their outcomes. Nodes forward them as JSON, so the names of their
+//! variants and fields are part of the peer protocol.
 
 use highwater_base::{CoreId, ErrorCode, NodeId, TopicId};
 use highwater_wire::answer_text::shortened;
@@ -125,7 +126,7 @@ pub enum Change {
     ProducerIds,
     /// The topic of offsets, unless it exists.
     CreateOffsetsTopic,
-    /// Only in a cluster: whoever leads these partitions next has to know.
+    /// Clients delete records, and every later leader has to know.
     DeleteRecords {
         partitions: Vec<Deletion>,
     },
@@ -142,7 +143,7 @@ pub enum Change {
         version: u16,
         validate_only: bool,
     },
-    /// Nothing changes: who keeps the metadata log, which only the coordinator knows.
+    /// Nothing changes: who keeps the metadata log, which only the controller knows.
     DescribeQuorum,
     /// A broker has left for good.
     Unregister {

@@ -37,7 +37,7 @@ pub const PRODUCER_ID_BLOCK: i64 = 1000;
 /// What the host of the controller does next.
 #[derive(Debug)]
 pub enum Step {
-    /// Append these to the metadata log; then call [`Controller::committed`] or
+    /// Append these to the metadata log; then call [`Controller::applied`] or
     /// [`Controller::failed`].
     Log(Vec<MetadataRecord>),
     /// Send this answer.
@@ -58,7 +58,6 @@ pub struct Undecided {
 struct InFlight {
     origin: Origin,
     outcome: ChangeOutcome,
-    cores_to_apply: usize,
 }
 
 /// Who this node is, what it may hold, and defaults for topics whose creator left them open.
@@ -146,22 +145,12 @@ impl Controller {
         if records.is_empty() {
             return Step::Answer(origin, outcome);
         }
-        self.in_flight = Some(InFlight {
-            origin,
-            outcome,
-            cores_to_apply: self.config.cores,
-        });
+        self.in_flight = Some(InFlight { origin, outcome });
         Step::Log(records)
     }
 
-    /// A core (this one included) has applied the records of the change in flight; the last one
-    /// releases the answer.
+    /// Every core has applied the change in flight: returns its response.
     pub fn applied(&mut self) -> Option<(Origin, ChangeOutcome)> {
-        let in_flight = self.in_flight.as_mut()?;
-        in_flight.cores_to_apply = in_flight.cores_to_apply.saturating_sub(1);
-        if in_flight.cores_to_apply > 0 {
-            return None;
-        }
         let done = self.in_flight.take()?;
         Some((done.origin, done.outcome))
     }
@@ -249,7 +238,7 @@ impl Controller {
                 validate_only,
             } => vec![finalize(*version, *validate_only, image, records)],
             Change::DescribeQuorum | Change::ElectUncleanLeaders { .. } => {
-                unreachable!("the coordinator answers it")
+                unreachable!("the broker answers it")
             }
             Change::ProducerIds => vec![Ok(hand_out_producer_ids(image, records))],
         }
@@ -315,7 +304,7 @@ impl Controller {
         let wanted = topic.assignments.iter().find(|(index, _)| *index == 0);
         let core = wanted
             .and_then(|(_, brokers)| brokers.first())
-            .filter(|_| self.config.broker_ids.len() > 1)
+            .filter(|_| self.config.broker_ids.len() > 1 && !self.config.is_cluster)
             .and_then(|wanted| self.config.broker_ids.iter().position(|id| id == wanted));
         let Some(core) = core else { return next };
         let cores = self.config.cores as u32;

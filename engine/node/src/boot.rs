@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use highwater_base::{CoreId, NodeId};
 use highwater_broker::boot::{BootFacts, LoggedMetadata, Metadata, recover_shard};
-use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX};
+use highwater_broker::cluster::start::ClusterStart;
 use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
+use highwater_broker::metadata::snapshots::METADATA_RECORDS_MAX;
 use highwater_broker::shard::Shard;
 use highwater_meta::config::{Advertise, IdlePolicy, IoDriverChoice, NodeConfig};
 use highwater_port::ConnectionClass;
@@ -137,7 +138,6 @@ impl ShardFactory {
                 rack: Some(identity.config.rack.clone()).filter(|rack| !rack.is_empty()),
                 disk: superblock.disk_id,
                 starts: superblock.sequence,
-                metadata_records_max: METADATA_RECORDS_MAX,
             })
         });
         Ok(ShardFactory {
@@ -205,6 +205,7 @@ impl ShardFactory {
             barrier: self.barrier,
             now: started,
             seeds: [random(), random()],
+            metadata_records_max: METADATA_RECORDS_MAX,
             cluster: self.cluster.clone(),
         };
         let pass_on = |records| self.handoff.publish(Ok(records));

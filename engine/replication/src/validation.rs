@@ -144,19 +144,19 @@ fn check_registration(registration: &Registration) -> Checked {
 
 fn check_ballot(now: Now, ballot: &Ballot) -> Checked {
     match *ballot {
-        Ballot::Ask {
+        Ballot::RequestPreVote {
             term,
             position: at,
             voters,
             ..
         }
-        | Ballot::Stand {
+        | Ballot::RequestVote {
             term,
             position: at,
             voters,
             ..
         } => epochs([term]).and(position(at)).and(set_version(voters)),
-        Ballot::Heard {
+        Ballot::HeartbeatAck {
             term,
             sent_at_ns,
             voters,
@@ -165,11 +165,11 @@ fn check_ballot(now: Now, ballot: &Ballot) -> Checked {
             echoed_time(now, sent_at_ns)?;
             epochs([term]).and(set_version(voters))
         }
-        Ballot::Would { term, .. }
+        Ballot::PreVoted { term, .. }
         | Ballot::Voted { term, .. }
         | Ballot::Abstains { term }
-        | Ballot::Alive { term, .. }
-        | Ballot::Late { term, .. } => epochs([term]),
+        | Ballot::Heartbeat { term, .. }
+        | Ballot::StaleTerm { term, .. } => epochs([term]),
     }
 }
 

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_broker::boot::{BootFacts, LoggedMetadata, Metadata, recover_shard};
-use highwater_broker::cluster::start::{ClusterStart, METADATA_RECORDS_MAX, check_directory};
+use highwater_broker::cluster::start::{ClusterStart, check_directory};
 use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
+use highwater_broker::metadata::snapshots::METADATA_RECORDS_MAX;
 use highwater_broker::shard::Shard;
 use highwater_meta::config::NodeConfig;
 use highwater_port::VolumeGauge;
@@ -194,6 +195,7 @@ impl Node {
             barrier: self.device.0,
             now,
             seeds: [prng.next_u64(), prng.next_u64()],
+            metadata_records_max: [3, METADATA_RECORDS_MAX][self.machine % 2],
             cluster: self.cluster_start(disk, &mut superblock)?,
         };
         let records = RefCell::new(LoggedMetadata::default());
@@ -228,7 +230,6 @@ impl Node {
             starts: superblock.sequence,
             state: recover_state(disk, superblock, &founders)?,
             founders,
-            metadata_records_max: [3, METADATA_RECORDS_MAX][self.machine % 2],
             ready_line: String::new(),
         }))
     }

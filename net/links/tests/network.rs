@@ -358,7 +358,7 @@ fn cores_that_have_partitions_in_common_are_linked_by_one_connection_each() {
                 for (peer, starts) in &partners {
                     assert_eq!(core.up.get(peer), Some(starts), "seed {seed}: {place:?}");
                     let link = core.links.to(*peer).expect("it is up");
-                    link.frame().ballot(Ballot::Late { term: Epoch(1) });
+                    link.frame().ballot(Ballot::StaleTerm { term: Epoch(1) });
                 }
             });
             greeted.expect("it runs");

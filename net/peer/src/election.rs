@@ -153,14 +153,14 @@ impl Frame {
         let in_doubt = false;
         match ballot {
             _ if version >= version::TAIL_IN_DOUBT => self.ballot(ballot),
-            Ballot::Would { term, .. } => self.ballot(Ballot::Would { term, in_doubt }),
+            Ballot::PreVoted { term, .. } => self.ballot(Ballot::PreVoted { term, in_doubt }),
             Ballot::Voted { term, .. } => self.ballot(Ballot::Voted { term, in_doubt }),
             Ballot::Abstains { .. } => {}
-            Ballot::Ask { .. }
-            | Ballot::Stand { .. }
-            | Ballot::Alive { .. }
-            | Ballot::Heard { .. }
-            | Ballot::Late { .. } => self.ballot(ballot),
+            Ballot::RequestPreVote { .. }
+            | Ballot::RequestVote { .. }
+            | Ballot::Heartbeat { .. }
+            | Ballot::HeartbeatAck { .. }
+            | Ballot::StaleTerm { .. } => self.ballot(ballot),
         }
     }
 
@@ -168,40 +168,40 @@ impl Frame {
     pub fn ballot(&mut self, ballot: Ballot) {
         let out = &mut self.entries;
         let (kind, term) = match ballot {
-            Ballot::Ask { term, .. } => (ASK, term),
-            Ballot::Would { term, in_doubt } if in_doubt => (WOULD_IN_DOUBT, term),
-            Ballot::Would { term, .. } => (WOULD, term),
-            Ballot::Stand { term, .. } => (STAND, term),
+            Ballot::RequestPreVote { term, .. } => (ASK, term),
+            Ballot::PreVoted { term, in_doubt } if in_doubt => (WOULD_IN_DOUBT, term),
+            Ballot::PreVoted { term, .. } => (WOULD, term),
+            Ballot::RequestVote { term, .. } => (STAND, term),
             Ballot::Voted { term, in_doubt } if in_doubt => (VOTED_IN_DOUBT, term),
             Ballot::Voted { term, .. } => (VOTED, term),
             Ballot::Abstains { term } => (ABSTAINS, term),
-            Ballot::Alive { term, .. } => (ALIVE, term),
-            Ballot::Heard { term, .. } => (HEARD, term),
-            Ballot::Late { term } => (LATE, term),
+            Ballot::Heartbeat { term, .. } => (ALIVE, term),
+            Ballot::HeartbeatAck { term, .. } => (HEARD, term),
+            Ballot::StaleTerm { term } => (LATE, term),
         };
         out.extend([BALLOT, kind]);
         put(out, term.0.to_le_bytes());
         match ballot {
-            Ballot::Ask {
+            Ballot::RequestPreVote {
                 position, voters, ..
             }
-            | Ballot::Stand {
+            | Ballot::RequestVote {
                 position, voters, ..
             } => {
                 put_position(out, position);
                 put_set_version(out, voters);
             }
-            Ballot::Alive { sent_at_ns, .. } => put(out, sent_at_ns.to_le_bytes()),
-            Ballot::Heard {
+            Ballot::Heartbeat { sent_at_ns, .. } => put(out, sent_at_ns.to_le_bytes()),
+            Ballot::HeartbeatAck {
                 sent_at_ns, voters, ..
             } => {
                 put(out, sent_at_ns.to_le_bytes());
                 put_set_version(out, voters);
             }
-            Ballot::Would { .. }
+            Ballot::PreVoted { .. }
             | Ballot::Voted { .. }
             | Ballot::Abstains { .. }
-            | Ballot::Late { .. } => {}
+            | Ballot::StaleTerm { .. } => {}
         }
     }
 }
@@ -341,16 +341,16 @@ fn decode_ballot(fields: &mut Fields<'_>) -> Result<Ballot, FrameError> {
     let [kind] = fields.take()?;
     let term = fields.epoch()?;
     Ok(match kind {
-        ASK => Ballot::Ask {
+        ASK => Ballot::RequestPreVote {
             term,
             position: position(fields)?,
             voters: set_version(fields)?,
         },
-        WOULD | WOULD_IN_DOUBT => Ballot::Would {
+        WOULD | WOULD_IN_DOUBT => Ballot::PreVoted {
             term,
             in_doubt: kind == WOULD_IN_DOUBT,
         },
-        STAND => Ballot::Stand {
+        STAND => Ballot::RequestVote {
             term,
             position: position(fields)?,
             voters: set_version(fields)?,
@@ -360,16 +360,16 @@ fn decode_ballot(fields: &mut Fields<'_>) -> Result<Ballot, FrameError> {
             in_doubt: kind == VOTED_IN_DOUBT,
         },
         ABSTAINS => Ballot::Abstains { term },
-        ALIVE => Ballot::Alive {
+        ALIVE => Ballot::Heartbeat {
             term,
             sent_at_ns: fields.u64()?,
         },
-        HEARD => Ballot::Heard {
+        HEARD => Ballot::HeartbeatAck {
             term,
             sent_at_ns: fields.u64()?,
             voters: set_version(fields)?,
         },
-        LATE => Ballot::Late { term },
+        LATE => Ballot::StaleTerm { term },
         kind => return Err(FrameError::Kind(kind)),
     })
 }

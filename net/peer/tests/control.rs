@@ -159,26 +159,26 @@ fn ballot(prng: &mut Prng) -> Ballot {
     let voters = set_version(prng);
     let in_doubt = prng.chance(1, 2);
     match prng.below(8) {
-        0 => Ballot::Ask {
+        0 => Ballot::RequestPreVote {
             term,
             position,
             voters,
         },
-        1 => Ballot::Would { term, in_doubt },
-        2 => Ballot::Stand {
+        1 => Ballot::PreVoted { term, in_doubt },
+        2 => Ballot::RequestVote {
             term,
             position,
             voters,
         },
         3 => Ballot::Voted { term, in_doubt },
-        4 => Ballot::Alive { term, sent_at_ns },
-        5 => Ballot::Heard {
+        4 => Ballot::Heartbeat { term, sent_at_ns },
+        5 => Ballot::HeartbeatAck {
             term,
             sent_at_ns,
             voters,
         },
         6 => Ballot::Abstains { term },
-        _ => Ballot::Late { term },
+        _ => Ballot::StaleTerm { term },
     }
 }
 
@@ -314,7 +314,7 @@ fn a_peer_of_version_3_gets_only_ballots_that_it_knows() {
     };
     let term = Epoch(7);
     let voted = |in_doubt| Ballot::Voted { term, in_doubt };
-    let would = |in_doubt| Ballot::Would { term, in_doubt };
+    let would = |in_doubt| Ballot::PreVoted { term, in_doubt };
     let sent = |ballot, version| bytes(&|it| it.ballot_in_version(ballot, version));
     assert_eq!(sent(voted(true), 3), bytes(&|it| it.ballot(voted(false))));
     assert_eq!(sent(would(true), 3), bytes(&|it| it.ballot(would(false))));

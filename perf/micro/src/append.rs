@@ -2,7 +2,7 @@
 
 use highwater_base::disk::DiskRequest;
 use highwater_base::{BatchHeader, Now, Offset};
-use highwater_broker::metadata_log::lead;
+use highwater_broker::replicas::lead;
 use highwater_store::{Appended, LogConfig, LogId, Store, StoreEvent};
 
 use crate::disk::acknowledge;

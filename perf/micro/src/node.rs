@@ -7,8 +7,8 @@ use highwater_base::disk::{DiskCompletion, DiskRequest};
 use highwater_base::{ClusterId, CoreId, Now, PartitionIndex};
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::message::Message;
-use highwater_broker::metadata_log::{lead, partition_spec};
 use highwater_broker::partition_table::PartitionTable;
+use highwater_broker::replicas::{Replicas, partition_spec};
 use highwater_broker::shard::{Shard, ShardParts};
 use highwater_meta::config::{NodeConfig, TopicConfig};
 use highwater_meta::{Image, MetadataRecord};
@@ -99,7 +99,6 @@ impl Node {
         let (mut store, mut table) = (store(), PartitionTable::default());
         let topic = image.topic(TOPIC).expect("it was applied");
         let log = store.create(partition_spec(topic, 0, Quorum::OfOne));
-        lead(&mut store, log);
         table.put(&image, topic, &[(0, log)]);
         let parts = ShardParts {
             core: CoreId(0),
@@ -113,14 +112,12 @@ impl Node {
             image,
             store,
             table,
-            logs: vec![log],
-            leader: None,
-            member: None,
-            unvouched: Vec::new(),
-            metadata_records_replayed: 0,
+            replicas: Replicas::default(),
+            metadata: None,
+            cluster: None,
             group_id_seed: 1,
         };
-        let (mut shard, mut out) = (Shard::new(parts, START), Outbox::default());
+        let (mut shard, mut out) = (Shard::new(parts), Outbox::default());
         let connection = ConnectionId(1);
         shard.on_start(START, &mut out);
         shard.on_connection(START, connection, &ConnectionInfo::in_memory(), &mut out);

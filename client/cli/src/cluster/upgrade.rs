@@ -23,7 +23,7 @@ pub(super) async fn run(common: Common, dry_run: bool) -> Result<(), CommandErro
             .call(Target::Broker(node.id), &DescribeFeatures)
             .await?;
         let feature = features.get(FEATURE);
-        let feature = feature.ok_or_else(|| refused("runs an older release, or is standalone"))?;
+        let feature = feature.ok_or_else(|| refused("runs an older release"))?;
         (from, to) = (from.max(feature.finalized), to.max(feature.known));
     }
     let upgrade = UpgradeFeature {

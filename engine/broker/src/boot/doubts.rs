@@ -14,7 +14,7 @@ use highwater_store::{LogId, PartitionKey, Store};
 use super::metadata_copy::{KEY, UNOPENED};
 use super::set_aside::directories;
 use super::{BootFacts, LoggedMetadata};
-use crate::cluster::doubts::StartupDoubts;
+use crate::metadata::log::Unlisted;
 
 /// The partitions that have a directory. Those that cannot be listed are left out.
 fn stored_partitions(boot: &dyn BootDisk) -> Vec<PartitionKey> {
@@ -36,13 +36,14 @@ fn stored_partitions(boot: &dyn BootDisk) -> Vec<PartitionKey> {
 
 impl BootFacts<'_> {
     /// Records the doubts that [`Store::recover`] cannot know. `logs` are the recovered partitions.
+    /// Returns whether the metadata log may have lost records, and the partitions that it does not list.
     pub(super) fn record_doubts(
         &self,
         (core, boot): (CoreId, &dyn BootDisk),
         store: &mut Store,
         (known, metadata): (&Image, &LoggedMetadata),
-        logs: impl Iterator<Item = LogId>,
-    ) -> StartupDoubts {
+        logs: &[LogId],
+    ) -> (bool, Unlisted) {
         let is_in_doubt = |key| self.ledgers.get(key).is_some_and(|it| it.is_tail_in_doubt);
         let is_unclean = self.ledgers.stopped_uncleanly() || is_in_doubt(&UNOPENED);
         let may_lack_metadata = is_unclean || is_in_doubt(&KEY);
@@ -52,18 +53,18 @@ impl BootFacts<'_> {
             stored.extend(stored_partitions(boot));
         }
         stored.retain(|key| key.topic_id != METADATA_TOPIC_ID);
-        let mut unlisted = BTreeMap::new();
+        let mut lowest = BTreeMap::new();
         for key in &stored {
             let number = key.partition.0 as u32;
             if known
                 .topic(key.topic_id)
                 .is_none_or(|it| number >= it.partitions)
             {
-                unlisted.entry(key.topic_id).or_insert(number);
+                lowest.entry(key.topic_id).or_insert(number);
             }
         }
         if is_unclean {
-            let recovered: Vec<_> = logs.filter_map(|log| store.key(log)).collect();
+            let recovered: Vec<_> = logs.iter().filter_map(|log| store.key(*log)).collect();
             for key in stored.into_iter().chain(recovered) {
                 store.doubt_tail(key);
             }
@@ -72,7 +73,7 @@ impl BootFacts<'_> {
         if !metadata.records.is_empty() {
             store.forget_marks(self.now, [UNOPENED].into_iter());
         }
-        let metadata_end = Offset((metadata.first + metadata.records.len() as u64) as i64);
-        StartupDoubts::new(may_lack_metadata, unlisted, metadata_end)
+        let log_end = Offset((metadata.first + metadata.records.len() as u64) as i64);
+        (may_lack_metadata, Unlisted { lowest, log_end })
     }
 }

@@ -4,19 +4,17 @@
 //! into the partition table, its files stay as they are. What is the process's own trouble, no
 //! descriptors or no memory, ends the start: every partition after it would be offline for nothing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::CoreId;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
-use highwater_consensus::Partition;
 use highwater_meta::{Image, Topic};
 use highwater_store::{Hole, LogId, RecoverError, RecoveryReport, Store};
 
 use super::{BootFacts, advice};
-use crate::metadata_log::{lead, partition_spec};
 use crate::partition_table::PartitionTable;
+use crate::replicas::{Replicas, partition_spec};
 
 /// ENOMEM, ENFILE, EMFILE.
 const OWN_TROUBLES: [i32; 3] = [12, 23, 24];
@@ -25,12 +23,9 @@ const OWN_TROUBLES: [i32; 3] = [12, 23, 24];
 #[derive(Default)]
 pub(super) struct RecoveredPartitions {
     pub table: PartitionTable,
+    /// All logs, also those that the table lacks because their metadata may not be committed.
     pub logs: Vec<LogId>,
-    /// Those of them whose marks were lost.
-    pub unvouched: Vec<LogId>,
-    /// Logs of partitions whose metadata are not known to be committed, and whether each has all that it
-    /// ever acknowledged.
-    pub ahead: BTreeMap<Partition, (LogId, bool)>,
+    pub replicas: Replicas,
 }
 
 impl BootFacts<'_> {
@@ -62,18 +57,21 @@ impl BootFacts<'_> {
                 let mut spec = partition_spec(topic, partition, self.quorum());
                 spec.has_peers = self.has_peers(known, topic, partition);
                 match store.recover(boot, spec, &ledgers, self.now) {
-                    Ok((log, report)) if !is_there => {
-                        let log = (log, report.vouch);
-                        found.ahead.insert(topic.partition(partition), log);
-                    }
                     Ok((log, report)) => {
-                        self.report_recovered(topic, partition, &report);
-                        if self.cluster.is_none() {
-                            lead(store, log);
-                        }
-                        opened.push((partition, log));
                         found.logs.push(log);
-                        found.unvouched.extend((!report.vouch).then_some(log));
+                        found
+                            .replicas
+                            .unverified
+                            .extend((!report.vouch).then_some(log));
+                        if is_there {
+                            self.report_recovered(topic, partition, &report);
+                            opened.push((partition, log));
+                        } else {
+                            found
+                                .replicas
+                                .uncommitted
+                                .insert(topic.partition(partition), log);
+                        }
                     }
                     Err(error) if is_own_trouble(&error) => {
                         return Err(format!("{}-{partition}: {error}", topic.name));

@@ -1,67 +1,54 @@
-//! A process that has given up a damaged metadata log (`boot/metadata_copy`) follows the coordinator until
-//! it has the whole log again, notes that, and starts again.
+//! A process that has discarded a corrupt metadata log (`boot/metadata_copy`) follows the controller until
+//! it has the whole log again, records that in a file, and restarts.
 //!
-//! It gives no vote, for it lacks what it has acknowledged. It applies nothing and opens no partition: an
-//! old record may move away what has come back since.
+//! It does not vote, because it lacks what it has acknowledged. It applies no record and opens no
+//! partition, because an old record may remove a replica that has come back since.
 
-use highwater_base::Now;
 use highwater_base::disk::DiskError;
-use highwater_port::Outbox;
 
-use crate::message::Message;
-use crate::shard::Shard;
+use crate::shard::context::Context;
 
 /// The file that says how far a copy is.
 pub const COPY_PATH: &str = "metadata-copy";
-/// Of its write.
 pub(super) const COPY_TICKET: u32 = 1;
-/// What the disk has not taken is written again after this time.
-const AGAIN_MS: u64 = 1_000;
+/// The delay before a failed write is retried.
+const RETRY_MS: u64 = 1_000;
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Copying {
-    /// Nothing is noted before this moment.
-    note_at_ns: u64,
+    /// The file is not written before this time.
+    write_at_ns: u64,
 }
 
-impl Shard {
-    /// The turn ends: notes that the copy is whole, if it is.
-    pub(super) fn note_copy(&mut self, now: Now) {
-        let Shard { member, core, .. } = self;
-        if let Some(member) = member
-            && let Some(copying) = member.metadata.as_mut().and_then(|it| it.copying.as_mut())
-            && let Some(control) = member.replicator.control()
-            && now.reached(copying.note_at_ns)
-            && control.has_caught_up()
+impl Copying {
+    /// Writes the file if the copy is complete.
+    pub fn end_turn(&mut self, cx: &mut Context<'_>) {
+        let control = cx.core.control().expect("core 0 copies");
+        let (has_caught_up, log) = (control.has_caught_up(), control.log());
+        let store = &mut cx.core.store;
+        let end = store.log_end(log);
+        if cx.now.reached(self.write_at_ns)
+            && has_caught_up
+            && store.committed_durable_end(log) == end
         {
-            let (store, log) = (&mut core.store, control.log());
-            let end = store.log_end(log);
-            if store.committed_durable_end(log) == end {
-                copying.note_at_ns = u64::MAX;
-                store.write_file(
-                    COPY_PATH.to_owned(),
-                    end.0.to_le_bytes().to_vec(),
-                    COPY_TICKET,
-                );
-            }
+            self.write_at_ns = u64::MAX;
+            store.write_file(
+                COPY_PATH.to_owned(),
+                end.0.to_le_bytes().to_vec(),
+                COPY_TICKET,
+            );
         }
     }
 
-    /// That is on disk, or could not be written.
-    pub(super) fn copy_noted(
-        &mut self,
-        now: Now,
-        result: Result<(), DiskError>,
-        out: &mut Outbox<Message>,
-    ) {
+    /// The write of the file has ended.
+    pub fn written(&mut self, cx: &mut Context<'_>, result: Result<(), DiskError>) {
         if let Err(error) = result {
             tracing::error!(%error, "cannot write {COPY_PATH}; retrying");
-            let note_at_ns = now.plus_ms(AGAIN_MS);
-            self.metadata_replica().expect("core 0 copies").copying = Some(Copying { note_at_ns });
+            self.write_at_ns = cx.now.plus_ms(RETRY_MS);
         } else {
             tracing::info!("the metadata log has been copied; restarting to load it");
-            out.start_again();
+            cx.out.start_again();
         }
     }
 }

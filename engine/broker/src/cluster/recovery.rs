@@ -22,7 +22,8 @@ use highwater_meta::record::MetadataRecord;
 use highwater_store::spare::Spare;
 use highwater_store::{LedgerImage, PartitionKey, Superblock};
 
-use super::{Member, vote_file};
+use super::start::ClusterStart;
+use super::vote_file;
 use crate::boot::BootFacts;
 
 /// This file exists while [`make_only_voter`] changes the directory. The node does not start with it.
@@ -179,30 +180,21 @@ fn keep_shared_settings(me: NodeId, image: &Image) -> Option<MetadataRecord> {
     })
 }
 
-impl Member {
-    /// Tells core 0 which history it belongs to, and prepares the rest of a recovery. `committed` has the
-    /// committed metadata, `logged` the whole log.
-    pub(crate) fn load_history(
-        &mut self,
-        facts: &BootFacts<'_>,
-        committed: &Image,
-        logged: &Image,
-    ) {
-        let Some(start) = facts.cluster.as_ref().filter(|_| self.metadata.is_some()) else {
-            return;
-        };
-        let founders = start.founders.iter().map(|founder| founder.0);
-        self.replicator.know_history(founders, &committed.cluster);
-        let me = (NodeId(facts.identity.config.node_id), start.disk);
+impl ClusterStart {
+    /// On core 0: the records that complete a recovery, if one is pending. `logged` has the whole metadata
+    /// log, committed or not.
+    pub(crate) fn takeover(&self, facts: &BootFacts<'_>, logged: &Image) -> Vec<MetadataRecord> {
+        let me = (NodeId(facts.identity.config.node_id), self.disk);
         let end_of = |partition| marked_end(facts.ledgers, partition);
-        self.takeover = takeover(me, &start.state.voters, logged, end_of);
-        if !self.takeover.is_empty() {
+        let records = takeover(me, &self.state.voters, logged, end_of);
+        if !records.is_empty() {
             tracing::warn!(
                 "completing `highwater cluster recover`: this node takes over every partition and \
                  removes all other nodes. Each partition has one replica until new nodes have joined; \
                  see docs/operations.md"
             );
         }
+        records
     }
 }
 

@@ -8,16 +8,13 @@ use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_consensus::QuorumState;
 use highwater_links::Identity;
 use highwater_membership::Registration;
-use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC_ID};
+use highwater_meta::{Image, METADATA_PARTITION, METADATA_TOPIC_ID};
 use highwater_replication::{ControlPlane, ControlPlaneStart};
 use highwater_replication::{Replicator, Start};
 use highwater_store::{LogId, Store, Superblock, SuperblockError};
 
 use super::recovery::UNFINISHED_PATH;
 use crate::identity::NodeIdentity;
-
-/// A metadata log that is longer gets a snapshot and loses what is before it. These are some megabytes.
-pub const METADATA_RECORDS_MAX: u64 = 10_000;
 
 /// Checks a data directory against `cluster_id` of the configuration, before a startup formats or changes
 /// it.
@@ -62,8 +59,6 @@ pub struct ClusterStart {
     pub starts: u64,
     /// The last vote of a former process, and the nodes that keep the metadata log.
     pub state: QuorumState,
-    /// Records of the metadata log beyond which it gets a snapshot.
-    pub metadata_records_max: u64,
     /// What the process says when it has joined, and clients can connect.
     pub ready_line: String,
 }
@@ -79,12 +74,12 @@ pub struct MetadataStart {
 }
 
 impl ClusterStart {
-    /// The replicator of a core; core 0 has `metadata`.
+    /// The replicator of a core. `image` has the committed metadata; core 0 has `metadata`.
     pub fn replicator(
         &self,
         now: Now,
         (core, node): (CoreId, &NodeIdentity),
-        store: &Store,
+        (store, image): (&Store, &Image),
         metadata: Option<MetadataStart>,
         seed: u64,
     ) -> Replicator {
@@ -134,6 +129,8 @@ impl ClusterStart {
                 voter.address = founder.map_or(voter.address, |founder| founder.1);
             }
             replicator.know_voters(now, &voters);
+            let founders = self.founders.iter().map(|founder| founder.0);
+            replicator.know_history(founders, &image.cluster);
         }
         replicator
     }

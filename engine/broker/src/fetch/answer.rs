@@ -10,10 +10,10 @@ use highwater_wire::fetch_response::{
 use super::nearest::note_trip;
 use super::pending::{PartitionRead, PendingFetch, SessionAnswer};
 use super::session::FetchTarget;
-use crate::cluster::hints::Hints;
 use crate::connection::Answer;
 use crate::message::Message;
 use crate::request::Request;
+use crate::routing::hints::Hints;
 use crate::shard::core::Core;
 
 /// Answers a client with what the last round of its fetch read. `included` is memory that is used again.

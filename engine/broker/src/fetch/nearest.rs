@@ -15,7 +15,6 @@ use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId, Now, Offset};
 use highwater_meta::config::ReplicaSelector;
 use highwater_meta::image::LookupMap;
-use highwater_replication::Replicator;
 use highwater_store::LogId;
 
 use super::pending::{PartitionRead, PendingFetch};
@@ -91,16 +90,11 @@ impl PlacedConsumer {
 
 /// Finds out where a consumer reads each partition of its fetch, as far as this core knows. Those that do
 /// not say where they stand read leaders.
-pub fn find_sources(
-    core: &mut Core,
-    replicator: Option<&mut Replicator>,
-    (now, rack): (Now, &str),
-    fetch: &mut PendingFetch,
-) {
+pub fn find_sources(core: &mut Core, (now, rack): (Now, &str), fetch: &mut PendingFetch) {
     fetch.rack = None;
-    let Some(replicator) = replicator.filter(|_| !rack.is_empty()) else {
+    if rack.is_empty() || core.replicator.is_none() {
         return;
-    };
+    }
     let connection = core.connections.get_mut(fetch.request.connection);
     let Some(connection) = connection else {
         return;
@@ -117,30 +111,28 @@ pub fn find_sources(
     for target in &mut fetch.targets {
         if let Ok(Owner::Here(log)) = super::round::locate(core, target, fetch.request.version) {
             let wants = (rack, target.offset, target.stays);
-            target.source = source_of(core, replicator, log, wants);
+            target.source = source_of(core, log, wants);
         }
     }
 }
 
 /// The same for partitions of this core that a client of another one reads.
-pub fn find_sources_for(core: &Core, replicator: Option<&mut Replicator>, read: &mut ForeignRead) {
-    let (Some(replicator), Some(rack)) = (replicator, read.rack.as_deref()) else {
+pub fn find_sources_for(core: &mut Core, read: &mut ForeignRead) {
+    let Some(rack) = read.rack.as_deref() else {
         return;
     };
     for part in &mut read.parts {
         if let Some(Owner::Here(log)) = core.owner_of(part.topic_id, part.partition) {
             let wants = (rack, part.offset, part.stays);
-            part.source = source_of(core, replicator, log, wants);
+            part.source = source_of(core, log, wants);
         }
     }
 }
 
-fn source_of(
-    core: &Core,
-    replicator: &mut Replicator,
-    log: LogId,
-    (rack, offset, stays): (&str, i64, bool),
-) -> Source {
+fn source_of(core: &mut Core, log: LogId, (rack, offset, stays): (&str, i64, bool)) -> Source {
+    let Some(replicator) = &core.replicator else {
+        return Source::Leader;
+    };
     if core.check_leads(log).is_err() {
         return match replicator.may_be_read(log) {
             true => Source::Follower,
@@ -153,7 +145,7 @@ fn source_of(
     let may_be_read_at = |node| replicator.may_be_read_at(log, node, Offset(offset));
     match nearer(core, log, rack, may_be_read_at) {
         Some(node) => {
-            replicator.is_read_at(log, node);
+            core.replicator_mut().is_read_at(log, node);
             Source::Nearer(node)
         }
         None => Source::Leader,
@@ -293,7 +285,13 @@ mod tests {
     fn a_node_that_is_cut_off_serves_nobody_as_a_follower() {
         let mut test = follower();
         let now = test.now;
-        test.step(|shard, _, out| shard.isolate(now, true, out));
+        test.step(|shard, _, out| {
+            shard
+                .core
+                .effects
+                .push_back(highwater_replication::Effect::Isolated(true));
+            shard.drain(now, out);
+        });
         let sent = fetch(&mut test, Source::Follower, (0, 0));
         assert!(sent.contains("error: NotLeaderOrFollower"), "{sent}");
     }

@@ -1,257 +1,61 @@
-//! The groups of one core: routes requests to the core that has a group, drives its coordinator, and
-//! brings answers back to the slots of the requests.
-//!
-//! A group lives on the core that owns its partition of `__consumer_offsets`. A client's request
-//! becomes one [`Gather`] on the core of its connection and one message for each core with
-//! groups in it; responses are encoded there. Answers of a connection leave in the order of its requests,
-//! as Kafka gives them: what is sent behind a join on the same connection waits for it.
-//!
-//! What the coordinator writes and reads is in `log` and `loading`, damage to it in `damage`, and what
-//! waits for the replicas of other nodes in `confirming`. What a group is, is not known here:
-//! `highwater_groups` decides.
+//! The group coordinator (`highwater_groups`) as a tenant of the coordinator host.
 
-mod confirming;
-mod damage;
 #[cfg(test)]
 mod damage_tests;
-pub mod host;
-mod loading;
-mod log;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
-
-use highwater_base::{CoreId, ErrorCode, Now};
+use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
-    DescribedGroup, GroupAnswer, GroupOffsets, GroupRequest, JoinAnswer, Output, PartitionResults,
-    SyncAnswer, Ticket,
+    Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupOffsets,
+    GroupRequest, JoinAnswer, OFFSETS_TOPIC, Output, PartitionResults, SyncAnswer,
+    offsets_partition,
 };
+use highwater_meta::Change;
+use highwater_meta::config::NodeConfig;
 use highwater_port::Outbox;
 
-use crate::gather::{Gather, Replies};
-use crate::groups::host::GroupHost;
-use crate::message::ReplyTo;
-use crate::message::{GroupPart, Message};
-use crate::request::HeldRequest;
-use crate::shard::core::Core;
-use crate::shard::core::Encoder;
+use crate::connection::Connection;
+use crate::coordinator::requests::Mail;
+use crate::coordinator::{Coordinator, Host, Input};
+use crate::message::Message;
+use crate::shard::core::{Core, Tenant};
 use crate::slab::Key;
 
-/// A request to a coordinator: the core that has it, or why there is none.
-pub type RoutedRequest = (Result<CoreId, ErrorCode>, GroupRequest);
+/// The groups of one core.
+pub type Groups = Host<GroupCoordinator>;
 
-/// A client's request that coordinators answer.
-#[derive(Debug)]
-pub struct ClientRequest {
-    pub held: HeldRequest,
-    /// Writes the response from their answers.
-    pub encode: Encoder<Replies<GroupAnswer>>,
-    /// One code for each entry of the request that was looked at before.
-    pub refused: Vec<ErrorCode>,
-}
+/// The bytes of one group's members are at most the tail cache divided by this: they are one record,
+/// and its batch has to fit an append window beside those of other partitions.
+const GROUP_BYTES_SHARES: usize = 16;
 
-impl ClientRequest {
-    /// A request none of whose entries was looked at before.
-    #[must_use]
-    pub fn new(held: HeldRequest, encode: Encoder<Replies<GroupAnswer>>) -> ClientRequest {
-        ClientRequest {
-            held,
-            encode,
-            refused: Vec::new(),
-        }
-    }
-}
-
-impl GroupHost {
-    /// Sends requests to the coordinators of these groups.
-    pub fn query(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        request: ClientRequest,
-        groups: Vec<(String, GroupRequest)>,
-        out: &mut Outbox<Message>,
-    ) {
-        let groups = groups.into_iter();
-        let routed = groups.map(|(group, request)| (core.core_of_group(&group), request));
-        let routed = routed.collect();
-        self.query_cores(core, now, request, routed, out);
-    }
-
-    /// The same with the cores known, or with the reason why there is none.
-    pub fn query_cores(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        request: ClientRequest,
-        parts: Vec<RoutedRequest>,
-        out: &mut Outbox<Message>,
-    ) {
-        let connection = request.held.request.connection;
-        let mut refusals = Vec::new();
-        let mut by_core: BTreeMap<CoreId, Vec<GroupPart>> = BTreeMap::new();
-        let total = parts.len();
-        for (index, (owner, request)) in parts.into_iter().enumerate() {
-            let index = index as u32;
-            match owner {
-                Err(code) => refusals.push((index, refusal(&request, code))),
-                Ok(owner) => {
-                    let parts = by_core.entry(owner).or_default();
-                    parts.push(GroupPart { index, request });
-                }
-            }
-        }
-        let mut gather = Gather::new(request.held, request.encode, total);
-        gather = gather.with_refused(request.refused);
-        gather.cores = by_core.keys().copied().collect();
-        if total == 0 {
-            return gather.respond(core, out);
-        }
-        let key = self.gathers.open(gather);
-        if let Some(connection) = core.connections.get_mut(connection) {
-            connection.group_requests.push(key);
-        }
-        let ticket = key.to_ticket();
-        self.replied(core, ticket, refusals, out);
-        let here = by_core.remove(&core.id);
-        for (owner, parts) in by_core {
-            out.mail(owner, Message::Groups { ticket, parts });
-        }
-        if let Some(parts) = here {
-            self.handle_for(core, now, (core.id, ticket), parts, out);
-        }
-    }
-
-    /// A core, this one or another, has requests for the coordinator here.
-    pub fn handle_for(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        (from, ticket): (CoreId, u64),
-        parts: Vec<GroupPart>,
-        out: &mut Outbox<Message>,
-    ) {
-        for GroupPart { index, request } in parts {
-            let key = self.pending.insert(ReplyTo {
-                core: from,
-                ticket,
-                index,
-            });
-            self.waiting.insert((from, ticket, key));
-            let ticket = Ticket(key.to_ticket());
-            if let Some(request) = self.keep_unconfirmed(core, ticket, request) {
-                self.coordinator
-                    .handle(now, ticket, request, &mut self.outbox);
-            }
-        }
-        self.drive(core, now, out);
-    }
-
-    /// Does what the coordinator wants, until it wants nothing more.
-    pub(super) fn drive(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
-        let mut outputs: VecDeque<Output> = self.outbox.drain(..).collect();
-        while let Some(output) = outputs.pop_front() {
-            match output {
-                Output::Answer(ticket, answer) => self.answer(core, ticket, answer, out),
-                Output::Append {
-                    partition,
-                    write,
-                    batch,
-                } => {
-                    if let Err(code) = self.append(core, now, partition, write, &batch) {
-                        // Later writes of the partition go with it.
-                        outputs.retain(|output| {
-                            !matches!(output, Output::Append { partition: other, .. }
-                                if *other == partition)
-                        });
-                        self.write_failed(now, partition, write, code);
-                    }
-                }
-                Output::TruncateBefore { partition, offset } => {
-                    self.truncate(core, partition, offset);
-                }
-                Output::LossNotAccepted { partition, error } => {
-                    self.loss_not_accepted(partition, error);
-                }
-            }
-            outputs.extend(self.outbox.drain(..));
-        }
-    }
-
-    fn answer(
-        &mut self,
-        core: &mut Core,
-        ticket: Ticket,
-        answer: GroupAnswer,
-        out: &mut Outbox<Message>,
-    ) {
-        let key = Key::from_ticket(ticket.0);
-        // Its client may be gone.
-        let Some(reply_to) = self.pending.remove(key) else {
-            return;
+impl Groups {
+    /// `id_seed` is fresh randomness for member ids.
+    pub fn of_node(config: &NodeConfig, cores: usize, id_seed: u64) -> Groups {
+        let cache_share = (config.tail_cache_mb << 20) / GROUP_BYTES_SHARES;
+        let config = GroupConfig {
+            offsets_partitions: config.offsets_topic_partitions,
+            session_timeout_min_ms: config.group_session_timeout_min_ms,
+            session_timeout_max_ms: config.group_session_timeout_max_ms,
+            initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms,
+            group_members_max: config.group_members_max,
+            groups_max: config.groups_max.div_ceil(cores.max(1)),
+            group_bytes_max: config.group_bytes_max.min(cache_share),
+            offset_metadata_bytes_max: config.offset_metadata_bytes_max,
+            offsets_retention_ms: config.offsets_retention_minutes * 60_000,
         };
-        self.waiting.remove(&(reply_to.core, reply_to.ticket, key));
-        if reply_to.core == core.id {
-            self.replied(core, reply_to.ticket, [(reply_to.index, answer)], out);
-        } else {
-            self.gathers.leave(reply_to, answer);
-        }
+        Host::new(GroupCoordinator::new(config, id_seed))
     }
 
-    /// The turn ends: answers for other cores leave.
-    pub fn end_turn(&mut self, out: &mut Outbox<Message>) {
-        while let Some(((to, ticket), results)) = self.gathers.pop_leaving() {
-            out.mail(to, Message::GroupsDone { ticket, results });
-        }
+    pub fn set_offsets_retention_ms(&mut self, offsets_retention_ms: u64) {
+        let config = self.coordinator.config().clone();
+        self.coordinator.set_config(GroupConfig {
+            offsets_retention_ms,
+            ..config
+        });
     }
 
-    /// Coordinators have answered; the last answer releases the response.
-    pub fn replied(
-        &mut self,
-        core: &mut Core,
-        ticket: u64,
-        answers: impl IntoIterator<Item = (u32, GroupAnswer)>,
-        out: &mut Outbox<Message>,
-    ) {
-        let Some(gather) = self.gathers.fill(ticket, answers) else {
-            return;
-        };
-        let connection = gather.held().request.connection;
-        if let Some(connection) = core.connections.get_mut(connection) {
-            let key = Key::from_ticket(ticket);
-            connection.group_requests.retain(|other| *other != key);
-        }
-        gather.respond(core, out);
-    }
-
-    /// The client of a request is gone: nobody waits for its answers.
-    pub fn drop_request(&mut self, core: &Core, key: Key, out: &mut Outbox<Message>) {
-        let gather = self.gathers.drop(key);
-        let gather = gather.expect("a connection lists requests that wait");
-        let ticket = key.to_ticket();
-        for owner in gather.cores {
-            if owner == core.id {
-                self.forget(owner, ticket);
-            } else {
-                out.mail(owner, Message::GroupsForget { ticket });
-            }
-        }
-    }
-
-    /// A core waits for the answers to one of its requests no more.
-    pub fn forget(&mut self, core: CoreId, ticket: u64) {
-        let mut keys = self.waiting.split_off(&(core, ticket, Key::FIRST));
-        let mut later = keys.split_off(&(core, ticket.saturating_add(1), Key::FIRST));
-        self.waiting.append(&mut later);
-        for (.., key) in keys {
-            self.pending.remove(key);
-            self.coordinator.forget(Ticket(key.to_ticket()));
-        }
-        self.gathers.forget_leaving(core, ticket);
-    }
-
-    /// A topic is gone, and with it what was committed for it.
+    /// Deletes the offsets that were committed for a topic.
     pub fn topic_deleted(
         &mut self,
         core: &mut Core,
@@ -259,18 +63,121 @@ impl GroupHost {
         topic: &str,
         out: &mut Outbox<Message>,
     ) {
-        self.coordinator.topic_deleted(now, topic, &mut self.outbox);
-        self.drive(core, now, out);
+        self.call(core, now, out, |groups, outputs| {
+            groups.topic_deleted(now, topic, outputs)
+        });
+    }
+}
+
+impl Coordinator for GroupCoordinator {
+    type Request = GroupRequest;
+    type Response = GroupAnswer;
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+    const CREATE_TOPIC: Change = Change::CreateOffsetsTopic;
+
+    fn tenant(partition: u32) -> Tenant {
+        Tenant::Offsets(partition)
     }
 
-    /// Time has passed.
-    pub fn tick(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
-        let due = self.coordinator.next_deadline_ns();
-        if due.is_some_and(|deadline_ns| now.reached(deadline_ns)) {
-            self.coordinator.tick(now, &mut self.outbox);
-            self.drive(core, now, out);
+    fn message(mail: Mail<Self>) -> Message {
+        Message::Groups(mail)
+    }
+
+    fn requests_of(connection: &mut Connection) -> &mut Vec<Key> {
+        &mut connection.group_requests
+    }
+
+    fn partition_of(group: &str, partitions: u32) -> u32 {
+        offsets_partition(group, partitions)
+    }
+
+    fn rejection(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
+        refusal(request, error)
+    }
+
+    fn key_to_confirm(request: &GroupRequest) -> Option<&str> {
+        let GroupRequest::FetchOffsets { group, .. } = request else {
+            return None;
+        };
+        Some(group)
+    }
+
+    fn has_lost_records(&self, partition: u32) -> bool {
+        self.damaged_partitions()
+            .any(|it| it.partition == partition)
+    }
+
+    fn deadline_ns(&self) -> Option<u64> {
+        self.next_deadline_ns()
+    }
+
+    fn step(&mut self, now: Now, input: Input<'_, GroupRequest>, out: &mut Vec<Output>) {
+        match input {
+            Input::Request(ticket, request) => self.handle(now, ticket, request, out),
+            Input::Forget(ticket) => self.forget(ticket),
+            Input::Tick => self.tick(now, out),
+            Input::Partitions(offsets_partitions) => {
+                self.set_config(GroupConfig {
+                    offsets_partitions,
+                    ..self.config().clone()
+                });
+            }
+            Input::Offline(partition) => {
+                tracing::error!(
+                    partition,
+                    "a partition of __consumer_offsets is offline; its groups have no coordinator"
+                );
+                self.unavailable(partition);
+            }
+            Input::Loading(partition) => self.begin_loading(partition),
+            Input::Batch(partition, header, batch) => {
+                if let Err(error) = self.load_batch(partition, header, batch) {
+                    let from = header.base_offset;
+                    tracing::error!(
+                        error,
+                        partition,
+                        from,
+                        "records of __consumer_offsets are lost"
+                    );
+                }
+            }
+            Input::Lost(partition, from, to) => self.lost(partition, from, to),
+            Input::Loaded(partition, image) => {
+                // Only a deletion that was read removes committed offsets.
+                self.finish_loading(now, partition, &|topic| !image.was_deleted(topic), out);
+                log_loss(self, partition);
+            }
+            Input::Resign(partition) => self.resign(partition, out),
+            Input::Committed(partition, write, base) => {
+                self.durable(now, partition, write, base, out)
+            }
+            Input::Failed(partition, write, error) => {
+                self.failed(now, partition, write, error, out)
+            }
+            Input::Corrupted(partition) => self.damaged_while_served(now, partition, out),
+            Input::AcceptLoss(partition) => match self.accept_loss(now, partition, out) {
+                Ok(()) => tracing::warn!(
+                    partition,
+                    "an operator accepted the data loss in a partition of __consumer_offsets"
+                ),
+                Err(error) => out.push(Output::LossNotAccepted { partition, error }),
+            },
+            Input::StartMoved(partition, offset) => self.log_start_moved(partition, offset),
         }
-        self.retry_loads(core, now, out);
+    }
+}
+
+fn log_loss(coordinator: &GroupCoordinator, partition: u32) {
+    let damaged = coordinator.damaged_partitions();
+    for damage in damaged.filter(|damage| damage.partition == partition) {
+        tracing::error!(
+            partition,
+            lost = ?damage.lost,
+            uncertain_offsets = damage.uncertain_offsets,
+            "part of a partition of __consumer_offsets is lost: offsets that may be older \
+             than a group's last commit are withheld; `highwater group accept-loss` shows \
+             them and resumes the groups from them"
+        );
     }
 }
 

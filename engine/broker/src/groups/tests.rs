@@ -21,15 +21,19 @@ use highwater_wire::offset_fetch::{
 };
 use highwater_wire::{ApiKey, Array};
 
+use highwater_base::NodeId;
+use highwater_replication::Effect;
+
+use crate::routing::view::ClusterView;
 use crate::testing::TestNode;
 
-pub(super) const OFFSETS_PARTITIONS: u32 = 4;
+pub(crate) const OFFSETS_PARTITIONS: u32 = 4;
 const COMMIT: i16 = 8;
-pub(super) const FETCH: i16 = 8;
+pub(crate) const FETCH: i16 = 8;
 const JOIN: i16 = 3;
 
 /// Two cores with a topic and the topic of offsets, and a client on the first core.
-pub(super) fn node() -> (TestNode, ConnectionId) {
+pub(crate) fn node() -> (TestNode, ConnectionId) {
     let topics = [("orders", 2), (OFFSETS_TOPIC, OFFSETS_PARTITIONS)];
     let mut node = TestNode::new(2, &topics);
     let client = node.connect(0);
@@ -37,7 +41,7 @@ pub(super) fn node() -> (TestNode, ConnectionId) {
 }
 
 /// A group whose coordinator is on this core.
-pub(super) fn group_on(core: u32) -> String {
+pub(crate) fn group_on(core: u32) -> String {
     let names = (0..).map(|at| format!("group-{at}"));
     let on = |name: &String| offsets_partition(name, OFFSETS_PARTITIONS) % 2 == core;
     names.into_iter().find(on).expect("hashes go round")
@@ -79,7 +83,7 @@ fn codes_of(body: &[u8]) -> Vec<i16> {
 }
 
 /// Commits and returns the codes.
-pub(super) fn commit(
+pub(crate) fn commit(
     node: &mut TestNode,
     client: ConnectionId,
     group: &str,
@@ -95,7 +99,7 @@ pub(super) fn commit(
 }
 
 /// Asks what these groups have committed for partition 0 of `orders`.
-pub(super) fn fetch_body(groups: &[&str]) -> Vec<u8> {
+pub(crate) fn fetch_body(groups: &[&str]) -> Vec<u8> {
     let topics = [OffsetFetchRequestTopics {
         name: "orders",
         partition_indexes: Array::from(&[0]),
@@ -278,11 +282,42 @@ fn a_commit_is_answered_when_the_quorum_has_it() {
             durable,
             committed,
         };
-        service.heed_event(node.now, advanced, out);
+        service.events.push(advanced);
+        service.drain(node.now, out);
         node.settle();
         let answers = node.answers(0, client, ApiKey::OffsetCommit, COMMIT);
         assert_eq!(answers.len(), answered, "committed up to {committed}");
     }
+}
+
+/// An isolated leader resumes in the same epoch, and its log still ends with its own uncommitted write.
+#[test]
+fn a_coordinator_that_resumes_loads_its_own_uncommitted_writes() {
+    let (mut node, client) = node();
+    let group = group_on(0);
+    assert_eq!(commit(&mut node, client, &group, "orders", &[(0, 8)]), [0]);
+    node.hold_disk(0);
+    let body = commit_body(&group, "orders", &[(0, 9)]);
+    node.request(0, client, ApiKey::OffsetCommit, COMMIT, &body);
+    node.settle();
+    node.shard(0).core.cluster = Some(ClusterView::new(NodeId(1)));
+    for is_isolated in [true, false] {
+        let MemoryHost { service, out, .. } = &mut node.cores[0].host;
+        service
+            .core
+            .effects
+            .push_back(Effect::Isolated(is_isolated));
+        service.drain(node.now, out);
+    }
+    node.shard(0).core.cluster = None;
+    node.release_disk(0);
+    let answers = node.answers(0, client, ApiKey::OffsetCommit, COMMIT);
+    assert_eq!(codes_of(&answers[0]), [ErrorCode::NotCoordinator as i16]);
+    assert_eq!(
+        committed(&mut node, client, &[&group])[0].2,
+        9,
+        "as the log has it"
+    );
 }
 
 #[test]
@@ -357,9 +392,7 @@ fn a_client_that_goes_during_its_join_leaves_nothing_behind() {
         node.settle();
         let pending = |node: &TestNode| {
             let hosts = node.cores.iter().map(|core| &core.host.service.groups);
-            hosts
-                .map(|host| host.pending.len() + host.waiting.len())
-                .sum::<usize>()
+            hosts.map(|host| host.requests_indexed()).sum::<usize>()
         };
         assert_eq!(pending(&node), 2);
         assert_eq!(node.cores[0].host.service.groups.gathers_open(), 1);

@@ -87,7 +87,7 @@ fn merge(types: impl Iterator<Item = i8>, outcome: &ChangeOutcome) -> Vec<(i16, 
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
@@ -105,7 +105,11 @@ pub(super) fn handle(
         )
     });
     let change = configure(resources, true, decoded.validate_only);
-    shard.request_client_change(now, arrived, encode, change, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode, change, out);
     Ok(())
 }
 
@@ -140,7 +144,7 @@ fn encode(
 
 pub(super) fn handle_incremental(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
@@ -162,7 +166,11 @@ pub(super) fn handle_incremental(
         )
     });
     let change = configure(resources, false, decoded.validate_only);
-    shard.request_client_change(now, arrived, encode_incremental, change, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode_incremental, change, out);
     Ok(())
 }
 

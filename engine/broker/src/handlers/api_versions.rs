@@ -44,7 +44,7 @@ pub(super) fn handle(
     };
     let apis = offered_apis();
     let mut response = api_versions_response(code.code(), &apis);
-    let level = shard.core.image.cluster.version() as i16;
+    let level = shard.core.cluster_version() as i16;
     let supported = vec![SupportedFeatureKey {
         name: FEATURE,
         min_version: OLDEST as i16,
@@ -55,12 +55,10 @@ pub(super) fn handle(
         min_version_level: level,
         max_version_level: level,
     }];
-    if shard.core.cluster.is_some() {
-        response.supported_features = Array::from(&supported);
-        response.finalized_features = Array::from(&finalized);
-        // It only has to grow with every change.
-        response.finalized_features_epoch = level.into();
-    }
+    response.supported_features = Array::from(&supported);
+    response.finalized_features = Array::from(&finalized);
+    // It only has to grow with every change.
+    response.finalized_features_epoch = level.into();
     shard
         .core
         .respond(&request, out, |_, bytes| response.encode(version, bytes));

@@ -18,7 +18,7 @@ use crate::shard::core::Core;
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
@@ -45,7 +45,11 @@ pub(super) fn handle(
         topics,
         validate_only: decoded.validate_only,
     };
-    shard.request_client_change(now, arrived, encode, change, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode, change, out);
     Ok(())
 }
 

@@ -21,7 +21,7 @@ use crate::shard::core::Core;
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
@@ -53,7 +53,11 @@ pub(super) fn handle(
         topics,
         validate_only: decoded.validate_only,
     };
-    shard.request_client_change(now, arrived, encode, change, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode, change, out);
     Ok(())
 }
 

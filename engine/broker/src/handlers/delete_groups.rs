@@ -13,8 +13,8 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::as_code;
 use super::group_requests::{check_group_entries, mismatched};
+use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
-use crate::groups::ClientRequest;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;

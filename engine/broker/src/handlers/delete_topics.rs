@@ -37,7 +37,7 @@ fn reference(name: Option<&str>, id: TopicId) -> TopicRef {
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
@@ -49,7 +49,11 @@ pub(super) fn handle(
             .map(|(name, id)| reference(name, id))
             .collect(),
     };
-    shard.request_client_change(now, arrived, encode, change, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode, change, out);
     Ok(())
 }
 

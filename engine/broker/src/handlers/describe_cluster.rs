@@ -80,8 +80,8 @@ fn encode(
             host: &broker.host,
             port: i32::from(broker.port),
             rack: broker.rack.as_deref(),
-            is_fenced: !core.is_there(broker.id),
-            gone_since_ms: core.gone_since_ms(broker.id).unwrap_or(UNKNOWN),
+            is_fenced: !core.is_up(broker.id),
+            gone_since_ms: core.down_since_ms(broker.id).unwrap_or(UNKNOWN),
             ..Default::default()
         })
         .collect();

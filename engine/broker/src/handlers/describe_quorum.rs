@@ -24,7 +24,7 @@ const UNKNOWN: i64 = -1;
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
@@ -42,7 +42,11 @@ pub(super) fn handle(
         });
         return Ok(());
     }
-    shard.request_client_change(now, arrived, encode, Change::DescribeQuorum, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode, Change::DescribeQuorum, out);
     Ok(())
 }
 

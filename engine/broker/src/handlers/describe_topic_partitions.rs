@@ -13,9 +13,9 @@ use highwater_wire::describe_topic_partitions::{
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::{as_code, authorized_operations};
-use crate::cluster::view::ReplicaLists;
 use crate::message::Message;
 use crate::request::Arrived;
+use crate::routing::leaders::ReplicaLists;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 

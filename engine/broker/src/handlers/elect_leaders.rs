@@ -29,7 +29,7 @@ const UNCLEAN: i8 = 1;
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
@@ -45,7 +45,11 @@ pub(super) fn handle(
         true => Change::ElectUncleanLeaders { partitions },
         false => Change::ElectPreferredLeaders { partitions },
     };
-    shard.request_client_change(now, arrived, encode, change, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode, change, out);
     Ok(())
 }
 

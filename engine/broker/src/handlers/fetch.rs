@@ -34,12 +34,7 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(FetchRequest::parse)?;
-    let Shard {
-        core,
-        fetches,
-        member,
-        ..
-    } = shard;
+    let Shard { core, fetches, .. } = shard;
     let request = arrived.request;
     let mut fetch = fetches.entry(core, request);
     match session_of(core, fetches, &request, &decoded, &mut fetch.targets) {
@@ -50,8 +45,7 @@ pub(super) fn handle(
             return Ok(());
         }
     }
-    let replicator = member.as_mut().map(|it| &mut it.replicator);
-    find_sources(core, replicator, (now, decoded.rack_id), &mut fetch);
+    find_sources(core, (now, decoded.rack_id), &mut fetch);
     count_traffic(core, &request, &fetch.targets);
     let wanted_max = usize::try_from(decoded.max_bytes).unwrap_or(0);
     fetch.bytes_max = wanted_max.min(core.node.config.fetch_bytes_max);

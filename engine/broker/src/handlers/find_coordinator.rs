@@ -7,8 +7,7 @@
 //! and librdkafka take as final at once; no code says "unsupported" to both.
 
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{OFFSETS_TOPIC, offsets_partition};
-use highwater_meta::change::{Change, ChangeOutcome};
+use highwater_meta::change::ChangeOutcome;
 use highwater_port::Outbox;
 use highwater_wire::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
@@ -16,6 +15,7 @@ use highwater_wire::find_coordinator::{
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::group_requests::check_group_entries;
+use crate::groups::Groups;
 use crate::identity::AdvertisedBroker;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
@@ -54,16 +54,21 @@ fn refusal(key_type: i8) -> Option<(ErrorCode, &'static str)> {
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(FindCoordinatorRequest::parse)?;
     check_group_entries([decoded.coordinator_keys.len()].into_iter())?;
     let request = arrived.request;
-    let is_missing = shard.core.image.topic_by_name(OFFSETS_TOPIC).is_none();
-    if decoded.key_type == KEY_GROUP && is_missing {
-        shard.request_client_change(now, arrived, encode_later, Change::CreateOffsetsTopic, out);
+    if decoded.key_type == KEY_GROUP
+        && let Some(change) = Groups::missing_topic(&shard.core)
+    {
+        shard
+            .owners
+            .metadata
+            .changes
+            .request(arrived, encode_later, change, out);
         return Ok(());
     }
     shard.core.respond(&request, out, |core, bytes| {
@@ -115,18 +120,15 @@ fn encode(
 /// Whether the offsets of a group are in a partition that could not be recovered: nobody may take
 /// the group for one without offsets.
 fn is_offline_group(core: &Core, group: &str) -> bool {
-    let topic = core.image.topic_by_name(OFFSETS_TOPIC);
-    topic.is_some_and(|topic| {
-        let partition = offsets_partition(group, topic.partitions);
-        core.offline.has(topic.id, partition)
-    })
+    Groups::locate(core, group)
+        .is_some_and(|(topic, partition)| core.offline.has(topic.id, partition))
 }
 
 /// The broker that leads the partition of a group.
 fn leader_of_group(core: &Core, group: &str) -> Result<i32, (ErrorCode, &'static str)> {
-    let topic = core.image.topic_by_name(OFFSETS_TOPIC);
-    let topic = topic.ok_or((ErrorCode::CoordinatorNotAvailable, GROUP_MESSAGE))?;
-    let leader = core.leading_broker(topic, offsets_partition(group, topic.partitions));
+    let place = Groups::locate(core, group);
+    let (topic, partition) = place.ok_or((ErrorCode::CoordinatorNotAvailable, GROUP_MESSAGE))?;
+    let leader = core.leading_broker(topic, partition);
     leader.ok_or((ErrorCode::CoordinatorNotAvailable, LEADERLESS_MESSAGE))
 }
 

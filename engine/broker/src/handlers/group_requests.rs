@@ -6,8 +6,8 @@ use highwater_groups::{GroupAnswer, GroupRequest};
 use highwater_port::Outbox;
 use highwater_wire::DecodeError;
 
+use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
-use crate::groups::ClientRequest;
 use crate::message::Message;
 use crate::shard::Shard;
 
@@ -31,7 +31,7 @@ pub(super) fn check_group_entries(entries: impl Iterator<Item = usize>) -> Resul
 pub(super) fn query_coordinator(
     shard: &mut Shard,
     now: Now,
-    request: ClientRequest,
+    request: ClientRequest<GroupAnswer>,
     group: &str,
     group_request: GroupRequest,
     out: &mut Outbox<Message>,

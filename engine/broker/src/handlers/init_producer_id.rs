@@ -1,15 +1,12 @@
 //! InitProducerId (key 22): an id for an idempotent producer (KIP-98, KIP-360).
 
 use highwater_base::{ErrorCode, Now};
-use highwater_meta::change::Change;
 use highwater_port::Outbox;
 use highwater_wire::DecodeError;
 use highwater_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 use super::as_code;
 use crate::message::Message;
-use crate::metadata_log::changes::PendingChange;
-use crate::producer_ids::Supply;
 use crate::request::{Arrived, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
@@ -27,30 +24,19 @@ pub(super) fn handle(
         respond(&mut shard.core, &arrived.request, Err(code), out);
         return Ok(());
     }
-    shard.changes.producer_ids.wait(arrived.request);
-    shard.serve_producer_ids(now, out);
+    let (owners, mut cx) = shard.split(now, out);
+    owners
+        .metadata
+        .changes
+        .request_producer_id(&mut cx, arrived.request, |cx, request, id| {
+            respond(
+                cx.core,
+                request,
+                id.ok_or(ErrorCode::CoordinatorLoadInProgress),
+                cx.out,
+            );
+        });
     Ok(())
-}
-
-impl Shard {
-    /// Serves as many waiting requests as the supply allows.
-    pub(crate) fn serve_producer_ids(&mut self, now: Now, out: &mut Outbox<Message>) {
-        loop {
-            match self.changes.producer_ids.step() {
-                Supply::Idle => return,
-                Supply::Refill => {
-                    let change = Change::ProducerIds;
-                    self.request_change(now, PendingChange::ProducerIds, change, out);
-                    return;
-                }
-                Supply::Id(request, id) => respond(&mut self.core, &request, Ok(id), out),
-                Supply::Failed(request) => {
-                    let code = ErrorCode::CoordinatorLoadInProgress;
-                    respond(&mut self.core, &request, Err(code), out);
-                }
-            }
-        }
-    }
 }
 
 fn respond(

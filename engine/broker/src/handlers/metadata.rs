@@ -16,9 +16,9 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::authorized_operations::{self, if_requested};
 use super::{CHANGE_ENTRIES_MAX, as_code};
-use crate::cluster::view::ReplicaLists;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
+use crate::routing::leaders::ReplicaLists;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -34,11 +34,20 @@ pub(super) fn handle(
     let decoded = arrived.decode(MetadataRequest::parse)?;
     let request = arrived.request;
     if let Some(change) = auto_creation(&shard.core, request.version, &decoded) {
-        shard.request_client_change(now, arrived, encode_later, change, out);
+        shard
+            .owners
+            .metadata
+            .changes
+            .request(arrived, encode_later, change, out);
         return Ok(());
     }
     let names_any = named(request.version, &decoded).is_none_or(|topics| !topics.is_empty());
-    if names_any && shard.await_leaders(now, arrived, lacks_leader, encode_held) {
+    let (owners, mut cx) = shard.split(now, out);
+    if names_any
+        && owners
+            .routing
+            .await_leaders(&mut cx, arrived, lacks_leader, encode_held)
+    {
         return Ok(());
     }
     shard.core.respond(&request, out, |core, bytes| {

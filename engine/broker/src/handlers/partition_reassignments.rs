@@ -26,7 +26,7 @@ use crate::shard::core::Core;
 
 pub(super) fn handle_alter(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
@@ -50,7 +50,11 @@ pub(super) fn handle_alter(
         partitions,
         keeps_replication_factor: !decoded.allow_replication_factor_change,
     };
-    shard.request_client_change(now, arrived, encode_altered, change, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode_altered, change, out);
     Ok(())
 }
 

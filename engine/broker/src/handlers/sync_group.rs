@@ -8,8 +8,9 @@ use highwater_wire::{DecodeError, EncodeError};
 
 use super::as_code;
 use super::group_requests::{answer_of, check_group_entries, mismatched};
+use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
-use crate::groups::ClientRequest;
+use crate::groups::Groups;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -45,7 +46,7 @@ pub(super) fn handle(
     let owner = if arrived.request.version >= PROTOCOL_FROM && !is_named {
         Err(ErrorCode::InconsistentGroupProtocol)
     } else {
-        shard.core.core_of_group(decoded.group_id)
+        Groups::core_of(&shard.core, decoded.group_id)
     };
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
     let (core, group_request) = (&mut shard.core, vec![(owner, group_request)]);

@@ -14,13 +14,13 @@ use crate::shard::core::Core;
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let broker = arrived.decode(UnregisterBrokerRequest::parse)?.broker_id;
     let is_listed = shard.core.brokers().iter().any(|it| it.id == broker);
-    if is_listed && shard.core.is_there(broker) {
+    if is_listed && shard.core.is_up(broker) {
         let request = arrived.request;
         shard.core.respond(&request, out, |_, bytes| {
             let message = format!("broker {broker} is running; stop it first");
@@ -32,7 +32,11 @@ pub(super) fn handle(
         });
         return Ok(());
     }
-    shard.request_client_change(now, arrived, encode, Change::Unregister { broker }, out);
+    shard
+        .owners
+        .metadata
+        .changes
+        .request(arrived, encode, Change::Unregister { broker }, out);
     Ok(())
 }
 

@@ -1,5 +1,5 @@
 //! UpdateFeatures (key 57): the version of a cluster is finalized (KIP-584). It is the only feature, and a
-//! node alone has none.
+//! standalone node always runs its newest level.
 
 use highwater_base::{ErrorCode, Now};
 use highwater_membership::version::{FEATURE, NEWEST, OLDEST};
@@ -18,13 +18,17 @@ use crate::shard::core::Core;
 
 pub(super) fn handle(
     shard: &mut Shard,
-    now: Now,
+    _now: Now,
     arrived: &Arrived<'_>,
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(UpdateFeaturesRequest::parse)?;
     match wanted(&shard.core, &decoded) {
-        Ok(change) => shard.request_client_change(now, arrived, encode, change, out),
+        Ok(change) => shard
+            .owners
+            .metadata
+            .changes
+            .request(arrived, encode, change, out),
         Err(why) => {
             let refused = vec![Err(ChangeError::new(ErrorCode::InvalidUpdateVersion, why))];
             shard.core.respond(&arrived.request, out, |core, bytes| {
@@ -37,7 +41,7 @@ pub(super) fn handle(
 
 fn wanted(core: &Core, decoded: &UpdateFeaturesRequest<'_>) -> Result<Change, String> {
     if core.cluster.is_none() {
-        return Err("this node is standalone and has no features to update".to_owned());
+        return Err("this node is standalone, so it always runs its newest version".to_owned());
     }
     let count = decoded.feature_updates.len();
     let Some(update) = decoded.feature_updates.iter().next().filter(|_| count == 1) else {

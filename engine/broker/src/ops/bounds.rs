@@ -43,7 +43,7 @@ impl Shard {
         let mut bounds = self.process_bounds(gauges);
         bounds.extend(self.connection_bounds(gauges));
         bounds.extend(self.memory_bounds(gauges));
-        bounds.extend(self.group_bounds());
+        bounds.extend(self.groups.group_bounds());
         bounds
     }
 

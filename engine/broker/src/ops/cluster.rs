@@ -6,71 +6,62 @@ use highwater_meta::Topic;
 use highwater_ops::figures::{ClusterFigures, ReplicaFigures};
 use highwater_replication::{HealthCondition, Liveness};
 
-use crate::shard::Shard;
+use crate::shard::core::Core;
 
-impl Shard {
-    /// Core 0 tells it for the node. A node alone has nothing to tell.
+impl Core {
+    /// Core 0 tells it for the node. A standalone node has nothing to tell.
     pub(super) fn cluster_figures(&self) -> Option<ClusterFigures> {
-        let member = self.member.as_ref();
-        let member = member.filter(|_| self.core.id == CoreId(0))?;
-        let here = self.core.node.config.node_id;
+        let (replicator, control) = (self.replicator.as_ref()?, self.control()?);
+        let here = self.node.config.node_id;
         // Who was elected here decides once it knows all that was decided before.
         let decides = |node: &i32| match *node == here {
-            true => member.replicator.is_controller(),
-            false => self.core.is_there(*node),
+            true => replicator.is_controller(),
+            false => self.is_up(*node),
         };
-        let coordinator = member.replicator.controller().map(|node| node.0);
-        let nodes = self.core.known_brokers();
+        let coordinator = replicator.controller().map(|node| node.0);
+        let nodes = self.known_brokers();
         let nodes = nodes.iter().map(|broker| broker.id);
-        let (alive, suspected): (Vec<_>, Vec<_>) = member
-            .replicator
+        let (alive, suspected): (Vec<_>, Vec<_>) = replicator
             .rumours()
             .partition(|it| it.liveness == Liveness::Alive);
         let said = alive.iter().filter_map(|it| it.status);
-        let applied = member.metadata.as_ref()?.settled();
+        let applied = self.metadata_applied;
         let farthest = said.clone().fold(applied, |far, it| far.max(it.applied));
-        let in_office = member.replicator.control()?.controller();
-        let differences = self.core.image.shared().differences();
+        let in_office = control.controller();
+        let differences = self.image.shared().differences();
         Some(ClusterFigures {
             differing_settings: differences.iter().map(ToString::to_string).collect(),
-            version: self.core.image.cluster.version(),
+            version: self.image.cluster.version(),
             version_known: version::NEWEST,
-            ailment: member.replicator.condition().map(HealthCondition::words),
-            deadlocked: in_office.map_or(0, |it| {
-                it.deadlocked(self.core.meters.now_ns).count() as u64
-            }),
-            elections_in_doubt: member.elections_in_doubt()?.total(),
+            ailment: replicator.condition().map(HealthCondition::words),
+            deadlocked: in_office.map_or(0, |it| it.deadlocked(self.meters.now_ns).count() as u64),
+            elections_in_doubt: control.doubts().total(),
             suspected: suspected.len() as u64,
             stalled_cores: said.map(|it| u64::from(it.stalled_cores)).sum(),
             metadata_lag_records: (farthest.0 - applied.0) as u64,
-            joined: member.has_joined(),
+            joined: !self.is_joining(),
             coordinator: coordinator.filter(decides),
-            unreachable: nodes.filter(|node| !self.core.is_there(*node)).collect(),
+            unreachable: nodes.filter(|node| !self.is_up(*node)).collect(),
         })
     }
 
     /// What the partitions of a topic have of their replicas.
     pub(super) fn replicas_of(&self, topic: &Topic) -> ReplicaFigures {
         let mut figures = ReplicaFigures::default();
-        if self.core.id == CoreId(0) {
-            let lacks_leader = |at: &u32| self.core.leading_broker(topic, *at).is_none();
+        if self.id == CoreId(0) {
+            let lacks_leader = |at: &u32| self.leading_broker(topic, *at).is_none();
             figures.without_leader = (0..topic.partitions).filter(lacks_leader).count() as u64;
         }
-        let entry = self.core.table.by_id(topic.id);
+        let entry = self.table.by_id(topic.id);
         for (partition, log) in entry.iter().flat_map(|entry| entry.local_logs()) {
-            if self.core.check_leads(log).is_err() {
+            if self.check_leads(log).is_err() {
                 continue;
             }
             figures.led += 1;
-            let Some(placed) = self
-                .core
-                .image
-                .cluster
-                .partition(topic.partition(partition))
-            else {
+            let Some(placed) = self.image.cluster.partition(topic.partition(partition)) else {
                 continue;
             };
-            let replicas = self.core.replicas(topic, partition);
+            let replicas = self.replicas(topic, partition);
             let in_sync = replicas.in_sync.len();
             let is_missing =
                 |node: &i32| !replicas.in_sync.contains(node) && !placed.is_arriving(NodeId(*node));
@@ -91,7 +82,7 @@ mod tests {
 
     fn replicas(test: &TestShard) -> ReplicaFigures {
         let topic = test.shard.core.image.topic(TOPIC);
-        test.shard.replicas_of(topic.expect("it was created"))
+        test.shard.core.replicas_of(topic.expect("it was created"))
     }
 
     #[test]
@@ -149,6 +140,6 @@ mod tests {
             ..ReplicaFigures::default()
         };
         assert_eq!(replicas(&test), led);
-        assert_eq!(test.shard.cluster_figures(), None);
+        assert_eq!(test.shard.core.cluster_figures(), None);
     }
 }

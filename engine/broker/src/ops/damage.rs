@@ -7,11 +7,12 @@ use highwater_ops::Answer;
 use highwater_ops::figures::{DamageFigures, DamagedPartition, PartitionFigures};
 use highwater_store::LogId;
 
-use crate::shard::Shard;
+use crate::shard::core::Core;
 
-impl Shard {
+impl Core {
     pub(super) fn damage_figures(
         &self,
+        metadata_log: Option<LogId>,
         from: &str,
         partitions_max: usize,
         listed_max: usize,
@@ -19,11 +20,11 @@ impl Shard {
         let mut damage = DamageFigures::default();
         let mut looked_at = 0;
         // The metadata log is no topic of the image.
-        let metadata = self.leader.as_ref().filter(|_| from.is_empty());
-        if let Some(since_ms) = metadata.and_then(|one| self.disk_full_since_ms(one.log_id())) {
+        let metadata = metadata_log.filter(|_| from.is_empty());
+        if let Some(since_ms) = metadata.and_then(|log| self.disk_full_since_ms(log)) {
             damage.add_full(1, Some(since_ms));
         }
-        for topic in self.core.image.topics_from(from) {
+        for topic in self.image.topics_from(from) {
             if looked_at >= partitions_max {
                 let next = Some(topic.name.to_string());
                 return Answer::Damage { damage, next };
@@ -37,14 +38,12 @@ impl Shard {
     }
 
     fn disk_full_since_ms(&self, log: LogId) -> Option<i64> {
-        self.core
-            .store
-            .disk_full_since_ms(log, self.core.meters.now_ns())
+        self.store.disk_full_since_ms(log, self.meters.now_ns())
     }
 
     fn damage_of(&self, topic: &Topic, listed_max: usize) -> DamageFigures {
         let mut damage = DamageFigures::default();
-        let Some(entry) = self.core.table.by_id(topic.id) else {
+        let Some(entry) = self.table.by_id(topic.id) else {
             return damage;
         };
         let mut list = |partition, holes, offline| {
@@ -52,7 +51,7 @@ impl Shard {
                 damage.partitions.push(DamagedPartition {
                     topic: topic.name.to_string(),
                     partition,
-                    core: self.core.id.0,
+                    core: self.id.0,
                     holes,
                     offline,
                 });
@@ -65,11 +64,11 @@ impl Shard {
             list(partition, Vec::new(), Some(reason.to_string()));
         }
         for (partition, log) in entry.local_logs() {
-            unvouched += u64::from(self.core.is_unvouched(log));
+            unvouched += u64::from(self.is_unverified(log));
             if let Some(since_ms) = self.disk_full_since_ms(log) {
                 full.add_full(1, Some(since_ms));
             }
-            let holes = self.core.store.holes(log);
+            let holes = self.store.holes(log);
             if holes.is_empty() {
                 continue;
             }
@@ -94,7 +93,7 @@ impl Shard {
     pub(super) fn offline_partition(&self, partition: u32, reason: &str) -> PartitionFigures {
         PartitionFigures {
             partition,
-            core: self.core.id.0,
+            core: self.id.0,
             log_start: -1,
             high_watermark: -1,
             log_end: -1,

@@ -1,19 +1,18 @@
 //! The consumer groups of this core, as the operations thread sees them.
 
+use highwater_base::CoreId;
 use highwater_groups::GroupView;
 use highwater_ops::figures::{
     BoundFigure, BoundScope, CommittedOffset, CoordinatorFigures, GroupDetail, GroupFigures,
     GroupPlace, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures, OFFSETS_LISTED_MAX,
 };
-use highwater_store::LogId;
 
-use crate::partition_table::Owner;
-use crate::shard::Shard;
+use crate::groups::Groups;
 
-impl Shard {
+impl Groups {
     /// The coordinator's own numbers.
     pub(super) fn coordinator_figures(&self) -> CoordinatorFigures {
-        let coordinator = self.groups.coordinator();
+        let coordinator = &self.coordinator;
         let counters = coordinator.counters();
         let (mut damaged, mut uncertain) = (0, 0);
         for damage in coordinator.damaged_partitions() {
@@ -32,7 +31,7 @@ impl Shard {
             writes_failed: counters.writes_failed,
             pending_writes: coordinator.pending_writes() as u64,
             log_bytes: coordinator.log_bytes(),
-            requests_waiting: self.groups.requests_waiting() as u64,
+            requests_waiting: self.requests_waiting() as u64,
             partitions_loading: coordinator.loading_partitions() as u64,
             partitions_damaged: damaged,
             partitions_unavailable: coordinator.unavailable_partitions().count() as u64,
@@ -42,7 +41,7 @@ impl Shard {
 
     /// The bounds on groups. The largest group is not looked for: there may be a million.
     pub(super) fn group_bounds(&self) -> Vec<BoundFigure> {
-        let coordinator = self.groups.coordinator();
+        let coordinator = &self.coordinator;
         let limits = coordinator.config();
         let bound = |name, limit: usize, used: Option<usize>| BoundFigure {
             name,
@@ -61,6 +60,7 @@ impl Shard {
     /// The groups behind a place.
     pub(super) fn group_page(
         &self,
+        core: CoreId,
         after: Option<&GroupPlace>,
         groups_max: usize,
         offsets_max: usize,
@@ -69,11 +69,11 @@ impl Shard {
         let after = after.map(|place| (place.partition, place.group.as_str()));
         let mut page = GroupsPage::default();
         let (mut looked_at, mut offsets) = (0, 0);
-        for view in self.groups.coordinator().groups_after(after) {
+        for view in self.coordinator.groups_after(after) {
             let summary = view.summary();
             *page.states.entry(summary.state.name()).or_default() += 1;
             if detail != GroupDetail::Counts {
-                let figures = self.figures_of(view, detail);
+                let figures = Self::figures_of(core, view, detail);
                 offsets += figures.committed.len();
                 page.groups.push(figures);
             }
@@ -90,12 +90,12 @@ impl Shard {
     }
 
     /// One group, if this core coordinates it.
-    pub(super) fn group_figures(&self, group: &str) -> Option<GroupFigures> {
-        let view = self.groups.coordinator().group_named(group)?;
-        Some(self.figures_of(view, GroupDetail::Members))
+    pub(super) fn group_figures(&self, core: CoreId, group: &str) -> Option<GroupFigures> {
+        let view = self.coordinator.group_named(group)?;
+        Some(Self::figures_of(core, view, GroupDetail::Members))
     }
 
-    fn figures_of(&self, view: GroupView<'_>, detail: GroupDetail) -> GroupFigures {
+    fn figures_of(core: CoreId, view: GroupView<'_>, detail: GroupDetail) -> GroupFigures {
         let summary = view.summary();
         let members = match detail {
             GroupDetail::Members => MEMBERS_LISTED_MAX,
@@ -117,7 +117,7 @@ impl Shard {
         });
         GroupFigures {
             group: summary.group.to_owned(),
-            core: self.core.id.0,
+            core: core.0,
             state: summary.state.name().to_owned(),
             protocol_type: summary.protocol_type.to_owned(),
             generation: summary.generation,
@@ -125,15 +125,6 @@ impl Shard {
             members: members.collect(),
             committed_count: summary.offsets as u64,
             committed: committed.collect(),
-        }
-    }
-
-    /// The log of a partition of this core.
-    pub(super) fn log_of(&self, topic: &str, partition: u32) -> Option<LogId> {
-        let entry = self.core.table.by_name(topic)?;
-        match entry.owner(i32::try_from(partition).ok()?, self.core.cores)? {
-            Owner::Here(log) => Some(log),
-            Owner::Offline | Owner::Elsewhere(_) | Owner::OtherNode => None,
         }
     }
 }

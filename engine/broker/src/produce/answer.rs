@@ -9,11 +9,11 @@ use highwater_wire::produce_response::{ProduceResponseEncoder, ProducedPartition
 
 use super::pending::{PendingProduce, topic_hash};
 use super::rejections::{Stream, is_retried};
-use crate::cluster::hints::Hints;
 use crate::connection::{Answer, Connection};
 use crate::message::{Message, ProduceResult};
 use crate::request::Request;
 use crate::request_order::State;
+use crate::routing::hints::Hints;
 use crate::shard::core::Core;
 
 /// Marks the result of a batch that was appended by a node that then lost leadership. The response

@@ -4,6 +4,7 @@ use highwater_base::Offset;
 use highwater_store::{LogId, PartitionKey};
 
 use crate::message::ReplyTo;
+use crate::shard::core::Tenant;
 use crate::timestamp_lookup::TimeSearch;
 
 /// A look-up by time that waits for a read.
@@ -20,15 +21,15 @@ pub struct PendingLookup {
 pub enum PendingRead {
     /// A look-up by time.
     Time(PendingLookup),
-    /// A partition of the log of offsets that is being loaded, and from where.
-    Offsets(u32, Offset),
-    /// The metadata log, where it has replicas.
+    /// A coordinator that loads a partition, and the offset that it reads.
+    Coordinator(Tenant, Offset),
     Metadata,
 }
 
-/// A DeleteRecords that waits for the ledger.
+/// A DeleteRecords that waits until the metadata has it and the new log start is durable.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingTrim {
     pub reply_to: ReplyTo,
     pub offset: Offset,
+    pub is_recorded: bool,
 }

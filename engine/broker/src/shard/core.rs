@@ -1,17 +1,16 @@
 //! What all parts of a shard work with: which core this is, what the node has, the logs, the clients.
-//!
-//! A part (produces, fetches, queries, groups) keeps its state to itself and has this borrowed for a step.
-//! Parts do not know each other: `shard` and `service` bring them together.
+
+use std::collections::VecDeque;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{CoreId, Epoch, ErrorCode, Offset, TopicId};
-use highwater_groups::{OFFSETS_TOPIC, offsets_partition};
+use highwater_base::{CoreId, Epoch, ErrorCode, NodeId, Now, Offset, TopicId};
 use highwater_meta::Image;
 use highwater_port::{CloseReason, Outbox, SendPiece};
+use highwater_replication::{ControlPlane, Effect, Replicator, Step};
 use highwater_store::{LogId, Store};
 use highwater_wire::EncodeError;
 
-use crate::cluster::view::ClusterView;
+use super::shutdown::Stop;
 use crate::connection::Answer;
 use crate::connections::Connections;
 use crate::identity::NodeIdentity;
@@ -22,6 +21,7 @@ use crate::offline::partitions::OfflinePartitions;
 use crate::partition_table::{Owner, PartitionTable};
 use crate::query::pending::PendingRead;
 use crate::request::{HeldRequest, Request};
+use crate::routing::view::ClusterView;
 use crate::slab::Slab;
 use crate::unpacking::line::Unpacking;
 
@@ -42,19 +42,19 @@ pub enum Tenant {
     Clients,
     /// Clients, and the group coordinator: it is this partition of the log of offsets.
     Offsets(u32),
-    /// The metadata's leader; clients never see it.
+    /// The metadata log, which clients never see.
     Metadata,
 }
 
-/// Whether this node leads a log. A node alone leads all of its logs.
+/// Whether this node leads a log. A standalone node leads all of its logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leadership {
-    #[default]
     Leads,
     /// It does, and knows what is committed only once that has passed where its epoch begins.
     Unconfirmed {
         begins_at: Offset,
     },
+    #[default]
     Follows,
 }
 
@@ -65,8 +65,8 @@ pub struct LogFacts {
     pub leadership: Leadership,
     pub meter: PartitionMeter,
     /// Its marks were lost: how far it was durable is not known.
-    pub is_unvouched: bool,
-    /// In a cluster: clients have deleted what is in front of it. The store may not know yet.
+    pub is_unverified: bool,
+    /// Clients have deleted the records before this offset. The store may not know yet.
     pub first_kept: Offset,
 }
 
@@ -78,10 +78,16 @@ pub struct Core {
     pub node: NodeIdentity,
     pub image: Image,
     pub table: PartitionTable,
-    /// Only in a cluster of several nodes.
+    /// Only in a cluster.
     pub cluster: Option<ClusterView>,
-    /// Logs that got records in this turn and have followers.
-    pub appended: Vec<LogId>,
+    /// Only in a cluster.
+    pub replicator: Option<Replicator>,
+    /// Store events and effects of the replicator. Only `service` takes from this queue, and it empties the
+    /// queue before the next input.
+    pub effects: VecDeque<Effect>,
+    /// On core 0: the offset up to which every core has applied the metadata log.
+    pub metadata_applied: Offset,
+    pub stop: Stop,
     /// Of all cores.
     pub offline: OfflinePartitions,
     pub store: Store,
@@ -97,8 +103,8 @@ pub struct Core {
 impl Core {
     /// Whether a log may lack acknowledged records because its marks were lost. A replica lacks none once
     /// it has caught up with a leader, which also ends the doubt about its tail.
-    pub fn is_unvouched(&self, log: LogId) -> bool {
-        self.logs[log].is_unvouched && (self.cluster.is_none() || self.store.is_tail_in_doubt(log))
+    pub fn is_unverified(&self, log: LogId) -> bool {
+        self.logs[log].is_unverified && (self.cluster.is_none() || self.store.is_tail_in_doubt(log))
     }
 
     /// The id of a topic that a request names.
@@ -148,8 +154,7 @@ impl Core {
         self.store.log_start(log).max(self.logs[log].first_kept)
     }
 
-    /// In a cluster: clients have deleted what is in front of an offset, here or where the log was led
-    /// before.
+    /// Clients have deleted the records before `first_kept`, here or under a previous leader.
     pub fn keep_from(&mut self, log: LogId, first_kept: Offset) {
         let known = &mut self.logs[log].first_kept;
         *known = first_kept.max(*known);
@@ -166,22 +171,67 @@ impl Core {
 
     /// A log that is led here got records: its followers get them when the turn ends.
     pub fn note_appended(&mut self, log: LogId) {
-        if self.cluster.is_some() {
-            self.appended.push(log);
+        if let Some(replicator) = &mut self.replicator {
+            replicator.appended(log);
         }
     }
 
-    /// The core that has a group.
-    ///
-    /// # Errors
-    /// COORDINATOR_NOT_AVAILABLE while there is no topic of offsets, NOT_COORDINATOR when other nodes have
-    /// the group.
-    pub fn core_of_group(&self, group: &str) -> Result<CoreId, ErrorCode> {
-        let topic = self.image.topic_by_name(OFFSETS_TOPIC);
-        let topic = topic.ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let partition = offsets_partition(group, topic.partitions);
-        let core = self.image.core_of(topic, partition, self.cores);
-        core.ok_or(ErrorCode::NotCoordinator)
+    /// Calls the replicator, which queues its effects. `None` on a standalone node, and once the store is
+    /// shutting down.
+    pub fn replicate<R>(
+        &mut self,
+        now: Now,
+        out: &mut Outbox<Message>,
+        call: impl FnOnce(&mut Replicator, &mut Step<'_, Message>) -> R,
+    ) -> Option<R> {
+        let replicator = self.replicator.as_mut().filter(|_| self.stop.is_active())?;
+        let mut step = Step {
+            now,
+            store: &mut self.store,
+            cluster: &self.image.cluster,
+            applied: self.metadata_applied,
+            out,
+            effects: &mut self.effects,
+        };
+        Some(call(replicator, &mut step))
+    }
+
+    /// The replicator, for input that only a member of a cluster gets.
+    pub fn replicator_mut(&mut self) -> &mut Replicator {
+        self.replicator
+            .as_mut()
+            .expect("a standalone node has no peers")
+    }
+
+    /// The control plane, on core 0 of a member of a cluster.
+    pub fn control(&self) -> Option<&ControlPlane> {
+        self.replicator.as_ref()?.control()
+    }
+
+    /// Whether this process has yet to register with its cluster. It serves no client until then.
+    pub fn is_joining(&self) -> bool {
+        self.replicator
+            .as_ref()
+            .is_some_and(|it| it.member().is_none())
+    }
+
+    /// Whether the broker may append its own records to a log. The replica knows of a resignation before
+    /// the queued notice reaches [`LogFacts::leadership`].
+    pub fn may_append(&self, log: LogId) -> bool {
+        self.replicator.as_ref().is_none_or(|it| it.leads(log))
+    }
+
+    /// This node.
+    pub fn node_id(&self) -> NodeId {
+        NodeId(self.node.config.node_id)
+    }
+
+    /// The topic and partition of a log, for messages.
+    pub fn name_of(&self, log: LogId) -> (&str, i32) {
+        let key = self.store.key(log);
+        let entry = key.and_then(|key| self.table.by_id(key.topic_id));
+        let topic = entry.map_or("", |entry| &entry.name);
+        (topic, key.map_or(-1, |key| key.partition.0))
     }
 
     /// Checks the leader epoch that a client knows against the partition's (KIP-320).

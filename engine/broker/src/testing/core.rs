@@ -14,10 +14,12 @@ use highwater_store::{LedgerImage, LogId, MarksLedger, Quorum, Store, StoreConfi
 use crate::boot::metadata_spec;
 use crate::identity::NodeIdentity;
 use crate::message::Message;
-use crate::metadata_log::leader::MetadataLeader;
-use crate::metadata_log::{lead, partition_spec};
+use crate::metadata::controller::NodeMetadata;
+use crate::metadata::log::MetadataLog;
+use crate::metadata::snapshots::METADATA_RECORDS_MAX;
 use crate::partition_table::PartitionTable;
-use crate::quarantine::DeleteRetention;
+use crate::quarantine::{DeleteRetention, Removals};
+use crate::replicas::{Replicas, lead, partition_spec};
 use crate::shard::{Shard, ShardParts};
 
 /// Files of other cores have ids from here on; this disk does not know them.
@@ -42,7 +44,7 @@ pub(crate) struct TestCore {
     pub file_ranges: Vec<SendPiece>,
 }
 
-fn metadata_leader(node: &NodeIdentity, log: LogId) -> MetadataLeader {
+fn node_metadata(node: &NodeIdentity, store: &Store, log: LogId) -> NodeMetadata {
     let config = ControllerConfig {
         broker_ids: node.brokers().iter().map(|broker| broker.id).collect(),
         num_partitions: node.config.num_partitions,
@@ -53,8 +55,8 @@ fn metadata_leader(node: &NodeIdentity, log: LogId) -> MetadataLeader {
         topics_max: node.config.topics_max,
         partitions_max: node.config.partitions_max,
     };
-    let retention = DeleteRetention::hours(node.config.delete_retention_hours);
-    MetadataLeader::new(Controller::new(config, 1), log, retention)
+    let log = MetadataLog::new(log, store.log_end(log), node.cores);
+    NodeMetadata::new(Controller::new(config, 1), log, 0, METADATA_RECORDS_MAX)
 }
 
 impl TestCore {
@@ -74,7 +76,7 @@ impl TestCore {
             ..StoreConfig::default()
         };
         let mut store = Store::new(config, node.cluster_id, ledger);
-        let (mut table, mut logs) = (PartitionTable::default(), Vec::new());
+        let mut table = PartitionTable::default();
         for topic in image.topics_by_name() {
             let (mut opened, mut offline) = (Vec::new(), Vec::new());
             for partition in 0..topic.partitions {
@@ -84,37 +86,36 @@ impl TestCore {
                 let spec = partition_spec(topic, partition, Quorum::OfOne);
                 match store.recover(&mut disk, spec, &marks, now) {
                     Ok((log, _)) => {
-                        lead(&mut store, log);
                         opened.push((partition, log));
                     }
                     Err(error) => offline.push((partition, Arc::from(error.to_string()))),
                 }
             }
-            logs.extend(opened.iter().map(|(_, log)| *log));
             table.put(image, topic, &opened);
             table.put_offline(image, topic, &offline);
         }
-        let leader = (core == CoreId(0)).then(|| {
+        let metadata = (core == CoreId(0)).then(|| {
             let log = store.recover(&mut disk, metadata_spec(Quorum::OfOne), &marks, now);
             let log = log.expect("recovers").0;
             lead(&mut store, log);
-            metadata_leader(node, log)
+            node_metadata(node, &store, log)
         });
+        let retention = DeleteRetention::hours(node.config.delete_retention_hours);
+        let mut replicas = Replicas::default();
+        replicas.removals = metadata.as_ref().map(|_| Removals::new(retention));
         let parts = ShardParts {
             core,
             node: node.clone(),
             image: image.clone(),
             store,
             table,
-            logs,
-            unvouched: Vec::new(),
-            leader,
-            member: None,
-            metadata_records_replayed: 0,
+            replicas,
+            metadata,
+            cluster: None,
             group_id_seed: 1,
         };
         TestCore {
-            host: MemoryHost::start(now, Shard::new(parts, now)),
+            host: MemoryHost::start(now, Shard::new(parts)),
             disk,
             held: None,
             sent: BTreeMap::new(),

@@ -15,33 +15,33 @@ pub struct Vote {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ballot {
     /// Would you vote for me in this term? Promises nothing.
-    Ask {
+    RequestPreVote {
         term: Epoch,
         position: Position,
         voters: SetVersion,
     },
     /// Yes. `in_doubt`: see [`crate::Replica::is_tail_in_doubt`].
-    Would { term: Epoch, in_doubt: bool },
+    PreVoted { term: Epoch, in_doubt: bool },
     /// Vote for me.
-    Stand {
+    RequestVote {
         term: Epoch,
         position: Position,
         voters: SetVersion,
     },
     /// You have my vote.
     Voted { term: Epoch, in_doubt: bool },
-    /// The response to `Ask` or `Stand` of a voter that cannot verify its log: do not wait for it.
+    /// The response of a voter that cannot verify its log: do not wait for its vote.
     Abstains { term: Epoch },
     /// The leader is there; the time is the sender's.
-    Alive { term: Epoch, sent_at_ns: u64 },
+    Heartbeat { term: Epoch, sent_at_ns: u64 },
     /// It was heard, with the time that it sent, by a node that has these voters on its disk.
-    Heard {
+    HeartbeatAck {
         term: Epoch,
         sent_at_ns: u64,
         voters: SetVersion,
     },
     /// There is a later term than the one of your message.
-    Late { term: Epoch },
+    StaleTerm { term: Epoch },
 }
 
 /// What is to happen.
@@ -67,7 +67,7 @@ pub enum Choice {
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// A leader says that it is there this often.
-    pub alive_ns: u64,
+    pub heartbeat_ns: u64,
     /// A voter that has heard no leader for so long, and up to half as long again, looks for one.
     pub election_ns: u64,
     /// A leader that a majority has heard may answer for so long without asking.
@@ -77,7 +77,7 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Timing {
         Timing {
-            alive_ns: 50_000_000,
+            heartbeat_ns: 50_000_000,
             election_ns: 300_000_000,
             lease_ns: 250_000_000,
         }
@@ -88,6 +88,6 @@ impl Timing {
     /// Nobody votes against a leader that may still answer by itself.
     #[must_use]
     pub fn is_consistent(&self) -> bool {
-        self.alive_ns * 2 < self.lease_ns && self.lease_ns < self.election_ns
+        self.heartbeat_ns * 2 < self.lease_ns && self.lease_ns < self.election_ns
     }
 }

@@ -1,9 +1,9 @@
 //! The replicas of the metadata log elect their leader themselves: there is nobody above them.
 //!
 //! ```text
-//!  resting ──heard nobody──▶ asking ──a majority would──▶ standing ──a majority has──▶ leading
-//!     ▲                         │                            │                            │
-//!     └────── a leader, or a later term ─────────────────────┴──── no majority hears ─────┘
+//!  follower ──timeout──▶ pre-candidate ──majority──▶ candidate ──majority──▶ leader
+//!     ▲                       │                         │                      │
+//!     └── a leader, or a later term ────────────────────┴── no majority hears ─┘
 //! ```
 //! It is the election of Raft, with its pre-vote: nobody's term grows for a node that could not win, and no
 //! node that hears its leader helps to depose it. A term is the epoch that its leader begins in the log. A
@@ -32,12 +32,12 @@ pub(crate) enum Stage {
     Leading {
         heard: Vec<(NodeId, u64, SetVersion)>,
         since_ns: u64,
-        alive_at_ns: u64,
+        heartbeat_at_ns: u64,
     },
 }
 
 /// Whether a candidate's log has all that this node's has.
-fn is_far(candidate: Position, mine: Position) -> bool {
+fn is_up_to_date(candidate: Position, mine: Position) -> bool {
     candidate >= mine || mutant("P12")
 }
 
@@ -153,7 +153,9 @@ impl Elector {
         match self.stage {
             _ if self.has_failed => self.tried_at_ns + self.timing.election_ns,
             _ if !self.votes() => u64::MAX,
-            Stage::Leading { alive_at_ns, .. } => alive_at_ns + self.timing.alive_ns,
+            Stage::Leading {
+                heartbeat_at_ns, ..
+            } => heartbeat_at_ns + self.timing.heartbeat_ns,
             Stage::Follower | Stage::PreCandidate(_) | Stage::Candidate(_) => {
                 self.heard_at_ns.max(self.tried_at_ns) + self.timeout_ns
             }
@@ -166,14 +168,15 @@ impl Elector {
         let Stage::Leading { heard, .. } = &self.stage else {
             return None;
         };
-        let mut times: Vec<u64> = heard.iter().map(|it| it.1).collect();
-        times.sort_unstable_by(|one, other| other.cmp(one));
         // With so many others this node is a majority.
         let needed = self.others.len().div_ceil(2);
-        match needed.checked_sub(1) {
-            None => Some(u64::MAX),
-            Some(at) => Some(times.get(at)? + self.timing.lease_ns),
+        if needed == 0 {
+            return Some(u64::MAX);
         }
+        // This runs in every turn, so it counts instead of sorting a copy.
+        let times = heard.iter().map(|it| it.1);
+        let has_majority = |at_ns: &u64| times.clone().filter(|it| it >= at_ns).count() >= needed;
+        Some(times.clone().filter(has_majority).max()? + self.timing.lease_ns)
     }
 
     /// Time has passed.
@@ -186,11 +189,11 @@ impl Elector {
         }
         if let Stage::Leading {
             since_ns,
-            alive_at_ns,
+            heartbeat_at_ns,
             ..
         } = &mut self.stage
         {
-            *alive_at_ns = now_ns;
+            *heartbeat_at_ns = now_ns;
             let since_ns = *since_ns;
             let heard_ns = self.lease_until_ns().unwrap_or(0).max(since_ns);
             if now_ns > heard_ns.saturating_add(2 * self.timing.election_ns) {
@@ -199,7 +202,7 @@ impl Elector {
             }
             let term = self.vote.term;
             let sent_at_ns = now_ns;
-            self.send_all(Ballot::Alive { term, sent_at_ns }, out);
+            self.send_all(Ballot::Heartbeat { term, sent_at_ns }, out);
             return;
         }
         if !self.votes() {
@@ -213,7 +216,7 @@ impl Elector {
             return;
         }
         self.stage = Stage::PreCandidate(Tally::default());
-        let ask = Ballot::Ask {
+        let ask = Ballot::RequestPreVote {
             term: Epoch(self.vote.term.0 + 1),
             position,
             voters: self.voters.version,
@@ -271,7 +274,7 @@ impl Elector {
             }
             // Unless other voters have ended that.
             Some(_) if matches!(self.stage, Stage::Candidate(_)) => {
-                let stand = Ballot::Stand {
+                let stand = Ballot::RequestVote {
                     term,
                     position,
                     voters: self.voters.version,
@@ -305,12 +308,12 @@ impl Elector {
         self.stage = Stage::Leading {
             heard: Vec::new(),
             since_ns: now_ns,
-            alive_at_ns: now_ns,
+            heartbeat_at_ns: now_ns,
         };
         let (term, sent_at_ns) = (self.vote.term, now_ns);
         out.extend(absent.map(|absent| Choice::ElectedInDoubt(term, absent)));
         out.push(Choice::Lead(term));
-        self.send_all(Ballot::Alive { term, sent_at_ns }, out);
+        self.send_all(Ballot::Heartbeat { term, sent_at_ns }, out);
         self.adopt_voters(out);
     }
 
@@ -318,7 +321,7 @@ impl Elector {
     fn count_response(&mut self, now_ns: u64, from: NodeId, ballot: Ballot, out: &mut Vec<Choice>) {
         let (mine, next) = (self.vote.term, Epoch(self.vote.term.0.saturating_add(1)));
         let response = match (&self.stage, ballot) {
-            (Stage::PreCandidate(_), Ballot::Would { term, in_doubt }) if term == next => {
+            (Stage::PreCandidate(_), Ballot::PreVoted { term, in_doubt }) if term == next => {
                 Response::vote(in_doubt)
             }
             (Stage::Candidate(_), Ballot::Voted { term, in_doubt }) if term == mine => {
@@ -393,7 +396,7 @@ impl Elector {
 
     /// Whether a candidate can have this node's vote: neither its log nor its voters are behind.
     fn is_eligible(&self, (of, voters): (Position, SetVersion), position: Position) -> bool {
-        is_far(of, position) && (voters >= self.latest_version() || mutant("P26"))
+        is_up_to_date(of, position) && (voters >= self.latest_version() || mutant("P26"))
     }
 
     /// A message of another voter has arrived; `position` is this node's.
@@ -407,13 +410,15 @@ impl Elector {
     ) {
         let mine = self.vote.term;
         match ballot {
-            Ballot::Ask { term, .. } if term <= mine => {
-                out.push(Choice::Send(from, Ballot::Late { term: mine }));
+            Ballot::RequestPreVote { term, .. } if term <= mine => {
+                out.push(Choice::Send(from, Ballot::StaleTerm { term: mine }));
             }
-            Ballot::Ask { term, .. } | Ballot::Stand { term, .. } if self.abstains => {
+            Ballot::RequestPreVote { term, .. } | Ballot::RequestVote { term, .. }
+                if self.abstains =>
+            {
                 out.push(Choice::Send(from, Ballot::Abstains { term }));
             }
-            Ballot::Ask {
+            Ballot::RequestPreVote {
                 term,
                 position: of,
                 voters,
@@ -424,14 +429,14 @@ impl Elector {
                 }
                 let in_doubt = self.in_doubt;
                 match self.is_eligible((of, voters), position) {
-                    true => out.push(Choice::Send(from, Ballot::Would { term, in_doubt })),
+                    true => out.push(Choice::Send(from, Ballot::PreVoted { term, in_doubt })),
                     false => self.hurry(),
                 }
             }
-            Ballot::Would { .. } | Ballot::Voted { .. } | Ballot::Abstains { .. } => {
+            Ballot::PreVoted { .. } | Ballot::Voted { .. } | Ballot::Abstains { .. } => {
                 self.count_response(now_ns, from, ballot, out);
             }
-            Ballot::Stand {
+            Ballot::RequestVote {
                 term,
                 position: of,
                 voters,
@@ -439,28 +444,28 @@ impl Elector {
                 let is_eligible = self.is_eligible((of, voters), position);
                 self.judge_candidate(now_ns, from, term, is_eligible, out);
             }
-            Ballot::Alive { term, sent_at_ns } => {
+            Ballot::Heartbeat { term, sent_at_ns } => {
                 if term < mine {
-                    out.push(Choice::Send(from, Ballot::Late { term: mine }));
+                    out.push(Choice::Send(from, Ballot::StaleTerm { term: mine }));
                     return;
                 }
                 self.hear(now_ns, term, out);
-                let heard = Ballot::Heard {
+                let heard = Ballot::HeartbeatAck {
                     term,
                     sent_at_ns,
                     voters: self.voters.version,
                 };
                 out.push(Choice::Send(from, heard));
             }
-            Ballot::Heard {
+            Ballot::HeartbeatAck {
                 term,
                 sent_at_ns,
                 voters,
             } if term == mine && self.others.contains(&from) => {
                 self.note_heard(now_ns, (from, sent_at_ns, voters));
             }
-            Ballot::Late { term } => self.learn(term, out),
-            Ballot::Ask { .. } | Ballot::Heard { .. } => {}
+            Ballot::StaleTerm { term } => self.learn(term, out),
+            Ballot::RequestPreVote { .. } | Ballot::HeartbeatAck { .. } => {}
         }
     }
 
@@ -494,7 +499,7 @@ impl Elector {
     ) {
         if term < self.vote.term {
             let term = self.vote.term;
-            out.push(Choice::Send(candidate, Ballot::Late { term }));
+            out.push(Choice::Send(candidate, Ballot::StaleTerm { term }));
             return;
         }
         let is_free = term > self.vote.term || self.vote.candidate.is_none() || mutant("P11");

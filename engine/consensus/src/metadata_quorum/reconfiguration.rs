@@ -203,13 +203,13 @@ mod tests {
         let now_ns = 10 * Timing::default().election_ns;
         let asks = |elector: &mut Elector, voters| {
             let term = Epoch(1);
-            let ask = Ballot::Ask {
+            let ask = Ballot::RequestPreVote {
                 term,
                 position,
                 voters,
             };
             let in_doubt = false;
-            let (mut answer, would) = (Vec::new(), Ballot::Would { term, in_doubt });
+            let (mut answer, would) = (Vec::new(), Ballot::PreVoted { term, in_doubt });
             elector.receive(now_ns, NodeId(2), ask, Position::default(), &mut answer);
             answer == [Choice::Send(NodeId(2), would)]
         };

@@ -506,7 +506,7 @@ impl World {
                 // Somebody who votes no more may know a later term.
                 Output::Notice(Notice::Abandoned { promised, .. }) if self.elects_itself => {
                     let me = self.nodes[number].id;
-                    self.receive_ballot(number, me, Ballot::Late { term: promised });
+                    self.receive_ballot(number, me, Ballot::StaleTerm { term: promised });
                 }
                 Output::Notice(Notice::Fenced(fenced)) => {
                     self.report(Report::Fenced(PARTITION, fenced))

@@ -12,7 +12,7 @@ use crate::node::{Packet, Process};
 use crate::run::World;
 
 const TIMING: Timing = Timing {
-    alive_ns: 200_000_000,
+    heartbeat_ns: 200_000_000,
     election_ns: 2_000_000_000,
     lease_ns: 1_500_000_000,
 };

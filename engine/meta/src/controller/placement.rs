@@ -50,12 +50,6 @@ impl Controller {
         }
     }
 
-    /// How many nodes keep the cluster's metadata; none on a standalone node.
-    #[must_use]
-    pub fn metadata_voters(&self) -> usize {
-        self.config.metadata_nodes.len()
-    }
-
     /// Replicas for each partition of a new topic. A manual assignment replaces them afterwards.
     pub(super) fn replication_factor(
         &mut self,
@@ -80,7 +74,7 @@ impl Controller {
             true => image.cluster.nodes().count(),
             false => 1,
         };
-        let automatic = automatic_replication_factor(nodes, self.metadata_voters());
+        let automatic = automatic_replication_factor(nodes, self.config.metadata_nodes.len());
         let mut factor = image.shared().replication_factor(automatic);
         if is_internal(topic) {
             factor = factor.max(automatic.min(nodes));

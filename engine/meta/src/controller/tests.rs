@@ -52,11 +52,7 @@ fn run(controller: &mut Controller, image: &mut Image, change: Change) -> Change
             for record in &records {
                 image.apply(record);
             }
-            assert!(
-                controller.applied().is_none(),
-                "one core of two has applied"
-            );
-            controller.applied().expect("both cores have").1
+            controller.applied().expect("it is in flight").1
         }
         Step::Idle => panic!("a queued change is work"),
     }

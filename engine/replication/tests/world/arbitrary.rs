@@ -179,26 +179,26 @@ impl Generator<'_> {
         let (term, position, voters) = (self.epoch(), self.position(), self.set_version());
         let (sent_at_ns, in_doubt) = (self.number(), self.prng.chance(1, 4));
         self.pick(&[
-            Ballot::Ask {
+            Ballot::RequestPreVote {
                 term,
                 position,
                 voters,
             },
-            Ballot::Stand {
+            Ballot::RequestVote {
                 term,
                 position,
                 voters,
             },
-            Ballot::Heard {
+            Ballot::HeartbeatAck {
                 term,
                 sent_at_ns,
                 voters,
             },
-            Ballot::Alive { term, sent_at_ns },
-            Ballot::Would { term, in_doubt },
+            Ballot::Heartbeat { term, sent_at_ns },
+            Ballot::PreVoted { term, in_doubt },
             Ballot::Voted { term, in_doubt },
             Ballot::Abstains { term },
-            Ballot::Late { term },
+            Ballot::StaleTerm { term },
         ])
     }
 

@@ -23,7 +23,7 @@ fn whoever_is_asked_by_somebody_who_cannot_win_asks_at_once() {
     let (term, voters) = (Epoch(2), elector.voters().version);
     let ask = Choice::Send(
         other,
-        Ballot::Ask {
+        Ballot::RequestPreVote {
             term,
             position: mine,
             voters,
@@ -36,7 +36,7 @@ fn whoever_is_asked_by_somebody_who_cannot_win_asks_at_once() {
         elector.deadline_ns() > now_ns,
         "the other one has not answered"
     );
-    let late = Ballot::Ask {
+    let late = Ballot::RequestPreVote {
         term,
         position: its,
         voters,
@@ -55,7 +55,7 @@ fn who_has_given_up_its_log_neither_stands_nor_votes() {
     let (term, voters) = (Epoch(2), elector.voters().version);
     let (now_ns, position, mut out) = (1 << 40, Position::default(), Vec::new());
     elector.tick(now_ns, position, &mut out);
-    let stand = Ballot::Stand {
+    let stand = Ballot::RequestVote {
         term,
         position,
         voters,
@@ -76,7 +76,7 @@ fn a_lease_counts_from_when_the_leader_spoke() {
     elector.receive(
         now_ns,
         other,
-        Ballot::Would { term, in_doubt },
+        Ballot::PreVoted { term, in_doubt },
         position,
         &mut out,
     );
@@ -97,7 +97,7 @@ fn a_lease_counts_from_when_the_leader_spoke() {
     assert!(out.contains(&Choice::Lead(term)), "{out:?}");
     assert_eq!(elector.lease_until_ns(), None);
     let sent_at_ns = now_ns;
-    let heard = Ballot::Heard {
+    let heard = Ballot::HeartbeatAck {
         term,
         sent_at_ns,
         voters: elector.voters().version,
@@ -135,8 +135,8 @@ fn elect(third: impl Fn(Epoch, bool) -> Option<Ballot>) -> (u64, bool) {
                     continue;
                 }
                 Choice::Lead(_) => return (now_ns / 1_000_000_000, is_reported),
-                Choice::Send(to, Ballot::Ask { term, .. }) => (to, (term, false)),
-                Choice::Send(to, Ballot::Stand { term, .. }) => (to, (term, true)),
+                Choice::Send(to, Ballot::RequestPreVote { term, .. }) => (to, (term, false)),
+                Choice::Send(to, Ballot::RequestVote { term, .. }) => (to, (term, true)),
                 _ => continue,
             };
             let response = match from {
@@ -154,7 +154,7 @@ fn vote_in_doubt(term: Epoch, is_binding: bool) -> Ballot {
     let in_doubt = true;
     match is_binding {
         true => Ballot::Voted { term, in_doubt },
-        false => Ballot::Would { term, in_doubt },
+        false => Ballot::PreVoted { term, in_doubt },
     }
 }
 

@@ -1,0 +1,110 @@
+//! ReadIndex checks. Another node may lead a partition, and have acknowledged later writes, before this
+//! node learns of it. So a read from memory waits until the quorum confirms this leader. The reads of one
+//! turn share one check, and the limit on requests per connection bounds them.
+
+use highwater_base::Now;
+use highwater_base::coordinator::Ticket;
+use highwater_base::mutants::mutant;
+use highwater_store::LogId;
+
+use super::{Coordinator, Host, Input};
+use crate::shard::core::Core;
+
+/// The waiting reads of one partition.
+#[derive(Debug)]
+pub(super) struct Waiting<R> {
+    pub requests: Vec<(Ticket, R)>,
+    /// How many of them the check in flight covers.
+    covered: Option<usize>,
+}
+
+impl<C: Coordinator> Host<C> {
+    /// Passes a request to the coordinator, unless it has to wait for a check.
+    pub(super) fn admit(&mut self, core: &Core, now: Now, ticket: Ticket, request: C::Request) {
+        let key = C::key_to_confirm(&request).filter(|_| core.cluster.is_some() && !mutant("B19"));
+        match key.and_then(|key| Self::locate(core, key)) {
+            Some((_, partition)) if self.logs.contains_key(&partition) => {
+                let (requests, covered) = (Vec::new(), None);
+                let waiting = self
+                    .unconfirmed
+                    .entry(partition)
+                    .or_insert(Waiting { requests, covered });
+                waiting.requests.push((ticket, request));
+            }
+            Some(_) | None => self.step(now, Input::Request(ticket, request)),
+        }
+    }
+
+    /// The logs for which a check has to start at the end of this turn.
+    pub fn begin_to_confirm(&mut self) -> Vec<LogId> {
+        let unchecked = self
+            .unconfirmed
+            .iter_mut()
+            .filter(|it| it.1.covered.is_none());
+        let logs = unchecked.map(|(partition, waiting)| {
+            waiting.covered = Some(waiting.requests.len());
+            self.logs[partition].log
+        });
+        logs.collect()
+    }
+
+    pub(super) fn confirmed(&mut self, now: Now, partition: u32) {
+        let Some(mut waiting) = self.unconfirmed.remove(&partition) else {
+            return;
+        };
+        for (ticket, request) in waiting
+            .requests
+            .drain(..waiting.covered.take().unwrap_or(0))
+        {
+            self.step(now, Input::Request(ticket, request));
+        }
+        if !waiting.requests.is_empty() {
+            self.unconfirmed.insert(partition, waiting);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_base::NodeId;
+    use highwater_port::MemoryHost;
+    use highwater_wire::ApiKey;
+
+    use highwater_groups::{OFFSETS_TOPIC, offsets_partition};
+
+    use crate::coordinator::LogEvent;
+    use crate::groups::tests::{FETCH, OFFSETS_PARTITIONS, commit, fetch_body, group_on, node};
+    use crate::routing::view::ClusterView;
+
+    /// The next leader may have acknowledged later ones.
+    #[test]
+    fn offsets_are_told_when_the_other_replicas_confirm_who_leads() {
+        let (mut node, client) = node();
+        let group = group_on(0);
+        let partition = offsets_partition(&group, OFFSETS_PARTITIONS);
+        let codes = commit(&mut node, client, &group, "orders", &[(0, 8)]);
+        assert_eq!(codes, [0]);
+        let (core, log) = node.log_of(OFFSETS_TOPIC, partition as i32);
+        node.shard(core).core.cluster = Some(ClusterView::new(NodeId(1)));
+        let mut answers = |asked: &[&str], confirmed: usize| {
+            for group in asked {
+                let body = fetch_body(&[group]);
+                node.request(0, client, ApiKey::OffsetFetch, FETCH, &body);
+            }
+            node.settle();
+            let MemoryHost { service, out, .. } = &mut node.cores[core].host;
+            for _ in 0..confirmed {
+                let (groups, core) = (&mut service.groups, &mut service.core);
+                groups.on_log_event(core, node.now, (partition, log), LogEvent::Confirmed, out);
+            }
+            let to_ask = service.groups.begin_to_confirm();
+            node.settle();
+            let answers = node.answers(0, client, ApiKey::OffsetFetch, FETCH);
+            (answers.len(), to_ask)
+        };
+        assert_eq!(answers(&[&group, &group], 0), (0, vec![log]));
+        assert_eq!(answers(&[&group], 0), (0, vec![]), "they are being asked");
+        assert_eq!(answers(&[], 1), (2, vec![log]), "the last one came later");
+        assert_eq!(answers(&[], 1), (1, vec![]));
+    }
+}

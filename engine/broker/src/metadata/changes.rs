@@ -1,0 +1,125 @@
+//! The changes of the metadata that this core has requested, until their outcomes arrive.
+
+use highwater_base::Offset;
+use highwater_meta::METADATA_LEADER;
+use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion};
+use highwater_port::Outbox;
+
+use super::producer_ids::{ProducerIds, Responder};
+use super::shared_settings::Publication;
+use crate::message::Message;
+use crate::partition_table::Owner;
+use crate::request::{Arrived, HeldRequest, Request};
+use crate::shard::context::Context;
+use crate::shard::core::Encoder;
+use crate::slab::{Key, Slab};
+
+/// What waits for the outcome of a change.
+#[derive(Debug)]
+enum Pending {
+    /// A client's request, and the function that encodes its response.
+    Client(HeldRequest, Encoder<ChangeOutcome>),
+    ProducerIds,
+    /// This node's shared settings.
+    Publication,
+    /// DeleteRecords requests for partitions of this core.
+    Deletions(Vec<Deletion>),
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Changes {
+    pending: Slab<Pending>,
+    producer_ids: ProducerIds,
+    publication: Publication,
+}
+
+impl Changes {
+    fn send(&mut self, pending: Pending, change: Change, out: &mut Outbox<Message>) {
+        let ticket = self.pending.insert(pending).to_ticket();
+        out.mail(METADATA_LEADER, Message::Change { ticket, change });
+    }
+
+    /// Requests a change for a client. `encode` writes the response from the outcome.
+    pub(crate) fn request(
+        &mut self,
+        arrived: &Arrived<'_>,
+        encode: Encoder<ChangeOutcome>,
+        change: Change,
+        out: &mut Outbox<Message>,
+    ) {
+        self.send(Pending::Client(arrived.hold(), encode), change, out);
+    }
+
+    /// Calls `respond` with a producer id, as soon as this core has one.
+    pub(crate) fn request_producer_id(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Request,
+        respond: Responder,
+    ) {
+        self.producer_ids.wait(request, respond);
+        self.serve_producer_ids(cx);
+    }
+
+    fn serve_producer_ids(&mut self, cx: &mut Context<'_>) {
+        if self.producer_ids.serve(cx) {
+            self.send(Pending::ProducerIds, Change::ProducerIds, cx.out);
+        }
+    }
+
+    /// Runs after each batch of metadata, so a failed publication is repeated under the next controller.
+    pub(super) fn publish_settings(&mut self, cx: &mut Context<'_>) {
+        if let Some(change) = self.publication.begin(cx) {
+            self.send(Pending::Publication, change, cx.out);
+        }
+    }
+
+    /// Records this turn's deletions in the metadata, so that every later leader knows them.
+    #[inline]
+    pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
+        if let Some(partitions) = cx.queries.take_deletions() {
+            let pending = Pending::Deletions(partitions.clone());
+            self.send(pending, Change::DeleteRecords { partitions }, cx.out);
+        }
+    }
+
+    /// The outcome of a change has arrived.
+    pub(crate) fn complete(&mut self, cx: &mut Context<'_>, ticket: u64, outcome: &ChangeOutcome) {
+        let pending = self.pending.remove(Key::from_ticket(ticket));
+        match pending.expect("a change waits for its outcome") {
+            Pending::Client(held, encode) => {
+                cx.core.respond(&held.request, cx.out, |core, bytes| {
+                    encode(core, &held, outcome, bytes)
+                });
+            }
+            Pending::Deletions(deletions) => {
+                for (deletion, result) in deletions.iter().zip(outcome) {
+                    let error = result.as_ref().err().map(|error| error.code);
+                    // The requests for a log that is gone have failed already.
+                    if let Some(Owner::Here(log)) =
+                        cx.core.owner_of(deletion.topic_id, deletion.partition)
+                    {
+                        let deleted = (log, Offset(deletion.before));
+                        cx.queries
+                            .deletion_recorded(cx.core, deleted, error, cx.out);
+                    }
+                }
+            }
+            Pending::Publication => {
+                if self.publication.complete(cx, outcome) {
+                    self.publish_settings(cx);
+                }
+            }
+            Pending::ProducerIds => {
+                match outcome.first() {
+                    Some(Ok(Changed::ProducerIds { first, count })) => {
+                        self.producer_ids.refill(*first..first + count);
+                    }
+                    Some(_) | None => self.producer_ids.refill_failed(cx),
+                }
+                self.serve_producer_ids(cx);
+            }
+        }
+    }
+}

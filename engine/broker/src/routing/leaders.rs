@@ -1,0 +1,402 @@
+//! How clients see the cluster: its brokers, and of each partition the leader and the replicas.
+//!
+//! A replica counts as in sync when its node can be reached from here and has said that its replicas have
+//! caught up. What is committed does not depend on this list.
+
+use highwater_base::{ErrorCode, NodeId};
+use highwater_membership::{Node, version};
+use highwater_meta::Topic;
+use highwater_store::LogId;
+
+use super::view::{ClusterView, LISTED_MS};
+use crate::identity::AdvertisedBroker;
+use crate::offline::partitions::NO_LEADER;
+use crate::shard::core::{Core, INITIAL_EPOCH};
+
+/// The replicas of some partition, in Kafka's terms. Many partitions have the same.
+#[derive(Debug)]
+pub struct ReplicaList {
+    /// Those that the partition is to be on first.
+    pub nodes: Vec<i32>,
+    /// Of them who votes: nobody else is in sync.
+    voters: Vec<i32>,
+    pub in_sync: Vec<i32>,
+    pub offline: Vec<i32>,
+    /// Who leads: it is in sync whatever its node says of other partitions.
+    leader: Option<NodeId>,
+    /// This node could not recover its own.
+    is_damaged: bool,
+}
+
+/// A partition as metadata show it.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionView<'a> {
+    /// -1 when there is none.
+    pub leader: i32,
+    pub leader_epoch: i32,
+    pub replicas: &'a ReplicaList,
+}
+
+impl PartitionView<'_> {
+    /// What metadata say of a partition beside who has it.
+    #[must_use]
+    pub fn error(&self) -> ErrorCode {
+        match self.leader {
+            NO_LEADER => ErrorCode::LeaderNotAvailable,
+            _ => ErrorCode::None,
+        }
+    }
+}
+
+/// The different lists of some topics.
+#[derive(Debug)]
+pub struct ReplicaLists(Vec<ReplicaList>);
+
+impl Core {
+    /// What is known of the cluster beside its metadata.
+    ///
+    /// # Panics
+    /// On a standalone node.
+    pub(crate) fn cluster_view(&mut self) -> &mut ClusterView {
+        let view = self.cluster.as_mut();
+        view.expect("only a member of a cluster hears of other nodes")
+    }
+
+    /// The brokers that clients see.
+    #[must_use]
+    pub fn brokers(&self) -> Vec<AdvertisedBroker> {
+        let Some(view) = &self.cluster else {
+            return self.node.brokers();
+        };
+        let leads = |node: NodeId| {
+            view.is_up_for_others(node) && self.image.cluster.leads_replaceably(node)
+        };
+        let was_lost_just_now =
+            |node| view.lost.contains_key(&node) && !view.is_down_for(node, LISTED_MS);
+        let is_listed = |node: NodeId| view.has(node) || was_lost_just_now(node) || leads(node);
+        let nodes = self.image.cluster.nodes();
+        let there = nodes.filter(|node| is_listed(node.incarnation.node));
+        there.map(advertised).collect()
+    }
+
+    /// The same, and those that have joined once and cannot be reached now.
+    #[must_use]
+    pub fn known_brokers(&self) -> Vec<AdvertisedBroker> {
+        match self.cluster {
+            Some(_) => self.image.cluster.nodes().map(advertised).collect(),
+            None => self.node.brokers(),
+        }
+    }
+
+    /// Whether clients had better ask another node.
+    #[must_use]
+    pub fn is_isolated(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|view| view.is_isolated)
+    }
+
+    /// Since when a broker cannot be reached from here. `None` when it can, and when it never could since
+    /// this process has started.
+    #[must_use]
+    pub fn down_since_ms(&self, broker: i32) -> Option<i64> {
+        let view = self.cluster.as_ref()?;
+        view.lost
+            .get(&NodeId(broker))
+            .map(|lost_at| lost_at.wall_ms)
+    }
+
+    /// Whether a broker can be reached from here.
+    #[must_use]
+    pub fn is_up(&self, broker: i32) -> bool {
+        let view = self.cluster.as_ref();
+        view.is_none_or(|view| view.has(NodeId(broker)))
+    }
+
+    /// The finalized `cluster.version`. A standalone node has no older peer, so it runs the newest.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        self.cluster
+            .as_ref()
+            .map_or(version::NEWEST, |_| self.image.cluster.version())
+    }
+
+    /// The broker that clients send administrative requests to; any takes them.
+    #[must_use]
+    pub fn controller_id(&self) -> i32 {
+        if self.cluster.is_none() {
+            return self.node.controller_id();
+        }
+        let controller = self.image.cluster.controller();
+        controller.map_or(NO_LEADER, |(node, _)| node.0)
+    }
+
+    /// What is to be acknowledged by all replicas is taken only when enough are there.
+    ///
+    /// # Errors
+    /// NOT_ENOUGH_REPLICAS.
+    pub fn check_replicas(&self, log: LogId) -> Result<(), ErrorCode> {
+        let may_lack =
+            |it: &&ClusterView| !it.lost.is_empty() || self.image.cluster.had_unclean_election();
+        let Some(view) = self.cluster.as_ref().filter(may_lack) else {
+            return Ok(());
+        };
+        let key = self.store.key(log);
+        let placed =
+            key.and_then(|key| self.image.cluster.partition((key.topic_id, key.partition)));
+        match placed.is_none_or(|replicas| view.has_enough(replicas)) {
+            true => Ok(()),
+            false => Err(ErrorCode::NotEnoughReplicas),
+        }
+    }
+
+    /// The broker that leads a partition now.
+    #[must_use]
+    pub fn leading_broker(&self, topic: &Topic, partition: u32) -> Option<i32> {
+        let is_damaged = self.offline.has(topic.id, partition);
+        let Some(view) = &self.cluster else {
+            let core = self.image.core_of(topic, partition, self.cores)?;
+            return (!is_damaged).then(|| self.node.broker_of(core));
+        };
+        let replicas = self.image.cluster.partition(topic.partition(partition))?;
+        // A process that has started since leads nothing that the former one led.
+        replicas
+            .leader
+            .filter(|it| self.image.cluster.is_current(*it))?;
+        let leader = view.leads(replicas)?;
+        (!(is_damaged && leader == view.me)).then_some(leader.0)
+    }
+
+    /// Whether the replica of a node can be used; `is_damaged` is about the one that this node has.
+    fn serves(&self, node: NodeId, is_damaged: bool) -> bool {
+        let is_here = node.0 == self.node.config.node_id;
+        self.is_up(node.0) && !(is_damaged && is_here)
+    }
+
+    /// How many replicas of a topic are not in sync.
+    #[must_use]
+    pub fn replicas_out_of_sync(&self, topic: &str) -> Option<usize> {
+        let topic = self.image.topic_by_name(topic)?;
+        let replicas = (0..topic.partitions).map(|at| self.replicas(topic, at));
+        Some(replicas.map(|it| it.nodes.len() - it.in_sync.len()).sum())
+    }
+
+    /// Whether a partition has these replicas, in this state.
+    fn has_replicas(&self, topic: &Topic, partition: u32, list: &ReplicaList) -> bool {
+        if list.is_damaged != self.offline.has(topic.id, partition) {
+            return false;
+        }
+        match self.image.cluster.partition(topic.partition(partition)) {
+            Some(placed) => {
+                let voters = placed.quorum.voters().iter();
+                let leader = placed.leader.map(|leader| leader.node);
+                leader == list.leader
+                    && voters.map(|it| it.0).eq(list.voters.iter().copied())
+                    && placed
+                        .replicas()
+                        .map(|it| it.0)
+                        .eq(list.nodes.iter().copied())
+            }
+            None => list.nodes == [self.standalone_broker(topic, partition)],
+        }
+    }
+
+    /// The broker of a standalone node that has a partition.
+    fn standalone_broker(&self, topic: &Topic, partition: u32) -> i32 {
+        let core = self.image.core_of(topic, partition, self.cores);
+        core.map_or(NO_LEADER, |core| self.node.broker_of(core))
+    }
+
+    /// The replicas of a partition. [`ReplicaLists`] has those of many.
+    pub(crate) fn replicas(&self, topic: &Topic, partition: u32) -> ReplicaList {
+        let is_damaged = self.offline.has(topic.id, partition);
+        let Some(placed) = self.image.cluster.partition(topic.partition(partition)) else {
+            let nodes = vec![self.standalone_broker(topic, partition)];
+            return ReplicaList {
+                in_sync: nodes.clone(),
+                offline: if is_damaged {
+                    nodes.clone()
+                } else {
+                    Vec::new()
+                },
+                voters: nodes.clone(),
+                nodes,
+                leader: None,
+                is_damaged,
+            };
+        };
+        let voters = placed.quorum.voters();
+        let ids = |is_wanted: &dyn Fn(NodeId) -> bool| {
+            let wanted = placed.replicas().filter(|node| is_wanted(*node));
+            wanted.map(|node| node.0).collect::<Vec<i32>>()
+        };
+        let leader = placed.leader.map(|leader| leader.node);
+        let view = self.cluster.as_ref();
+        let has_caught_up = |node| view.is_none_or(|view| view.in_sync.contains(&node));
+        ReplicaList {
+            nodes: ids(&|_| true),
+            voters: voters.iter().map(|node| node.0).collect(),
+            in_sync: ids(&|node| {
+                let has_all = leader == Some(node) || has_caught_up(node);
+                self.serves(node, is_damaged) && voters.contains(&node) && has_all
+            }),
+            offline: ids(&|node| !self.serves(node, is_damaged)),
+            leader,
+            is_damaged,
+        }
+    }
+}
+
+fn advertised(node: &Node) -> AdvertisedBroker {
+    let (host, port) = node.registration.client_address.clone();
+    AdvertisedBroker {
+        id: node.incarnation.node.0,
+        host,
+        port,
+        rack: node.registration.rack.clone(),
+    }
+}
+
+impl ReplicaLists {
+    /// All that these topics have.
+    #[must_use]
+    pub fn of<'a>(core: &Core, topics: impl Iterator<Item = &'a Topic>) -> ReplicaLists {
+        let mut lists: Vec<ReplicaList> = Vec::new();
+        for topic in topics {
+            for partition in 0..topic.partitions {
+                let is_known = |list: &ReplicaList| core.has_replicas(topic, partition, list);
+                if !lists.iter().any(is_known) {
+                    lists.push(core.replicas(topic, partition));
+                }
+            }
+        }
+        ReplicaLists(lists)
+    }
+
+    /// A partition of one of them.
+    ///
+    /// # Panics
+    /// When the topic was not among them.
+    #[must_use]
+    pub fn partition(&self, core: &Core, topic: &Topic, partition: u32) -> PartitionView<'_> {
+        let mut lists = self.0.iter();
+        let replicas = lists.find(|list| core.has_replicas(topic, partition, list));
+        let placed = core.image.cluster.partition(topic.partition(partition));
+        let epoch = placed.map_or(INITIAL_EPOCH, |it| it.epoch);
+        PartitionView {
+            leader: core.leading_broker(topic, partition).unwrap_or(NO_LEADER),
+            leader_epoch: epoch.as_leader_epoch(),
+            replicas: replicas.expect("the lists are of these topics"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_base::Epoch;
+    use highwater_consensus::{Incarnation, Quorum};
+    use highwater_meta::MetadataRecord;
+    use highwater_store::StoreConfig;
+
+    use highwater_base::Now;
+    use highwater_consensus::Assignment;
+
+    use super::*;
+    use crate::routing::view::REPLACED_MS;
+    use crate::test_shard::{TOPIC, TestShard};
+
+    fn led_by(node: i32, voters: &[i32]) -> Assignment {
+        let leader = Incarnation {
+            node: NodeId(node),
+            registration: 1,
+        };
+        let quorum = Quorum::of_metadata(voters.iter().copied().map(NodeId).collect());
+        Assignment::new(Epoch(1), Some(leader), quorum)
+    }
+
+    #[test]
+    fn a_leader_that_this_node_alone_has_lost_is_named_once_another_would_lead() {
+        let at_ms = |ms: u64| Now {
+            monotonic_ns: ms * 1_000_000,
+            wall_ms: 0,
+        };
+        let mut view = ClusterView::new(NodeId(1));
+        let (replicated, single) = (led_by(2, &[1, 2, 3]), led_by(2, &[2]));
+        assert_eq!(view.leads(&replicated), None);
+        view.reach(NodeId(2));
+        assert_eq!(view.leads(&replicated), Some(NodeId(2)));
+        view.lose(at_ms(10), NodeId(2));
+        view.tick(at_ms(9 + REPLACED_MS));
+        assert_eq!(view.leads(&replicated), None, "others may lead by now");
+        view.tick(at_ms(10 + REPLACED_MS));
+        assert_eq!(view.leads(&replicated), Some(NodeId(2)));
+        assert_eq!(view.leads(&single), None, "nobody else could lead");
+        view.is_isolated = true;
+        assert_eq!(view.leads(&replicated), None, "nobody else is reached");
+        view.is_isolated = false;
+        view.reach(NodeId(2));
+        assert_eq!(view.leads(&single), Some(NodeId(2)));
+    }
+
+    #[test]
+    fn an_isolated_node_sends_no_client_to_itself() {
+        let mut view = ClusterView::new(NodeId(1));
+        let mine = led_by(1, &[1, 2, 3]);
+        assert_eq!(view.leads(&mine), Some(NodeId(1)));
+        view.is_isolated = true;
+        assert_eq!(view.leads(&mine), None);
+    }
+
+    #[test]
+    fn records_are_refused_when_too_few_replicas_are_there_for_long() {
+        let mut test = TestShard::new(StoreConfig::default());
+        test.join_cluster(&[1]);
+        let (log, mut now) = (test.log(0), test.now);
+        for (node, enough) in [(2, Ok(())), (3, Err(ErrorCode::NotEnoughReplicas))] {
+            test.shard.core.cluster_view().lose(now, NodeId(node));
+            assert_eq!(
+                test.shard.core.check_replicas(log),
+                Ok(()),
+                "it may be back"
+            );
+            now.monotonic_ns = now.plus_ms(REPLACED_MS);
+            test.shard.core.cluster_view().tick(now);
+            assert_eq!(test.shard.core.check_replicas(log), enough);
+        }
+        test.shard.core.cluster_view().reach(NodeId(2));
+        assert_eq!(test.shard.core.check_replicas(log), Ok(()));
+    }
+
+    /// kafka-go was told of a leader that was not in sync, because another partition with the same replicas
+    /// had another leader.
+    #[test]
+    fn a_leader_is_in_sync_though_its_node_is_catching_up() {
+        let mut test = TestShard::new(StoreConfig::default());
+        test.join_cluster(&[1, 1]);
+        let core = &mut test.shard.core;
+        core.image.apply(&MetadataRecord::LeaderElected {
+            topic_id: TOPIC.0,
+            partition: 1,
+            epoch: 5,
+            leader: 2,
+            leader_registration: 0,
+            fenced: Vec::new(),
+        });
+        core.cluster_view().note_in_sync(NodeId(2), false);
+        let topic = core.image.topic(TOPIC).expect("it was created").clone();
+        let lists = ReplicaLists::of(core, std::iter::once(&topic));
+        let in_sync = [0, 1].map(|at| &lists.partition(core, &topic, at).replicas.in_sync[..]);
+        assert_eq!(in_sync, [&[1, 3][..], &[1, 2, 3]]);
+    }
+
+    #[test]
+    fn a_damaged_replica_has_no_say_in_who_leads_elsewhere() {
+        let mut test = TestShard::new(StoreConfig::default());
+        test.join_cluster(&[1, 2]);
+        let core = &mut test.shard.core;
+        let topic = core.image.topic(TOPIC).expect("it was created").clone();
+        let leaders = |core: &Core| [0, 1].map(|at| core.leading_broker(&topic, at));
+        assert_eq!(leaders(core), [Some(1), Some(2)]);
+        core.offline.learn(&[(TOPIC, 0), (TOPIC, 1)]);
+        assert_eq!(leaders(core), [None, Some(2)]);
+        assert_eq!(core.replicas(&topic, 1).in_sync, [2, 3]);
+    }
+}

@@ -1,0 +1,221 @@
+//! Routes one effect to the owners and parts that it concerns. Nothing here takes from the queue.
+
+use highwater_base::ErrorCode;
+use highwater_base::disk::DiskError;
+use highwater_base::mutants::mutant;
+use highwater_membership::Change;
+use highwater_meta::image;
+use highwater_replication::Effect;
+use highwater_store::{LogId, StoreEvent};
+
+use crate::coordinator::LogEvent;
+use crate::fetch::damage::report_damage;
+use crate::metadata::Applied;
+use crate::produce::waiting::Stored;
+use crate::query::pending::PendingRead;
+use crate::replicas::{leadership, reports};
+use crate::shard::Owners;
+use crate::shard::context::Context;
+use crate::shard::core::Tenant;
+use crate::shard::shutdown::Stop;
+use crate::slab::Key;
+
+/// The replicator sees every effect first.
+pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) {
+    // The log was dropped earlier in this turn. Its id is not used again before the turn ends.
+    if effect
+        .log()
+        .is_some_and(|log| cx.core.store.key(log).is_none())
+    {
+        return;
+    }
+    cx.replicate(|replicator, step| replicator.observe(step, &effect));
+    let metadata = &mut owners.metadata;
+    match effect {
+        Effect::Store(event) => handle_store_event(owners, cx, event),
+        Effect::Replica(log, notice) => leadership::on_notice(cx, log, &notice),
+        Effect::Persist(state) => owners.member.persist(cx, state),
+        Effect::VotersAre(voters) => metadata.node().voters_changed(&voters),
+        Effect::Write(record) => metadata.node().queue((&record).into()),
+        Effect::Request { from, ticket, body } => metadata.node().serve(cx, from, ticket, &body),
+        Effect::Reply { ticket, body } => metadata.node().forwarding.receive(cx, ticket, &body),
+        Effect::Reached(node) => {
+            cx.core.cluster_view().reach(node);
+            metadata
+                .node
+                .iter_mut()
+                .for_each(|it| it.forwarding.send(cx));
+        }
+        Effect::Lost(node) => {
+            owners.routing.lost(cx, node);
+            metadata
+                .node
+                .iter_mut()
+                .for_each(|it| it.forwarding.lost(cx, node));
+        }
+        Effect::Isolated(is_isolated) => {
+            owners.routing.set_isolated(cx, is_isolated);
+            leadership::follow_isolation(cx);
+        }
+        Effect::InSync(node, is_in_sync) => cx.core.cluster_view().note_in_sync(node, is_in_sync),
+        Effect::Down(nodes) => cx.core.cluster_view().down = nodes,
+        Effect::Answered(node, question) => owners.routing.answered(node, question),
+        Effect::Unrepairable(log) => {
+            reports::unrepairable(cx.core, log);
+            cx.fetches.wake_waiters(log, cx.out);
+        }
+        Effect::Health(condition) => reports::health(condition),
+        Effect::LostProducers(log) => reports::lost_producers(cx.core, log),
+        Effect::RepairRejected {
+            log,
+            node,
+            from,
+            why,
+        } => reports::repair_rejected(cx.core, log, node, from, why),
+        Effect::CorruptionReported { log, node, offset } => {
+            reports::corruption_reported(cx.core, log, node, offset)
+        }
+        Effect::Rejected(rejection) => reports::rejected(&rejection),
+        Effect::PeerRejected(why) => tracing::warn!(%why, "a node was rejected"),
+        Effect::Fence(_) | Effect::ResendReports => {}
+    }
+}
+
+/// One metadata record has been applied to the image.
+pub(super) fn handle_metadata(owners: &mut Owners, cx: &mut Context<'_>, applied: Applied) {
+    if let image::Effect::Cluster(_, Some(Change::Registered(_))) = applied.effect {
+        // The partitions that the node's previous process led are about to get leaders.
+        owners.routing.expect_leaders(cx.now);
+    }
+    owners.replicas.apply(cx, applied);
+}
+
+fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEvent) {
+    let is_metadata = |log| cx.core.logs[log].tenant == Tenant::Metadata;
+    match event {
+        StoreEvent::Advanced { log, .. } if is_metadata(log) => {
+            owners.metadata.node().log.advanced()
+        }
+        StoreEvent::Advanced {
+            log,
+            durable,
+            committed,
+        } => advanced(cx, log, Stored { durable, committed }),
+        StoreEvent::Discarded { log, from, error } if is_metadata(log) => {
+            owners.metadata.node().discarded(cx, from, error);
+        }
+        StoreEvent::Discarded { log, from, error } => {
+            tracing::warn!(%error, %from, "records were rejected before they were durable");
+            cx.produces.discard(cx.core, log, (from, error), cx.out);
+            cx.notify_coordinator(log, LogEvent::Discarded(from, error));
+        }
+        StoreEvent::LogStart { log, offset } => {
+            cx.notify_coordinator(log, LogEvent::StartMoved(offset));
+            cx.queries.log_start_moved(cx.core, log, cx.out);
+            cx.fetches.wake_waiters(log, cx.out);
+        }
+        StoreEvent::Damaged { log, hole } => {
+            report_damage(cx.core, log, hole);
+            cx.notify_coordinator(log, LogEvent::Corrupted);
+        }
+        StoreEvent::Repaired { log, .. } if cx.core.store.holes(log).is_empty() => {
+            reports::repaired(cx.core, log);
+            cx.notify_coordinator(log, LogEvent::Repaired);
+        }
+        StoreEvent::NotRepaired { log, error } => reports::not_repaired(cx.core, log, error),
+        StoreEvent::LookupRead { lookup, result } => {
+            let bytes = result.as_ref().map(|slice| slice.bytes());
+            read_done(owners, cx, lookup, bytes.map_err(|error| *error));
+        }
+        StoreEvent::Located { log } => cx.fetches.wake_waiters(log, cx.out),
+        StoreEvent::FileWritten { ticket, result } => {
+            owners.member.file_written(cx, ticket, result)
+        }
+        StoreEvent::ShutdownComplete => {
+            tracing::info!(core = cx.core.id.0, "everything is on disk");
+            cx.core.stop = Stop::flushed(cx.now);
+        }
+        // The state of the page or the device is unknown, so only recovery can continue.
+        StoreEvent::Fatal { path, error } if !mutant("B05") => cx.out.fatal(format!(
+            "highwater: {error} on {path}; exiting, so that recovery checks the data \
+             at the next startup"
+        )),
+        StoreEvent::Differs { log, digest } => reports::replicas_differ(cx.core, log, digest),
+        StoreEvent::DamagedHeader { path, error, .. } => {
+            tracing::error!(%error, path, "a segment's header is corrupt, its batches are not");
+        }
+        StoreEvent::DamagedSidecar { path } => {
+            tracing::warn!(%path, "replacing a corrupt file beside a segment; no record is lost");
+        }
+        StoreEvent::Quarantined(copy) => crate::quarantine::log_truncated(&copy.0, &copy.1),
+        StoreEvent::StaysBehind { path, error } => {
+            tracing::error!(%path, %error, "cannot move, write or remove a file; retrying");
+        }
+        StoreEvent::Fatal { .. }
+        | StoreEvent::Repaired { .. }
+        | StoreEvent::EpochBegun { .. }
+        | StoreEvent::Truncated { .. }
+        | StoreEvent::Digested { .. }
+        | StoreEvent::Quiet { .. } => {}
+    }
+}
+
+/// More of a partition is durable or committed.
+fn advanced(cx: &mut Context<'_>, log: LogId, stored: Stored) {
+    leadership::confirm(cx, log);
+    cx.core.delete_unkept(log);
+    cx.produces.acknowledge(cx.core, log, stored, cx.out);
+    let committed = if mutant("B17") {
+        stored.durable
+    } else {
+        stored.committed
+    };
+    cx.notify_coordinator(log, LogEvent::Committed(committed));
+    cx.fetches.wake_waiters(log, cx.out);
+}
+
+fn read_done(
+    owners: &mut Owners,
+    cx: &mut Context<'_>,
+    ticket: u64,
+    bytes: Result<&[u8], DiskError>,
+) {
+    let read = cx.core.reads.remove(Key::from_ticket(ticket));
+    match read.expect("somebody waits for every read") {
+        PendingRead::Time(pending) => cx.queries.lookup_read(cx.core, pending, bytes, cx.out),
+        PendingRead::Coordinator(Tenant::Offsets(partition), from) => {
+            cx.groups
+                .read_done(cx.core, cx.now, (partition, from), bytes, cx.out);
+        }
+        PendingRead::Coordinator(Tenant::Clients | Tenant::Metadata, _) => {
+            unreachable!("no coordinator")
+        }
+        PendingRead::Metadata => {
+            for batch in owners.metadata.node().log.read_done(cx, bytes) {
+                owners.metadata.receive(batch);
+            }
+        }
+    }
+}
+
+/// An operator accepts a loss with a query. The coordinator performs it, and the query responds.
+pub(super) fn accept_losses(cx: &mut Context<'_>) {
+    while let Some((reply_to, log)) = cx.queries.pop_accepted_loss() {
+        match cx.core.logs[log].tenant {
+            Tenant::Offsets(partition) => cx
+                .groups
+                .accept_loss(cx.core, cx.now, partition, reply_to, cx.out),
+            Tenant::Clients | Tenant::Metadata => {
+                cx.queries.await_log_start(
+                    cx.core,
+                    reply_to,
+                    Err(ErrorCode::PolicyViolation),
+                    cx.out,
+                );
+            }
+        }
+    }
+    while let Some((reply_to, start)) = cx.groups.pop_accepted() {
+        cx.queries.await_log_start(cx.core, reply_to, start, cx.out);
+    }
+}

@@ -1,0 +1,71 @@
+//! What an owner borrows for one call: the time, the outbox, the core, and the parts that hold requests.
+
+use highwater_base::Now;
+use highwater_port::Outbox;
+use highwater_replication::{Replicator, Step};
+use highwater_store::LogId;
+
+use super::core::{Core, LogFacts, Tenant};
+use crate::coordinator::LogEvent;
+use crate::fetch::table::Fetches;
+use crate::groups::Groups;
+use crate::message::Message;
+use crate::produce::Produces;
+use crate::query::Queries;
+
+/// See the module.
+pub struct Context<'a> {
+    pub now: Now,
+    pub out: &'a mut Outbox<Message>,
+    pub core: &'a mut Core,
+    pub produces: &'a mut Produces,
+    pub fetches: &'a mut Fetches,
+    pub queries: &'a mut Queries,
+    pub groups: &'a mut Groups,
+}
+
+impl Context<'_> {
+    /// See [`Core::replicate`].
+    pub fn replicate<R>(
+        &mut self,
+        call: impl FnOnce(&mut Replicator, &mut Step<'_, Message>) -> R,
+    ) -> Option<R> {
+        self.core.replicate(self.now, self.out, call)
+    }
+
+    /// Makes room for a new log in every part. It is not led yet.
+    pub fn open_log(&mut self, log: LogId, tenant: Tenant) {
+        self.core.logs.open(log);
+        self.core.logs[log] = LogFacts {
+            tenant,
+            ..LogFacts::default()
+        };
+        self.produces.open_log(log);
+        self.fetches.open_log(log);
+        self.queries.open_log(log);
+        self.core.counters.partitions += u64::from(tenant != Tenant::Metadata);
+    }
+
+    /// Fails the requests that wait for a log, which the store is about to drop.
+    pub fn close_log(&mut self, log: LogId) {
+        assert_ne!(self.core.logs[log].tenant, Tenant::Metadata);
+        self.replicate(|replicator, _| replicator.close(log));
+        self.produces.close_log(self.core, log, self.out);
+        self.queries.close_log(self.core, log, self.out);
+        self.fetches.wake_waiters(log, self.out);
+        self.core.counters.partitions -= 1;
+    }
+
+    /// Passes an event to the coordinator that lives on a log, if there is one.
+    #[inline]
+    pub fn notify_coordinator(&mut self, log: LogId, event: LogEvent) {
+        match self.core.logs[log].tenant {
+            Tenant::Offsets(partition) => {
+                let place = (partition, log);
+                self.groups
+                    .on_log_event(self.core, self.now, place, event, self.out);
+            }
+            Tenant::Clients | Tenant::Metadata => {}
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! What the node's startup and the simulator read of a shard.
+
+use highwater_base::{Offset, Timestamp};
+use highwater_consensus::{Assignment, Partition};
+use highwater_store::{LogId, Store};
+
+use super::Shard;
+
+impl Shard {
+    /// The number of partitions that have a log on this core.
+    #[must_use]
+    pub fn partition_count(&self) -> u64 {
+        self.replicated_logs().len() as u64
+    }
+
+    /// The store, to look at.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.core.store
+    }
+
+    /// Reads everything once more, as when an operator asks for it at this time.
+    pub fn scrub(&mut self, wanted_ms: Timestamp) {
+        self.core.store.request_scrub(wanted_ms);
+    }
+
+    /// How many replicas of a topic this core shows to clients as not in sync; `None` when it does not know
+    /// the topic.
+    #[must_use]
+    pub fn replicas_out_of_sync(&self, topic: &str) -> Option<usize> {
+        self.core.replicas_out_of_sync(topic)
+    }
+
+    /// Bytes of batches that consumers have read here of partitions that other nodes lead.
+    #[must_use]
+    pub fn follower_bytes_out(&self) -> u64 {
+        self.core.meters.follower_bytes_out
+    }
+
+    /// Who has a partition and who leads it, by the metadata that this core has applied.
+    #[must_use]
+    pub fn assignment(&self, partition: Partition) -> Option<&Assignment> {
+        self.core.image.cluster.partition(partition)
+    }
+
+    /// The partitions that have a replica on this core.
+    #[must_use]
+    pub fn replicated_logs(&self) -> Vec<(Partition, LogId)> {
+        crate::replicas::local_logs(self.core.image.topics_by_name(), &self.core.table)
+    }
+
+    /// On core 0: the start of the metadata log.
+    #[must_use]
+    pub fn metadata_log_start(&self) -> Option<Offset> {
+        Some(self.core.store.log_start(self.owners.metadata.log_id()?))
+    }
+
+    /// On core 0: how far all cores have applied the metadata log, and how far it is durable here.
+    #[must_use]
+    pub fn metadata_applied_and_durable(&self) -> Option<(Offset, Offset)> {
+        let durable = self.core.store.durable_end(self.owners.metadata.log_id()?);
+        Some((self.core.metadata_applied, durable))
+    }
+
+    /// What this core is to its cluster, in words.
+    #[must_use]
+    pub fn describe_membership(&self) -> String {
+        let Some(replicator) = &self.core.replicator else {
+            return "standalone".to_owned();
+        };
+        let leadership = |(partition, log): (Partition, LogId)| {
+            let replicas = self.core.image.cluster.partition(partition);
+            let epoch = replicas.map(|it| (it.epoch, it.leader));
+            format!(
+                "{} {epoch:?} {:?}",
+                partition.1.0, self.core.logs[log].leadership
+            )
+        };
+        let logs = self.replicated_logs().into_iter().map(leadership);
+        let (joined, control) = (replicator.member(), replicator.control());
+        format!(
+            "{joined:?}, {}\n  {:?}\n  {control:?}",
+            logs.collect::<Vec<_>>().join("; "),
+            replicator.replicas()
+        )
+    }
+}
