@@ -316,18 +316,21 @@ fn a_client_that_leaves_keeps_no_file_open() {
     client.0.peek(&mut [0]).expect("a first byte");
     drop(client);
     heard(&reasons);
-    // Whatever is left to clean up is ready by now; each round trip lets all of it run.
-    let mut other = node.client(0);
-    for _ in 0..100 {
-        other.send(b"ping");
-        assert_eq!(other.receive(), b"ping");
-    }
     let ours = fs::canonicalize(node.directory.join("some.file")).expect("it is there");
-    let open = fs::read_dir("/proc/self/fd")
-        .expect("the descriptors")
-        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok())
-        .filter(|path| *path == ours)
-        .count();
-    assert_eq!(open, 0, "descriptors of {}", ours.display());
+    let is_open = || {
+        let descriptors = fs::read_dir("/proc/self/fd").expect("the descriptors");
+        let mut paths = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+        paths.any(|path| path == ours)
+    };
+    // A read that is in flight on another thread holds the file until it ends.
+    let began = std::time::Instant::now();
+    while is_open() {
+        assert!(
+            began.elapsed().as_secs() < 30,
+            "{} stays open",
+            ours.display()
+        );
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
     node.stop();
 }
