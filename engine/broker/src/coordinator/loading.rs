@@ -18,7 +18,7 @@ use crate::message::Message;
 use crate::query::pending::PendingRead;
 use crate::shard::core::Core;
 
-/// The most partitions that are read at once. Each has one read in flight.
+/// No further load starts while this many have a read in flight.
 const LOADS_AT_ONCE: usize = 8;
 /// The delay before a stalled load is retried.
 const RETRY_MS: u64 = 100;

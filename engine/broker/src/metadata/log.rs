@@ -91,9 +91,14 @@ impl MetadataLog {
 
     pub(super) fn applied_by(&mut self, cx: &mut Context<'_>, core: CoreId, upto: Offset) {
         let applied = &mut self.applied[usize::from(core.0)];
-        assert!(upto >= *applied, "a core applies the log in order");
-        *applied = upto;
-        cx.core.metadata_applied = self.applied.iter().copied().fold(upto, Offset::min);
+        // A core may report an earlier batch after the log was reset to a snapshot.
+        *applied = upto.max(*applied);
+        cx.core.metadata_applied = self
+            .applied
+            .iter()
+            .copied()
+            .min()
+            .expect("a node has a core");
     }
 
     /// Appends one batch and returns its end. This node must lead the log.
