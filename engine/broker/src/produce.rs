@@ -320,6 +320,10 @@ impl Produces {
         }
         let result = &mut pending.results[place.index as usize];
         result.base_offset = appended.base_offset.0;
+        if appended.base_offset.0 < 0 {
+            // Clients take this for success. After any error the Java client may bump its epoch and resend.
+            result.error = ErrorCode::DuplicateSequenceNumber;
+        }
         result.log_append_time = appended.log_append_time;
         result.log_start = log_start;
         if is_stored {

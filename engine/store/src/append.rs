@@ -25,7 +25,8 @@ pub struct Appended {
     /// The append time that was stamped, or -1.
     pub log_append_time: Timestamp,
     /// It was in the log before: the offsets are the original ones. It counts as stored once the log is
-    /// committed or durable, whichever is asked for, up to `next_offset`.
+    /// committed or durable, whichever is asked for, up to `next_offset`. `base_offset` is -1 if the batch
+    /// is too old for its offset to be known.
     pub duplicate: bool,
 }
 

@@ -59,6 +59,14 @@ impl ProducerBatch {
         })
     }
 
+    /// Whether all sequences of another batch of the same epoch come before this one. The sequences of an
+    /// epoch have no gaps, so that batch is stored. They wrap, but each has taken an offset.
+    fn follows(&self, header: &BatchHeader) -> bool {
+        let distance = i64::from(self.first_sequence) - i64::from(header.base_sequence);
+        let distance = distance.rem_euclid(1 << 31);
+        distance > i64::from(header.last_offset_delta) && distance <= self.base_offset.min(1 << 30)
+    }
+
     /// As many offsets as sequences.
     fn last_offset(&self) -> i64 {
         let wrapped = i64::from(i32::MAX) + 1;
@@ -84,7 +92,8 @@ pub enum ProducerVerdict {
     Fresh,
     /// The table has no batch of this producer, and has room for it.
     Unknown,
-    /// It is in the log already, from `base_offset` on.
+    /// It is in the log already, from `base_offset` on. For a batch older than the window that is -1, and
+    /// `next_offset` is where the window begins.
     Duplicate {
         base_offset: Offset,
         next_offset: Offset,
@@ -177,7 +186,8 @@ impl Producer {
         let last_sequence = sequence_plus(found, header.last_offset_delta);
         let window_batches = PRODUCER_BATCHES_MAX - usize::from(mutant("S06"));
         let recent = self.window().iter().rev().take(window_batches);
-        for batch in recent.filter(|batch| batch.epoch == header.producer_epoch) {
+        let mut recent = recent.filter(|batch| batch.epoch == header.producer_epoch);
+        for batch in recent.clone() {
             if batch.first_sequence == found && batch.last_sequence == last_sequence {
                 return ProducerVerdict::Duplicate {
                     base_offset: Offset(batch.base_offset),
@@ -185,6 +195,16 @@ impl Producer {
                     max_timestamp: batch.max_timestamp,
                 };
             }
+        }
+        if let Some(oldest) = recent.nth(window_batches - 1)
+            && oldest.follows(header)
+            && !mutant("B58")
+        {
+            return ProducerVerdict::Duplicate {
+                base_offset: Offset(-1),
+                next_offset: Offset(oldest.base_offset),
+                max_timestamp: -1,
+            };
         }
         match self.window().last() {
             Some(last) if last.epoch == self.epoch => {
@@ -432,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn five_batches_back_is_a_duplicate_and_six_is_out_of_order() {
+    fn five_batches_back_is_a_duplicate_with_its_offset_and_six_is_one_without() {
         let table = table_with(7);
         for at in 2..7 {
             assert_eq!(
@@ -444,20 +464,26 @@ mod tests {
                 }
             );
         }
-        assert_eq!(
-            table.judge(&header(0, 2, 2)),
-            ProducerVerdict::OutOfOrderSequence {
-                expected: 14,
-                found: 2
-            }
-        );
-        assert_eq!(
-            table.judge(&header(0, 16, 2)),
-            ProducerVerdict::OutOfOrderSequence {
-                expected: 14,
-                found: 16
-            }
-        );
+        for first in [0, 2] {
+            assert_eq!(
+                table.judge(&header(0, first, 2)),
+                ProducerVerdict::Duplicate {
+                    base_offset: Offset(-1),
+                    next_offset: Offset(4),
+                    max_timestamp: -1
+                }
+            );
+        }
+        // One that reaches into the window, a gap, and one before the first offset of the log.
+        for found in [3, 16, i32::MAX - 1] {
+            assert_eq!(
+                table.judge(&header(0, found, 2)),
+                ProducerVerdict::OutOfOrderSequence {
+                    expected: 14,
+                    found
+                }
+            );
+        }
     }
 
     #[test]

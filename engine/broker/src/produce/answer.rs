@@ -86,7 +86,7 @@ fn review_errors(connection: &mut Connection, pending: &mut PendingProduce) {
                     "an earlier batch of this producer was rejected; resend that batch first";
                 result.message = Some(reason.to_owned());
             }
-            if result.error == ErrorCode::None {
+            if let ErrorCode::None | ErrorCode::DuplicateSequenceNumber = result.error {
                 rejections.stored(stream, batch);
             } else if is_retried(result.error) {
                 rejections.rejected(stream, batch);

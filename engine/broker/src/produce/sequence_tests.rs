@@ -154,3 +154,22 @@ fn the_java_client_gets_the_error_that_makes_it_follow_the_leader() {
         assert_eq!(test.send_and_lose_leadership(0), [NOT_LEADER]);
     }
 }
+
+/// Java sends new batches to a new leader while five wait at the old one. When the first of those
+/// was rejected as out of order, it stored them again under a new epoch.
+#[test]
+fn a_batch_older_than_the_last_five_is_a_duplicate_once_it_is_stored() {
+    let duplicate = (ErrorCode::DuplicateSequenceNumber as i16, -1);
+    for mut test in Test::on_each_core() {
+        let (core, _) = test.node.log_of("orders", test.partition);
+        test.node.hold_disk(core);
+        assert_eq!(test.send(&[0, 1, 2, 3, 4, 5, 6]), []);
+        test.client = test.node.connect(0);
+        assert_eq!(test.send(&[0]), [], "the original is not durable");
+        test.node.release_disk(core);
+        assert_eq!(
+            test.send(&[1, 2, 7]),
+            [duplicate, duplicate, (0, 2), (0, 7)]
+        );
+    }
+}

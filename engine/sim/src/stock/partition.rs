@@ -41,7 +41,7 @@ pub enum Reply {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Report {
     Acknowledged(Range<u64>, i64),
-    /// A later batch was acknowledged.
+    /// Acknowledged without an offset: a later batch was, or the broker calls it a duplicate.
     ImplicitlyAcknowledged(Range<u64>),
     NotStored(Range<u64>),
     WantsMetadata,
@@ -159,7 +159,10 @@ impl Partition {
         let at = at.expect("a batch in flight is pending");
         self.batches[at].broker = None;
         let (may_be_stored, wants_metadata) = match reply {
-            Reply::Stored(base_offset) => return self.acknowledge(at, attempt, base_offset),
+            Reply::Stored(base_offset) => return self.acknowledge(at, attempt, Some(base_offset)),
+            Reply::Error(ErrorCode::DuplicateSequenceNumber) => {
+                return self.acknowledge(at, attempt, None);
+            }
             Reply::Lost => (true, true),
             Reply::Error(ErrorCode::RequestTimedOut) => (true, false),
             Reply::Error(ErrorCode::NotEnoughReplicas | ErrorCode::OutOfOrderSequenceNumber) => {
@@ -177,13 +180,18 @@ impl Partition {
         self.retry_at_ns = now.plus_ms(BACKOFF_MS);
         match reply {
             Reply::Error(ErrorCode::OutOfOrderSequenceNumber) => {
-                Vec::from_iter(self.out_of_order(at, attempt))
+                Vec::from_iter(self.out_of_order(attempt))
             }
             _ => Vec::from_iter(wants_metadata.then_some(Report::WantsMetadata)),
         }
     }
 
-    fn acknowledge(&mut self, at: usize, attempt: &Attempt, base_offset: i64) -> Vec<Report> {
+    fn acknowledge(
+        &mut self,
+        at: usize,
+        attempt: &Attempt,
+        base_offset: Option<i64>,
+    ) -> Vec<Report> {
         self.batches.remove(at);
         if attempt.epoch == self.epoch {
             let next = attempt.sequence + count(&attempt.tokens);
@@ -195,11 +203,14 @@ impl Partition {
             let earlier = self.batches.drain(..at);
             reports.extend(earlier.map(|it| Report::ImplicitlyAcknowledged(it.attempt.tokens)));
         }
-        reports.push(Report::Acknowledged(attempt.tokens.clone(), base_offset));
+        reports.push(match base_offset {
+            Some(offset) => Report::Acknowledged(attempt.tokens.clone(), offset),
+            None => Report::ImplicitlyAcknowledged(attempt.tokens.clone()),
+        });
         reports
     }
 
-    fn out_of_order(&mut self, at: usize, attempt: &Attempt) -> Option<Report> {
+    fn out_of_order(&mut self, attempt: &Attempt) -> Option<Report> {
         let is_later = attempt.sequence > self.next_to_acknowledge;
         match self.library {
             Library::Librdkafka => {
@@ -214,11 +225,7 @@ impl Partition {
                 self.bump_epoch();
                 None
             }
-            Library::Java => {
-                // Too old to be recognised. Java retries until its delivery timeout, an indefinite failure.
-                self.batches.remove(at);
-                None
-            }
+            Library::Java => panic!("Java retries {attempt:x?} in vain until its delivery timeout"),
         }
     }
 
