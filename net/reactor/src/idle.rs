@@ -11,7 +11,6 @@ use highwater_port::Service;
 use crate::clock::now;
 use crate::config::Idle;
 use crate::core_state::Core;
-use crate::parking::Parking;
 use crate::signal::yield_now;
 
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
@@ -20,7 +19,6 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
         Idle::Spin => u64::MAX,
         Idle::Adaptive { spin_us } => spin_us.saturating_mul(1000),
     };
-    let mut parking = Parking::new().expect("an eventfd can be made");
     loop {
         core.idle.wait().await;
         while !core.durable_writes.any() && !core.stopped.get() {
@@ -31,7 +29,6 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
             if core.mail_waits.get() {
                 core.turn.set();
             }
-            parking.pass_by(current).await;
             yield_now().await;
         }
     }

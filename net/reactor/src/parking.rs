@@ -1,8 +1,8 @@
 //! Parking for no time at all.
 //!
-//! The runtime looks at its timers only when it parks, and it parks only when no task is ready. A
-//! task that keeps a core busy by yielding awaits this now and then: a read that completes at once,
-//! so that the core goes into the kernel and comes straight back.
+//! The runtime looks at its timers only when it parks, and it parks only when no task is ready. While
+//! tasks keep a core busy by yielding, `signal::wake_yielded` awaits this: a read that completes at
+//! once, so that the core goes into the kernel and comes straight back.
 
 use std::io;
 

@@ -22,7 +22,6 @@ use crate::mailbox::{
     mailboxes,
 };
 use crate::outside::{OutsideMail, OutsidePost};
-use crate::parking::Parking;
 use crate::reader::{self, Origin};
 use crate::readiness::{self, BellReader};
 use crate::{
@@ -309,7 +308,6 @@ async fn read_mail<S: Service>(
 ) {
     let Letterbox { inbox, outside } = letterbox;
     let mut bell = BellReader::new(&inbox.doorbell).expect("a descriptor for the doorbell");
-    let mut parking = Parking::new().expect("an eventfd can be made");
     let mut completions = Vec::new();
     loop {
         let mut busy = false;
@@ -344,7 +342,6 @@ async fn read_mail<S: Service>(
         if busy || control != 0 {
             // Others first: what arrives meanwhile is taken in the next round.
             signal::yield_now().await;
-            parking.pass_by(core.last_activity_ns.get()).await;
             continue;
         }
         inbox.doorbell.prepare_to_wait();

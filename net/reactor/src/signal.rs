@@ -4,6 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
+use crate::clock::now;
+use crate::parking::Parking;
+
 /// A flag that one task waits for. Setting it before the wait is not lost.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
@@ -94,11 +97,14 @@ pub(crate) async fn yield_now() {
     .await;
 }
 
-/// The task that wakes those that yielded: woken by them, it comes behind everything ready then.
+/// The task that wakes those that yielded: woken by them, it comes behind everything ready then. It
+/// parks once a millisecond, so tasks that keep yielding do not stop the runtime's timers.
 pub(crate) async fn wake_yielded() {
+    let mut parking = Parking::new().expect("an eventfd can be made");
     let mut tasks = Vec::new();
     loop {
         poll_fn(|context| YIELDED.with(|list| list.poll(context))).await;
+        parking.pass_by(now().monotonic_ns).await;
         YIELDED.with(|list| list.wake_all(&mut tasks));
     }
 }

@@ -40,12 +40,15 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     }
 }
 
-/// Wakes the task when the service wants to be called earlier than it is armed for.
+/// Wakes the task when the service wants to be called earlier than it is armed for, and when its sleep is
+/// overdue: a core that always has completions to handle never parks, and the runtime's timers stop.
 pub(crate) fn rearm<S: Service>(core: &Core<S>) {
     let wanted = core.service(Service::next_deadline_ns).unwrap_or(u64::MAX);
     // It never waits less than the interval, so a deadline just before is not worth waking it.
     let at_least = INTERVAL_MIN.as_nanos() as u64;
-    if wanted.saturating_add(at_least) < core.armed_deadline_ns.get() {
+    let armed = core.armed_deadline_ns.get();
+    let is_overdue = armed.saturating_add(at_least) < core.last_activity_ns.get();
+    if wanted.saturating_add(at_least) < armed || is_overdue {
         core.timer.set();
     }
 }
