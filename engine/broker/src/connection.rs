@@ -79,6 +79,8 @@ pub struct ClientFacts {
     pub answered_ns: Option<u64>,
     /// The same of fetches.
     pub fetch_answered_ns: Option<u64>,
+    /// How many requests it had sent when it was first seen idle, and when that was.
+    pub idle_since: Option<(u64, u64)>,
 }
 
 /// State of one connection on the core that serves it.
@@ -213,6 +215,18 @@ impl Connection {
     fn slot(&mut self, sequence: u64) -> Option<&mut Slot> {
         let at = sequence.checked_sub(self.first_sequence)?;
         self.slots.get_mut(at as usize)
+    }
+
+    /// For how long the connection has been seen without a request or an unsent response. It compares with
+    /// the last call, so that requests need not read the clock.
+    pub fn observe_idle_ns(&mut self, now_ns: u64) -> u64 {
+        let is_idle = self.is_idle() && !self.unsent && self.client.deferred_ns.is_none();
+        let (since, requests) = (&mut self.client.idle_since, self.first_sequence);
+        since.take_if(|since| !is_idle || since.0 != requests);
+        match is_idle {
+            true => now_ns.saturating_sub(since.get_or_insert((requests, now_ns)).1),
+            false => 0,
+        }
     }
 
     /// Whether every request has been answered.

@@ -1,7 +1,9 @@
 //! The connections of a core: finds them, and sends their answers in the order of their requests.
 
+use highwater_base::Now;
+use highwater_meta::config::NodeConfig;
 use highwater_meta::image::LookupMap;
-use highwater_port::{ConnectionId, Outbox, SendPiece};
+use highwater_port::{CloseKind, CloseReason, ConnectionId, Outbox, SendPiece};
 
 use crate::connection::{Answer, Connection};
 use crate::message::Message;
@@ -14,16 +16,43 @@ pub struct Connections {
     spares: Vec<Vec<SendPiece>>,
     /// `connection_requests_max`: with so many requests under way a connection is not read.
     requests_max: usize,
+    /// `connections_max_idle_ms`, if idle connections are closed, and when to look for them.
+    idle: Option<(u64, u64)>,
 }
 
 impl Connections {
     /// None yet.
     #[must_use]
-    pub fn new(requests_max: usize) -> Connections {
+    pub fn new(config: &NodeConfig) -> Connections {
+        let idle_ms = u64::try_from(config.connections_max_idle_ms).ok();
         Connections {
             open: LookupMap::default(),
             spares: Vec::new(),
-            requests_max,
+            requests_max: config.connection_requests_max,
+            idle: idle_ms.filter(|ms| *ms > 0).map(|ms| (ms, 0)),
+        }
+    }
+
+    /// When [`Connections::close_idle`] is due.
+    #[must_use]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.idle.map(|(_, at_ns)| at_ns)
+    }
+
+    /// Closes the connections that have been idle for too long, at most a fifth of that time late.
+    pub fn close_idle(&mut self, now: Now, out: &mut Outbox<Message>) {
+        let Some((idle_ms, at_ns)) = self.idle.as_mut().filter(|it| now.reached(it.1)) else {
+            return;
+        };
+        *at_ns = now.plus_ms((*idle_ms / 10).clamp(10, 60_000));
+        for (id, connection) in &mut self.open {
+            if connection.observe_idle_ns(now.monotonic_ns) / 1_000_000 >= *idle_ms
+                && !connection.closing
+            {
+                connection.closing = true;
+                let reason = format!("no request for connections_max_idle_ms = {idle_ms}");
+                out.close(*id, CloseReason::of(CloseKind::Idle, reason));
+            }
         }
     }
 

@@ -478,7 +478,17 @@ fn log_size(core: &Core, log: LogId) -> QueryResult {
 fn epoch_end(core: &Core, log: LogId, epoch: i32) -> QueryResult {
     let wanted = u32::try_from(epoch).ok().map(Epoch);
     let known = wanted.filter(|wanted| *wanted <= core.store.epoch(log));
-    match known.and_then(|wanted| core.store.epoch_end(log, wanted)) {
+    // An epoch whose records are all deleted ends where the oldest known one begins, as in Kafka.
+    let oldest = core
+        .store
+        .epochs(log)
+        .first()
+        .map(|(_, start)| core.log_start(log).max(*start));
+    match known.and_then(|wanted| {
+        core.store
+            .epoch_end(log, wanted)
+            .or(Some((wanted, oldest?)))
+    }) {
         Some((found, end)) => QueryResult::EpochEnd {
             epoch: found.as_leader_epoch(),
             end: end.0,

@@ -235,6 +235,7 @@ impl Service for Shard {
         self.produces.expire(&mut self.core, now, out);
         self.groups.tick(&mut self.core, now, out);
         self.unpack_on(now, out);
+        self.core.connections.close_idle(now, out);
         if let Some(view) = &mut self.core.cluster {
             view.tick(now);
             self.replicate(now, out, |replicator, step| replicator.tick(step));
@@ -257,6 +258,7 @@ impl Service for Shard {
             self.groups.deadline_ns(),
             core.unpacking.is_waiting().then_some(0),
             core.stop.deadline_ns(),
+            core.connections.deadline_ns(),
             replicator.and_then(Replicator::deadline_ns),
             owners
                 .metadata

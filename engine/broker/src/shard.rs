@@ -102,7 +102,7 @@ impl Shard {
                 cluster: member
                     .as_ref()
                     .map(|_| ClusterView::new(NodeId(config.node_id))),
-                connections: Connections::new(config.connection_requests_max),
+                connections: Connections::new(config),
                 node: parts.node,
                 image: parts.image,
                 table: parts.table,

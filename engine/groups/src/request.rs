@@ -78,6 +78,7 @@ impl GroupRequest {
                 | GroupRequest::Sync(_)
                 | GroupRequest::Heartbeat(_)
                 | GroupRequest::Leave { .. }
+                | GroupRequest::DeleteOffsets { .. }
         )
     }
 }

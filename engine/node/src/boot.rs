@@ -362,6 +362,8 @@ pub fn reactor_config(
         read_ahead_bytes: probe.device.read_ahead_bytes,
         send_bytes_max: config.send_queue_bytes_max,
         connections_max: config.connections_max,
+        connections_per_address_max: config.connections_per_address_max,
+        peer_greeting_bytes_max: highwater_peer::GREETING_BYTES_MAX,
         open_files_max: config.open_files_max,
         receive_bytes_max: config.receive_buffers_mb << 20,
         frame_receive_timeout: Duration::from_millis(config.frame_receive_timeout_ms as u64),

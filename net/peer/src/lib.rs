@@ -75,6 +75,8 @@ pub use lane::Lane;
 
 /// Bytes in front of the entries.
 pub const HEADER_BYTES: usize = 12;
+/// The largest first frame of a connection, which holds a [`Hello`].
+pub const GREETING_BYTES_MAX: usize = 16 << 10;
 /// A frame with more is refused: a batch is the largest thing in one.
 pub const FRAME_BYTES_MAX: usize = highwater_base::limits::FRAME_BYTES_MAX + (1 << 20);
 

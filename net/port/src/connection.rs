@@ -59,11 +59,13 @@ pub enum CloseKind {
     Request,
     /// A large frame did not arrive in time.
     Late,
+    /// The client has sent no request for too long.
+    Idle,
 }
 
 impl CloseKind {
     /// All of them, in the order in which they are counted.
-    pub const ALL: [CloseKind; 7] = [
+    pub const ALL: [CloseKind; 8] = [
         CloseKind::Client,
         CloseKind::Network,
         CloseKind::Tls,
@@ -71,6 +73,7 @@ impl CloseKind {
         CloseKind::FrameLength,
         CloseKind::Request,
         CloseKind::Late,
+        CloseKind::Idle,
     ];
 
     /// Its name in metrics.
@@ -84,6 +87,7 @@ impl CloseKind {
             CloseKind::FrameLength => "frame_length",
             CloseKind::Request => "request",
             CloseKind::Late => "late",
+            CloseKind::Idle => "idle",
         }
     }
 }

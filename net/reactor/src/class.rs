@@ -6,10 +6,12 @@
 //! places taken.
 
 use std::cell::Cell;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use highwater_port::{ClassCounts, ConnectionClass};
+use highwater_port::{ClassCounts, ConnectionClass, ConnectionInfo};
 
 use crate::config::ReactorConfig;
 use crate::receive_budget::ReceiveBudget;
@@ -19,13 +21,21 @@ use crate::receive_budget::ReceiveBudget;
 pub(crate) struct OpenConnections {
     clients: Arc<AtomicUsize>,
     peers: Arc<AtomicUsize>,
+    /// Clients by address. It is locked only to accept and to close a connection.
+    by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
+
+/// The limit that a new connection has met: its setting, and its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Full(pub &'static str, pub usize);
 
 /// Both classes on one core.
 #[derive(Debug)]
 pub(crate) struct Classes {
     clients: Class,
     peers: Class,
+    by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
+    per_address_max: usize,
 }
 
 /// One class on one core.
@@ -41,6 +51,8 @@ pub(crate) struct Class {
 impl Classes {
     pub fn new(config: &ReactorConfig, open: OpenConnections) -> Classes {
         Classes {
+            by_address: open.by_address,
+            per_address_max: config.connections_per_address_max,
             clients: Class::new(
                 open.clients,
                 config.connections_max,
@@ -52,6 +64,44 @@ impl Classes {
                 config.peer_receive_bytes_max,
             ),
         }
+    }
+
+    /// Takes a place for an accepted connection. A rejection is counted.
+    pub fn admit(&self, info: &ConnectionInfo) -> Result<(), Full> {
+        let class = self.of(info.class);
+        if !class.admit() {
+            return Err(Full("connections_max", class.connections_max));
+        }
+        if self.count_address(info, 1) > self.per_address_max {
+            self.leave(info);
+            class.count(|counts| counts.connections_refused += 1);
+            return Err(Full("connections_per_address_max", self.per_address_max));
+        }
+        Ok(())
+    }
+
+    /// Gives the place of a connection back, on whichever core it ends.
+    pub fn leave(&self, info: &ConnectionInfo) {
+        self.of(info.class).leave();
+        self.count_address(info, -1);
+    }
+
+    /// Returns the new number of client connections from the address; 0 for a peer.
+    fn count_address(&self, info: &ConnectionInfo, change: isize) -> usize {
+        if info.class == ConnectionClass::Peer {
+            return 0;
+        }
+        let mut counts = self
+            .by_address
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let address = info.peer.ip().to_canonical();
+        let count = counts
+            .remove(&address)
+            .unwrap_or(0)
+            .strict_add_signed(change);
+        counts.extend((count > 0).then_some((address, count)));
+        count
     }
 
     pub fn of(&self, class: ConnectionClass) -> &Class {

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 
 use highwater_port::{CloseKind, CloseReason, ConnectionClass, ConnectionInfo};
 
+use crate::class::Full;
 use crate::clock::now;
 
 /// Lines in one interval.
@@ -65,10 +66,10 @@ pub(crate) fn closed(info: &ConnectionInfo, reason: &CloseReason) {
 }
 
 /// Notes that a connection was refused because there are too many.
-pub(crate) fn refused(peer: SocketAddr, connections_max: usize) {
+pub(crate) fn refused(peer: SocketAddr, Full(setting, limit): Full) {
     let admitted = REFUSED.with(|lines| lines.borrow_mut().admit(now().monotonic_ns));
     if let Some(left_out) = admitted {
-        tracing::warn!(%peer, connections_max, left_out, "connection refused: too many");
+        tracing::warn!(%peer, setting, limit, left_out, "connection refused: too many");
     }
 }
 

@@ -94,6 +94,10 @@ pub struct ReactorConfig {
     pub send_bytes_max: usize,
     /// Connections of clients to the whole process.
     pub connections_max: usize,
+    /// The same from one IP address.
+    pub connections_per_address_max: usize,
+    /// The largest first frame from a peer, which has not identified itself yet.
+    pub peer_greeting_bytes_max: usize,
     /// Connections with other nodes of the whole process, whichever side connected; those under way
     /// count. Their descriptors are set aside before clients get any. By default there are none.
     pub peer_connections_max: usize,
@@ -144,6 +148,8 @@ impl Default for ReactorConfig {
             frame_receive_timeout: Duration::from_secs(120),
             send_bytes_max: 64 * 1024 * 1024,
             connections_max: 20_000,
+            connections_per_address_max: usize::MAX,
+            peer_greeting_bytes_max: usize::MAX,
             peer_connections_max: 0,
             peer_receive_bytes_max: 128 * 1024 * 1024,
             peer_frame_bytes_max: 100 * 1024 * 1024,

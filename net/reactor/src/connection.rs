@@ -19,6 +19,8 @@ pub(crate) struct Connection<M> {
     pub info: ConnectionInfo,
     /// Largest frame that is received, without its length prefix.
     pub frame_bytes_max: usize,
+    /// Lower than that for the greeting of a peer.
+    pub next_frame_bytes_max: Cell<usize>,
     /// Bytes queued beyond which the socket is not read.
     pub send_bytes_max: usize,
     /// Open as long as the reader task runs.
@@ -57,6 +59,7 @@ impl<M> Connection<M> {
             id,
             info,
             frame_bytes_max,
+            next_frame_bytes_max: Cell::new(frame_bytes_max),
             // Whoever connected sends requests and always reads the answers. If both ends stopped
             // reading while their own bytes wait, neither would go on.
             send_bytes_max: match info.listener {

@@ -65,9 +65,8 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
                     local: bound.config.address,
                     listener: Some(bound.index),
                 };
-                let class = core.classes.of(info.class);
-                if !class.admit() {
-                    closings::refused(peer, class.connections_max());
+                if let Err(full) = core.classes.admit(&info) {
+                    closings::refused(peer, full);
                     continue;
                 }
                 let to = match bound.config.deal {

@@ -54,6 +54,11 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, socket: Socket, origin: Orig
     let socket = (fd, stream.registration());
     let connection = Connection::new(id, info, socket, frame_bytes_max, send_bytes_max);
     let connection = Rc::new(connection);
+    if info.class == ConnectionClass::Peer && !matches!(origin, Origin::HandedOver { .. }) {
+        connection
+            .next_frame_bytes_max
+            .set(frame_bytes_max.min(core.config.peer_greeting_bytes_max));
+    }
     core.connections
         .borrow_mut()
         .insert(id, Rc::clone(&connection));
@@ -79,7 +84,7 @@ fn give_up<S: Service>(
 ) {
     tracing::warn!(%error, peer = %info.peer,
         "a connection is closed because epoll cannot watch it; see fs.epoll.max_user_watches");
-    core.classes.of(info.class).leave();
+    core.classes.leave(info);
     if let Origin::Connected { ticket } = origin {
         dial::fail(
             core,
@@ -177,14 +182,17 @@ async fn frames<S: Service>(
                 return Some(End::Closed(reason));
             }
         }
-        let frame = match buffer.front(connection.frame_bytes_max) {
+        let frame = match buffer.front(connection.next_frame_bytes_max.get()) {
             Front::Incomplete => return None,
             Front::Refused(length) => {
-                let reason = refusal(connection.frame_bytes_max, length, buffer);
+                let reason = refusal(connection.next_frame_bytes_max.get(), length, buffer);
                 return Some(End::Closed(reason));
             }
             Front::Frame(frame) => frame,
         };
+        connection
+            .next_frame_bytes_max
+            .set(connection.frame_bytes_max);
         let (bytes, start, shared) = buffer.frame_parts();
         let input = Frame {
             buffer: bytes,
@@ -260,7 +268,7 @@ fn finish<S: Service>(
     // A writer that waits for a client that does not read would keep the socket open.
     connection.shut_down();
     forget(core, connection);
-    core.classes.of(connection.info.class).leave();
+    core.classes.leave(&connection.info);
     closings::closed(&connection.info, reason);
     core.step(|service, now, out| service.on_closed(now, connection.id, reason, out));
 }
@@ -294,7 +302,7 @@ fn hand_over<S: Service>(
             core.turn.set();
         }
         Err(error) => {
-            core.classes.of(connection.info.class).leave();
+            core.classes.leave(&connection.info);
             tracing::warn!(%error, "a connection could not be moved and is closed");
         }
     }

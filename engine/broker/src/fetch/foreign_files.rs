@@ -12,8 +12,6 @@ use highwater_base::disk::{DiskOperation, DiskRequest, DiskToken, FileId};
 use highwater_meta::image::LookupMap;
 use highwater_store::FileName;
 
-/// With so many known files, those not used lately are let go.
-const FOREIGN_FILES_KEPT: usize = 256;
 /// Much longer than one core waits for another.
 const UNUSED_MS: u64 = 60_000;
 /// Time between two looks at all files.
@@ -33,7 +31,7 @@ struct Known {
 pub struct ForeignFiles {
     files: LookupMap<Arc<str>, Known>,
     next: u32,
-    sweep_at_ns: u64,
+    sweep_at_ns: Option<u64>,
 }
 
 impl ForeignFiles {
@@ -44,10 +42,7 @@ impl ForeignFiles {
             known.unused_at_ns = unused_at_ns;
             return known.file;
         }
-        if self.files.len() >= FOREIGN_FILES_KEPT && now.reached(self.sweep_at_ns) {
-            self.sweep_at_ns = now.plus_ms(SWEEP_INTERVAL_MS);
-            self.forget_unused(now, disk);
-        }
+        self.sweep_at_ns.get_or_insert(unused_at_ns);
         let file = FileId(FIRST_ID | (self.next & !FIRST_ID));
         self.next = self.next.wrapping_add(1);
         let known = Known { file, unused_at_ns };
@@ -77,7 +72,17 @@ impl ForeignFiles {
         found.map(|(path, _)| Arc::clone(path))
     }
 
-    fn forget_unused(&mut self, now: Now, disk: &mut Vec<DiskRequest>) {
+    /// When [`ForeignFiles::close_unused`] is due.
+    #[must_use]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.sweep_at_ns
+    }
+
+    /// An open descriptor would keep the blocks of a segment that its owner has deleted.
+    pub fn close_unused(&mut self, now: Now, disk: &mut Vec<DiskRequest>) {
+        if !self.sweep_at_ns.is_some_and(|at_ns| now.reached(at_ns)) {
+            return;
+        }
         self.files.retain(|_, known| {
             let unused = now.reached(known.unused_at_ns);
             if unused {
@@ -88,6 +93,7 @@ impl ForeignFiles {
             }
             !unused
         });
+        self.sweep_at_ns = (!self.files.is_empty()).then(|| now.plus_ms(SWEEP_INTERVAL_MS));
     }
 }
 
@@ -133,12 +139,16 @@ mod tests {
     fn files_not_used_for_long_are_let_go() {
         let (mut files, mut disk) = (ForeignFiles::default(), Vec::new());
         let first = files.id_of(at_ms(1), &named(0), &mut disk);
-        let others: Vec<FileId> = (1..FOREIGN_FILES_KEPT)
+        let others: Vec<FileId> = (1..3)
             .map(|at| files.id_of(at_ms(1), &named(at), &mut disk))
             .collect();
         files.id_of(at_ms(50_000), &named(0), &mut disk);
-        files.id_of(at_ms(70_000), &named(5000), &mut disk);
+        assert_eq!(files.deadline_ns(), Some(at_ms(60_001).monotonic_ns));
+        files.close_unused(at_ms(70_000), &mut disk);
         assert!(!detached(&disk, first));
         assert!(others.iter().all(|id| detached(&disk, *id)));
+        files.close_unused(at_ms(110_000), &mut disk);
+        assert!(detached(&disk, first), "also when no other file is read");
+        assert_eq!(files.deadline_ns(), None);
     }
 }

@@ -391,6 +391,7 @@ impl Fetches {
 
     /// Ends long polls whose time is over.
     pub fn expire(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+        self.foreign_files.close_unused(now, out.disk());
         while let Some(Reverse((deadline_ns, key))) = self.deadlines.peek().copied() {
             let is_pending = self.pending.get_mut(key).is_some();
             if is_pending && !now.reached(deadline_ns) {

@@ -127,6 +127,10 @@ impl Fetches {
     #[must_use]
     pub fn next_deadline_ns(&self) -> Option<u64> {
         let first = self.deadlines.peek();
-        first.map(|Reverse((deadline_ns, _))| *deadline_ns)
+        let first = first.map(|Reverse((deadline_ns, _))| *deadline_ns);
+        first
+            .into_iter()
+            .chain(self.foreign_files.deadline_ns())
+            .min()
     }
 }

@@ -18,6 +18,9 @@ use crate::request::{Arrived, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
+/// First version that names the client's software.
+const SOFTWARE_FROM: i16 = 3;
+
 pub(super) fn handle(
     shard: &mut Shard,
     _now: Now,
@@ -25,18 +28,13 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let known = ApiKey::ApiVersions.answers(arrived.request.version);
-    let code = match known.then(|| arrived.decode(ApiVersionsRequest::parse)) {
-        None => ErrorCode::UnsupportedVersion,
-        Some(Err(_)) => ErrorCode::InvalidRequest,
-        Some(Ok(decoded)) => {
-            note_software(&mut shard.core, &arrived.request, &decoded);
-            ErrorCode::None
-        }
-    };
-    let version = if code == ErrorCode::None {
-        arrived.request.version
-    } else {
-        0
+    let (code, version) = match known.then(|| arrived.decode(ApiVersionsRequest::parse)) {
+        None => (ErrorCode::UnsupportedVersion, 0),
+        Some(Err(_)) => (ErrorCode::InvalidRequest, 0),
+        Some(Ok(decoded)) => (
+            note_software(&mut shard.core, &arrived.request, &decoded),
+            arrived.request.version,
+        ),
     };
     let request = Request {
         version,
@@ -65,17 +63,32 @@ pub(super) fn handle(
     Ok(())
 }
 
-/// Keeps the name and version of the client's software; requests before version 3 have neither.
-fn note_software(core: &mut Core, request: &Request, decoded: &ApiVersionsRequest<'_>) {
+/// Whether KIP-511 allows a name or version: letters and digits, with `.` and `-` between them.
+fn is_valid(text: &str) -> bool {
+    let is_edge = |it: char| it.is_ascii_alphanumeric();
+    text.starts_with(is_edge)
+        && text.ends_with(is_edge)
+        && text.chars().all(|it| is_edge(it) || it == '.' || it == '-')
+}
+
+/// Checks and keeps the name and version of the client's software.
+fn note_software(
+    core: &mut Core,
+    request: &Request,
+    decoded: &ApiVersionsRequest<'_>,
+) -> ErrorCode {
     let (name, version) = (
         decoded.client_software_name,
         decoded.client_software_version,
     );
-    if name.is_empty() && version.is_empty() {
-        return;
+    if request.version < SOFTWARE_FROM {
+        return ErrorCode::None;
+    }
+    if !is_valid(name) || !is_valid(version) {
+        return ErrorCode::InvalidRequest;
     }
     if let Some(connection) = core.connections.get_mut(request.connection) {
-        let software = client_software(name, version);
-        connection.client.software = Some(Arc::new(software));
+        connection.client.software = Some(Arc::new(client_software(name, version)));
     }
+    ErrorCode::None
 }

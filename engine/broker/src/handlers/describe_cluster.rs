@@ -71,7 +71,7 @@ fn encode(
     }
     let advertised = match decoded.include_fenced_brokers {
         true => core.known_brokers(),
-        false => core.brokers(),
+        false => core.running_brokers(),
     };
     let brokers: Vec<DescribeClusterBroker<'_>> = advertised
         .iter()

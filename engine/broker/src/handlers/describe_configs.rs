@@ -38,7 +38,7 @@ const SOURCE_DYNAMIC_LOGGER: i8 = 6;
 #[derive(Debug)]
 struct Entry {
     name: String,
-    value: String,
+    value: Option<String>,
     source: i8,
     kind: ConfigType,
     documentation: &'static str,
@@ -217,7 +217,7 @@ fn topic_entries(core: &Core, name: &str) -> Resource {
         Entry {
             name: key.name.to_string(),
             // The topic of offsets has values of its own, whatever its overrides are.
-            value: topic.config.value(key),
+            value: Some(topic.config.value(key)),
             source: source_of(&chain),
             kind: key.kind,
             documentation: key.documentation,
@@ -304,7 +304,7 @@ fn logger_entries(core: &Core, name: &str) -> Resource {
         let (logger, level) = text.rsplit_once('=').unwrap_or(("root", text));
         Entry {
             name: logger.to_string(),
-            value: level.to_ascii_uppercase(),
+            value: Some(level.to_ascii_uppercase()),
             source: SOURCE_DYNAMIC_LOGGER,
             kind: ConfigType::String,
             documentation: "",
@@ -374,11 +374,12 @@ impl Resource {
 
 impl Entry {
     /// A broker key whose value is the first of `chain`.
-    fn of_broker(key: &BrokerKey, chain: Vec<(String, String, i8)>) -> Entry {
+    fn of_broker(key: &BrokerKey, mut chain: Vec<(String, String, i8)>) -> Entry {
+        chain.retain(|(_, value, _)| !(key.is_optional() && value.is_empty()));
         let value = chain.first().map(|(_, value, _)| value.clone());
         Entry {
             name: key.name.to_string(),
-            value: value.unwrap_or_default(),
+            value,
             source: source_of(&chain),
             kind: key.kind,
             documentation: key.documentation,
@@ -406,7 +407,7 @@ impl Entry {
     ) -> DescribeConfigsResourceResult<'a> {
         DescribeConfigsResourceResult {
             name: &self.name,
-            value: Some(&self.value),
+            value: self.value.as_deref(),
             read_only: self.read_only,
             config_source: self.source,
             is_sensitive: false,
@@ -437,7 +438,7 @@ mod tests {
     fn kept(keys: &Keys<'_>) -> Vec<String> {
         let entry = |key: &'static topic::ConfigKey| Entry {
             name: key.name.to_string(),
-            value: key.default.to_string(),
+            value: Some(key.default.to_string()),
             source: SOURCE_DEFAULT,
             kind: key.kind,
             documentation: key.documentation,

@@ -12,12 +12,24 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 use super::as_code;
 use crate::gather::Replies;
 use crate::message::{Message, Query, QueryResult};
+use crate::query;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
 /// First version that knows OFFSET_NOT_AVAILABLE; to clients before it there is no leader yet (KIP-207).
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
+
+/// The version that introduced a special timestamp.
+fn first_version_with(timestamp: i64) -> i16 {
+    match timestamp {
+        query::MAX_TIMESTAMP => 7,
+        query::EARLIEST_LOCAL => 8,
+        query::LATEST_TIERED => 9,
+        query::EARLIEST_PENDING_UPLOAD => 11,
+        _ => 0,
+    }
+}
 
 /// Partitions that are named more than once: which mention was meant is not known, and Kafka refuses
 /// them, in one row each.
@@ -47,6 +59,8 @@ pub(super) fn handle(
         for partition in topic.partitions.iter() {
             let id = if repeated.contains(&(topic.name, partition.partition_index)) {
                 Err(ErrorCode::InvalidRequest)
+            } else if arrived.request.version < first_version_with(partition.timestamp) {
+                Err(ErrorCode::UnsupportedVersion)
             } else {
                 id
             };

@@ -48,14 +48,8 @@ pub(super) fn handle(
         }
     }
     let group = decoded.group_id.to_string();
-    let group_request = (!topics.is_empty()).then(|| {
-        let delete = GroupRequest::DeleteOffsets {
-            group: group.clone(),
-            topics,
-        };
-        (group, delete)
-    });
-    let parts = group_request.into_iter().collect();
+    // The coordinator checks the group even if no partition is valid.
+    let parts = vec![(group.clone(), GroupRequest::DeleteOffsets { group, topics })];
     shard
         .groups
         .query(&mut shard.core, now, request, parts, out);
@@ -70,9 +64,8 @@ fn encode(
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(OffsetDeleteRequest::parse);
     let (error, results): (ErrorCode, &[PartitionResults]) = match replies.single() {
-        None => (ErrorCode::None, &[]),
         Some(GroupAnswer::DeleteOffsets { error, topics }) => (*error, topics),
-        Some(_) => mismatched(replies),
+        Some(_) | None => mismatched(replies),
     };
     let mut codes = merged(&replies.refused, results);
     let partitions: Vec<Vec<OffsetDeleteResponsePartition>> = decoded

@@ -62,9 +62,19 @@ impl Core {
         view.expect("only a member of a cluster hears of other nodes")
     }
 
-    /// The brokers that clients see.
+    /// The brokers that Metadata lists, including those that were lost moments ago.
     #[must_use]
     pub fn brokers(&self) -> Vec<AdvertisedBroker> {
+        self.brokers_up_within(LISTED_MS)
+    }
+
+    /// The brokers that are up. Administrative tools send a request to each, and hang on one that is down.
+    #[must_use]
+    pub fn running_brokers(&self) -> Vec<AdvertisedBroker> {
+        self.brokers_up_within(0)
+    }
+
+    fn brokers_up_within(&self, ms: u64) -> Vec<AdvertisedBroker> {
         let Some(view) = &self.cluster else {
             return self.node.brokers();
         };
@@ -72,7 +82,7 @@ impl Core {
             view.is_up_for_others(node) && self.image.cluster.leads_replaceably(node)
         };
         let was_lost_just_now =
-            |node| view.lost.contains_key(&node) && !view.is_down_for(node, LISTED_MS);
+            |node| ms > 0 && view.lost.contains_key(&node) && !view.is_down_for(node, ms);
         let is_listed = |node: NodeId| view.has(node) || was_lost_just_now(node) || leads(node);
         let nodes = self.image.cluster.nodes();
         let there = nodes.filter(|node| is_listed(node.incarnation.node));

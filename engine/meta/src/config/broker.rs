@@ -107,7 +107,7 @@ type FixedRow = (
     fn(&NodeConfig) -> String,
 );
 
-const FIXED: [FixedRow; 20] = [
+const FIXED: [FixedRow; 23] = [
     (
         "auto.create.topics.enable",
         ConfigType::Boolean,
@@ -117,6 +117,18 @@ const FIXED: [FixedRow; 20] = [
     ("broker.id", ConfigType::Int, "This node's id.", |node| {
         node.node_id.to_string()
     }),
+    (
+        "broker.rack",
+        ConfigType::String,
+        "This node's rack.",
+        |node| node.rack.clone(),
+    ),
+    (
+        "connections.max.idle.ms",
+        ConfigType::Long,
+        "Time after which an idle client connection is closed; -1 for never.",
+        |node| node.connections_max_idle_ms.to_string(),
+    ),
     (
         "delete.topic.enable",
         ConfigType::Boolean,
@@ -177,6 +189,12 @@ const FIXED: [FixedRow; 20] = [
         ConfigType::Int,
         "Connections the node accepts at once.",
         |node| node.connections_max.to_string(),
+    ),
+    (
+        "max.connections.per.ip",
+        ConfigType::Int,
+        "Connections the node accepts from one address.",
+        |node| node.connections_per_address_max.to_string(),
     ),
     (
         "max.incremental.fetch.session.cache.slots",
@@ -346,6 +364,12 @@ pub enum BrokerConfigError {
 }
 
 impl BrokerKey {
+    /// Whether an empty value means that the key is not set, which Kafka describes as null.
+    #[must_use]
+    pub fn is_optional(&self) -> bool {
+        matches!(self.setting, Setting::Throttle) || self.name == "broker.rack"
+    }
+
     /// Whether it can be changed while the node runs.
     #[must_use]
     pub fn is_dynamic(&self) -> bool {
@@ -424,7 +448,7 @@ impl BrokerKey {
                 node.default_replication_factor.to_string(),
                 BUILT_IN.default_replication_factor.to_string(),
             ),
-            Setting::Throttle => (i64::MAX.to_string(), i64::MAX.to_string()),
+            Setting::Throttle => (String::new(), String::new()),
             Setting::ReplicaSelector => (
                 node.replica_selector_class.clone(),
                 BUILT_IN.replica_selector_class.clone(),

@@ -4,7 +4,7 @@
 use super::broker::{self, COARSER, Setting};
 
 /// Keys whose names here are not Kafka's with other punctuation.
-const RENAMED: [(&str, &str); 17] = [
+const RENAMED: [(&str, &str); 18] = [
     ("advertised.listeners", "advertised"),
     ("auto.create.topics.enable", "auto_create_topics"),
     ("broker.id", "node_id"),
@@ -23,6 +23,7 @@ const RENAMED: [(&str, &str); 17] = [
     ("log.dir", "data_dir"),
     ("log.dirs", "data_dir"),
     ("max.connections", "connections_max"),
+    ("max.connections.per.ip", "connections_per_address_max"),
     (
         "max.incremental.fetch.session.cache.slots",
         "fetch_sessions_max",

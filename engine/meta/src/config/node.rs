@@ -90,6 +90,8 @@ pub struct NodeConfig {
     pub idle_spin_us: u64,
     pub tail_cache_mb: usize,
     pub connections_max: usize,
+    pub connections_per_address_max: usize,
+    pub connections_max_idle_ms: i64,
     pub frame_bytes_max: usize,
     pub send_queue_bytes_max: usize,
     pub open_files_max: usize,
@@ -408,6 +410,12 @@ impl NodeConfig {
                 self.receive_buffers_mb,
                 frames_mb..=1 << 20,
                 "1048576, and no less than twice frame_bytes_max",
+            ),
+            (
+                "connections_per_address_max",
+                self.connections_per_address_max,
+                1..=i32::MAX as usize,
+                "2147483647",
             ),
             (
                 "frame_receive_timeout_ms",
