@@ -116,6 +116,12 @@ fn peer_frames(corpus: &Path) -> Result<()> {
         from: me,
         sent_at_ns: 5,
         is_healthy: true,
+        unreachable: vec![me.node],
+    });
+    frames[1].detached(true);
+    frames[1].sync_state(&highwater_membership::SyncState {
+        behind: vec![partition],
+        arrived: vec![partition],
     });
     frames[2].report(&Report::Fenced(partition, fenced));
     frames[3].report(&Report::Refused {

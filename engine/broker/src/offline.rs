@@ -9,7 +9,7 @@ pub mod partitions;
 
 use std::sync::Arc;
 
-use highwater_base::{CoreId, TopicId};
+use highwater_base::{CoreId, PartitionIndex, TopicId};
 use highwater_port::Outbox;
 
 use crate::message::Message;
@@ -27,6 +27,14 @@ impl Core {
             return;
         }
         self.offline.learn(&offline);
+        if let Some(replicator) = &mut self.replicator {
+            replicator.set_offline(
+                offline
+                    .iter()
+                    .map(|it| (it.0, PartitionIndex(it.1 as i32)))
+                    .collect(),
+            );
+        }
         let offline = Arc::new(offline);
         for core in 0..self.cores as u16 {
             if core != self.id.0 {

@@ -13,6 +13,7 @@ pub mod view;
 use std::collections::BTreeMap;
 
 use highwater_base::{NodeId, Now};
+use highwater_replication::Contact;
 use highwater_wire::EncodeError;
 
 use crate::request::{Arrived, HeldRequest};
@@ -99,17 +100,25 @@ impl Routing {
         }
     }
 
-    /// This node is partitioned from its cluster, or is back.
-    pub fn set_isolated(&mut self, cx: &mut Context<'_>, is_isolated: bool) {
+    /// This node's contact with its cluster has changed.
+    pub fn set_contact(&mut self, cx: &mut Context<'_>, contact: Contact) {
         let core = cx.core.id.0;
-        match is_isolated {
-            true => tracing::warn!(
+        match contact {
+            Contact::Isolated => tracing::warn!(
                 core,
                 "this node is cut off from its cluster (network partition) and redirects clients"
             ),
-            false => tracing::info!(core, "this node is back in its cluster"),
+            Contact::Detached => {
+                tracing::warn!(
+                    core,
+                    "this node reaches no controller; leaders that can commit go on"
+                );
+                cx.core.cluster_view().is_isolated = false;
+                return;
+            }
+            Contact::Attached => tracing::info!(core, "this node is back in its cluster"),
         }
-        cx.core.cluster_view().is_isolated = is_isolated;
+        cx.core.cluster_view().is_isolated = contact == Contact::Isolated;
         self.stop_expecting();
     }
 

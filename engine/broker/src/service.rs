@@ -126,6 +126,12 @@ impl Service for Shard {
         });
     }
 
+    fn on_partial_frame(&mut self, now: Now, connection: ConnectionId) {
+        if let Some(replicator) = &mut self.core.replicator {
+            replicator.hear(now, connection);
+        }
+    }
+
     fn on_drained(&mut self, now: Now, connection: ConnectionId, _out: &mut Outbox<Message>) {
         // It may have moved to another core, or ended.
         let Some(state) = self.core.connections.get_mut(connection) else {

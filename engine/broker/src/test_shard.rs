@@ -141,7 +141,7 @@ impl TestShard {
         let mut view = ClusterView::new(me);
         for node in nodes.clone().map(NodeId) {
             view.reach(node);
-            view.note_in_sync(node, true);
+            view.note_in_sync(node, Some(Default::default()));
         }
         self.shard.core.cluster = Some(view);
         let registered = nodes.map(|node_id| {

@@ -12,8 +12,10 @@
 //! a record and keeps no copy of the log's state: each call gets the current [`epochs::Log`].
 
 pub(crate) mod assignment;
+mod check_quorum;
 pub(crate) mod epochs;
 pub(crate) mod follower;
+mod lag;
 pub(crate) mod leader;
 pub(crate) mod leadership_transfer;
 pub(crate) mod message;

@@ -6,18 +6,17 @@ use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::time::Duration;
 
-use foca::{AccumulatingRuntime, Config, Foca, PostcardCodec, State, Timer};
+use foca::{
+    AccumulatingRuntime, Codec, Config, Foca, Header, Message, PostcardCodec, State, Timer,
+};
 use highwater_base::{ClusterId, NodeId};
 use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
 
 use crate::datagram::{self, Status};
 
-/// One node is probed this often, and through others when it has not answered after the second time.
-const PROBE: Duration = Duration::from_millis(200);
-const PROBE_ANSWER: Duration = Duration::from_millis(80);
-/// A node has this time to refute a suspicion.
-const SUSPICION: Duration = Duration::from_millis(1_000);
+/// How many nodes are asked to probe a node that is overdue.
+const HELPERS_MAX: usize = 3;
 /// Nodes of the cluster that are not known to be there are spoken to this often.
 const ANNOUNCE_NS: u64 = 1_000_000_000;
 /// With what is in front of it, a message fits any link.
@@ -82,11 +81,13 @@ pub struct Rumour {
 
 type Swim = Foca<Identity, PostcardCodec, Pcg32, foca::NoCustomBroadcast>;
 
-fn swim(me: Identity) -> Swim {
+/// One node is probed in each `period`, and through others if it has not answered after two fifths of it. A
+/// node has five periods to refute a suspicion.
+fn swim(me: Identity, period: Duration) -> Swim {
     let config = Config {
-        probe_period: PROBE,
-        probe_rtt: PROBE_ANSWER,
-        suspect_to_down_after: SUSPICION,
+        probe_period: period,
+        probe_rtt: period * 2 / 5,
+        suspect_to_down_after: period * 5,
         remove_down_after: None,
         max_packet_size: MESSAGE_BYTES_MAX,
         notify_down_members: true,
@@ -104,6 +105,9 @@ fn swim(me: Identity) -> Swim {
 pub struct Gossip {
     cluster: ClusterId,
     swim: Swim,
+    period: Duration,
+    /// The messages of [`Gossip::probe`] that are not sent yet.
+    probes: Vec<(Identity, Vec<u8>)>,
     wanted: AccumulatingRuntime<Identity>,
     /// By their moments, and the order in which they were set.
     timers: BTreeMap<(u64, u64), Timer<Identity>>,
@@ -122,10 +126,12 @@ impl std::fmt::Debug for Gossip {
 impl Gossip {
     /// Of a process that has joined its cluster with the record at offset `registration`.
     #[must_use]
-    pub fn new(cluster: ClusterId, node: NodeId, registration: u64) -> Gossip {
+    pub fn new(cluster: ClusterId, node: NodeId, registration: u64, period: Duration) -> Gossip {
         Gossip {
             cluster,
-            swim: swim(Identity::of(node, registration)),
+            swim: swim(Identity::of(node, registration), period),
+            period,
+            probes: Vec::new(),
             wanted: AccumulatingRuntime::new(),
             timers: BTreeMap::new(),
             timers_set: 0,
@@ -147,21 +153,63 @@ impl Gossip {
         self.announce_at_ns = 0;
     }
 
-    /// A datagram has arrived. One that cannot be read is as good as lost.
-    pub fn receive(&mut self, now_ns: u64, bytes: &[u8]) {
-        let Some((from, status, message)) = datagram::decode(self.cluster, bytes) else {
-            return;
-        };
-        let Some(said) = self.others.get_mut(&from) else {
-            return;
-        };
-        *said = Some(status);
+    /// A datagram has arrived; one that cannot be read counts as lost. Returns the node that has answered a
+    /// probe with it, directly or through another node.
+    pub fn receive(&mut self, now_ns: u64, bytes: &[u8]) -> Option<NodeId> {
+        let (from, status, message) = datagram::decode(self.cluster, bytes)?;
+        *self.others.get_mut(&from)? = Some(status);
         let _ = self.swim.handle_data(message, &mut self.wanted);
         self.set_timers(now_ns);
         if self.swim.iter_membership_state().len() > self.others.len() + STRANGERS_MAX {
-            self.swim = swim(*self.swim.identity());
+            self.swim = swim(*self.swim.identity(), self.period);
             self.timers.clear();
         }
+        let header: Header<Identity> = PostcardCodec.decode_header(message).ok()?;
+        match header.message {
+            Message::Ack(_) => Some(from),
+            Message::ForwardedAck { origin, .. } => Some(NodeId(origin.node)),
+            _ => None,
+        }
+    }
+
+    /// Probes a node out of turn, directly and through others at once.
+    pub fn probe(&mut self, node: NodeId) {
+        let members = || self.swim.iter_members().map(|member| *member.id());
+        let Some(target) = members().find(|it| it.node == node.0) else {
+            return;
+        };
+        let probe_number = 0;
+        let helpers = members().filter(|it| *it != target).take(HELPERS_MAX);
+        let requests = helpers.map(|helper| {
+            (
+                helper,
+                Message::PingReq {
+                    target,
+                    probe_number,
+                },
+            )
+        });
+        for (dst, message) in requests.chain([(target, Message::Ping(probe_number))]) {
+            let (src, mut bytes) = (*self.swim.identity(), Vec::new());
+            let header = Header {
+                src,
+                src_incarnation: 0,
+                dst,
+                message,
+            };
+            PostcardCodec
+                .encode_header(&header, &mut bytes)
+                .expect("a vector grows");
+            self.probes.push((dst, bytes));
+        }
+    }
+
+    /// This node has not run for so long, so it suspects nobody for that time (Lifeguard's local health).
+    pub fn excuse(&mut self, stall_ns: u64) {
+        let timers = std::mem::take(&mut self.timers).into_iter();
+        self.timers = timers
+            .map(|((at_ns, order), timer)| ((at_ns + stall_ns, order), timer))
+            .collect();
     }
 
     /// Does what is due. What fails of it is a probe less.
@@ -199,7 +247,10 @@ impl Gossip {
 
     /// The next datagram to send, and to whom; `status` is this node's.
     pub fn take_datagram(&mut self, status: Status) -> Option<(NodeId, Vec<u8>)> {
-        let (to, message) = self.wanted.to_send()?;
+        let (to, message) = self
+            .probes
+            .pop()
+            .or_else(|| self.wanted.to_send().map(|(to, it)| (to, it.to_vec())))?;
         Some((
             NodeId(to.node),
             datagram::encode(self.cluster, self.me(), status, &message),
@@ -235,13 +286,26 @@ mod tests {
     struct Three {
         now_ns: u64,
         nodes: [Gossip; 3],
+        /// The nodes that have answered the first one.
+        answered: Vec<NodeId>,
     }
 
     impl Three {
         fn new() -> Three {
-            let mut nodes = [0, 1, 2].map(|node| Gossip::new(ClusterId([1; 16]), NodeId(node), 1));
+            let mut nodes = [0, 1, 2].map(|node| {
+                Gossip::new(
+                    ClusterId([1; 16]),
+                    NodeId(node),
+                    1,
+                    Duration::from_millis(200),
+                )
+            });
             nodes.iter_mut().for_each(|it| it.know((0..3).map(NodeId)));
-            let mut three = Three { now_ns: 0, nodes };
+            let mut three = Three {
+                now_ns: 0,
+                nodes,
+                answered: Vec::new(),
+            };
             three.pass_seconds(1, |_, _| true);
             three
         }
@@ -262,7 +326,8 @@ mod tests {
                 while let Some((to, mut bytes)) = self.nodes[from].take_datagram(status) {
                     let to = to.0 as usize;
                     if to < 3 && arrives([from, to], &mut bytes) {
-                        self.nodes[to].receive(self.now_ns, &bytes);
+                        let answered = self.nodes[to].receive(self.now_ns, &bytes);
+                        self.answered.extend(answered.filter(|_| to == 0));
                     }
                 }
             }
@@ -311,5 +376,21 @@ mod tests {
             assert!(node.swim.iter_membership_state().len() <= 2 + STRANGERS_MAX);
             assert!(node.rumours().count() <= 2);
         }
+    }
+
+    #[test]
+    fn a_probe_is_answered_through_another_node_and_only_by_a_round_trip() {
+        let answers = |arrives: fn([usize; 2]) -> bool| {
+            let mut three = Three::new();
+            // No regular probes from now on.
+            three.nodes[0].excuse(u64::MAX / 2);
+            three.answered.clear();
+            three.nodes[0].probe(NodeId(2));
+            three.pass_seconds(1, |ends, _| arrives(ends));
+            three.answered.contains(&NodeId(2))
+        };
+        assert!(answers(|ends| ends.contains(&1)));
+        assert!(!answers(|[_, to]| to != 2));
+        assert!(!answers(|[from, _]| from != 2));
     }
 }

@@ -5,8 +5,8 @@
 //! probe is probed through others before it is suspected, and may refute that before it is down. So gossip
 //! tells a node that is gone from one that only this node cannot reach, which no connection can.
 //!
-//! All of it is a hint, for clients and for people. No leader is replaced, no voter given up and no byte
-//! changed because of it: every datagram may be lost or false. Sans-io: no socket, clock or random source.
+//! All of it is a hint: every datagram may be lost or false. It can delay the replacement of a leader for a
+//! limited time, and never causes one. Sans-io: no socket, clock or random source.
 
 #![forbid(unsafe_code)]
 

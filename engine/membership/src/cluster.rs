@@ -328,6 +328,16 @@ impl Cluster {
         Some(CoreId((core_slot % u32::from(cores.max(1))) as u16))
     }
 
+    /// The partitions from this one on, in order.
+    pub fn partitions_from(
+        &self,
+        first: Partition,
+    ) -> impl Iterator<Item = (Partition, &Assignment)> {
+        self.partitions
+            .range(first..)
+            .map(|(partition, it)| (*partition, &it.assignment))
+    }
+
     /// All partitions.
     pub fn partitions(&self) -> impl Iterator<Item = (Partition, &Assignment)> {
         self.partitions

@@ -3,6 +3,7 @@
 //! It knows nothing that a new one could not find out: whoever leads the metadata log next begins with
 //! [`Controller::new`], and every node tells it which partitions go on without a leader.
 
+mod schedule;
 mod unclean;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,53 +12,20 @@ use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId};
 use highwater_consensus::{Assignment, Fenced, Incarnation, Partition, Proposal};
 
+use self::schedule::Schedule;
 pub use self::unclean::Recovery;
 use crate::cluster::{Change, Cluster};
 use crate::election::{Election, ElectionInDoubt};
 use crate::leases::Leases;
 use crate::message::{Fence, Order, Rejection, Report};
 use crate::record::{Record, Registration};
+use crate::timing::Timing;
 
 /// Kafka's leader epochs are signed.
 const EPOCH_MAX: u32 = i32::MAX as u32;
 
 /// Leaders that change at once because others are preferred.
 const REBALANCED_MAX: usize = 1_000;
-
-/// Each fence that a node gets along with others gives all of them this much more time. Elections that are
-/// begun anew sooner than thousands can be answered never end.
-const FENCE_NS: u64 = 150_000;
-
-/// [`Timing::lease_ns`], unless a test wants another.
-pub const LEASE_NS: u64 = 600_000_000;
-
-/// How long things take, in nanoseconds.
-#[derive(Clone, Copy, Debug)]
-pub struct Timing {
-    /// A node that was not heard for so long is taken for gone.
-    pub lease_ns: u64,
-    /// The same for a controller that has just begun: every node speaks to it at once.
-    pub first_lease_ns: u64,
-    /// An election that does not end is begun anew after this time, and after twice the time each time...
-    pub retry_ns: u64,
-    /// ...up to this.
-    pub retry_ns_max: u64,
-    /// Preferred replicas get to lead again this often, where others do.
-    pub rebalance_ns: u64,
-}
-
-impl Default for Timing {
-    fn default() -> Timing {
-        Timing {
-            lease_ns: LEASE_NS,
-            first_lease_ns: 150_000_000,
-            retry_ns: 100_000_000,
-            retry_ns_max: 1_000_000_000,
-            // As Kafka's leader.imbalance.check.interval.seconds.
-            rebalance_ns: 300_000_000_000,
-        }
-    }
-}
 
 /// What is to happen.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,16 +51,17 @@ pub struct Controller {
     /// Partitions whose leaders hand over to the preferred replicas.
     transferred: BTreeSet<Partition>,
     rebalance_at_ns: u64,
+    schedule: Schedule,
 }
 
 impl Controller {
     /// This node leads the metadata log, and has applied all of it. Which nodes are there it has to hear.
     #[must_use]
     pub fn new(now_ns: u64, cluster: &Cluster, timing: Timing) -> Controller {
-        let mut leases = Leases::default();
+        let mut leases = Leases::new(timing.lease_ns);
         for node in cluster.nodes() {
             let until_ns = now_ns + timing.first_lease_ns;
-            leases.extend(node.incarnation.node, until_ns, true);
+            leases.renew(node.incarnation.node, now_ns, until_ns, true);
         }
         let mut controller = Controller {
             timing,
@@ -102,8 +71,9 @@ impl Controller {
             changes: BTreeMap::new(),
             transferred: BTreeSet::new(),
             rebalance_at_ns: now_ns + timing.rebalance_ns,
+            schedule: Schedule::default(),
         };
-        controller.replace_missing(now_ns, cluster, |_| true);
+        controller.check_all(now_ns, cluster);
         controller
     }
 
@@ -111,32 +81,47 @@ impl Controller {
     fn has_leader(&self, now_ns: u64, cluster: &Cluster, assignment: &Assignment) -> bool {
         let leader = assignment.leader;
         let leader = leader.filter(|it| assignment.quorum.voters().contains(&it.node));
-        leader.is_some_and(|it| cluster.is_current(it) && self.leases.may_lead(it.node, now_ns))
+        let leader =
+            leader.filter(|it| cluster.is_current(*it) && self.leases.may_lead(it.node, now_ns));
+        // One that cannot commit stays while no other could: it still serves consumers and `acks=1`.
+        leader.is_some_and(|it| {
+            self.reaches_quorum(it.node, assignment)
+                || self.candidates(now_ns, assignment).count() < assignment.quorum.election_size()
+        })
     }
 
-    /// Looks for leaders of those of some partitions that have none.
-    fn replace_missing(
-        &mut self,
+    /// Whether a node has links to enough voters to commit.
+    fn reaches_quorum(&self, node: NodeId, assignment: &Assignment) -> bool {
+        let voters = assignment.quorum.voters().iter();
+        voters.filter(|it| self.leases.reaches(node, **it)).count()
+            >= assignment.quorum.commit_size()
+    }
+
+    /// The voters that are healthy and could commit.
+    fn candidates<'a>(
+        &'a self,
         now_ns: u64,
-        cluster: &Cluster,
-        is_concerned: impl Fn(&Assignment) -> bool,
-    ) {
-        for (partition, assignment) in cluster.partitions() {
-            let is_concerned = is_concerned(assignment) && !self.elections.contains_key(&partition);
-            if is_concerned && !self.has_leader(now_ns, cluster, assignment) {
-                self.search(now_ns, cluster, partition, Epoch(0));
-            }
-        }
-    }
-
-    /// Looks for leaders of what this node leads or led.
-    fn replace(&mut self, now_ns: u64, cluster: &Cluster, node: NodeId) {
-        let is_of_node = |it: &Assignment| it.leader.is_none_or(|leader| leader.node == node);
-        self.replace_missing(now_ns, cluster, is_of_node);
+        assignment: &'a Assignment,
+    ) -> impl Iterator<Item = NodeId> + 'a {
+        let voters = assignment.quorum.voters().iter().copied();
+        voters.filter(move |node| {
+            self.leases.may_lead(*node, now_ns) && self.reaches_quorum(*node, assignment)
+        })
     }
 
     /// Fences the replicas of a partition for an epoch that nobody has promised yet.
     fn search(&mut self, now_ns: u64, cluster: &Cluster, partition: Partition, promised: Epoch) {
+        self.begin_round(now_ns, cluster, partition, promised);
+        self.schedule_retry(partition);
+    }
+
+    fn begin_round(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        partition: Partition,
+        promised: Epoch,
+    ) {
         let Some(assignment) = cluster.partition(partition) else {
             self.elections.remove(&partition);
             return;
@@ -144,6 +129,7 @@ impl Controller {
         let has_leader = self.has_leader(now_ns, cluster, assignment);
         let leader = assignment.leader.filter(|it| cluster.is_current(*it));
         let is_down = leader.is_none_or(|it| !self.leases.is_valid(it.node, now_ns));
+        let mut able: Vec<NodeId> = self.candidates(now_ns, assignment).collect();
         let election = self.elections.entry(partition).or_default();
         if has_leader && !election.is_needed() {
             self.elections.remove(&partition);
@@ -155,10 +141,13 @@ impl Controller {
         election.is_last_resort = unclean::is_allowed(now_ns, cluster, assignment, election);
         let is_up = |node: &NodeId| self.leases.is_valid(*node, now_ns);
         let voters = assignment.quorum.voters().iter().copied();
-        let able: Vec<NodeId> = voters
-            .clone()
-            .filter(|node| self.leases.may_lead(*node, now_ns))
-            .collect();
+        if able.len() < assignment.quorum.election_size() {
+            // The winner may be able to go on without the voters that it does not reach.
+            able = voters
+                .clone()
+                .filter(|node| self.leases.may_lead(*node, now_ns))
+                .collect();
+        }
         let (enough, least_ns) = match election.is_last_resort {
             true => (1, self.timing.retry_ns_max),
             false => (assignment.quorum.election_size(), self.timing.retry_ns),
@@ -207,10 +196,13 @@ impl Controller {
                 out.extend(self.register(cluster, registration));
             }
             Report::Heartbeat {
-                from, is_healthy, ..
+                from,
+                is_healthy,
+                unreachable,
+                ..
             } => {
                 if cluster.is_current(from) {
-                    self.heard(now_ns, cluster, from.node, is_healthy);
+                    self.heard(now_ns, cluster, from.node, is_healthy, unreachable);
                 }
             }
             Report::Fenced(partition, fenced) => {
@@ -294,14 +286,22 @@ impl Controller {
         })
     }
 
-    fn heard(&mut self, now_ns: u64, cluster: &Cluster, node: NodeId, is_healthy: bool) {
+    fn heard(
+        &mut self,
+        now_ns: u64,
+        cluster: &Cluster,
+        node: NodeId,
+        is_healthy: bool,
+        unreachable: Vec<NodeId>,
+    ) {
         let could_lead = self.leases.may_lead(node, now_ns);
         let until_ns = now_ns + self.timing.lease_ns;
-        self.leases.extend(node, until_ns, is_healthy);
-        if could_lead && !is_healthy {
-            self.replace(now_ns, cluster, node);
-        } else if !could_lead && is_healthy {
-            self.elections.values_mut().for_each(Election::hurry);
+        self.leases.renew(node, now_ns, until_ns, is_healthy);
+        if self.leases.set_unreachable(node, unreachable) || could_lead != is_healthy {
+            self.check_all(now_ns, cluster);
+        }
+        if !could_lead && is_healthy {
+            self.hurry_elections();
         }
     }
 
@@ -359,6 +359,21 @@ impl Controller {
         self.leases.may_lead(node, now_ns)
     }
 
+    /// The nodes whose heartbeats are late. The host probes them by gossip.
+    pub fn overdue(&self, now_ns: u64) -> impl Iterator<Item = NodeId> + '_ {
+        self.leases.overdue(now_ns)
+    }
+
+    /// A node has answered a gossip probe, directly or through another node.
+    pub fn answered_probe(&mut self, now_ns: u64, node: NodeId) {
+        self.leases.extend(node, now_ns);
+    }
+
+    /// This node could not hear the others for so long: it did not run, or was cut off itself.
+    pub fn excuse(&mut self, now_ns: u64, stall_ns: u64) {
+        self.leases.excuse(now_ns, stall_ns);
+    }
+
     /// A node's connection was reset, and it refuses another one: its process has ended.
     pub fn lost(&mut self, node: NodeId) {
         self.leases.end(node);
@@ -375,9 +390,10 @@ impl Controller {
         match (record, change) {
             (_, Some(Change::Registered(node))) => {
                 let until_ns = now_ns + self.timing.lease_ns;
-                self.leases.extend(node, until_ns, true);
-                self.replace(now_ns, cluster, node);
-                self.elections.values_mut().for_each(Election::hurry);
+                self.leases.renew(node, now_ns, until_ns, true);
+                self.leases.set_unreachable(node, Vec::new());
+                self.check_all(now_ns, cluster);
+                self.hurry_elections();
             }
             (
                 Record::Elect { epoch, .. } | Record::ElectUncleanly { epoch, .. },
@@ -435,15 +451,17 @@ impl Controller {
         cluster: &Cluster,
         partition: Partition,
     ) {
-        let leader = cluster.partition(partition).and_then(|it| it.leader);
-        let is_unhealthy = |it: Incarnation| {
-            cluster.is_current(it)
-                && self.is_up(it.node, now_ns)
-                && !self.is_healthy(it.node, now_ns)
-        };
-        if leader.is_some_and(is_unhealthy) && !self.elections.contains_key(&partition) {
+        let is_unfit = cluster.partition(partition).is_some_and(|assignment| {
+            let is_up = |it: Incarnation| cluster.is_current(it) && self.is_up(it.node, now_ns);
+            let is_fit = |it: Incarnation| {
+                self.is_healthy(it.node, now_ns) && self.reaches_quorum(it.node, assignment)
+            };
+            assignment.leader.is_some_and(|it| is_up(it) && !is_fit(it))
+        });
+        if is_unfit && !self.elections.contains_key(&partition) {
             let election = self.elections.entry(partition).or_default();
-            return election.wait(now_ns + self.timing.retry_ns);
+            election.wait(now_ns + self.timing.retry_ns);
+            return self.schedule_retry(partition);
         }
         self.ensure_leader(now_ns, cluster, partition);
     }
@@ -468,42 +486,6 @@ impl Controller {
             }
         }
         self.search(now_ns, cluster, partition, Epoch(0));
-    }
-
-    /// Time has passed, or something has happened in this turn.
-    pub fn tick(&mut self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
-        for node in self.leases.take_lapsed(now_ns) {
-            self.replace(now_ns, cluster, node);
-        }
-        let elections = self.elections.iter();
-        let due = elections.filter(|(_, election)| now_ns >= election.retry_at_ns());
-        let due: Vec<Partition> = due.map(|(partition, _)| *partition).collect();
-        for partition in due {
-            self.end_round(now_ns, cluster, partition, out);
-        }
-        if now_ns >= self.rebalance_at_ns {
-            self.rebalance_at_ns = now_ns + self.timing.rebalance_ns;
-            self.rebalance(now_ns, cluster, out);
-        }
-        for (node, fences) in std::mem::take(&mut self.fences) {
-            let delay_ns = (fences.len() as u64 - 1) * FENCE_NS;
-            for fence in &fences {
-                let election = self.elections.get_mut(&fence.partition);
-                election.into_iter().for_each(|it| it.allow_for(delay_ns));
-            }
-            out.push(Output::Send(node, Order::Fence(fences)));
-        }
-    }
-
-    /// When [`Controller::tick`] has something to do.
-    #[must_use]
-    pub fn deadline_ns(&self) -> Option<u64> {
-        if !self.fences.is_empty() {
-            return Some(0);
-        }
-        let retries = self.elections.values().map(Election::retry_at_ns);
-        let deadlines = retries.chain(self.leases.deadline_ns());
-        deadlines.chain([self.rebalance_at_ns]).min()
     }
 
     /// Where another replica leads than the preferred one, that one is to, if it can.

@@ -49,6 +49,8 @@ pub(crate) struct Election {
     /// When to begin anew.
     retry_at_ns: u64,
     timeout_ns: u64,
+    /// Its entry in the schedule of retries.
+    pub scheduled_at_ns: Option<u64>,
     /// Since when the partition has no leader that is there.
     pub leaderless_since_ns: Option<u64>,
     /// An operator accepts a leader that may lack committed records.
@@ -64,6 +66,14 @@ impl Election {
 
     pub fn retry_at_ns(&self) -> u64 {
         self.retry_at_ns
+    }
+
+    /// The time for a new entry in the schedule, if it has none that is early enough.
+    pub fn schedule(&mut self) -> Option<u64> {
+        let is_needed = self
+            .scheduled_at_ns
+            .is_none_or(|at_ns| self.retry_at_ns < at_ns);
+        is_needed.then(|| *self.scheduled_at_ns.insert(self.retry_at_ns))
     }
 
     /// Whether the partition would go on if its leader came back.

@@ -32,13 +32,17 @@ mod message;
 mod metadata_voters;
 mod placement;
 mod record;
+mod sync_state;
+mod timing;
 pub mod version;
 
 pub use cluster::{Change, Cluster, Node};
-pub use controller::{Controller, LEASE_NS, Output, Recovery, Timing};
+pub use controller::{Controller, Output, Recovery};
 pub use election::ElectionInDoubt;
 pub use member::{Member, MemberState};
 pub use message::{Fence, Order, Rejection, Report};
 pub use metadata_voters::next_voters;
 pub use placement::{Placed, place};
 pub use record::{Record, Registration};
+pub use sync_state::SyncState;
+pub use timing::Timing;

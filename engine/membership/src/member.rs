@@ -43,6 +43,8 @@ pub struct Member {
     may_ask: bool,
     /// What the controller was told last.
     was_healthy: bool,
+    /// For its next heartbeat: the nodes that it has no link to.
+    pub unreachable: Vec<NodeId>,
 }
 
 impl Member {
@@ -57,6 +59,7 @@ impl Member {
             heard: None,
             may_ask: false,
             was_healthy: true,
+            unreachable: Vec::new(),
         }
     }
 
@@ -164,6 +167,7 @@ impl Member {
                     from,
                     sent_at_ns: now_ns,
                     is_healthy,
+                    unreachable: self.unreachable.clone(),
                 }
             }
             MemberState::Replaced | MemberState::Removed | MemberState::Refused(_) => return None,

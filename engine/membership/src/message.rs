@@ -1,7 +1,7 @@
 //! What a node and the controller say to each other. How it becomes bytes is the business of the
 //! connection between them.
 
-use highwater_base::{Epoch, Offset};
+use highwater_base::{Epoch, NodeId, Offset};
 use highwater_consensus::{Fenced, Incarnation, Partition, Proposal};
 
 use crate::record::Registration;
@@ -27,6 +27,8 @@ pub enum Report {
         sent_at_ns: u64,
         /// Its disks and cores keep up, and it does not mean to stop: it may lead.
         is_healthy: bool,
+        /// The nodes that it has no link to.
+        unreachable: Vec<NodeId>,
     },
     /// A replica has promised to follow nobody of an earlier epoch.
     Fenced(Partition, Fenced),

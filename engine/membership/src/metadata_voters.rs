@@ -1,12 +1,10 @@
-//! Which nodes keep the metadata log: three of them, as soon as there are three. Then any one may be lost,
-//! and each change waits for two disks.
+//! Which nodes keep the metadata log: three as soon as there are three, and five as soon as there are five.
+//! So the metadata survives as many losses as a partition with that many replicas.
 
 use highwater_base::NodeId;
 use highwater_consensus::{Voter, VoterSet};
 
 use crate::cluster::{Cluster, Node};
-
-const VOTERS_WANTED: usize = 3;
 
 fn voter_of(node: &Node) -> Voter {
     Voter {
@@ -59,8 +57,13 @@ pub fn next_voters(
         present.voter(id).is_none() && Some(id) != leaving && is_up(id)
     };
     let others: Vec<&Node> = cluster.nodes().filter(can_vote).collect();
-    // Two survive no more losses than one does.
-    if staying.len() < VOTERS_WANTED && staying.len() + others.len() >= VOTERS_WANTED {
+    // An even number survives no more losses than one less does.
+    let wanted = if staying.len() + others.len() >= 5 {
+        5
+    } else {
+        3
+    };
+    if staying.len() < wanted && staying.len() + others.len() >= wanted {
         let shares_rack = |node: &&&Node| {
             let own = node.registration.rack.as_ref();
             let mut racks = staying.iter().filter_map(|voter| rack(*voter));
@@ -75,7 +78,7 @@ pub fn next_voters(
     let is_spare = |voter: &Voter| voter.node != me && Some(voter.node) == leaving;
     let is_lost = |voter: &Voter| voter.node != me && !is_up(voter.node);
     let spare = voters.iter().position(is_spare).or_else(|| {
-        let are_many = voters.len() > VOTERS_WANTED;
+        let are_many = voters.len() > wanted;
         let lost = voters.iter().position(is_lost);
         let last = || voters.iter().rposition(|voter| voter.node != me);
         lost.or_else(last).filter(|_| are_many)
@@ -149,6 +152,28 @@ mod tests {
         assert!(
             changes(&four, &[1, 2, 3], None, &[2]).is_empty(),
             "it may come back"
+        );
+    }
+
+    #[test]
+    fn five_nodes_keep_the_metadata_while_there_are_five() {
+        let six = cluster(&["a", "b", "c", "d", "e", "f"]);
+        assert_eq!(
+            changes(&six, &[1, 2, 3], None, &[4]).pop(),
+            Some(vec![1, 2, 3, 5, 6])
+        );
+        assert!(changes(&six, &[1, 2, 3], None, &[4, 5]).is_empty());
+        assert!(
+            changes(&six, &[1, 2, 3, 4, 5], None, &[4, 5]).is_empty(),
+            "they may come back"
+        );
+        assert_eq!(
+            changes(&six, &[1, 2, 3, 4, 5], Some(2), &[2]).pop(),
+            Some(vec![1, 3, 4, 5, 6])
+        );
+        assert_eq!(
+            changes(&six, &[1, 2, 3, 4, 5], Some(2), &[2, 6]).pop(),
+            Some(vec![1, 3, 4])
         );
     }
 

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 2 | | |
 //! | 3 | digests of logs | unclean elections; a disk keeps which of its starts has joined last |
-//! | 4 | tails in doubt; producer state for a replica that is reset; reports of corrupt batches | |
+//! | 4 | tails in doubt; producer state; corruption reports; the control lane and its reports | |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
@@ -29,3 +29,6 @@ pub const TAIL_IN_DOUBT: u16 = 4;
 pub const PRODUCER_STATE: u16 = 4;
 /// From this one on, a follower reports a corrupt batch to its leader and keeps the connection.
 pub const CORRUPTION_REPORTS: u16 = 4;
+/// From this one on, data between the cores 0 of two nodes has a connection of its own, and nodes report
+/// their replicas by partition and their contact with the controller.
+pub const CONTROL_LANE: u16 = 4;

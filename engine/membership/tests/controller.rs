@@ -110,6 +110,7 @@ impl Nodes {
             from,
             sent_at_ns: self.now_ns,
             is_healthy,
+            unreachable: Vec::new(),
         });
     }
 

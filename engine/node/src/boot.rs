@@ -32,8 +32,8 @@ use crate::{barrier, configuration, logging, spares};
 
 /// Connections to other nodes: two between each pair of cores while both have dialled.
 const PEER_CONNECTIONS_MAX: usize = 1024;
-/// A machine without power answers nobody; whoever dials it tries again.
-const PEER_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A slice of the work that concerns all logs of a core takes a few milliseconds.
+const LOGS_PER_TURN: usize = 1024;
 
 /// A start that failed, in a sentence with the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -138,6 +138,7 @@ impl ShardFactory {
                 rack: Some(identity.config.rack.clone()).filter(|rack| !rack.is_empty()),
                 disk: superblock.disk_id,
                 starts: superblock.sequence,
+                logs_per_turn: LOGS_PER_TURN,
             })
         });
         Ok(ShardFactory {
@@ -338,7 +339,8 @@ pub fn reactor_config(
     ReactorConfig {
         peer_connections_max: if is_cluster { PEER_CONNECTIONS_MAX } else { 0 },
         peer_frame_bytes_max: highwater_peer::FRAME_BYTES_MAX,
-        peer_connect_timeout: PEER_CONNECT_TIMEOUT,
+        // A machine without power answers nobody; whoever dials it tries again.
+        peer_connect_timeout: Duration::from_millis(config.node_timeout_ms as u64) * 5 / 6,
         cores,
         io_driver: match config.io_driver {
             IoDriverChoice::Auto => IoDriver::Auto,

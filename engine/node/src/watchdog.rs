@@ -6,7 +6,6 @@
 use std::io;
 use std::time::Duration;
 
-use highwater_membership::LEASE_NS;
 use highwater_meta::config::NodeConfig;
 use highwater_reactor::{OsBootDisk, Pulse, Watchdog, start_watchdog};
 
@@ -30,7 +29,10 @@ pub fn start(config: &NodeConfig) -> io::Result<Option<Pulse>> {
     start_watchdog(|watchdog| {
         // Where this fails it fails for the node as well.
         if logging::install(&config.log_level, config.log_format).is_ok() {
-            watch(watchdog);
+            watch(
+                watchdog,
+                Duration::from_millis(config.node_timeout_ms as u64),
+            );
         }
     })
     .map(Some)
@@ -51,9 +53,9 @@ pub fn or_without(started: io::Result<Option<Pulse>>) -> Option<Pulse> {
     })
 }
 
-fn watch(mut watchdog: Watchdog) {
+fn watch(mut watchdog: Watchdog, timeout: Duration) {
     loop {
-        watchdog.wait_for_standstill(Duration::from_nanos(LEASE_NS));
+        watchdog.wait_for_standstill(timeout);
         match watchdog.close_clients() {
             Ok(connections) => tracing::warn!(
                 connections,

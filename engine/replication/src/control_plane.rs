@@ -455,10 +455,15 @@ impl ControlPlane {
         }
         // Whoever may have been replaced disturbs nobody.
         let lease_until_ns = self.lease_until_ns();
-        self.outlived_ns = (now_ns >= lease_until_ns).then_some(lease_until_ns);
+        let outlived_ns = (now_ns >= lease_until_ns).then_some(lease_until_ns);
+        let outlived_ns = std::mem::replace(&mut self.outlived_ns, outlived_ns);
         if let ControllerRole::Active(controller) = &mut self.office
             && self.outlived_ns.is_none()
         {
+            if let Some(since_ns) = outlived_ns.filter(|it| *it > 0) {
+                // It heard no majority since then, so the fault was probably its own.
+                controller.excuse(now_ns, now_ns - since_ns);
+            }
             let mut outputs = Vec::new();
             controller.tick(now_ns, cluster, &mut outputs);
             self.order(now, outputs, out);

@@ -9,6 +9,8 @@ use highwater_port::Outbox;
 use highwater_store::{LogId, Store, StoreEvent};
 
 use crate::health::{CoreHealth, HealthCondition};
+use crate::in_sync::NodeSync;
+use crate::isolation::Contact;
 
 /// What the host lends for one call.
 pub struct Step<'a, M> {
@@ -53,10 +55,10 @@ pub enum Effect {
     /// messages in flight may be lost.
     Reached(NodeId),
     Lost(NodeId),
-    /// This node is partitioned from its cluster, or is back and has the current metadata.
-    Isolated(bool),
-    /// Whether the replicas of a node have caught up with their leaders.
-    InSync(NodeId, bool),
+    /// This node's contact with its cluster has changed.
+    Contact(Contact),
+    /// Which replicas of a node are in sync.
+    InSync(NodeId, NodeSync),
     /// The nodes that gossip reports as down. This is a hint.
     Down(Vec<NodeId>),
     /// On core 0: this node has become unhealthy, or healthy again.
@@ -127,16 +129,18 @@ impl Effect {
 pub enum Mail {
     /// From core 0: the controller fences these replicas.
     Fence(Vec<Fence>),
-    /// From core 0: see [`Effect::Isolated`].
-    Isolated(bool),
+    /// From core 0: see [`Effect::Contact`].
+    Contact(Contact),
+    /// From core 0: whether the control lane to a node is up.
+    Reachable(NodeId, bool),
     /// From core 0: see [`Effect::InSync`].
-    InSync(NodeId, bool),
+    InSync(NodeId, NodeSync),
     /// From core 0: see [`Effect::Down`].
     Down(Vec<NodeId>),
     /// To core 0: this core runs, and is so.
     CoreHealth(CoreId, CoreHealth),
-    /// To core 0: this core has replicas that may lack something, or none any more.
-    Behind(CoreId, bool),
+    /// To core 0: which replicas of this core are in sync.
+    CoreSync(CoreId, NodeSync),
     /// From core 0: there is a controller that does not know what the former one was told.
     ResendReports,
     /// From core 0, before the registration of this process: its disk is no old copy. The process on an old

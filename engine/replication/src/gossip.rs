@@ -1,5 +1,7 @@
 //! Core 0 takes part in the gossip of its cluster once its process has joined, and tells all cores which
-//! nodes are said to be down. Replicas and the control plane hear nothing of it.
+//! nodes are said to be down. The controller hears which nodes answer probes.
+
+use std::time::Duration;
 
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
@@ -11,7 +13,7 @@ use crate::replicator::Replicator;
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct GossipState {
-    gossip: Gossip,
+    pub gossip: Gossip,
     /// What the cores were told last.
     down: Vec<NodeId>,
 }
@@ -34,7 +36,12 @@ impl Replicator {
             return;
         };
         let rumours = self.rumours.get_or_insert_with(|| GossipState {
-            gossip: Gossip::new(self.local.me.cluster, me.node, me.registration),
+            gossip: Gossip::new(
+                self.local.me.cluster,
+                me.node,
+                me.registration,
+                Duration::from_nanos(self.tuning.node_timeout_ns / 3),
+            ),
             down: Vec::new(),
         });
         rumours
@@ -45,17 +52,19 @@ impl Replicator {
     /// A datagram has arrived.
     pub fn receive_datagram<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, bytes: &[u8]) {
         if let Some(rumours) = &mut self.rumours {
-            rumours.gossip.receive(step.now.monotonic_ns, bytes);
+            let answered = rumours.gossip.receive(step.now.monotonic_ns, bytes);
+            if let Some((node, control)) = answered.zip(self.local.control.as_mut()) {
+                control.answered_probe(step.now, node);
+            }
             self.gossip(step);
         }
     }
 
-    /// Does what is due, and sends what there is to say.
+    /// Sends what there is to say.
     pub(crate) fn gossip<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
         let Some(GossipState { gossip, down }) = &mut self.rumours else {
             return;
         };
-        gossip.tick(step.now.monotonic_ns);
         let status = Status {
             applied: step.applied,
             stalled_cores: self.health.stalled_cores(),

@@ -4,13 +4,15 @@
 //! Every core looks at itself ten times a second and tells core 0. Core 0 counts its own looks, and not the
 //! time: when the whole process has stood still, no core has more than another.
 
-use highwater_base::{CoreId, Now};
+use highwater_base::{CoreId, NodeId, Now};
 use highwater_store::Store;
 
 use crate::effect::{Effect, Mail, Step};
 use crate::replicator::Replicator;
 
 const LOOK_MS: u64 = 100;
+/// A timer that fires later than this shows that the core has stalled.
+const STALL_NS: u64 = 20_000_000;
 /// A core stands still when it has said nothing during so many looks of core 0.
 const SILENT_LOOKS_MAX: u32 = 10;
 /// A disk takes nothing when a write is under way for so long.
@@ -60,6 +62,10 @@ pub(crate) struct Health {
     own: CoreHealth,
     unhealthy_until_ns: u64,
     look_at_ns: u64,
+    /// When the next look was due after the last one, even if it is brought forward.
+    planned_ns: Option<u64>,
+    /// On core 0: the nodes without a control lane at the last look.
+    unlinked: Vec<NodeId>,
     /// On core 0: what each other core said last, and how many looks ago.
     others: Vec<(CoreHealth, u32)>,
     /// On core 0: that of the node.
@@ -117,6 +123,24 @@ impl Replicator {
         self.health.condition
     }
 
+    /// Lifeguard's local health: time in which this core did not run counts against no other node.
+    pub(crate) fn excuse_stall(&mut self, now: Now) {
+        let late_ns = self
+            .health
+            .planned_ns
+            .map_or(0, |at_ns| now.monotonic_ns.saturating_sub(at_ns));
+        if late_ns > STALL_NS {
+            self.links.excuse(now, late_ns);
+            self.local
+                .control
+                .iter_mut()
+                .for_each(|it| it.excuse(now, late_ns));
+            self.rumours
+                .iter_mut()
+                .for_each(|it| it.gossip.excuse(late_ns));
+        }
+    }
+
     /// Looks at this core, if it is time, and on core 0 at the node.
     pub(crate) fn check_health<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
         let (now, health) = (step.now, &mut self.health);
@@ -124,6 +148,7 @@ impl Replicator {
             return;
         }
         let is_early = std::mem::replace(&mut health.look_at_ns, now.plus_ms(LOOK_MS)) == 0;
+        health.planned_ns = Some(health.look_at_ns);
         let seen = HealthCondition::of(now, step.store);
         if seen.is_some() || now.reached(health.unhealthy_until_ns) {
             (health.own.condition, health.unhealthy_until_ns) = (seen, now.plus_ms(RECOVERY_MS));
@@ -142,6 +167,20 @@ impl Replicator {
         }
         if condition.is_some() {
             control.step_down(now, step.store, &mut self.local.out);
+        }
+        // A link counts as missing from the second look on.
+        let others = step.cluster.nodes().map(|it| it.incarnation.node);
+        let unlinked =
+            others.filter(|node| *node != self.local.me.node && !self.links.reaches(*node));
+        control.member.unreachable = std::mem::replace(&mut health.unlinked, unlinked.collect());
+        control
+            .member
+            .unreachable
+            .retain(|node| health.unlinked.contains(node));
+        if let Some((controller, rumours)) = control.controller().zip(self.rumours.as_mut()) {
+            controller
+                .overdue(now.monotonic_ns)
+                .for_each(|node| rumours.gossip.probe(node));
         }
     }
 }

@@ -1,143 +1,213 @@
-//! A node may have been replaced as a leader when it is linked to no majority of its cluster, or when the
-//! controller has not heard it for as long as a lease lasts. Its host has to know, for clients that can
-//! still reach it would wait. When it is back, it knows nothing of what was decided meanwhile: for clients
-//! it stays away until it does.
-//!
-//! Nothing is safe or unsafe because of it.
+//! A node's [`Contact`] with its cluster, as core 0 judges it. Safety does not depend on it.
 
-use highwater_base::Now;
-use highwater_membership::LEASE_NS;
+use std::collections::BTreeSet;
 
-/// Connections that all break and come about again isolate nobody.
-const LOOK_AGAIN_MS: u64 = 100;
+use highwater_base::{NodeId, Now};
+use highwater_membership::version::CONTROL_LANE;
 
-/// What connectivity a node to its cluster.
+use crate::effect::{Effect, Mail, Step};
+use crate::replicator::Replicator;
+
+/// Connections that all break and come about again detach nobody.
+const DETACH_MS: u64 = 100;
+/// When the controller is lost, all nodes notice it within this time of each other.
+const SKEW_MS: u64 = 300;
+
+/// See the module.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Contact {
+    /// The controller hears this node, which knows what it has decided.
+    #[default]
+    Attached,
+    /// There seems to be no controller at all, so the metadata is current. Leaders that can commit go on.
+    Detached,
+    /// Other nodes may have a controller, so the metadata may be stale. Leaders that can commit still go on,
+    /// but clients have to ask other nodes who leads.
+    Isolated,
+}
+
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Connectivity {
-    /// It is linked to a majority.
-    pub has_majority: bool,
+struct Connectivity {
+    /// The node is linked to a majority of the metadata voters, and the controller has heard it lately.
+    has_controller: bool,
     /// When it spoke that the controller heard last, if it has joined.
-    pub heard_ns: Option<u64>,
+    heard_ns: Option<u64>,
     /// It knows everything that was decided up to that moment.
-    pub is_informed: bool,
+    is_informed: bool,
     /// Its disk or a core does not keep up: what it has not applied it may not apply for long.
-    pub is_unhealthy: bool,
+    is_unhealthy: bool,
+    reaches_most_nodes: bool,
+    has_attached_neighbor: bool,
 }
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Isolation {
-    /// When it was alone for the last time, and when to look again the first time.
+    /// When the node was without a controller for the last time, and when that counts.
     alone: Option<(u64, u64)>,
-    is_isolated: bool,
+    pub contact: Contact,
+    /// Linked nodes that have said that they are not attached.
+    detached: BTreeSet<NodeId>,
 }
 
 impl Isolation {
-    /// Whether clients had better ask others.
-    pub fn is_isolated(&self) -> bool {
-        self.is_isolated
+    pub fn note_detached(&mut self, node: NodeId, is_detached: bool) {
+        match is_detached {
+            true => self.detached.insert(node),
+            false => self.detached.remove(&node),
+        };
     }
 
-    /// Whether the node is isolated now, if that has changed.
-    pub fn look(&mut self, now: Now, connectivity: Connectivity) -> Option<bool> {
-        let now_ns = now.monotonic_ns;
-        let lease_ns = connectivity.heard_ns.map(|at_ns| at_ns + LEASE_NS);
-        let is_forgotten = lease_ns.is_some_and(|until_ns| now.reached(until_ns));
-        if !connectivity.has_majority
-            || is_forgotten
-            || connectivity.is_unhealthy && !connectivity.is_informed
+    /// The contact, if it has changed.
+    fn look(&mut self, now: Now, it: Connectivity) -> Option<Contact> {
+        let is_stuck = it.is_unhealthy && !it.is_informed;
+        if !it.has_controller || is_stuck {
+            self.alone.get_or_insert((0, now.plus_ms(DETACH_MS))).0 = now.monotonic_ns;
+        } else if self.contact == Contact::Attached
+            || it.is_informed && it.heard_ns > self.alone.map(|alone| alone.0)
         {
-            let alone = self
-                .alone
-                .get_or_insert((now_ns, now.plus_ms(LOOK_AGAIN_MS)));
-            alone.0 = now_ns;
-            let is_new = !self.is_isolated && now.reached(alone.1);
-            self.is_isolated |= is_new;
-            return is_new.then_some(true);
+            self.alone = None;
         }
-        let alone_ns = self.alone.map(|alone| alone.0);
-        let is_informed = connectivity.is_informed && connectivity.heard_ns > alone_ns;
-        if self.is_isolated && !is_informed {
-            return None;
-        }
-        self.alone = None;
-        std::mem::take(&mut self.is_isolated).then_some(false)
+        let contact = match self.alone.filter(|alone| now.reached(alone.1)) {
+            None => Contact::Attached,
+            Some(_) if is_stuck || !it.reaches_most_nodes => Contact::Isolated,
+            Some((_, since_ns)) => {
+                let is_left_out = self.contact == Contact::Isolated
+                    || now.reached(since_ns + SKEW_MS * 1_000_000) && !it.has_controller;
+                match it.has_attached_neighbor && is_left_out {
+                    true => Contact::Isolated,
+                    false => Contact::Detached,
+                }
+            }
+        };
+        (std::mem::replace(&mut self.contact, contact) != contact).then_some(contact)
     }
 
-    /// When [`Isolation::look`] may find that it is isolated.
+    /// When the node may become detached.
     pub fn deadline_ns(&self) -> Option<u64> {
-        let alone = self.alone.filter(|_| !self.is_isolated);
+        let alone = self.alone.filter(|_| self.contact == Contact::Attached);
         alone.map(|alone| alone.1)
+    }
+}
+
+impl Replicator {
+    /// Core 0 judges the node's contact, and tells the other cores and nodes.
+    pub(crate) fn check_contact<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        let Some(control) = &self.local.control else {
+            return;
+        };
+        let heard_ns = control.heard_ns();
+        let is_forgotten =
+            heard_ns.is_some_and(|at_ns| step.now.reached(at_ns + self.tuning.node_timeout_ns));
+        let nodes = || step.cluster.nodes().map(|it| it.incarnation.node);
+        let linked = || nodes().filter(|node| self.links.reaches(*node));
+        let connectivity = Connectivity {
+            has_controller: self.links.has_majority() && !is_forgotten,
+            heard_ns,
+            is_informed: control.is_informed(step.applied),
+            is_unhealthy: self.health.condition.is_some(),
+            reaches_most_nodes: 2 * (1 + linked().count()) > nodes().count(),
+            has_attached_neighbor: linked().any(|node| !self.isolation.detached.contains(&node)),
+        };
+        if let Some(contact) = self.isolation.look(step.now, connectivity) {
+            step.broadcast(self.local.me.cores, &Mail::Contact(contact));
+            self.set_contact(step, contact);
+            for (_, link) in self
+                .links
+                .one_each()
+                .filter(|it| it.1.version >= CONTROL_LANE)
+            {
+                link.frame().detached(contact != Contact::Attached);
+            }
+        }
+    }
+
+    pub(crate) fn set_contact<M>(&mut self, step: &mut Step<'_, M>, contact: Contact) {
+        let is_detached = contact != Contact::Attached;
+        if std::mem::replace(&mut self.local.replicas.is_detached, is_detached) != is_detached {
+            self.local.sweep.begin();
+        }
+        step.effects.push_back(Effect::Contact(contact));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Contact::{Attached, Detached, Isolated};
     use super::*;
     use crate::at_ms;
 
-    fn connectivity(has_majority: bool, heard_ms: Option<u64>) -> Connectivity {
+    fn heard_at(ms: u64) -> Connectivity {
         Connectivity {
-            is_unhealthy: false,
-            has_majority,
-            heard_ns: heard_ms.map(|ms| at_ms(ms).monotonic_ns),
+            has_controller: true,
+            heard_ns: Some(at_ms(ms).monotonic_ns),
             is_informed: true,
+            is_unhealthy: false,
+            reaches_most_nodes: true,
+            has_attached_neighbor: true,
+        }
+    }
+
+    fn unheard() -> Connectivity {
+        Connectivity {
+            has_controller: false,
+            ..heard_at(90)
+        }
+    }
+
+    fn cut_off() -> Connectivity {
+        Connectivity {
+            reaches_most_nodes: false,
+            has_attached_neighbor: false,
+            ..unheard()
         }
     }
 
     #[test]
     fn connections_that_come_about_again_isolate_nobody() {
         let mut isolation = Isolation::default();
-        let mut look = |ms, has_majority| {
-            let news = isolation.look(at_ms(ms), connectivity(has_majority, None));
-            (news, isolation.deadline_ns())
-        };
-        assert_eq!(look(1, true), (None, None));
-        assert_eq!(look(9_000, false), (None, Some(9_100_000_000)));
-        assert_eq!(look(9_001, true).0, None);
-        assert_eq!(look(9_600, false).0, None);
-        assert_eq!(look(9_700, false).0, Some(true));
-        assert_eq!(look(9_800, false), (None, None));
+        let mut look = |ms, it| (isolation.look(at_ms(ms), it), isolation.deadline_ns());
+        assert_eq!(look(9_000, cut_off()), (None, Some(9_100_000_000)));
+        assert_eq!(look(9_001, heard_at(90)), (None, None));
+        assert_eq!(look(9_600, cut_off()).0, None);
+        assert_eq!(look(9_700, cut_off()), (Some(Isolated), None));
     }
 
-    /// The others reach each other, and elect leaders in its place.
     #[test]
-    fn a_node_that_only_the_controller_does_not_hear_is_isolated() {
+    fn a_node_without_a_controller_is_isolated_only_if_others_have_one() {
         let mut isolation = Isolation::default();
-        let mut look = |ms, heard_ms| isolation.look(at_ms(ms), connectivity(true, Some(heard_ms)));
-        assert_eq!(look(1_599, 1_000), None);
-        assert_eq!(look(1_600, 1_000), None);
-        assert_eq!(look(1_700, 1_000), Some(true));
-        assert_eq!(look(1_760, 1_750), Some(false));
-    }
-
-    /// Simulated cluster 8777: it answered clients for a second after others had taken its place.
-    #[test]
-    fn a_node_is_isolated_though_it_was_cut_off_in_front_of_the_last_decisions() {
-        let mut isolation = Isolation::default();
-        let uninformed = Connectivity {
-            is_informed: false,
-            ..connectivity(true, Some(1_000))
-        };
-        assert_eq!(isolation.look(at_ms(1_600), uninformed), None);
-        assert_eq!(isolation.look(at_ms(1_700), uninformed), Some(true));
+        let mut look = |ms, it| isolation.look(at_ms(ms), it);
+        assert_eq!(look(1_000, unheard()), None);
+        assert_eq!(look(1_100, unheard()), Some(Detached));
+        assert_eq!(
+            look(
+                9_000,
+                Connectivity {
+                    has_attached_neighbor: false,
+                    ..unheard()
+                }
+            ),
+            None
+        );
+        assert_eq!(look(9_100, unheard()), Some(Isolated));
+        assert_eq!(look(9_200, heard_at(9_150)), Some(Attached));
     }
 
     /// It may have been replaced in everything that it led, and would send clients to itself.
     #[test]
     fn a_node_is_isolated_until_it_knows_what_was_decided_meanwhile() {
         let mut isolation = Isolation::default();
-        let mut look = |ms, connectivity| isolation.look(at_ms(ms), connectivity);
-        assert_eq!(look(100, connectivity(false, Some(90))), None);
-        assert_eq!(look(200, connectivity(false, Some(90))), Some(true));
-        assert_eq!(look(300, connectivity(false, Some(90))), None);
-        assert_eq!(look(301, connectivity(true, Some(90))), None);
-        assert_eq!(look(302, connectivity(true, Some(300))), None);
-        let uninformed = Connectivity {
+        let mut look = |ms, it| isolation.look(at_ms(ms), it);
+        let uninformed = |it| Connectivity {
             is_informed: false,
-            ..connectivity(true, Some(301))
+            ..it
         };
-        assert_eq!(look(303, uninformed), None);
-        assert_eq!(look(304, connectivity(true, Some(301))), Some(false));
+        assert_eq!(look(100, uninformed(cut_off())), None);
+        assert_eq!(look(200, uninformed(cut_off())), Some(Isolated));
+        assert_eq!(look(300, cut_off()), None);
+        assert_eq!(look(301, heard_at(90)), None);
+        assert_eq!(look(302, heard_at(300)), None);
+        assert_eq!(look(303, uninformed(heard_at(301))), None);
+        assert_eq!(look(304, heard_at(301)), Some(Attached));
     }
 }

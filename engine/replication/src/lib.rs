@@ -21,6 +21,7 @@ mod gossip;
 mod health;
 mod in_sync;
 mod isolation;
+mod linking;
 mod local;
 mod observing;
 mod outbox;
@@ -30,6 +31,7 @@ mod repair;
 mod replicas;
 mod replicator;
 mod sending;
+mod sweep;
 mod validation;
 
 pub use control_plane::doubts::Doubts;
@@ -37,12 +39,14 @@ pub use control_plane::{ControlPlane, ControlPlaneStart};
 pub use effect::{Effect, Mail, Rejection, Step};
 pub use health::{CoreHealth, HealthCondition};
 pub use highwater_gossip::{Liveness, Rumour};
+pub use in_sync::NodeSync;
+pub use isolation::Contact;
 pub use outbox::{ControlMessage, Outbox, Sent, ToSend};
 pub use repair::Repaired;
 pub use replicas::Replicas;
 pub use replicas::batches::{Batches, CorruptBatch};
 pub use replicas::throttle::{Limits, ThrottledBy};
-pub use replicator::{Replicator, Start};
+pub use replicator::{Replicator, Start, Tuning};
 
 #[cfg(test)]
 fn at_ms(ms: u64) -> highwater_base::Now {

@@ -1,6 +1,6 @@
 //! What the core has itself: its replicas, on core 0 the control plane, and who can be reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ControlPlane;
 use crate::Replicas;
@@ -15,12 +15,16 @@ use crate::effect::{Mail, Step};
 use crate::producer_repair::ProducerRepairs;
 use crate::receiving::LogLimit;
 use crate::repair::Repairs;
+use crate::replicator::Tuning;
+use crate::sweep::Sweep;
 
 /// A log that is a replica.
 #[derive(Debug)]
 struct Opened {
     partition: Partition,
     is_complete: bool,
+    /// The generation of the sweep that its replica knows; 0 while it has no replica.
+    seen: u64,
 }
 
 /// See the module.
@@ -37,9 +41,12 @@ pub(crate) struct Local {
     /// By the number of the log.
     opened: Vec<Option<Opened>>,
     /// Cores of other nodes that are linked to this one.
-    peers: BTreeMap<Peer, Process>,
+    pub peers: BTreeMap<Peer, Process>,
     /// The protocol version of the link to each of them.
     pub versions: BTreeMap<Peer, u16>,
+    pub sweep: Sweep,
+    /// Replicas that a reassignment adds.
+    pub arriving: BTreeSet<LogId>,
     pub log_limit: LogLimit,
     /// See [`Mail::MayJoin`].
     pub may_join: bool,
@@ -65,12 +72,19 @@ pub(crate) fn member_of<M>(
 }
 
 impl Local {
-    pub fn new(me: Identity, metadata: Partition, control: Option<ControlPlane>) -> Local {
+    pub fn new(
+        me: Identity,
+        metadata: Partition,
+        control: Option<ControlPlane>,
+        tuning: Tuning,
+    ) -> Local {
         Local {
             me,
             metadata,
             control,
-            replicas: Replicas::default(),
+            replicas: Replicas::with_window(tuning.window_bytes),
+            sweep: Sweep::new(tuning.logs_per_turn),
+            arriving: BTreeSet::new(),
             member: None,
             logs: LookupMap::default(),
             opened: Vec::new(),
@@ -128,13 +142,6 @@ impl Local {
         Some(Peer { node, core })
     }
 
-    fn logs(&self) -> Vec<(Partition, LogId)> {
-        let logs = self.logs.iter();
-        let mut logs: Vec<_> = logs.map(|(partition, log)| (*partition, *log)).collect();
-        logs.sort_unstable();
-        logs
-    }
-
     pub fn open<M>(
         &mut self,
         step: &mut Step<'_, M>,
@@ -150,20 +157,21 @@ impl Local {
         self.opened[at] = Some(Opened {
             partition,
             is_complete,
+            seen: 0,
         });
         if !step.store.holes(log).is_empty() {
             self.repairs.note(log);
         }
         self.producer_repairs.check(step.store, log);
-        if let Some(me) = self.member {
-            self.activate_replica(step, me, (partition, log));
-        }
+        self.sweep.include(at);
+        self.continue_sweep(step);
     }
 
     pub fn close(&mut self, log: LogId) {
         if let Some(opened) = self.opened[log.0 as usize].take() {
             self.logs.remove(&opened.partition);
             self.replicas.remove(log);
+            self.arriving.remove(&log);
             self.repairs.forget(log);
             self.producer_repairs.forget(log);
         }
@@ -180,45 +188,84 @@ impl Local {
         // A later process that has registered for this node ends this one: see `MemberState::Replaced`.
         if let Some(me) = me.filter(|_| self.member.is_none()) {
             self.member = Some(me);
-            for opened in self.logs() {
-                self.activate_replica(step, me, opened);
-            }
+            self.sweep.begin();
         }
     }
 
-    /// A log is a replica from now on, and knows who leads it and who can be reached.
-    fn activate_replica<M>(
+    /// Refreshes as many logs as this turn still allows.
+    pub fn continue_sweep<M>(&mut self, step: &mut Step<'_, M>) {
+        while let Some(log) = self.sweep.take_next(step.now, self.opened.len()) {
+            self.refresh(step, LogId(log as u32));
+        }
+    }
+
+    /// The log of a partition, once its replica knows of all changes. There is none before this process has
+    /// joined, because it does not know yet what it may promise.
+    pub fn replica_of<M>(&mut self, step: &mut Step<'_, M>, partition: Partition) -> Option<LogId> {
+        self.member?;
+        let log = *self.logs.get(&partition)?;
+        self.refresh(step, log);
+        Some(log)
+    }
+
+    /// Whether a log's replica does not know the present link to `peer`, the core of `node` that has it too.
+    pub fn is_stale(&self, log: LogId, node: NodeId, peer: Option<Peer>) -> bool {
+        let opened = self.opened.get(log.0 as usize).and_then(Option::as_ref);
+        opened.is_some_and(|it| self.sweep.has_missed(it.seen, node, peer))
+    }
+
+    #[inline]
+    fn refresh<M>(&mut self, step: &mut Step<'_, M>, log: LogId) {
+        let generation = self.sweep.generation();
+        if let Some((me, opened)) = self.member.zip(self.opened[log.0 as usize].as_mut())
+            && opened.seen < generation
+        {
+            let missed = Opened {
+                seen: std::mem::replace(&mut opened.seen, generation),
+                ..*opened
+            };
+            self.catch_up(step, me, log, &missed);
+        }
+    }
+
+    /// Tells a replica what has changed since the generation that it has seen, or starts it.
+    fn catch_up<M>(
         &mut self,
         step: &mut Step<'_, M>,
         me: Incarnation,
-        (partition, log): (Partition, LogId),
+        log: LogId,
+        opened: &Opened,
     ) {
-        let assignment = step.cluster.partition(partition);
-        let promised = assignment.map(|it| it.epoch).unwrap_or_default();
-        let opened = self.opened[log.0 as usize].as_ref();
-        let is_complete = opened.is_some_and(|it| it.is_complete);
-        self.replicas
-            .add(step.store, log, me, promised, is_complete);
-        for (peer, process) in self.peers.clone() {
-            self.introduce(step, (partition, log), peer, process);
+        let Opened {
+            partition,
+            is_complete,
+            seen,
+        } = *opened;
+        if seen == 0 {
+            let promised = step.cluster.partition(partition).map(|it| it.epoch);
+            self.replicas.add(
+                step.store,
+                log,
+                me,
+                promised.unwrap_or_default(),
+                is_complete,
+            );
         }
-        self.assign(step, partition);
-    }
-
-    /// A replica learns that another one can be reached, if that core has it and its process has
-    /// registered.
-    fn introduce<M>(
-        &mut self,
-        step: &mut Step<'_, M>,
-        (partition, log): (Partition, LogId),
-        peer: Peer,
-        process: Process,
-    ) {
-        let has_it = self.peer_with(step, peer.node, partition) == Some(peer);
-        if let Some(member) = member_of(step, peer.node, process).filter(|_| has_it) {
-            let out = &mut self.out;
-            self.replicas
-                .peer_up(step.now, step.store, log, member, out);
+        for &node in self.sweep.registrations.keys() {
+            let peer = self.peer_with(step, node, partition);
+            if !self.sweep.has_missed(seen, node, peer) {
+                continue;
+            }
+            self.replicas.peer_down(step.store, log, node);
+            let process = peer.and_then(|peer| self.peers.get(&peer));
+            if let Some(member) = process.and_then(|it| member_of(step, node, *it)) {
+                self.replicas
+                    .peer_up(step.now, step.store, log, member, &mut self.out);
+            }
+        }
+        self.replicas.check_quorum(step.store, log, &mut self.out);
+        if seen == 0 || seen < self.sweep.controller {
+            self.assign(step, partition);
         }
     }
 
@@ -227,90 +274,43 @@ impl Local {
         self.peers.keys().any(|peer| peer.node == node)
     }
 
-    /// Of every node that can be reached, one core that can.
-    pub fn one_core_each(&self) -> Vec<Peer> {
-        let mut peers: Vec<Peer> = self.peers.keys().copied().collect();
-        peers.dedup_by_key(|peer| peer.node);
-        peers
-    }
-
-    pub fn peer_up<M>(&mut self, step: &mut Step<'_, M>, peer: Peer, process: Process) {
-        self.peers.insert(peer, process);
-        if let Some(control) = self.control.as_mut().filter(|_| peer.core == CoreId(0)) {
-            let starts = process.starts;
-            control.peer_up(step.now, step.store, (peer.node, starts), &mut self.out);
-        }
-        if self.member.is_some() {
-            for opened in self.logs() {
-                self.introduce(step, opened, peer, process);
-            }
-        }
-    }
-
-    pub fn peer_down<M>(&mut self, step: &mut Step<'_, M>, peer: Peer) {
-        self.peers.remove(&peer);
-        self.versions.remove(&peer);
-        if let Some(control) = self.control.as_mut().filter(|_| peer.core == CoreId(0)) {
-            control.peer_down(step.now, step.store, peer.node, false);
-        }
-        for (partition, log) in self.logs() {
-            if self.peer_with(step, peer.node, partition) == Some(peer) {
-                self.replicas.peer_down(step.store, log, peer.node);
-            }
-        }
-    }
-
-    /// Another node has registered: its replicas are those of a new process, and may be on other cores.
-    pub fn reintroduce<M>(&mut self, step: &mut Step<'_, M>, node: NodeId) {
-        if self.member.is_none() {
-            return;
-        }
-        let its = self.peers.iter().filter(|(peer, _)| peer.node == node);
-        let its: Vec<(Peer, Process)> = its.map(|(peer, process)| (*peer, *process)).collect();
-        for opened in self.logs() {
-            self.replicas.peer_down(step.store, opened.1, node);
-            for (peer, process) in &its {
-                self.introduce(step, opened, *peer, *process);
-            }
-        }
-    }
-
     /// The metadata says who leads a partition.
     pub fn assign<M>(&mut self, step: &mut Step<'_, M>, partition: Partition) {
-        if self.member.is_some()
-            && let Some(log) = self.logs.get(&partition)
+        if let Some(log) = self.replica_of(step, partition)
             && let Some(assignment) = step.cluster.partition(partition)
         {
-            let out = &mut self.out;
+            match assignment.is_arriving(self.me.node) {
+                true => self.arriving.insert(log),
+                false => self.arriving.remove(&log),
+            };
             self.replicas
-                .assign(step.now, step.store, *log, assignment, out);
+                .assign(step.now, step.store, log, assignment, &mut self.out);
         }
     }
 
     /// The preferred replica of a partition is to lead it.
     pub fn transfer_leadership<M>(&mut self, step: &mut Step<'_, M>, partition: Partition) {
-        if let Some(log) = self.logs.get(&partition)
+        if let Some(log) = self.replica_of(step, partition)
             && let Some(assignment) = step.cluster.partition(partition)
         {
             let (now, epoch, out) = (step.now, assignment.epoch, &mut self.out);
             self.replicas
-                .transfer_leadership(now, step.store, *log, epoch, out);
+                .transfer_leadership(now, step.store, log, epoch, out);
         }
     }
 
-    pub fn assign_all<M>(&mut self, step: &mut Step<'_, M>) {
-        for (partition, _) in self.logs() {
-            self.assign(step, partition);
-        }
+    /// A new controller needs to hear what the replicas have reported to the former one.
+    pub fn resend_reports(&mut self) {
+        self.sweep.controller = self.sweep.begin();
     }
 
     pub fn fence<M>(&mut self, step: &mut Step<'_, M>, fences: &[Fence]) {
         for fence in fences {
             // Before it has applied its registration a core promises nothing: it is asked again.
-            if let (Some(_), Some(log)) = (self.member, self.logs.get(&fence.partition)) {
+            if let Some(log) = self.replica_of(step, fence.partition) {
                 let out = &mut self.out;
                 let asked = (fence.epoch, fence.version);
-                self.replicas.fence(step.store, *log, asked, out);
+                self.replicas.fence(step.store, log, asked, out);
             }
         }
     }

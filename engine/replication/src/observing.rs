@@ -28,7 +28,7 @@ impl Replicator {
             Effect::VotersAre(voters) => self.announce_voters(step, voters),
             Effect::Fence(fences) => self.fence(step, fences.clone()),
             Effect::ResendReports => {
-                self.local.assign_all(step);
+                self.local.resend_reports();
                 step.broadcast(self.local.me.cores, &Mail::ResendReports);
             }
             _ => return,
@@ -67,11 +67,11 @@ impl Replicator {
 
     fn announce_voters<M>(&mut self, step: &Step<'_, M>, voters: &VoterSet) {
         self.links.know_voters(step.now, voters);
-        for peer in self.local.one_core_each() {
+        for (node, _) in self.links.one_each() {
             let control = self.local.control.as_ref();
             let control = control.expect("only the control plane changes the voters");
             let message = ControlMessage::Voters(voters.clone());
-            control.send(peer.node, message, &mut self.local.out);
+            control.send(node, message, &mut self.local.out);
         }
     }
 

@@ -70,8 +70,7 @@ impl Replicator {
         }
         let mut reaches_any = false;
         for node in nodes {
-            let peer = self.local.peer_with(step, node, partition);
-            if let Some(link) = peer.and_then(|peer| self.links.to(peer)) {
+            if let Some(link) = self.link_for(step, node, partition) {
                 reaches_any = true;
                 if link.version >= PRODUCER_STATE {
                     link.frame()

@@ -2,20 +2,23 @@
 //!
 //! An entry about a partition that is not here is ignored: its leader asks again until it is.
 
+use std::sync::Arc;
+
 use crate::ControlMessage;
 use crate::{Batches, CorruptBatch};
 use highwater_base::mutants::mutant;
 use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::{Incarnation, Message, Partition};
-use highwater_links::{Peer, Process, Received};
+use highwater_links::{Peer, Process, RECEIPT, Received};
 use highwater_membership::version;
 use highwater_peer::Entry;
 use highwater_port::{CloseReason, ConnectionId, FrameVerdict};
 use highwater_store::LogId;
 
 use crate::effect::{Effect, Mail, Rejection, Step};
+use crate::in_sync::broadcast_in_sync;
 use crate::local::{Local, member_of};
-use crate::replicator::{Replicator, broadcast_in_sync};
+use crate::replicator::Replicator;
 use crate::validation;
 
 /// Log lines about other nodes' input that one core causes in a second, at most.
@@ -59,7 +62,13 @@ impl Sender {
 /// Requests in a frame that are answered on its link, once the frame is read.
 #[derive(Default)]
 struct Requests {
-    asked: Option<(Peer, u64)>,
+    asked: Option<u64>,
+    /// The other node wants this receipt.
+    wants_receipt: Option<u64>,
+    /// It has sent this one.
+    receipt: Option<(NodeId, u64)>,
+    /// It has lost contact with the controller, or has it again.
+    detached: Option<(NodeId, bool)>,
     /// Whoever asks for a piece waits for the answer.
     missing: Option<(Peer, Partition, Offset)>,
 }
@@ -103,13 +112,27 @@ impl Replicator {
             },
             Err(reason) => FrameVerdict::Close(reason),
         };
-        if let Some((peer, question)) = requests.asked
-            && let Some(link) = self.links.to(peer)
+        for question in [requests.asked, requests.wants_receipt]
+            .into_iter()
+            .flatten()
         {
-            link.frame().answer(question);
+            self.links
+                .on(connection)
+                .into_iter()
+                .for_each(|link| link.frame().answer(question));
+        }
+        if let Some((node, receipt)) = requests.receipt {
+            self.links
+                .on(connection)
+                .into_iter()
+                .for_each(|link| link.confirm(receipt));
+            self.update_window(node);
+        }
+        if let Some((node, is_detached)) = requests.detached {
+            self.isolation.note_detached(node, is_detached);
         }
         if let Some(missing) = requests.missing {
-            self.send_missing(step, missing);
+            self.send_missing(step, connection, missing);
         }
         self.handle_link_events(step);
         verdict
@@ -144,9 +167,17 @@ impl Local {
         match entry {
             // The connection has begun long since.
             Entry::Hello(_) => {}
-            Entry::Ask(question) => requests.asked = Some((peer, question)),
+            Entry::Ask(receipt @ RECEIPT..) => requests.wants_receipt = Some(receipt),
+            Entry::Answer(receipt @ RECEIPT..) => requests.receipt = Some((node, receipt)),
+            Entry::Ask(question) => requests.asked = Some(question),
             Entry::Answer(question) => step.effects.push_back(Effect::Answered(node, question)),
-            Entry::InSync(is_in_sync) => broadcast_in_sync(step, self.me.cores, (node, is_in_sync)),
+            Entry::InSync(is_in_sync) => {
+                broadcast_in_sync(step, self.me.cores, node, is_in_sync.then(Arc::default))
+            }
+            Entry::SyncState(state) => {
+                broadcast_in_sync(step, self.me.cores, node, Some(Arc::new(state)))
+            }
+            Entry::Detached(is_detached) => requests.detached = Some((node, is_detached)),
             Entry::Missing { partition, from } => requests.missing = Some((peer, partition, from)),
             Entry::Found {
                 partition,
@@ -282,14 +313,13 @@ impl Local {
 
     /// Who speaks about a partition, and the log here that it concerns.
     fn replica_for<M>(
-        &self,
-        step: &Step<'_, M>,
+        &mut self,
+        step: &mut Step<'_, M>,
         sender: Sender,
         partition: Partition,
     ) -> Option<(Incarnation, LogId)> {
-        self.member?;
         let from = member_of(step, sender.peer.node, sender.process)?;
-        Some((from, *self.logs.get(&partition)?))
+        Some((from, self.replica_of(step, partition)?))
     }
 
     fn control<M>(&mut self, step: &mut Step<'_, M>, from: NodeId, message: ControlMessage) {

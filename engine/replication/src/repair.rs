@@ -13,6 +13,7 @@ use highwater_base::{Digest, NodeId, Now, Offset};
 use highwater_consensus::Partition;
 use highwater_links::Peer;
 use highwater_membership::version;
+use highwater_port::ConnectionId;
 use highwater_store::{LogId, ReadError, RepairError, StoreEvent};
 
 use crate::effect::{Effect, Step};
@@ -198,10 +199,9 @@ impl Replicator {
             if self.local.repairs.without.iter().any(is_asked) {
                 continue;
             }
-            let peer = self.local.peer_with(step, node, partition);
-            if let Some(link) = peer.and_then(|peer| self.links.to(peer)) {
+            if let Some(link) = self.link_for(step, node, partition) {
                 link.frame().missing(partition, from);
-                return peer;
+                return self.local.peer_with(step, node, partition);
             }
         }
         None
@@ -213,8 +213,7 @@ impl Replicator {
             return;
         };
         for node in self.local.nodes_with(step, partition) {
-            let peer = self.local.peer_with(step, node, partition);
-            let link = peer.and_then(|peer| self.links.to(peer));
+            let link = self.link_for(step, node, partition);
             if let Some(link) = link.filter(|link| link.version >= version::DIGESTS) {
                 link.frame().digest(partition, digest);
             }
@@ -225,9 +224,10 @@ impl Replicator {
     pub(crate) fn send_missing<M>(
         &mut self,
         step: &mut Step<'_, M>,
+        connection: ConnectionId,
         (peer, partition, from): (Peer, Partition, Offset),
     ) {
-        let Some(link) = self.links.to(peer) else {
+        let Some(link) = self.links.on(connection) else {
             return;
         };
         let (store, mut pieces) = (&mut *step.store, Vec::new());
@@ -238,7 +238,7 @@ impl Replicator {
             Some(Err(ReadError::Hole { .. } | ReadError::Unreadable { .. }))
         );
         let batches = (!is_corrupt).then(|| pieces.into_iter().map(send_piece));
-        link.found(partition, from, batches, step.out);
+        link.found(step.now, partition, from, batches, step.out);
         if let (Some(log), Some(Err(ReadError::OutOfRange { log_start, .. }))) = (log, read)
             && from < log_start
             && partition != self.local.metadata

@@ -7,24 +7,27 @@ pub(crate) mod batches;
 mod catch_up;
 mod receiving;
 mod reset;
+mod sending;
 pub(crate) mod throttle;
+mod windows;
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId, Now, Offset};
 use highwater_consensus::{Assignment, Incarnation, Log, Output, Quorum, Replica};
-use highwater_store::{LogId, ReadError, Store, StoreEvent};
+use highwater_store::{LogId, Store, StoreEvent};
 
 use crate::effect::Effect;
 use crate::outbox::{Outbox, Sent, ToSend};
 use crate::replicas::catch_up::CatchUp;
 use crate::replicas::throttle::{Limits, Throttle};
 use reset::{ExportBudget, Reset};
+use windows::Windows;
 
-/// Bytes of batches in one piece for a follower, but at least one batch.
-const SEND_BYTES_MAX: usize = 256 << 10;
+/// Replicas whose timers fire in one turn; the others wait for the next one.
+const WAKES_PER_TURN: usize = 2048;
 
 #[derive(Debug)]
 struct Entry {
@@ -56,8 +59,11 @@ pub struct Replicas {
     export_budget: ExportBudget,
     /// Of the replica that is being asked; empty otherwise.
     outputs: Vec<Output>,
-    /// How many may lack something that their leaders have: see [`Replica::is_behind`].
-    behind: usize,
+    pub(crate) windows: Windows,
+    /// The replicas that [`Replica::is_out_of_sync`].
+    pub(crate) behind: BTreeSet<LogId>,
+    /// This node has no contact with the controller: see [`Replica::check_quorum`].
+    pub(crate) is_detached: bool,
 }
 
 fn view(store: &Store, log: LogId) -> Log<'_> {
@@ -73,6 +79,14 @@ fn view(store: &Store, log: LogId) -> Log<'_> {
 }
 
 impl Replicas {
+    /// Replicas that have at most `window_bytes` on their way to each node.
+    pub(crate) fn with_window(window_bytes: usize) -> Replicas {
+        Replicas {
+            windows: Windows::new(window_bytes),
+            ..Replicas::default()
+        }
+    }
+
     /// A log that was recovered or created is a replica of this node from now on. `promised` is the epoch
     /// that the metadata had when the node had registered; `is_complete` as recovery reports it.
     pub fn add(
@@ -87,7 +101,7 @@ impl Replicas {
         if store.is_tail_in_doubt(log) {
             replica.doubt_tail();
         }
-        self.behind += usize::from(replica.is_behind());
+        self.behind.insert(log);
         let at = log.0 as usize;
         if self.entries.len() <= at {
             self.entries.resize_with(at + 1, || None);
@@ -103,16 +117,14 @@ impl Replicas {
 
     /// The log is gone.
     pub fn remove(&mut self, log: LogId) {
-        let entry = self.entries.get_mut(log.0 as usize);
-        if let Some(entry) = entry.and_then(Option::take) {
-            self.behind -= usize::from(entry.replica.is_behind());
-        }
+        self.entries.get_mut(log.0 as usize).and_then(Option::take);
+        self.behind.remove(&log);
     }
 
-    /// Whether some replica may lack something that its leader had when it came to lead it.
+    /// Whether some replica is out of sync.
     #[must_use]
     pub fn are_behind(&self) -> bool {
-        self.behind > 0
+        !self.behind.is_empty()
     }
 
     /// Whether [`Replica::is_led`] holds of all.
@@ -212,12 +224,19 @@ impl Replicas {
             return;
         };
         let replica = &mut entry.replica;
-        let (was_verified, was_behind) = (replica.is_verified(), replica.is_behind());
+        let (was_verified, was_behind) = (replica.is_verified(), replica.is_out_of_sync());
         ask(replica, &view(store, log), &mut self.outputs);
+        if self.is_detached {
+            replica.check_quorum(true, &mut self.outputs);
+        }
         if replica.is_verified() && !was_verified {
             store.vouch(log);
         }
-        self.behind = self.behind - usize::from(was_behind) + usize::from(replica.is_behind());
+        match (was_behind, replica.is_out_of_sync()) {
+            (false, true) => drop(self.behind.insert(log)),
+            (true, false) => drop(self.behind.remove(&log)),
+            (false, false) | (true, true) => {}
+        }
         let leads = replica.leads().is_some();
         let mut failure = None;
         for output in self.outputs.drain(..) {
@@ -340,10 +359,20 @@ impl Replicas {
     /// It cannot be reached any more.
     pub fn peer_down(&mut self, store: &Store, log: LogId, node: NodeId) {
         if let Some(Some(entry)) = self.entries.get_mut(log.0 as usize) {
-            let was_behind = entry.replica.is_behind();
             entry.replica.peer_down(node);
-            self.behind += usize::from(entry.replica.is_behind() && !was_behind);
+            self.behind
+                .extend(entry.replica.is_out_of_sync().then_some(log));
             self.plan_wake(store, log);
+        }
+    }
+
+    /// Suspends or resumes a leader after its followers or the contact with the controller have changed.
+    pub(crate) fn check_quorum(&mut self, store: &mut Store, log: LogId, out: &mut Outbox) {
+        let is_detached = self.is_detached;
+        if is_detached || self.replica(log).is_some_and(Replica::is_suspended) {
+            self.step(store, log, out, |replica, _, outputs| {
+                replica.check_quorum(is_detached, outputs)
+            });
         }
     }
 
@@ -391,15 +420,24 @@ impl Replicas {
         while let Some(log) = self.throttle.take_due(now) {
             self.appended(log);
         }
-        while let Some(Reverse((at_ns, log))) = self.wakes.peek().copied()
-            && now.reached(at_ns)
-        {
+        for _ in 0..WAKES_PER_TURN {
+            let Some(Reverse((at_ns, log))) =
+                self.wakes.peek().copied().filter(|it| now.reached(it.0.0))
+            else {
+                return;
+            };
             self.wakes.pop();
-            let entry = self.entry(log);
+            let entry = self
+                .entries
+                .get_mut(log.0 as usize)
+                .and_then(Option::as_mut);
             let Some(entry) = entry.filter(|entry| entry.wakes_at_ns == Some(at_ns)) else {
                 continue;
             };
             entry.wakes_at_ns = None;
+            for (node, since_ns) in self.windows.backlogs() {
+                entry.replica.hold_probe(now.monotonic_ns, node, since_ns);
+            }
             let deadline_ns = entry.replica.deadline_ns(&view(store, log));
             match deadline_ns.is_some_and(|at_ns| now.reached(at_ns)) {
                 true => self.step(store, log, out, |replica, log, outputs| {
@@ -421,98 +459,6 @@ impl Replicas {
             self.catch_up.deadline_ns(),
         ];
         all.into_iter().flatten().min()
-    }
-
-    /// Gives followers what their logs lack, as far as their windows have room.
-    pub fn end_turn(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
-        // Who has waited in line goes before those that would join it.
-        while let Some(log) = self.catch_up.next(now).or_else(|| self.with_news.pop()) {
-            let Some(entry) = self.entry(log) else {
-                continue;
-            };
-            entry.has_news = false;
-            let mut at = 0;
-            while let Some(follower) = self.follower(log, at) {
-                while self.send_more(now, store, log, follower, out) {}
-                at += 1;
-            }
-            self.plan_wake(store, log);
-        }
-    }
-
-    fn follower(&mut self, log: LogId, at: usize) -> Option<Incarnation> {
-        self.entry(log)?.replica.followers().nth(at)
-    }
-
-    /// Sends one piece to a follower. False when it gets no more for now.
-    fn send_more(
-        &mut self,
-        now: Now,
-        store: &mut Store,
-        log: LogId,
-        follower: Incarnation,
-        out: &mut Outbox,
-    ) -> bool {
-        let Some(Some(entry)) = self.entries.get_mut(log.0 as usize) else {
-            return false;
-        };
-        let replica = &mut entry.replica;
-        let next = replica.next_for(follower.node);
-        let (Some(next), Some(epoch)) = (next, replica.leads()) else {
-            return false;
-        };
-        let (to, counts) = ((log, follower.node), replica.counts(follower.node));
-        let catches_up = next < store.committed_end(log);
-        if next >= store.log_end(log) || catches_up && !self.catch_up.allow(to) {
-            return false;
-        }
-        let bytes_max = match counts {
-            true => SEND_BYTES_MAX,
-            false => match self.throttle.allow(now, to, SEND_BYTES_MAX) {
-                Some(bytes_max) => bytes_max,
-                None => return false,
-            },
-        };
-        let first = out.pieces.len();
-        match store.read_for_replication(log, next, bytes_max, &mut out.pieces) {
-            Ok(read) if read.bytes > 0 => {
-                let log_now = view(store, log);
-                let committed = log_now.committed;
-                let upto = read.next_offset;
-                replica.sent(now.monotonic_ns, &log_now, follower.node, upto, read.bytes);
-                if catches_up {
-                    self.catch_up.sent(now, to, upto);
-                }
-                if !counts {
-                    self.throttle.sent(now, to, read.bytes);
-                }
-                let sent = Sent::Batches {
-                    epoch,
-                    first: next,
-                    committed,
-                    pieces: first..out.pieces.len(),
-                };
-                let to = follower.node;
-                out.to_send.push(ToSend { to, log, sent });
-                true
-            }
-            // It goes on when the store has found the place, or what is missing is there again.
-            Ok(_) | Err(ReadError::Locating | ReadError::Hole { .. }) => false,
-            Err(ReadError::OutOfRange { .. }) => {
-                // Retention was faster: the follower is led anew, and begins where this log does.
-                self.step(store, log, out, |replica, log, outputs| {
-                    replica.peer_up(now.monotonic_ns, log, follower, outputs);
-                });
-                false
-            }
-            Err(_) => {
-                // What it lacks is damaged here. Somebody else has to lead.
-                self.step(store, log, out, |replica, _, outputs| {
-                    replica.resign(outputs)
-                });
-                false
-            }
-        }
     }
 }
 

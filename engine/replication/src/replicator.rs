@@ -4,7 +4,7 @@ use crate::ControlPlane;
 use crate::{Limits, Replicas};
 use highwater_base::{CoreId, NodeId, Now, Offset};
 use highwater_consensus::{Incarnation, Partition, QuorumState, VoterSet};
-use highwater_links::{Event, Identity, Links, Peer};
+use highwater_links::{Event, Identity, Links};
 use highwater_membership::{Change, Cluster, MemberState, Record, Recovery};
 use highwater_port::{ConnectError, ConnectionId};
 use highwater_store::LogId;
@@ -13,7 +13,7 @@ use crate::effect::{Effect, Mail, Step};
 use crate::gossip::GossipState;
 use crate::health::Health;
 use crate::in_sync::InSync;
-use crate::isolation::{Connectivity, Isolation};
+use crate::isolation::{Contact, Isolation};
 use crate::local::Local;
 use crate::repair::Repaired;
 
@@ -25,8 +25,30 @@ pub struct Start {
     pub metadata: Partition,
     /// Core 0 has one.
     pub control: Option<ControlPlane>,
+    pub tuning: Tuning,
     /// Fresh randomness.
     pub seed: u64,
+}
+
+/// The settings of replication.
+#[derive(Clone, Copy, Debug)]
+pub struct Tuning {
+    /// The controller's lease. The timeouts of links and gossip follow from it.
+    pub node_timeout_ns: u64,
+    /// Bytes of batches that may be on their way from this core to one node.
+    pub window_bytes: usize,
+    /// How many logs learn of a changed link in one turn.
+    pub logs_per_turn: usize,
+}
+
+impl Default for Tuning {
+    fn default() -> Tuning {
+        Tuning {
+            node_timeout_ns: highwater_membership::Timing::default().lease_ns,
+            window_bytes: 4 << 20,
+            logs_per_turn: 1024,
+        }
+    }
 }
 
 /// See the crate.
@@ -34,13 +56,11 @@ pub struct Start {
 pub struct Replicator {
     pub(crate) links: Links,
     pub(crate) local: Local,
-    isolation: Isolation,
+    pub(crate) tuning: Tuning,
+    pub(crate) isolation: Isolation,
     pub(crate) health: Health,
     pub(crate) rumours: Option<GossipState>,
-    /// Of this node. Core 0 has it.
-    in_sync: InSync,
-    /// What core 0 knows of this core's replicas: see [`Mail::Behind`].
-    are_behind: bool,
+    pub(crate) in_sync: InSync,
     /// What the links have to say; empty between calls.
     pub(crate) heard: Vec<Event>,
 }
@@ -51,11 +71,12 @@ impl Replicator {
     pub fn new(start: Start) -> Replicator {
         Replicator {
             in_sync: InSync::new(start.identity.cores),
-            are_behind: true,
+            tuning: start.tuning,
             health: Health::new(start.identity.cores),
             rumours: None,
-            links: Links::new(start.identity.clone(), start.seed),
-            local: Local::new(start.identity, start.metadata, start.control),
+            links: Links::new(start.identity.clone(), start.seed)
+                .with_timeout(start.tuning.node_timeout_ns / 6 * 5),
+            local: Local::new(start.identity, start.metadata, start.control, start.tuning),
             isolation: Isolation::default(),
             heard: Vec::new(),
         }
@@ -143,6 +164,11 @@ impl Replicator {
         self.flush(step);
     }
 
+    /// This core has these partitions, and cannot open their logs.
+    pub fn set_offline(&mut self, partitions: Vec<Partition>) {
+        self.in_sync.offline = partitions;
+    }
+
     /// The log is gone, with its partition.
     pub fn close(&mut self, log: LogId) {
         self.local.close(log);
@@ -187,8 +213,7 @@ impl Replicator {
 
     /// The highest version that this node and another one know; `None` when that cannot be reached.
     pub fn version_with(&mut self, node: NodeId) -> Option<u16> {
-        let core = CoreId(0);
-        self.links.to(Peer { node, core }).map(|link| link.version)
+        self.links.control(node).map(|link| link.version)
     }
 
     /// The topic of a partition has other settings: its leader may want another quorum.
@@ -200,10 +225,7 @@ impl Replicator {
     /// Wants something of the host of another node, on core 0. [`Effect::Reply`] follows with the ticket,
     /// unless [`Effect::Lost`] does. False when the node cannot be reached.
     pub fn request(&mut self, node: NodeId, ticket: u64, body: &[u8]) -> bool {
-        let link = self.links.to(Peer {
-            node,
-            core: CoreId(0),
-        });
+        let link = self.links.control(node);
         link.map(|link| link.frame().request(ticket, body))
             .is_some()
     }
@@ -211,19 +233,14 @@ impl Replicator {
     /// Asks every node that can be reached whether it is there. [`Effect::Answered`] follows from those
     /// that are.
     pub fn ask(&mut self, question: u64) {
-        for peer in self.local.one_core_each() {
-            if let Some(link) = self.links.to(peer) {
-                link.frame().ask(question);
-            }
-        }
+        self.links
+            .one_each()
+            .for_each(|(_, link)| link.frame().ask(question));
     }
 
     /// Replies to [`Effect::Request`]. Whoever cannot be reached any more has heard of that.
     pub fn reply(&mut self, node: NodeId, ticket: u64, body: &[u8]) {
-        if let Some(link) = self.links.to(Peer {
-            node,
-            core: CoreId(0),
-        }) {
+        if let Some(link) = self.links.control(node) {
             link.frame().reply(ticket, body);
         }
     }
@@ -269,43 +286,9 @@ impl Replicator {
         self.handle_link_events(step);
     }
 
-    /// Links have come or gone.
-    pub(crate) fn handle_link_events<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
-        for event in self.heard.drain(..) {
-            match event {
-                Event::Up { peer, process } => {
-                    if !self.local.reaches(peer.node) {
-                        step.effects.push_back(Effect::Reached(peer.node));
-                    }
-                    if let Some(link) = self.links.to(peer) {
-                        self.local.versions.insert(peer, link.version);
-                    }
-                    self.local.peer_up(step, peer, process);
-                    if self.local.me.core == peer.core
-                        && peer.core == CoreId(0)
-                        && let Some(link) = self.links.to(peer)
-                    {
-                        link.frame().in_sync(self.in_sync.is_published());
-                    }
-                }
-                Event::Down(peer) => {
-                    self.local.peer_down(step, peer);
-                    if self.local.me.core == peer.core && peer.core == CoreId(0) {
-                        broadcast_in_sync(step, self.local.me.cores, (peer.node, false));
-                    }
-                    if !self.local.reaches(peer.node) {
-                        step.effects.push_back(Effect::Lost(peer.node));
-                    }
-                }
-                Event::Ended(node) => {
-                    if let Some(control) = &mut self.local.control {
-                        control.peer_down(step.now, step.store, node, true);
-                    }
-                }
-                Event::Stranger(why) => step.effects.push_back(Effect::PeerRejected(why)),
-            }
-        }
-        self.flush(step);
+    /// A part of a frame has arrived on a connection.
+    pub fn hear(&mut self, now: Now, connection: ConnectionId) {
+        self.links.hear(now, connection);
     }
 
     /// Another core of this node has sent something.
@@ -313,12 +296,11 @@ impl Replicator {
         match mail {
             Mail::Fence(fences) => self.local.fence(step, &fences),
             Mail::MayJoin => self.local.may_join = true,
-            Mail::ResendReports => self.local.assign_all(step),
-            Mail::Isolated(is_isolated) => step.effects.push_back(Effect::Isolated(is_isolated)),
-            Mail::InSync(node, is_in_sync) => {
-                step.effects.push_back(Effect::InSync(node, is_in_sync));
-            }
-            Mail::Behind(core, are_behind) => self.in_sync.note(step.now, core, are_behind),
+            Mail::ResendReports => self.local.resend_reports(),
+            Mail::Contact(contact) => self.set_contact(step, contact),
+            Mail::Reachable(node, is_reachable) => self.links.set_reachable(node, is_reachable),
+            Mail::InSync(node, state) => step.effects.push_back(Effect::InSync(node, state)),
+            Mail::CoreSync(core, state) => self.in_sync.note(core, state),
             Mail::Down(nodes) => step.effects.push_back(Effect::Down(nodes)),
             Mail::CoreHealth(core, condition) => self.health.note(core, condition),
             Mail::Report(report) => self.local.report(step, report),
@@ -350,7 +332,9 @@ impl Replicator {
                 let (address, cores) = (registration.address, registration.cores);
                 self.links.know(step.now, node, address, cores);
                 self.links.know_disk(node, registration.disk);
-                self.local.reintroduce(step, node);
+                // Its replicas are those of a new process, and may be on other cores.
+                let generation = self.local.sweep.begin();
+                self.local.sweep.registrations.insert(node, generation);
             }
             Some(Change::Elected(partition) | Change::Reassigned(partition)) => {
                 self.local.assign(step, partition);
@@ -383,16 +367,21 @@ impl Replicator {
 
     /// Does what is due.
     pub fn tick<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        self.excuse_stall(step.now);
         self.check_health(step);
+        self.update_windows();
         let (now, out) = (step.now, &mut self.local.out);
         self.links.tick(now, step.out);
         self.local.replicas.tick(now, step.store, out);
         if let Some(control) = &mut self.local.control {
             control.tick(now, step.store, step.cluster, self.health.is_healthy(), out);
         }
-        self.check_isolation(step);
+        self.check_contact(step);
         self.repair(step);
         self.repair_producers(step);
+        self.rumours
+            .iter_mut()
+            .for_each(|it| it.gossip.tick(now.monotonic_ns));
         self.gossip(step);
         self.flush(step);
     }
@@ -403,30 +392,13 @@ impl Replicator {
         self.local.repairs.repaired
     }
 
-    /// Core 0 looks whether the node is cut off, and tells the others.
-    fn check_isolation<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
-        let Some(control) = &self.local.control else {
-            return;
-        };
-        let connectivity = Connectivity {
-            has_majority: self.links.has_majority(),
-            heard_ns: control.heard_ns(),
-            is_unhealthy: self.health.condition.is_some(),
-            is_informed: control.is_informed(step.applied),
-        };
-        let news = self.isolation.look(step.now, connectivity);
-        if let Some(is_isolated) = news {
-            step.effects.push_back(Effect::Isolated(is_isolated));
-            step.broadcast(self.local.me.cores, &Mail::Isolated(is_isolated));
-        }
-    }
-
     /// When [`Replicator::tick`] has something to do.
     #[must_use]
     pub fn deadline_ns(&self) -> Option<u64> {
         let control = self.local.control.as_ref();
         let deadlines = [
-            self.in_sync.deadline_ns(),
+            self.in_sync_deadline_ns(),
+            self.local.sweep.deadline_ns(),
             Some(self.health.deadline_ns()),
             self.rumours.as_ref().map(GossipState::deadline_ns),
             self.links.deadline_ns(),
@@ -442,6 +414,11 @@ impl Replicator {
     /// Ends a turn: followers get what their logs lack. Empty the queue of effects, then call
     /// [`Replicator::send_frames`].
     pub fn end_turn<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        if self.isolation.contact != Contact::Attached {
+            self.check_contact(step);
+        }
+        self.local.continue_sweep(step);
+        self.local.sweep.end_turn();
         let (now, out) = (step.now, &mut self.local.out);
         self.local.replicas.end_turn(now, step.store, out);
         if let Some(control) = &mut self.local.control {
@@ -450,9 +427,6 @@ impl Replicator {
                 self.local.may_join = true;
                 step.broadcast(self.local.me.cores, &Mail::MayJoin);
             }
-        }
-        if self.isolation.is_isolated() {
-            self.check_isolation(step);
         }
         self.flush(step);
     }
@@ -463,42 +437,8 @@ impl Replicator {
         self.links.flush(step.now, step.out);
     }
 
-    /// Core 0 learns whether this core's replicas have caught up, and all nodes whether this one's have.
-    fn publish_in_sync<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
-        let (me, are_behind) = (&self.local.me, self.local.replicas.are_behind());
-        if self.local.member.is_some() && are_behind != self.are_behind {
-            self.are_behind = are_behind;
-            match me.core {
-                CoreId(0) => self.in_sync.note(step.now, me.core, are_behind),
-                core => {
-                    let mail = Mail::Behind(core, are_behind);
-                    step.out.mail(CoreId(0), mail.into());
-                }
-            }
-        }
-        if let Some(is_in_sync) = self.in_sync.take_news(step.now) {
-            broadcast_in_sync(step, me.cores, (me.node, is_in_sync));
-            for Peer { node, .. } in self.local.one_core_each() {
-                let core = CoreId(0);
-                if let Some(link) = self.links.to(Peer { node, core }) {
-                    link.frame().in_sync(is_in_sync);
-                }
-            }
-        }
-    }
-
     /// Whether this is core 0.
     pub(crate) fn is_first(&self) -> bool {
         self.local.me.core == CoreId(0)
     }
-}
-
-/// On core 0: every core learns whether the replicas of a node are in sync.
-pub(crate) fn broadcast_in_sync<M: From<Mail>>(
-    step: &mut Step<'_, M>,
-    cores: u16,
-    (node, is_in_sync): (NodeId, bool),
-) {
-    step.effects.push_back(Effect::InSync(node, is_in_sync));
-    step.broadcast(cores, &Mail::InSync(node, is_in_sync));
 }

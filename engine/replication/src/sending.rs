@@ -1,6 +1,7 @@
 //! The end of each call: messages go into the frames of this turn, and effects into the host's queue.
 
-use highwater_consensus::Notice;
+use highwater_base::NodeId;
+use highwater_consensus::{Notice, Partition};
 use highwater_links::Link;
 use highwater_membership::version::{CORRUPTION_REPORTS, PRODUCER_STATE};
 use highwater_port::SendPiece;
@@ -29,6 +30,19 @@ impl Replicator {
         }
     }
 
+    /// The link to the core of a node that has a partition. The metadata log uses the control lane.
+    pub(crate) fn link_for<M>(
+        &mut self,
+        step: &Step<'_, M>,
+        node: NodeId,
+        partition: Partition,
+    ) -> Option<&mut Link> {
+        match partition == self.local.metadata {
+            true => self.links.control(node),
+            false => self.links.to(self.local.peer_with(step, node, partition)?),
+        }
+    }
+
     /// A message without a link is dropped: the replicas start over on the next link.
     fn send<M>(&mut self, step: &mut Step<'_, M>) {
         let mut messages = std::mem::take(&mut self.local.out.to_send);
@@ -37,8 +51,11 @@ impl Replicator {
         for ToSend { to, log, sent } in messages.drain(..) {
             let partition = self.local.partition_of(log);
             let partition = partition.expect("a replica has a partition");
-            let peer = self.local.peer_with(step, to, partition);
-            let link = peer.and_then(|peer| self.links.to(peer));
+            let link = match self.local.peer_with(step, to, partition) {
+                _ if partition == self.local.metadata => self.links.control(to),
+                Some(peer) if !self.local.is_stale(log, to, Some(peer)) => self.links.to(peer),
+                Some(_) | None => None,
+            };
             match (sent, link) {
                 (Sent::Message(message), Some(link)) => link.message(partition, &message),
                 (Sent::Control(message), Some(link)) => send_control(link, &message),
@@ -66,7 +83,13 @@ impl Replicator {
                             if link.version >= CORRUPTION_REPORTS {
                                 link.frame().first_offset(first);
                             }
-                            link.batches(partition, (committed, first), batches, step.out);
+                            link.batches(
+                                step.now,
+                                partition,
+                                (committed, first),
+                                batches,
+                                step.out,
+                            );
                         }
                         None => batches.for_each(drop),
                     }

@@ -75,6 +75,8 @@ pub(crate) fn check(
         Entry::Order(Order::Refuse(_))
         | Entry::Hello(_)
         | Entry::InSync(_)
+        | Entry::SyncState(_)
+        | Entry::Detached(_)
         | Entry::Ask(_)
         | Entry::Answer(_)
         | Entry::Request { .. }

@@ -18,6 +18,8 @@ const MS: u64 = 1_000_000;
 const CONNECT_MS: u64 = 500;
 /// Bytes whose packet was lost arrive so much later (the least timeout of Linux).
 const RETRANSMIT_MS: u64 = 200;
+/// On a link of limited bandwidth, bytes arrive in pieces of this size.
+const PIECE_BYTES: usize = 16 << 10;
 /// The port of the first machine.
 const FIRST_PORT: u16 = 1000;
 
@@ -69,13 +71,6 @@ struct End {
     leaves_ns: u64,
 }
 
-/// The outgoing link of a machine, which all its connections share.
-#[derive(Clone, Copy, Debug, Default)]
-struct Uplink {
-    bytes_per_second: Option<u64>,
-    busy_until_ns: u64,
-}
-
 /// What a machine answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Listener {
@@ -94,7 +89,8 @@ pub struct Network {
     /// Shortest and longest way from one machine to another.
     way_ns: (u64, u64),
     listeners: Vec<Listener>,
-    uplinks: Vec<Uplink>,
+    /// By machine, the bytes per second that its connections share.
+    uplinks: Vec<Option<u64>>,
     ends: BTreeMap<ConnectionId, End>,
     arrivals: BTreeMap<(u64, u64), (Place, Arrival)>,
     /// Nothing gets from one machine to another before this moment.
@@ -115,7 +111,7 @@ impl Network {
             prng: Prng::new(seed),
             way_ns,
             listeners: vec![Listener::Refuses; machines],
-            uplinks: vec![Uplink::default(); machines],
+            uplinks: vec![None; machines],
             ends: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             cuts: BTreeMap::new(),
@@ -207,7 +203,6 @@ impl Network {
 
     fn forget(&mut self, machine: usize, listener: Listener) {
         self.listeners[machine] = listener;
-        self.uplinks[machine].busy_until_ns = 0;
         self.arrivals.retain(|_, it| it.0.machine != machine);
     }
 
@@ -227,17 +222,20 @@ impl Network {
 
     /// Limits what a machine sends on its connections from now on; `None` lifts the limit.
     pub fn limit_bandwidth(&mut self, machine: usize, bytes_per_second: Option<u64>) {
-        self.uplinks[machine].bytes_per_second = bytes_per_second;
+        self.uplinks[machine] = bytes_per_second;
     }
 
-    /// When so many bytes have left a machine, after those that are queued there.
-    fn leaves_ns(&mut self, now_ns: u64, machine: usize, bytes: usize) -> u64 {
-        let uplink = &mut self.uplinks[machine];
-        let Some(rate) = uplink.bytes_per_second else {
+    /// When so many bytes have left on a connection, after those that it has queued. Connections that are
+    /// sending now get equal shares of the bandwidth, as with TCP.
+    fn leaves_ns(&self, now_ns: u64, end: &End, bytes: usize) -> u64 {
+        let Some(rate) = self.uplinks[end.place.machine] else {
             return now_ns;
         };
-        uplink.busy_until_ns = uplink.busy_until_ns.max(now_ns) + bytes as u64 * 1_000 * MS / rate;
-        uplink.busy_until_ns
+        let is_rival = |it: &&End| {
+            it.place.machine == end.place.machine && it.other != end.other && it.leaves_ns > now_ns
+        };
+        let shares = 1 + self.ends.values().filter(is_rival).count() as u64;
+        end.leaves_ns.max(now_ns) + bytes as u64 * shares * 1_000 * MS / rate
     }
 
     /// If bytes of a connection are still queued, [`Arrival::Drained`] follows when they have left. Returns
@@ -257,7 +255,7 @@ impl Network {
     /// All ways are free from now on.
     pub fn heal(&mut self) {
         self.cuts.clear();
-        self.uplinks.fill(Uplink::default());
+        self.uplinks.fill(None);
         self.loss_percent = 0;
     }
 
@@ -330,7 +328,12 @@ impl Network {
             return;
         };
         let (machine, other_machine) = (end.place.machine, end.other_machine);
-        let leaves_ns = self.leaves_ns(now_ns, machine, bytes.len());
+        if self.uplinks[machine].is_some() && bytes.len() > PIECE_BYTES {
+            return bytes
+                .chunks(PIECE_BYTES)
+                .for_each(|piece| self.send(now_ns, id, piece.to_vec()));
+        }
+        let leaves_ns = self.leaves_ns(now_ns, end, bytes.len());
         let arrives_ns = self.arrives_ns(leaves_ns, machine, other_machine);
         let end = self.ends.get_mut(&id).expect("it was there just now");
         end.leaves_ns = end.leaves_ns.max(leaves_ns);

@@ -231,6 +231,7 @@ impl Node {
             state: recover_state(disk, superblock, &founders)?,
             founders,
             ready_line: String::new(),
+            logs_per_turn: [1024, 2, 1][self.machine % 3],
         }))
     }
 }

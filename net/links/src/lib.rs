@@ -10,6 +10,10 @@
 //! them, it is linked to all those that have partitions in common with it ([`Links::know`]). A node
 //! listens at one address for all of its cores; the greeting says which one is meant.
 //!
+//! Two cores 0 have two links. The *control lane* carries heartbeats, votes and metadata, so that they never
+//! wait behind records. The *data lane* is dialled once the control lane is up. Before version 4 there is
+//! only the first, which carries both.
+//!
 //! Both ends dial, because only who dials learns that nobody listens any more, which is the fastest sign
 //! that a process has ended. So two connections may come about. Both ends keep the one that the node with
 //! the lower id has dialled, and the later one of two that the same node has; but a process that has
@@ -17,8 +21,8 @@
 //!
 //! A link that breaks and one that is replaced are the same to the host: what was sent on it may not have
 //! arrived, and on the next one everything begins anew ([`highwater_peer::Lane`]). Whoever has nothing to
-//! say sends an empty frame now and then; a node that is silent for half a second is taken for gone, and
-//! dialled until it answers.
+//! say sends an empty frame now and then; a link on which no byte arrives for too long is closed, and
+//! dialled until the node answers.
 //!
 //! Nodes are linked only if they belong to the same history of the cluster: see `admission`.
 
@@ -29,5 +33,5 @@ mod link;
 mod links;
 mod redial;
 
-pub use link::Link;
+pub use link::{Backlog, Link, RECEIPT};
 pub use links::{Event, Identity, Links, Peer, Process, Received};

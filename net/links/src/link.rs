@@ -1,5 +1,7 @@
 //! An open connection to another node, and what goes out on it with the next frame.
 
+use std::collections::VecDeque;
+
 use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::{Message, Partition};
 use highwater_peer::{Frame, Lane};
@@ -11,10 +13,18 @@ use crate::links::Process;
 const FRAME_BYTES_ENOUGH: usize = 1 << 20;
 /// Where there is nothing to say, an empty frame says this often that this end is there.
 const IDLE_MS: u64 = 100;
-/// An end that has said nothing for so long is not there any more, whatever the connection looks like: a
-/// machine that has lost its power closes none. A new connection finds it soon when the network is mended,
-/// while what was sent on this one may wait for as long again as it was broken (RFC 6298, 5.5).
-const SILENT_MS: u64 = 500;
+/// After this many bytes the other end is asked for a receipt.
+const RECEIPT_BYTES: u64 = 256 << 10;
+/// Marks a question as a request for a receipt. The other bits count the bytes sent.
+pub const RECEIPT: u64 = 1 << 63;
+
+/// What a link has sent and the other end has not confirmed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    pub bytes: usize,
+    /// When the oldest open receipt was requested.
+    pub since_ns: Option<u64>,
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -31,8 +41,14 @@ pub struct Link {
     batches: Vec<SendPiece>,
     /// When the next empty frame is due.
     idle_at_ns: u64,
-    /// When the other end is given up.
-    pub(crate) silent_at_ns: u64,
+    /// When the last byte arrived; `u64::MAX` once the link is being closed.
+    heard_ns: u64,
+    /// The link is closed after this much silence.
+    pub(crate) timeout_ns: u64,
+    sent_bytes: u64,
+    confirmed_bytes: u64,
+    /// Open receipts, oldest first: the bytes sent before each, and its time.
+    receipts: VecDeque<(u64, u64)>,
 }
 
 impl Link {
@@ -51,7 +67,11 @@ impl Link {
             frame: Frame::default(),
             batches: Vec::new(),
             idle_at_ns: now.plus_ms(IDLE_MS),
-            silent_at_ns: now.plus_ms(SILENT_MS),
+            heard_ns: now.monotonic_ns,
+            timeout_ns: 0,
+            sent_bytes: 0,
+            confirmed_bytes: 0,
+            receipts: VecDeque::new(),
         }
     }
 
@@ -83,6 +103,7 @@ impl Link {
     /// As [`Lane::announce`].
     pub fn batches<M>(
         &mut self,
+        now: Now,
         partition: Partition,
         (committed, first): (Offset, Offset),
         batches: impl Iterator<Item = SendPiece>,
@@ -95,7 +116,7 @@ impl Link {
         self.lane
             .announce(frame, partition, committed, (first, bytes));
         if frame.bytes() > FRAME_BYTES_ENOUGH {
-            self.send(out);
+            self.send(now, out);
         }
     }
 
@@ -103,6 +124,7 @@ impl Link {
     /// damaged as well.
     pub fn found<M>(
         &mut self,
+        now: Now,
         partition: Partition,
         from: Offset,
         batches: Option<impl Iterator<Item = SendPiece>>,
@@ -115,20 +137,57 @@ impl Link {
         });
         self.frame.found(partition, from, bytes);
         if self.frame.bytes() > FRAME_BYTES_ENOUGH {
-            self.send(out);
+            self.send(now, out);
         }
     }
 
     /// The other end has sent something.
     pub(crate) fn hear(&mut self, now: Now) {
-        self.silent_at_ns = now.plus_ms(SILENT_MS);
+        self.heard_ns = self.heard_ns.max(now.monotonic_ns);
+    }
+
+    /// This core has not read its sockets for so long, which is no silence of the other end.
+    pub(crate) fn excuse(&mut self, now: Now, stall_ns: u64) {
+        let excused_ns = self.heard_ns.saturating_add(stall_ns);
+        self.heard_ns = self.heard_ns.max(excused_ns.min(now.monotonic_ns));
+    }
+
+    /// Returns true once, when the other end has been silent for too long.
+    pub(crate) fn time_out(&mut self, now: Now) -> bool {
+        let is_silent = now.reached(self.heard_ns.saturating_add(self.timeout_ns));
+        if is_silent {
+            self.heard_ns = u64::MAX;
+        }
+        is_silent
+    }
+
+    /// The other end has answered a question with [`RECEIPT`].
+    pub fn confirm(&mut self, receipt: u64) {
+        while let Some((bytes, _)) = self.receipts.front().copied()
+            && bytes <= receipt & !RECEIPT
+        {
+            self.receipts.pop_front();
+            self.confirmed_bytes = bytes;
+        }
+    }
+
+    /// It leaves out the bytes after the last request for a receipt.
+    pub(crate) fn backlog(&self) -> Backlog {
+        Backlog {
+            bytes: (self.requested_bytes() - self.confirmed_bytes) as usize,
+            since_ns: self.receipts.front().map(|it| it.1),
+        }
+    }
+
+    fn requested_bytes(&self) -> u64 {
+        self.receipts.back().map_or(self.confirmed_bytes, |it| it.0)
     }
 
     /// Sends what is there.
     pub(crate) fn flush<M>(&mut self, now: Now, out: &mut Outbox<M>) {
         if !self.frame.is_empty() {
             self.idle_at_ns = now.plus_ms(IDLE_MS);
-            self.send(out);
+            self.send(now, out);
         }
     }
 
@@ -136,16 +195,22 @@ impl Link {
     pub(crate) fn tick<M>(&mut self, now: Now, out: &mut Outbox<M>) {
         if now.reached(self.idle_at_ns) {
             self.idle_at_ns = now.plus_ms(IDLE_MS);
-            self.send(out);
+            self.send(now, out);
         }
     }
 
     /// When [`Link::tick`] has something to do, or the other end is given up.
     pub(crate) fn deadline_ns(&self) -> u64 {
-        self.idle_at_ns.min(self.silent_at_ns)
+        self.idle_at_ns
+            .min(self.heard_ns.saturating_add(self.timeout_ns))
     }
 
-    fn send<M>(&mut self, out: &mut Outbox<M>) {
+    fn send<M>(&mut self, now: Now, out: &mut Outbox<M>) {
+        self.sent_bytes += self.frame.bytes() as u64;
+        if self.sent_bytes - self.requested_bytes() >= RECEIPT_BYTES {
+            self.frame.ask(RECEIPT | self.sent_bytes);
+            self.receipts.push_back((self.sent_bytes, now.monotonic_ns));
+        }
         let mut bytes = out.take_bytes();
         self.frame.finish(&mut bytes);
         out.send(self.connection, SendPiece::Bytes(bytes));

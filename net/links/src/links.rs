@@ -1,23 +1,28 @@
 //! See the crate.
 
+mod greeting;
+
 use std::net::SocketAddr;
 
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_consensus::VoterSet;
-use highwater_peer::{Entries, Entry, Frame, FrameError, Hello, Lane, PROTOCOL};
-use highwater_port::{
-    CloseKind, CloseReason, ConnectError, ConnectFailure, ConnectionId, Outbox, SendPiece,
-};
+use highwater_membership::version::CONTROL_LANE;
+use highwater_peer::{Entries, FrameError};
+use highwater_port::{CloseKind, CloseReason, ConnectError, ConnectFailure, ConnectionId, Outbox};
 
 use crate::admission::{Admission, Rejection};
-use crate::link::Link;
+use crate::link::{Backlog, Link};
 use crate::redial::Redial;
 
 /// A connection on which nobody has said who he is by then is closed.
 const GREETING_MS: u64 = 5_000;
-/// Nodes whose last rejection is remembered. Beyond that, the oldest one may be reported again.
-const REPORTED_MAX: usize = 64;
+/// The default silence after which a control lane is closed. A machine that has lost its power closes no
+/// connection, and a new one finds a mended network sooner than a retransmission does (RFC 6298, 5.5).
+const TIMEOUT_NS: u64 = 500_000_000;
+/// While the control lane to its node is up, a data lane may be silent this many times longer: bulk traffic
+/// loses packets, and a new link makes every replica start over.
+const DATA_PATIENCE: u64 = 6;
 
 /// Who this core greets others as.
 #[derive(Clone, Debug)]
@@ -37,6 +42,48 @@ pub struct Peer {
     pub core: CoreId,
 }
 
+/// The other end of a link, and what the link is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Target {
+    peer: Peer,
+    is_control: bool,
+}
+
+impl Target {
+    fn data(peer: Peer) -> Target {
+        Target {
+            peer,
+            is_control: false,
+        }
+    }
+
+    fn control(node: NodeId) -> Target {
+        let peer = Peer {
+            node,
+            core: CoreId(0),
+        };
+        Target {
+            peer,
+            is_control: true,
+        }
+    }
+
+    /// Identifies a connection attempt.
+    fn ticket(self) -> u64 {
+        u64::from(!self.is_control) << 48
+            | (self.peer.node.0 as u64) << 16
+            | u64::from(self.peer.core.0)
+    }
+
+    fn of_ticket(ticket: u64) -> Target {
+        let (node, core) = (NodeId((ticket >> 16) as i32), CoreId(ticket as u16));
+        Target {
+            peer: Peer { node, core },
+            is_control: ticket >> 48 == 0,
+        }
+    }
+}
+
 /// A process of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Process {
@@ -48,8 +95,17 @@ pub struct Process {
 /// What its host has to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// It can be reached.
-    Up { peer: Peer, process: Process },
+    /// The control lane to a node is up, on core 0.
+    ControlUp {
+        node: NodeId,
+        process: Process,
+    },
+    ControlDown(NodeId),
+    /// A core can be sent data.
+    Up {
+        peer: Peer,
+        process: Process,
+    },
     /// It cannot any more, or not by the same connection: then [`Event::Up`] follows.
     Down(Peer),
     /// Nobody listens where core 0 of the node should be: its process has ended. Comes once, until that
@@ -76,7 +132,9 @@ pub enum Received<'a> {
 
 #[derive(Debug)]
 struct Known {
-    peer: Peer,
+    target: Target,
+    /// The data lane between two cores 0 is dialled only while a control lane shows that both have one.
+    is_held: bool,
     /// Where it listens, if it is to be dialled.
     address: Option<SocketAddr>,
     redial: Redial,
@@ -84,12 +142,41 @@ struct Known {
     has_ended: bool,
 }
 
+impl Known {
+    fn dial_at_ns(&self) -> Option<u64> {
+        self.redial
+            .due_ns
+            .filter(|_| self.address.is_some() && !self.is_held)
+    }
+
+    /// Whether it is the control lane to an older release, which sends its data there too.
+    fn is_shared(&self) -> bool {
+        self.target.is_control
+            && self
+                .link
+                .as_ref()
+                .is_some_and(|link| link.version < CONTROL_LANE)
+    }
+
+    /// Takes the link away, and reports that.
+    fn take_link(&mut self, events: &mut Vec<Event>) -> Option<Link> {
+        self.link.as_ref()?;
+        if self.target.is_control {
+            events.push(Event::ControlDown(self.target.peer.node));
+        }
+        if !self.target.is_control || self.is_shared() {
+            events.push(Event::Down(self.target.peer));
+        }
+        self.link.take()
+    }
+}
+
 /// A connection whose other end has not said who it is.
 #[derive(Debug)]
 struct Greeting {
     connection: ConnectionId,
     /// Whom this core has dialled. Who dials speaks first.
-    dialled: Option<Peer>,
+    dialled: Option<Target>,
     until_ns: u64,
 }
 
@@ -103,6 +190,9 @@ pub struct Links {
     admission: Admission,
     /// The last rejection that was reported for a node, until that node is linked.
     reported: Vec<(NodeId, String)>,
+    timeout_ns: u64,
+    /// Nodes whose control lane is down.
+    unreachable: Vec<NodeId>,
     prng: Prng,
 }
 
@@ -115,12 +205,20 @@ impl Links {
             known: Vec::new(),
             greetings: Vec::new(),
             reported: Vec::new(),
+            timeout_ns: TIMEOUT_NS,
+            unreachable: Vec::new(),
             prng: Prng::new(seed),
         }
     }
 
-    fn known(&mut self, peer: Peer) -> Option<&mut Known> {
-        self.known.iter_mut().find(|known| known.peer == peer)
+    /// Sets the silence after which a control lane is closed.
+    #[must_use]
+    pub fn with_timeout(self, timeout_ns: u64) -> Links {
+        Links { timeout_ns, ..self }
+    }
+
+    fn known(&mut self, target: Target) -> Option<&mut Known> {
+        self.known.iter_mut().find(|known| known.target == target)
     }
 
     /// Another node listens here, with so many cores. Those that have partitions in common with this core
@@ -130,12 +228,17 @@ impl Links {
         let (core, common) = (self.me.core.0, common_divisor(self.me.cores, cores));
         let is_wanted = |other: u16| other < cores && other % common == core % common;
         for known in &mut self.known {
-            if known.peer.node == node && !is_wanted(known.peer.core.0) {
+            if known.target.peer.node == node && !is_wanted(known.target.peer.core.0) {
                 known.address = None;
             }
         }
-        for core in (0..cores).filter(|other| is_wanted(*other)).map(CoreId) {
-            let known = self.known_or_new(Peer { node, core });
+        let control = (core == 0).then(|| Target::control(node));
+        let wanted = (0..cores).filter(|other| is_wanted(*other)).map(CoreId);
+        for target in control
+            .into_iter()
+            .chain(wanted.map(|core| Target::data(Peer { node, core })))
+        {
+            let known = self.known_or_new(target);
             if known.address != Some(address) {
                 known.address = Some(address);
                 if known.link.is_none() {
@@ -151,7 +254,7 @@ impl Links {
         let known = self
             .known
             .iter_mut()
-            .filter(|known| known.peer.node == node);
+            .filter(|known| known.target.peer.node == node);
         known.for_each(|known| known.address = None);
     }
 
@@ -172,11 +275,13 @@ impl Links {
             .know_history(founders.collect(), registered.collect());
     }
 
-    fn known_or_new(&mut self, peer: Peer) -> &mut Known {
-        let known = self.known.iter().position(|known| known.peer == peer);
+    fn known_or_new(&mut self, target: Target) -> &mut Known {
+        let known = self.known.iter().position(|known| known.target == target);
+        let are_first = (self.me.core, target.peer.core) == (CoreId(0), CoreId(0));
         let at = known.unwrap_or_else(|| {
             self.known.push(Known {
-                peer,
+                target,
+                is_held: are_first && !target.is_control,
                 address: None,
                 redial: Redial::default(),
                 link: None,
@@ -187,9 +292,89 @@ impl Links {
         &mut self.known[at]
     }
 
-    /// What is to go to a core, if it can be reached. It goes at the end of the turn.
+    /// The link for data to a core, if it is up. What is put there leaves at the end of the turn.
     pub fn to(&mut self, peer: Peer) -> Option<&mut Link> {
-        self.known(peer)?.link.as_mut()
+        let has_data = |it: &&mut Known| !it.target.is_control || it.is_shared();
+        let known = self.known.iter_mut().filter(|it| it.target.peer == peer);
+        known.filter(has_data).find_map(|it| it.link.as_mut())
+    }
+
+    /// The control lane to a node, if it is up.
+    pub fn control(&mut self, node: NodeId) -> Option<&mut Link> {
+        self.known(Target::control(node))?.link.as_mut()
+    }
+
+    /// The link that uses a connection.
+    pub fn on(&mut self, connection: ConnectionId) -> Option<&mut Link> {
+        let mut links = self.known.iter_mut().filter_map(|it| it.link.as_mut());
+        links.find(|link| link.connection == connection)
+    }
+
+    /// One link to each node that can be reached: the control lane on core 0, a data lane on other cores.
+    pub fn one_each(&mut self) -> impl Iterator<Item = (NodeId, &mut Link)> {
+        let (is_first, mut seen) = (self.me.core == CoreId(0), Vec::new());
+        let lanes = self
+            .known
+            .iter_mut()
+            .filter(move |it| it.target.is_control == is_first);
+        let links = lanes.filter_map(|it| Some((it.target.peer.node, it.link.as_mut()?)));
+        links.filter(move |(node, _)| {
+            let is_new = !seen.contains(node);
+            seen.push(*node);
+            is_new
+        })
+    }
+
+    /// Whether the control lane to a node is up.
+    #[must_use]
+    pub fn reaches(&self, node: NodeId) -> bool {
+        let mut known = self.known.iter();
+        known.any(|it| it.target == Target::control(node) && it.link.is_some())
+    }
+
+    /// The sum over all links to a node.
+    #[must_use]
+    pub fn backlog(&self, node: NodeId) -> Backlog {
+        let known = self.known.iter().filter(|it| it.target.peer.node == node);
+        let backlogs = known.filter_map(|it| it.link.as_ref()).map(Link::backlog);
+        backlogs.fold(Backlog::default(), |sum, it| Backlog {
+            bytes: sum.bytes + it.bytes,
+            since_ns: sum.since_ns.into_iter().chain(it.since_ns).min(),
+        })
+    }
+
+    /// The control lane to a node is down, or up again. Every core has to be told.
+    pub fn set_reachable(&mut self, node: NodeId, is_reachable: bool) {
+        self.unreachable.retain(|it| *it != node);
+        self.unreachable.extend((!is_reachable).then_some(node));
+        self.set_timeouts(node);
+    }
+
+    fn set_timeouts(&mut self, node: NodeId) {
+        let is_reachable = !self.unreachable.contains(&node);
+        for known in self
+            .known
+            .iter_mut()
+            .filter(|it| it.target.peer.node == node)
+        {
+            let is_patient = is_reachable && !known.target.is_control;
+            if let Some(link) = &mut known.link {
+                link.timeout_ns = self.timeout_ns * if is_patient { DATA_PATIENCE } else { 1 };
+            }
+        }
+    }
+
+    /// A part of a frame has arrived, which is a sign of life too.
+    pub fn hear(&mut self, now: Now, connection: ConnectionId) {
+        if let Some(link) = self.on(connection) {
+            link.hear(now);
+        }
+    }
+
+    /// This core has not run for so long. That time counts as no other node's silence.
+    pub fn excuse(&mut self, now: Now, stall_ns: u64) {
+        let links = self.known.iter_mut().filter_map(|it| it.link.as_mut());
+        links.for_each(|link| link.excuse(now, stall_ns));
     }
 
     /// More than half of these have to agree on everything that is decided. One that comes with another
@@ -200,7 +385,8 @@ impl Links {
         let (me, voters) = (self.me.node, voters.voters.iter());
         for voter in voters.filter(|voter| voter.node != me) {
             let mut known = self.known.iter();
-            let is_dialled = known.any(|it| it.peer.node == voter.node && it.address.is_some());
+            let is_dialled =
+                known.any(|it| it.target.peer.node == voter.node && it.address.is_some());
             if !is_dialled {
                 self.know(now, voter.node, voter.address, 1);
             }
@@ -210,12 +396,8 @@ impl Links {
     /// Whether more than half of the voters can be reached, with this node if it is one.
     #[must_use]
     pub fn has_majority(&self) -> bool {
-        let is_linked = |node: NodeId| {
-            let mut known = self.known.iter();
-            known.any(|known| known.peer.node == node && known.link.is_some())
-        };
         let voters = self.admission.voters();
-        let there = voters.filter(|node| *node == self.me.node || is_linked(*node));
+        let there = voters.filter(|node| *node == self.me.node || self.reaches(*node));
         2 * there.count() > self.admission.voters().count()
     }
 
@@ -231,8 +413,7 @@ impl Links {
     /// When [`Links::tick`] has something to do.
     #[must_use]
     pub fn deadline_ns(&self) -> Option<u64> {
-        let dialled = self.known.iter().filter(|known| known.address.is_some());
-        let dials = dialled.filter_map(|known| known.redial.due_ns);
+        let dials = self.known.iter().filter_map(Known::dial_at_ns);
         let greetings = self.greetings.iter().map(|greeting| greeting.until_ns);
         let links = self.known.iter().filter_map(|known| known.link.as_ref());
         let links = links.map(Link::deadline_ns);
@@ -242,19 +423,14 @@ impl Links {
     /// Dials who is due, says that this end is there, and closes connections on which nobody speaks.
     pub fn tick<M>(&mut self, now: Now, out: &mut Outbox<M>) {
         for known in &mut self.known {
-            let is_due = known
-                .redial
-                .due_ns
-                .is_some_and(|due_ns| now.reached(due_ns));
+            let is_due = known.dial_at_ns().is_some_and(|at_ns| now.reached(at_ns));
             if let Some(address) = known.address.filter(|_| is_due) {
                 known.redial.due_ns = None;
-                out.connect(address, ticket(known.peer));
+                out.connect(address, known.target.ticket());
             }
             if let Some(link) = &mut known.link {
                 link.tick(now, out);
-                if now.reached(link.silent_at_ns) {
-                    // Until it is closed nobody has to look again.
-                    link.silent_at_ns = u64::MAX;
+                if link.time_out(now) {
                     let reason = "the other node is silent";
                     out.close(link.connection, lost(reason));
                 }
@@ -274,14 +450,14 @@ impl Links {
 
     /// A greeting came to nothing.
     fn miss(&mut self, now: Now, greeting: &Greeting) {
-        if let Some(peer) = greeting.dialled {
-            self.dial_again(now, peer);
+        if let Some(target) = greeting.dialled {
+            self.dial_again(now, target);
         }
     }
 
     /// A core that was dialled was not reached. It is dialled again, if it is not linked by now.
-    fn dial_again(&mut self, now: Now, peer: Peer) -> Option<&mut Known> {
-        let known = self.known.iter_mut().find(|known| known.peer == peer);
+    fn dial_again(&mut self, now: Now, target: Target) -> Option<&mut Known> {
+        let known = self.known.iter_mut().find(|known| known.target == target);
         let known = known.expect("whoever was dialled is known");
         if known.link.is_some() {
             return None;
@@ -295,7 +471,7 @@ impl Links {
         self.greet(now, connection, None);
     }
 
-    fn greet(&mut self, now: Now, connection: ConnectionId, dialled: Option<Peer>) {
+    fn greet(&mut self, now: Now, connection: ConnectionId, dialled: Option<Target>) {
         self.greetings.push(Greeting {
             connection,
             dialled,
@@ -312,7 +488,8 @@ impl Links {
         out: &mut Outbox<M>,
         events: &mut Vec<Event>,
     ) {
-        let peer = peer_of(ticket);
+        let target = Target::of_ticket(ticket);
+        let peer = target.peer;
         match connected {
             Ok(connection) => {
                 if self.admission.reached(peer.node)
@@ -320,14 +497,14 @@ impl Links {
                 {
                     self.report(peer.node, Rejection::Silent(peer.node).to_string(), events);
                 }
-                self.say_hello(connection, peer, out);
-                self.greet(now, connection, Some(peer));
+                self.say_hello(connection, target, out);
+                self.greet(now, connection, Some(target));
             }
             Err(error) => {
                 self.admission.unreachable(peer.node);
-                if let Some(known) = self.dial_again(now, peer)
+                if let Some(known) = self.dial_again(now, target)
                     && error.cause == ConnectFailure::Refused
-                    && peer.core == CoreId(0)
+                    && target.is_control
                     && !known.has_ended
                 {
                     known.has_ended = true;
@@ -335,32 +512,6 @@ impl Links {
                 }
             }
         }
-    }
-
-    fn hello(&self, to: Peer) -> Hello {
-        let me = &self.me;
-        Hello {
-            cluster: me.cluster,
-            node: me.node,
-            to: to.node,
-            disk: me.disk,
-            starts: me.starts,
-            core: me.core,
-            to_core: to.core,
-            cores: me.cores,
-            protocol: PROTOCOL,
-            features: 0,
-            credentials: Vec::new(),
-            recorded_disks: self.admission.recorded_disks(to.node),
-            history: self.admission.history(to.node),
-        }
-    }
-
-    fn say_hello<M>(&self, connection: ConnectionId, to: Peer, out: &mut Outbox<M>) {
-        let (mut frame, mut bytes) = (Frame::default(), out.take_bytes());
-        frame.hello(&self.hello(to));
-        frame.finish(&mut bytes);
-        out.send(connection, SendPiece::Bytes(bytes));
     }
 
     /// A frame has arrived, without its length.
@@ -383,7 +534,7 @@ impl Links {
             return met.map(|elsewhere| elsewhere.map_or(Received::Greeting, Received::Elsewhere));
         }
         let links = self.known.iter_mut();
-        let mut links = links.filter_map(|known| Some((known.peer, known.link.as_mut()?)));
+        let mut links = links.filter_map(|known| Some((known.target.peer, known.link.as_mut()?)));
         let Some((from, link)) = links.find(|it| it.1.connection == connection) else {
             // It was replaced while this was on its way.
             return Ok(Received::Greeting);
@@ -399,150 +550,29 @@ impl Links {
         }
     }
 
-    /// Reports why there is no link to a node, unless the reason is the same as last time.
-    fn report(&mut self, node: NodeId, why: String, events: &mut Vec<Event>) -> CloseReason {
-        if !self.reported.iter().any(|it| it.0 == node && it.1 == why) {
-            self.reported.retain(|it| it.0 != node);
-            if self.reported.len() == REPORTED_MAX {
-                self.reported.remove(0);
-            }
-            self.reported.push((node, why.clone()));
-            events.push(Event::Stranger(why.clone()));
-        }
-        CloseReason::new(why)
-    }
-
-    /// Checks the disk and the history of a node that has the right cluster id.
-    fn admit<M>(
-        &mut self,
-        greeting: &Greeting,
-        (peer, theirs): (Peer, &Hello),
-        out: &mut Outbox<M>,
-        events: &mut Vec<Event>,
-    ) -> Result<(), CloseReason> {
-        let had_history = self.admission.knows_history();
-        // An older release dials nodes that it is going to reject, but responds only to those that it
-        // admits.
-        let is_conclusive = greeting.dialled.is_some() || theirs.history.is_some();
-        let admitted = self
-            .admission
-            .admit(&self.hello(peer), theirs, is_conclusive);
-        if admitted.is_ok() && (is_conclusive || had_history) {
-            self.reported.retain(|it| it.0 != peer.node);
-        }
-        if !had_history && self.admission.knows_history() {
-            // These links were admitted when no history was known. They are checked again when redialled.
-            for link in self.known.iter().filter_map(|known| known.link.as_ref()) {
-                out.close(link.connection, lost("the cluster is founded already"));
-            }
-        }
-        let are_first = self.me.core == CoreId(0) && peer.core == CoreId(0);
-        admitted.map_err(|rejection| {
-            if greeting.dialled.is_none() && theirs.understands_rejection() {
-                // The other node derives the same reason from this greeting, and logs it.
-                self.say_hello(greeting.connection, peer, out);
-            }
-            match rejection {
-                // Normal for a moment whenever founders start. A founder that stays silent is reported.
-                Rejection::Waiting { .. } => lost(&rejection.to_string()),
-                // Only the greeting between the cores 0 stops a founding, so only that one is reported.
-                Rejection::MyDisk(_) if !are_first => lost(&rejection.to_string()),
-                _ => self.report(peer.node, rejection.to_string(), events),
-            }
-        })
-    }
-
-    /// The other end says who it is. Another core of this node, if it is for that.
-    fn meet<M>(
-        &mut self,
-        now: Now,
-        greeting: &Greeting,
-        frame: &[u8],
-        out: &mut Outbox<M>,
-        events: &mut Vec<Event>,
-    ) -> Result<Option<CoreId>, CloseReason> {
-        let mut lane = Lane::default();
-        let first = lane
-            .decode(frame)
-            .and_then(|mut entries| entries.take_next());
-        let theirs = match first {
-            Ok(Some(Entry::Hello(hello))) => hello,
-            Ok(_) => {
-                return Err(CloseReason::new(
-                    "a connection between nodes begins with a greeting",
-                ));
-            }
-            Err(error) => return Err(refusal(&error)),
-        };
-        let peer = Peer {
-            node: theirs.node,
-            core: theirs.core,
-        };
-        let mine = self.hello(greeting.dialled.unwrap_or(peer));
-        let version = mine.agree(&theirs).map_err(|stranger| {
-            if greeting.dialled.is_none() {
-                // It has the same reason in its log then.
-                self.say_hello(greeting.connection, peer, out);
-            }
-            self.report(mine.to, stranger.to_string(), events)
-        })?;
-        if theirs.to_core != self.me.core || greeting.dialled.is_some_and(|it| it != peer) {
-            let is_here = greeting.dialled.is_none() && theirs.to_core.0 < self.me.cores;
-            // A node that starts may have fewer cores than its last registration says.
-            let missing = || CloseReason::new("it is for a core that this node does not have");
-            return is_here.then_some(Some(theirs.to_core)).ok_or_else(missing);
-        }
-        self.admit(greeting, (peer, &theirs), out, events)?;
-        let dialled_by = greeting.dialled.map_or(theirs.node, |_| self.me.node);
-        let process = Process {
-            disk: theirs.disk,
-            starts: theirs.starts,
-        };
-        let link = Link::new(greeting.connection, dialled_by, (process, version), now);
-        let known = self.known_or_new(peer);
-        if known.link.as_ref().is_some_and(|old| !link.replaces(old)) {
-            return Err(CloseReason::new(
-                "there is another connection between these cores",
-            ));
-        }
-        if let Some(old) = known.link.replace(link) {
-            out.close(old.connection, lost("a later connection replaces it"));
-            events.push(Event::Down(peer));
-        }
-        known.has_ended = false;
-        known.redial = Redial::default();
-        events.push(Event::Up { peer, process });
-        if greeting.dialled.is_none() {
-            self.say_hello(greeting.connection, peer, out);
-        }
-        Ok(None)
-    }
-
     /// A connection is gone.
     pub fn closed(&mut self, now: Now, connection: ConnectionId, events: &mut Vec<Event>) {
         if let Some(greeting) = self.take_greeting(|it| it.connection == connection) {
             self.miss(now, &greeting);
             return;
         }
-        let is_its = |link: &mut Link| link.connection == connection;
-        for known in &mut self.known {
-            if known.link.take_if(is_its).is_some() {
-                known.redial = Redial::now(now);
-                events.push(Event::Down(known.peer));
-            }
+        let is_its = |it: &&mut Known| {
+            it.link
+                .as_ref()
+                .is_some_and(|link| link.connection == connection)
+        };
+        let Some(known) = self.known.iter_mut().find(is_its) else {
+            return;
+        };
+        known.take_link(events);
+        known.redial = Redial::now(now);
+        if let Target {
+            peer,
+            is_control: true,
+        } = known.target
+        {
+            self.known_or_new(Target::data(peer)).is_held = true;
         }
-    }
-}
-
-/// A dial is known by who is dialled.
-fn ticket(peer: Peer) -> u64 {
-    (peer.node.0 as u64) << 16 | u64::from(peer.core.0)
-}
-
-fn peer_of(ticket: u64) -> Peer {
-    Peer {
-        node: NodeId((ticket >> 16) as i32),
-        core: CoreId(ticket as u16),
     }
 }
 

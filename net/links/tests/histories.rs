@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_consensus::{Voter, VoterSet};
-use highwater_links::{Event, Identity, Links, Peer};
+use highwater_links::{Event, Identity, Links};
 use highwater_peer::{Entry, Frame, Hello, Lane};
 use highwater_port::{Command, ConnectError, ConnectFailure, ConnectionId, Outbox, SendPiece};
 
@@ -106,8 +106,7 @@ impl Node {
     }
 
     fn is_linked(&mut self, to: i32) -> bool {
-        let (node, core) = (NodeId(to), CoreId(0));
-        self.links.to(Peer { node, core }).is_some()
+        self.links.reaches(NodeId(to))
     }
 
     /// How many lines of its log contain this.

@@ -40,6 +40,7 @@ struct Core {
     links: Links,
     /// Which process of each other core it takes to be linked.
     up: BTreeMap<Peer, u64>,
+    control_lanes: Vec<NodeId>,
     ended: Vec<i32>,
     heard: Vec<Peer>,
     counts: Rc<Counts>,
@@ -52,10 +53,13 @@ impl Core {
                 Event::Up { peer, process } => {
                     let before = self.up.insert(peer, process.starts);
                     assert_eq!(before, None, "it was up");
-                    if peer.core == CoreId(0) {
-                        self.ended.retain(|ended| *ended != peer.node.0);
-                    }
                 }
+                Event::ControlUp { node, .. } => {
+                    assert!(!self.control_lanes.contains(&node), "it was up");
+                    self.control_lanes.push(node);
+                    self.ended.retain(|ended| *ended != node.0);
+                }
+                Event::ControlDown(node) => self.control_lanes.retain(|it| *it != node),
                 Event::Down(peer) => {
                     assert!(self.up.remove(&peer).is_some(), "it was down");
                     self.counts.replaced.update(|count| count + 1);
@@ -259,6 +263,7 @@ impl World {
         Core {
             links,
             up: BTreeMap::new(),
+            control_lanes: Vec::new(),
             ended: Vec::new(),
             heard: Vec::new(),
             counts: Rc::clone(&self.counts),
@@ -345,7 +350,10 @@ fn cores_that_have_partitions_in_common_are_linked_by_one_connection_each() {
             world.fail_somehow();
         }
         world.run(END_NS);
-        let links = world.machines.services().map(|(_, core)| core.up.len());
+        let links = world
+            .machines
+            .services()
+            .map(|(_, core)| core.up.len() + core.control_lanes.len());
         assert_eq!(
             world.machines.network.ends().count(),
             links.sum(),
@@ -378,6 +386,12 @@ fn cores_that_have_partitions_in_common_are_linked_by_one_connection_each() {
             let are_gone: Vec<i32> = are_gone.map(|it| it as i32).collect();
             let is_first = place.core == CoreId(0);
             assert!(!is_first || ended == are_gone, "seed {seed}: {place:?}");
+            let others = if is_first {
+                NODES - 1 - are_gone.len()
+            } else {
+                0
+            };
+            assert_eq!(core.control_lanes.len(), others, "seed {seed}: {place:?}");
         }
         replaced += world.counts.replaced.get();
         moved += world.counts.moved.get();

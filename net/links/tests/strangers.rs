@@ -90,7 +90,7 @@ fn a_node_that_comes_back_with_an_empty_disk_is_turned_away() {
         two.accepted(at(2), CONNECTION);
         let met = two.receive(at(3), CONNECTION, &hello, &mut out, &mut events);
         assert_eq!(met.is_ok(), is_known);
-        let is_up = matches!(events[..], [Event::Up { .. }]);
+        let is_up = matches!(events[..], [Event::ControlUp { .. }]);
         assert_eq!(is_up, is_known, "{events:?}");
     }
 }

@@ -13,7 +13,7 @@ use crate::hello::{Hello, History};
 const OUTDATED: u8 = 1;
 const TAKEN: u8 = 2;
 const NOBODY: i32 = -1;
-/// Longest list in a greeting. A node sends at most two entries more than there are voters.
+/// Longest list in a table. A greeting has at most two entries more than there are voters.
 const LIST_MAX: usize = 64;
 
 type Builder = FlatBufferBuilder<'static>;
@@ -87,13 +87,20 @@ pub(crate) fn encode_register(registration: &Registration) -> Vec<u8> {
     finish(builder, table::Body::Register, body)
 }
 
-pub(crate) fn encode_beat(from: Incarnation, sent_at_ns: u64, is_healthy: bool) -> Vec<u8> {
+pub(crate) fn encode_beat(
+    from: Incarnation,
+    sent_at_ns: u64,
+    is_healthy: bool,
+    unreachable: &[NodeId],
+) -> Vec<u8> {
     let mut builder = Builder::new();
+    let unreachable = unreachable.iter().take(LIST_MAX).map(|node| node.0);
     let fields = table::BeatArgs {
         node: from.node.0,
         registration: from.registration,
         sent_at_ns,
         is_fit: is_healthy,
+        unreachable: Some(builder.create_vector_from_iter(unreachable)),
     };
     let body = table::Beat::create(&mut builder, &fields);
     finish(builder, table::Body::Beat, body)
@@ -143,6 +150,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Entry<'static>, FrameError> {
             },
             sent_at_ns: beat.sent_at_ns(),
             is_healthy: beat.is_fit(),
+            unreachable: list_of(beat.unreachable(), NodeId)?,
         })
     } else if let Some(heard) = control.body_as_heard() {
         let upto = i64::try_from(heard.upto()).map_err(|_| FrameError::Table)?;

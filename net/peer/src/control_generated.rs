@@ -1187,6 +1187,7 @@ impl<'a> Beat<'a> {
     pub const VT_REGISTRATION: ::flatbuffers::VOffsetT = 6;
     pub const VT_SENT_AT_NS: ::flatbuffers::VOffsetT = 8;
     pub const VT_IS_FIT: ::flatbuffers::VOffsetT = 10;
+    pub const VT_UNREACHABLE: ::flatbuffers::VOffsetT = 12;
 
     #[inline]
     pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1200,11 +1201,14 @@ impl<'a> Beat<'a> {
         A: ::flatbuffers::Allocator + 'bldr,
     >(
         _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-        args: &'args BeatArgs,
+        args: &'args BeatArgs<'args>,
     ) -> ::flatbuffers::WIPOffset<Beat<'bldr>> {
         let mut builder = BeatBuilder::new(_fbb);
         builder.add_sent_at_ns(args.sent_at_ns);
         builder.add_registration(args.registration);
+        if let Some(x) = args.unreachable {
+            builder.add_unreachable(x);
+        }
         builder.add_node(args.node);
         builder.add_is_fit(args.is_fit);
         builder.finish()
@@ -1242,6 +1246,19 @@ impl<'a> Beat<'a> {
         // which contains a valid value in this slot
         unsafe { self._tab.get::<bool>(Beat::VT_IS_FIT, Some(false)).unwrap() }
     }
+    #[inline]
+    pub fn unreachable(&self) -> Option<::flatbuffers::Vector<'a, i32>> {
+        // Safety:
+        // Created from valid Table for this object
+        // which contains a valid value in this slot
+        unsafe {
+            self._tab
+                .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, i32>>>(
+                    Beat::VT_UNREACHABLE,
+                    None,
+                )
+        }
+    }
 }
 
 impl ::flatbuffers::Verifiable for Beat<'_> {
@@ -1255,17 +1272,23 @@ impl ::flatbuffers::Verifiable for Beat<'_> {
             .visit_field::<u64>("registration", Self::VT_REGISTRATION, false)?
             .visit_field::<u64>("sent_at_ns", Self::VT_SENT_AT_NS, false)?
             .visit_field::<bool>("is_fit", Self::VT_IS_FIT, false)?
+            .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, i32>>>(
+                "unreachable",
+                Self::VT_UNREACHABLE,
+                false,
+            )?
             .finish();
         Ok(())
     }
 }
-pub struct BeatArgs {
+pub struct BeatArgs<'a> {
     pub node: i32,
     pub registration: u64,
     pub sent_at_ns: u64,
     pub is_fit: bool,
+    pub unreachable: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, i32>>>,
 }
-impl<'a> Default for BeatArgs {
+impl<'a> Default for BeatArgs<'a> {
     #[inline]
     fn default() -> Self {
         BeatArgs {
@@ -1273,6 +1296,7 @@ impl<'a> Default for BeatArgs {
             registration: 0,
             sent_at_ns: 0,
             is_fit: false,
+            unreachable: None,
         }
     }
 }
@@ -1301,6 +1325,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> BeatBuilder<'a, 'b, A> {
         self.fbb_.push_slot::<bool>(Beat::VT_IS_FIT, is_fit, false);
     }
     #[inline]
+    pub fn add_unreachable(
+        &mut self,
+        unreachable: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, i32>>,
+    ) {
+        self.fbb_
+            .push_slot_always::<::flatbuffers::WIPOffset<_>>(Beat::VT_UNREACHABLE, unreachable);
+    }
+    #[inline]
     pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> BeatBuilder<'a, 'b, A> {
         let start = _fbb.start_table();
         BeatBuilder {
@@ -1322,6 +1354,7 @@ impl ::core::fmt::Debug for Beat<'_> {
         ds.field("registration", &self.registration());
         ds.field("sent_at_ns", &self.sent_at_ns());
         ds.field("is_fit", &self.is_fit());
+        ds.field("unreachable", &self.unreachable());
         ds.finish()
     }
 }

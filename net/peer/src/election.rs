@@ -64,7 +64,13 @@ impl Frame {
                 from,
                 sent_at_ns,
                 is_healthy,
-            } => self.table(&control::encode_beat(*from, *sent_at_ns, *is_healthy)),
+                unreachable,
+            } => self.table(&control::encode_beat(
+                *from,
+                *sent_at_ns,
+                *is_healthy,
+                unreachable,
+            )),
             Report::Fenced(partition, fenced) => {
                 let out = &mut self.entries;
                 out.push(FENCED);

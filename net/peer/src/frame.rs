@@ -2,7 +2,7 @@
 
 use highwater_base::{Digest, Epoch, Offset};
 use highwater_consensus::{Ballot, Message, Partition, VoterSet};
-use highwater_membership::{Order, Report};
+use highwater_membership::{Order, Report, SyncState};
 
 use crate::fields::{Fields, put, put_partition};
 use crate::hello::Hello;
@@ -24,6 +24,8 @@ const FIRST_OFFSET: u8 = 25;
 const CORRUPT: u8 = 26;
 const PRODUCERS_REQUEST: u8 = 27;
 const PRODUCERS: u8 = 28;
+const SYNC_STATE: u8 = 29;
+const DETACHED: u8 = 30;
 
 /// Entries that go out together. Its buffer is used again and again.
 #[derive(Debug, Default)]
@@ -58,6 +60,21 @@ impl Frame {
     /// Whether the replicas of this node lack nothing that their leaders had when they came to lead them.
     pub fn in_sync(&mut self, is_in_sync: bool) {
         self.entries.extend([IN_SYNC, u8::from(is_in_sync)]);
+    }
+
+    /// The same by partition.
+    pub fn sync_state(&mut self, state: &SyncState) {
+        self.entries.push(SYNC_STATE);
+        for list in [&state.behind, &state.arrived] {
+            put(&mut self.entries, (list.len() as u32).to_le_bytes());
+            list.iter()
+                .for_each(|it| put_partition(&mut self.entries, *it));
+        }
+    }
+
+    /// Whether this node has lost contact with the controller.
+    pub fn detached(&mut self, is_detached: bool) {
+        self.entries.extend([DETACHED, u8::from(is_detached)]);
     }
 
     /// Asks whether the other node is there.
@@ -176,6 +193,10 @@ pub enum Entry<'a> {
     Voters(VoterSet),
     /// Whether the replicas of the other node have caught up.
     InSync(bool),
+    /// The same by partition.
+    SyncState(SyncState),
+    /// Whether the other node has lost contact with the controller.
+    Detached(bool),
     /// Whether this node is there; the number of the question.
     Ask(u64),
     /// The other one is.
@@ -203,6 +224,19 @@ pub enum Entry<'a> {
         from: Offset,
         batches: Option<&'a [u8]>,
     },
+}
+
+fn sorted_partitions(fields: &mut Fields<'_>) -> Result<Vec<Partition>, FrameError> {
+    let count = fields.u32()? as usize;
+    if count > SyncState::PARTITIONS_MAX {
+        return Err(FrameError::List(count));
+    }
+    let list = (0..count)
+        .map(|_| fields.partition())
+        .collect::<Result<Vec<_>, _>>()?;
+    list.is_sorted()
+        .then_some(list)
+        .ok_or(FrameError::List(count))
 }
 
 /// The entries of a frame, in order.
@@ -248,6 +282,11 @@ impl<'a> Entries<'a> {
                 Entry::Reply { ticket, body }
             }
             IN_SYNC => Entry::InSync(fields.take()? != [0]),
+            SYNC_STATE => Entry::SyncState(SyncState {
+                behind: sorted_partitions(&mut fields)?,
+                arrived: sorted_partitions(&mut fields)?,
+            }),
+            DETACHED => Entry::Detached(fields.take()? != [0]),
             ASK => Entry::Ask(fields.u64()?),
             ANSWER => Entry::Answer(fields.u64()?),
             MISSING | FOUND | DIGEST => self.of_damage(*kind, &mut fields)?,

@@ -25,7 +25,7 @@ pub struct Hello {
     /// How many the node has.
     pub cores: u16,
     pub protocol: (u16, u16),
-    /// A bit for each thing that a node may or may not do. None is defined yet.
+    /// Bits that a receiver ignores unless it knows them: [`Hello::DATA_LANE`].
     pub features: u64,
     /// Proves who it is, where that is asked for.
     pub credentials: Vec<u8>,
@@ -80,6 +80,9 @@ pub enum Stranger {
 }
 
 impl Hello {
+    /// The connection carries partitions only. Without it, one between two cores 0 is the control lane.
+    pub const DATA_LANE: u64 = 1;
+
     /// Whether the sender works out from the receiver's greeting that it is rejected. An older release
     /// takes any greeting for an acceptance.
     #[must_use]

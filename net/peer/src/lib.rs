@@ -37,6 +37,8 @@
 //! | 26 | corrupt | since version 4: topic id 16, partition i32, offset i64 of a corrupt batch |
 //! | 27 | producers request | since version 4: topic id 16, partition i32, the leader's first offset i64 |
 //! | 28 | producers | since version 4: the same, then bytes u32: the producer state before that offset |
+//! | 29 | sync state | since version 4: two lists, each a number u32, then topic id 16, partition i32 |
+//! | 30 | detached | since version 4: u8, whether the sender has lost contact with the controller |
 //!
 //! A *position* is an epoch u32 and an end i64, a *version* a term u32 and a number u32. A connection
 //! begins with one table from each side, a [`Hello`].
@@ -77,8 +79,8 @@ pub use lane::Lane;
 pub const HEADER_BYTES: usize = 12;
 /// The largest first frame of a connection, which holds a [`Hello`].
 pub const GREETING_BYTES_MAX: usize = 16 << 10;
-/// A frame with more is refused: a batch is the largest thing in one.
-pub const FRAME_BYTES_MAX: usize = highwater_base::limits::FRAME_BYTES_MAX + (1 << 20);
+/// A larger frame is rejected. It holds the largest batch that any `frame_bytes_max` admits, behind others.
+pub const FRAME_BYTES_MAX: usize = (1 << 30) + (4 << 20);
 
 /// A frame that no node sends. The connection ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -95,6 +97,8 @@ pub enum FrameError {
     Table,
     #[error("a quorum of {0} among {1} voters, or one that is named twice")]
     Quorum(usize, usize),
+    #[error("a list of {0} partitions is too long, or not sorted")]
+    List(usize),
     #[error("{0} bytes of batches belong to no entry")]
     Surplus(usize),
 }

@@ -72,6 +72,7 @@ fn report(prng: &mut Prng) -> Report {
             from: incarnation(prng),
             sent_at_ns: prng.next_u64(),
             is_healthy: prng.chance(1, 2),
+            unreachable: (0..prng.below(4) as i32).map(NodeId).collect(),
         },
         2 => {
             let is_complete = prng.chance(2, 3);
@@ -188,7 +189,7 @@ fn frame(prng: &mut Prng) -> (Vec<u8>, Vec<Entry<'static>>) {
     for _ in 0..=prng.below(5) {
         let (ticket, body) = (prng.next_u64(), &b"{\"any\":1}"[..prng.below(10) as usize]);
         let from = Offset(prng.below(1 << 40) as i64);
-        let entry = match prng.below(13) {
+        let entry = match prng.below(15) {
             0 => Entry::Hello(hello(prng.below(99) as i32, 7)),
             1 => Entry::Report(report(prng)),
             2 => Entry::Order(order(prng)),
@@ -208,6 +209,15 @@ fn frame(prng: &mut Prng) -> (Vec<u8>, Vec<Entry<'static>>) {
                 batches: prng.chance(1, 2).then_some(&[]),
             },
             11 => Entry::Digest(partition(prng), digest(prng)),
+            12 => Entry::Detached(ticket % 2 == 0),
+            13 => {
+                let [behind, arrived] = [(); 2].map(|()| {
+                    let mut list = Vec::from_iter((0..prng.below(3)).map(|_| partition(prng)));
+                    list.sort_unstable();
+                    list
+                });
+                Entry::SyncState(highwater_membership::SyncState { behind, arrived })
+            }
             _ => Entry::Ballot(ballot(prng)),
         };
         match &entry {
@@ -220,6 +230,8 @@ fn frame(prng: &mut Prng) -> (Vec<u8>, Vec<Entry<'static>>) {
             Entry::Reply { ticket, body } => frame.reply(*ticket, body),
             Entry::Digest(partition, digest) => frame.digest(*partition, *digest),
             Entry::InSync(is_in_sync) => frame.in_sync(*is_in_sync),
+            Entry::SyncState(state) => frame.sync_state(state),
+            Entry::Detached(is_detached) => frame.detached(*is_detached),
             Entry::Ask(question) => frame.ask(*question),
             Entry::Answer(question) => frame.answer(*question),
             Entry::Missing { partition, from } => frame.missing(*partition, *from),

@@ -146,6 +146,7 @@ impl<S: Service> MemoryHost<S> {
             Input::Bytes(id, bytes) => {
                 if let Some(socket) = self.sockets.get_mut(&id) {
                     socket.received.extend_from_slice(&bytes);
+                    service.on_partial_frame(now, id);
                 }
             }
             Input::Drained(id) => {

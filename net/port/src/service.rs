@@ -74,6 +74,10 @@ pub trait Service: Sized + 'static {
         out: &mut Outbox<Self::Message>,
     ) -> FrameVerdict;
 
+    /// Bytes of an incomplete frame have arrived. A host reports this at least for connections between
+    /// nodes, and at least every 10 ms while bytes arrive.
+    fn on_partial_frame(&mut self, _now: Now, _connection: ConnectionId) {}
+
     /// Everything queued on a connection has been handed to the kernel.
     fn on_drained(&mut self, now: Now, connection: ConnectionId, out: &mut Outbox<Self::Message>);
 

@@ -9,6 +9,7 @@ use highwater_port::{
     Service,
 };
 
+use crate::clock::now;
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::mailbox::{Envelope, Socket};
@@ -19,6 +20,9 @@ use crate::{closings, dial, writer};
 
 /// Frames of one connection stepped in a row before others get their turn.
 const FRAMES_IN_A_ROW_MAX: usize = 32;
+
+/// The service hears at most this often that a frame of another node is still arriving.
+const PARTIAL_FRAME_NS: u64 = 10_000_000;
 
 /// What a request of HTTP begins with. As a length it would be more than a gigabyte.
 const HTTP_BEGINNINGS: [&[u8]; 5] = [b"GET ", b"POST", b"HEAD", b"PUT ", b"OPTI"];
@@ -50,7 +54,11 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, socket: Socket, origin: Orig
         Err(error) => return give_up(core, &info, &origin, &error),
     };
     let id = core.new_connection_id();
-    let send_bytes_max = core.config.send_bytes_max;
+    let send_bytes_max = match info.class {
+        ConnectionClass::Client => core.config.send_bytes_max,
+        // A node that sends one large frame has to go on hearing the other end.
+        ConnectionClass::Peer => core.config.send_bytes_max + frame_bytes_max,
+    };
     let socket = (fd, stream.registration());
     let connection = Connection::new(id, info, socket, frame_bytes_max, send_bytes_max);
     let connection = Rc::new(connection);
@@ -103,10 +111,19 @@ async fn run<S: Service>(
 ) {
     let budget = &core.classes.of(connection.info.class).receive_budget;
     // What the buffer has taken of the budget.
-    let mut large_bytes = 0;
+    let (mut large_bytes, mut report_at_ns) = (0, 0);
     let end = loop {
         if let Some(end) = frames(&core, &connection, &mut buffer).await {
             break end;
+        }
+        if connection.info.class == ConnectionClass::Peer
+            && !buffer.unread().is_empty()
+            && now().reached(report_at_ns)
+        {
+            report_at_ns = core.step(|service, now, _| {
+                service.on_partial_frame(now, connection.id);
+                now.monotonic_ns + PARTIAL_FRAME_NS
+            });
         }
         let needed = buffer.large_bytes_needed(budget.is_scarce());
         budget.take(needed.saturating_sub(large_bytes)).await;

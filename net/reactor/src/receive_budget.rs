@@ -80,7 +80,7 @@ impl ReceiveBudget {
 
     /// Whether a buffer that is not needed now has to be given back.
     pub fn is_scarce(&self) -> bool {
-        self.taken.get() > self.bytes_max / KEPT_SHARES
+        self.taken.get() > self.bytes_max / KEPT_SHARES || !self.line.borrow().is_empty()
     }
 
     fn has_room(&self, bytes: usize) -> bool {

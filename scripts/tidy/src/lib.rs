@@ -56,6 +56,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-peer",
             "highwater-port",
             "highwater-consensus",
+            "highwater-membership",
         ],
     ),
     ("highwater-port", &["highwater-base"]),

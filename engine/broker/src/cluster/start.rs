@@ -10,7 +10,7 @@ use highwater_links::Identity;
 use highwater_membership::Registration;
 use highwater_meta::{Image, METADATA_PARTITION, METADATA_TOPIC_ID};
 use highwater_replication::{ControlPlane, ControlPlaneStart};
-use highwater_replication::{Replicator, Start};
+use highwater_replication::{Replicator, Start, Tuning};
 use highwater_store::{LogId, Store, Superblock, SuperblockError};
 
 use super::recovery::UNFINISHED_PATH;
@@ -61,6 +61,8 @@ pub struct ClusterStart {
     pub state: QuorumState,
     /// What the process says when it has joined, and clients can connect.
     pub ready_line: String,
+    /// See [`Tuning::logs_per_turn`]; a simulation makes it small.
+    pub logs_per_turn: usize,
 }
 
 /// How core 0 has found the metadata log.
@@ -92,6 +94,12 @@ impl ClusterStart {
             core,
             cores: node.cores as u16,
         };
+        let tuning = Tuning {
+            node_timeout_ns: node.config.node_timeout_ms as u64 * 1_000_000,
+            window_bytes: node.config.replication_window_mb << 20,
+            logs_per_turn: self.logs_per_turn,
+        };
+        let election_ns = node.config.controller_election_timeout_ms as u64 * 1_000_000;
         let control = metadata.map(|metadata| {
             let start = ControlPlaneStart {
                 registration: Registration {
@@ -105,8 +113,11 @@ impl ClusterStart {
                 },
                 state: self.state.clone(),
                 is_complete: metadata.vouches,
-                election: highwater_consensus::Timing::default(),
-                controller_timing: highwater_membership::Timing::default(),
+                election: highwater_consensus::Timing::of_election_timeout(election_ns),
+                controller_timing: highwater_membership::Timing {
+                    partitions_per_turn: 4 * self.logs_per_turn,
+                    ..highwater_membership::Timing::of_lease(tuning.node_timeout_ns)
+                },
                 seed,
             };
             let mut control = ControlPlane::new(now, store, metadata.log, start);
@@ -119,6 +130,7 @@ impl ClusterStart {
             identity,
             metadata: (METADATA_TOPIC_ID, METADATA_PARTITION),
             control,
+            tuning,
             seed,
         });
         if core == CoreId(0) {

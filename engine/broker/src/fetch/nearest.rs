@@ -289,7 +289,9 @@ mod tests {
             shard
                 .core
                 .effects
-                .push_back(highwater_replication::Effect::Isolated(true));
+                .push_back(highwater_replication::Effect::Contact(
+                    highwater_replication::Contact::Isolated,
+                ));
             shard.drain(now, out);
         });
         let sent = fetch(&mut test, Source::Follower, (0, 0));

@@ -21,10 +21,9 @@ use highwater_wire::offset_fetch::{
 };
 use highwater_wire::{ApiKey, Array};
 
-use highwater_base::NodeId;
+use highwater_consensus::Notice;
 use highwater_replication::Effect;
 
-use crate::routing::view::ClusterView;
 use crate::testing::TestNode;
 
 pub(crate) const OFFSETS_PARTITIONS: u32 = 4;
@@ -290,7 +289,7 @@ fn a_commit_is_answered_when_the_quorum_has_it() {
     }
 }
 
-/// An isolated leader resumes in the same epoch, and its log still ends with its own uncommitted write.
+/// A suspended leader resumes in the same epoch, and its log still ends with its own uncommitted write.
 #[test]
 fn a_coordinator_that_resumes_loads_its_own_uncommitted_writes() {
     let (mut node, client) = node();
@@ -300,16 +299,12 @@ fn a_coordinator_that_resumes_loads_its_own_uncommitted_writes() {
     let body = commit_body(&group, "orders", &[(0, 9)]);
     node.request(0, client, ApiKey::OffsetCommit, COMMIT, &body);
     node.settle();
-    node.shard(0).core.cluster = Some(ClusterView::new(NodeId(1)));
-    for is_isolated in [true, false] {
+    let (log, epoch) = (node.log_of(OFFSETS_TOPIC, 0).1, highwater_base::Epoch(0));
+    for notice in [Notice::Resigns(epoch), Notice::Leads(epoch)] {
         let MemoryHost { service, out, .. } = &mut node.cores[0].host;
-        service
-            .core
-            .effects
-            .push_back(Effect::Isolated(is_isolated));
+        service.core.effects.push_back(Effect::Replica(log, notice));
         service.drain(node.now, out);
     }
-    node.shard(0).core.cluster = None;
     node.release_disk(0);
     let answers = node.answers(0, client, ApiKey::OffsetCommit, COMMIT);
     assert_eq!(codes_of(&answers[0]), [ErrorCode::NotCoordinator as i16]);

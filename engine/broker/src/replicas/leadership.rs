@@ -8,7 +8,6 @@ use highwater_base::{ErrorCode, Offset};
 use highwater_consensus::Notice;
 use highwater_store::LogId;
 
-use super::local_logs;
 use crate::coordinator::LogEvent;
 use crate::shard::context::Context;
 use crate::shard::core::Leadership;
@@ -36,9 +35,6 @@ pub fn on_notice(cx: &mut Context<'_>, log: LogId, notice: &Notice) {
 }
 
 pub(super) fn begin(cx: &mut Context<'_>, log: LogId) {
-    if cx.core.is_isolated() {
-        return;
-    }
     let store = &mut cx.core.store;
     tracing::debug!(partition = ?store.key(log), epoch = ?store.last_epoch(log), "leads");
     store.set_decides_retention(log, true);
@@ -70,7 +66,7 @@ pub(super) fn resign(cx: &mut Context<'_>, log: LogId) {
 /// Rejects new records. Those already appended are still committed and acknowledged.
 fn pause(cx: &mut Context<'_>, log: LogId) {
     if cx.core.check_leads(log).is_err() {
-        // The node is isolated, or the leader has paused.
+        // The leader is suspended, or has paused.
         return;
     }
     let store = &mut cx.core.store;
@@ -81,20 +77,6 @@ fn pause(cx: &mut Context<'_>, log: LogId) {
         .refuse_all(cx.core, log, ErrorCode::NotLeaderOrFollower, cx.out);
     cx.notify_coordinator(log, LogEvent::Resigns);
     cx.fetches.wake_waiters(log, cx.out);
-}
-
-/// The node is partitioned from its cluster, or is back. Meanwhile it leads nothing for clients, so that
-/// they look for other leaders and do not wait for records that cannot be committed.
-pub fn follow_isolation(cx: &mut Context<'_>) {
-    for (_, log) in local_logs(cx.core.image.topics_by_name(), &cx.core.table) {
-        // Consumers that read from a follower are redirected too.
-        cx.fetches.wake_waiters(log, cx.out);
-        if cx.core.is_isolated() {
-            resign(cx, log);
-        } else if cx.core.may_append(log) {
-            begin(cx, log);
-        }
-    }
 }
 
 #[cfg(test)]

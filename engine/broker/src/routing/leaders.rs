@@ -1,7 +1,10 @@
 //! How clients see the cluster: its brokers, and of each partition the leader and the replicas.
 //!
-//! A replica counts as in sync when its node can be reached from here and has said that its replicas have
-//! caught up. What is committed does not depend on this list.
+//! A replica counts as in sync when its node can be reached from here and reports it so. What is committed
+//! does not depend on this list.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::{Node, version};
@@ -14,18 +17,12 @@ use crate::offline::partitions::NO_LEADER;
 use crate::shard::core::{Core, INITIAL_EPOCH};
 
 /// The replicas of some partition, in Kafka's terms. Many partitions have the same.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaList {
     /// Those that the partition is to be on first.
     pub nodes: Vec<i32>,
-    /// Of them who votes: nobody else is in sync.
-    voters: Vec<i32>,
     pub in_sync: Vec<i32>,
     pub offline: Vec<i32>,
-    /// Who leads: it is in sync whatever its node says of other partitions.
-    leader: Option<NodeId>,
-    /// This node could not recover its own.
-    is_damaged: bool,
 }
 
 /// A partition as metadata show it.
@@ -50,7 +47,11 @@ impl PartitionView<'_> {
 
 /// The different lists of some topics.
 #[derive(Debug)]
-pub struct ReplicaLists(Vec<ReplicaList>);
+pub struct ReplicaLists {
+    lists: BTreeSet<ReplicaList>,
+    /// Spares an allocation for each partition.
+    scratch: RefCell<ReplicaList>,
+}
 
 impl Core {
     /// What is known of the cluster beside its metadata.
@@ -189,26 +190,6 @@ impl Core {
         Some(replicas.map(|it| it.nodes.len() - it.in_sync.len()).sum())
     }
 
-    /// Whether a partition has these replicas, in this state.
-    fn has_replicas(&self, topic: &Topic, partition: u32, list: &ReplicaList) -> bool {
-        if list.is_damaged != self.offline.has(topic.id, partition) {
-            return false;
-        }
-        match self.image.cluster.partition(topic.partition(partition)) {
-            Some(placed) => {
-                let voters = placed.quorum.voters().iter();
-                let leader = placed.leader.map(|leader| leader.node);
-                leader == list.leader
-                    && voters.map(|it| it.0).eq(list.voters.iter().copied())
-                    && placed
-                        .replicas()
-                        .map(|it| it.0)
-                        .eq(list.nodes.iter().copied())
-            }
-            None => list.nodes == [self.standalone_broker(topic, partition)],
-        }
-    }
-
     /// The broker of a standalone node that has a partition.
     fn standalone_broker(&self, topic: &Topic, partition: u32) -> i32 {
         let core = self.image.core_of(topic, partition, self.cores);
@@ -217,40 +198,37 @@ impl Core {
 
     /// The replicas of a partition. [`ReplicaLists`] has those of many.
     pub(crate) fn replicas(&self, topic: &Topic, partition: u32) -> ReplicaList {
-        let is_damaged = self.offline.has(topic.id, partition);
-        let Some(placed) = self.image.cluster.partition(topic.partition(partition)) else {
-            let nodes = vec![self.standalone_broker(topic, partition)];
-            return ReplicaList {
-                in_sync: nodes.clone(),
-                offline: if is_damaged {
-                    nodes.clone()
-                } else {
-                    Vec::new()
-                },
-                voters: nodes.clone(),
-                nodes,
-                leader: None,
-                is_damaged,
-            };
+        let mut list = ReplicaList::default();
+        self.list_replicas(topic, partition, &mut list);
+        list
+    }
+
+    fn list_replicas(&self, topic: &Topic, partition: u32, list: &mut ReplicaList) {
+        let ReplicaList {
+            nodes,
+            in_sync,
+            offline,
+        } = list;
+        [&mut *nodes, in_sync, offline]
+            .into_iter()
+            .for_each(Vec::clear);
+        let (key, is_damaged) = (
+            topic.partition(partition),
+            self.offline.has(topic.id, partition),
+        );
+        let Some((view, placed)) = self.cluster.as_ref().zip(self.image.cluster.partition(key))
+        else {
+            let broker = self.standalone_broker(topic, partition);
+            nodes.push(broker);
+            in_sync.push(broker);
+            return offline.extend(is_damaged.then_some(broker));
         };
-        let voters = placed.quorum.voters();
-        let ids = |is_wanted: &dyn Fn(NodeId) -> bool| {
-            let wanted = placed.replicas().filter(|node| is_wanted(*node));
-            wanted.map(|node| node.0).collect::<Vec<i32>>()
-        };
-        let leader = placed.leader.map(|leader| leader.node);
-        let view = self.cluster.as_ref();
-        let has_caught_up = |node| view.is_none_or(|view| view.in_sync.contains(&node));
-        ReplicaList {
-            nodes: ids(&|_| true),
-            voters: voters.iter().map(|node| node.0).collect(),
-            in_sync: ids(&|node| {
-                let has_all = leader == Some(node) || has_caught_up(node);
-                self.serves(node, is_damaged) && voters.contains(&node) && has_all
-            }),
-            offline: ids(&|node| !self.serves(node, is_damaged)),
-            leader,
-            is_damaged,
+        for node in placed.replicas() {
+            nodes.push(node.0);
+            match self.serves(node, is_damaged) {
+                true => in_sync.extend(view.is_in_sync(node, key, placed).then_some(node.0)),
+                false => offline.push(node.0),
+            }
         }
     }
 }
@@ -269,16 +247,19 @@ impl ReplicaLists {
     /// All that these topics have.
     #[must_use]
     pub fn of<'a>(core: &Core, topics: impl Iterator<Item = &'a Topic>) -> ReplicaLists {
-        let mut lists: Vec<ReplicaList> = Vec::new();
+        let (mut lists, mut list) = (BTreeSet::new(), ReplicaList::default());
         for topic in topics {
             for partition in 0..topic.partitions {
-                let is_known = |list: &ReplicaList| core.has_replicas(topic, partition, list);
-                if !lists.iter().any(is_known) {
-                    lists.push(core.replicas(topic, partition));
+                core.list_replicas(topic, partition, &mut list);
+                if !lists.contains(&list) {
+                    lists.insert(list.clone());
                 }
             }
         }
-        ReplicaLists(lists)
+        ReplicaLists {
+            lists,
+            scratch: RefCell::new(list),
+        }
     }
 
     /// A partition of one of them.
@@ -287,8 +268,9 @@ impl ReplicaLists {
     /// When the topic was not among them.
     #[must_use]
     pub fn partition(&self, core: &Core, topic: &Topic, partition: u32) -> PartitionView<'_> {
-        let mut lists = self.0.iter();
-        let replicas = lists.find(|list| core.has_replicas(topic, partition, list));
+        let mut list = self.scratch.borrow_mut();
+        core.list_replicas(topic, partition, &mut list);
+        let replicas = self.lists.get(&*list);
         let placed = core.image.cluster.partition(topic.partition(partition));
         let epoch = placed.map_or(INITIAL_EPOCH, |it| it.epoch);
         PartitionView {
@@ -390,11 +372,39 @@ mod tests {
             leader_registration: 0,
             fenced: Vec::new(),
         });
-        core.cluster_view().note_in_sync(NodeId(2), false);
+        core.cluster_view().note_in_sync(NodeId(2), None);
         let topic = core.image.topic(TOPIC).expect("it was created").clone();
         let lists = ReplicaLists::of(core, std::iter::once(&topic));
         let in_sync = [0, 1].map(|at| &lists.partition(core, &topic, at).replicas.in_sync[..]);
         assert_eq!(in_sync, [&[1, 3][..], &[1, 2, 3]]);
+    }
+
+    #[test]
+    fn the_isr_is_per_partition_and_has_new_replicas_that_have_caught_up() {
+        let mut test = TestShard::new(StoreConfig::default());
+        test.join_cluster(&[1, 1]);
+        let core = &mut test.shard.core;
+        let (topic_id, nodes) = (TOPIC.0, vec![1, 2, 3, 4, 5]);
+        core.image.apply(&MetadataRecord::Reassigned {
+            topic_id,
+            partition: 0,
+            nodes,
+        });
+        let topic = core.image.topic(TOPIC).expect("it was created").clone();
+        for (node, behind, arrived) in [(2, Some(1), None), (4, None, Some(0)), (5, None, None)] {
+            let list = |it: Option<u32>| Vec::from_iter(it.map(|at| topic.partition(at)));
+            let state = highwater_membership::SyncState {
+                behind: list(behind),
+                arrived: list(arrived),
+            };
+            core.cluster_view().reach(NodeId(node));
+            core.cluster_view()
+                .note_in_sync(NodeId(node), Some(state.into()));
+        }
+        assert_eq!(
+            [0, 1].map(|at| core.replicas(&topic, at).in_sync),
+            [vec![1, 2, 3, 4], vec![1, 3]]
+        );
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! Which nodes this core can reach, and which are in sync.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use highwater_base::{NodeId, Now};
-use highwater_consensus::Assignment;
+use highwater_consensus::{Assignment, Partition};
+use highwater_membership::SyncState;
+use highwater_replication::NodeSync;
 
 /// A node that was lost is listed for so long as a broker, as long as Kafka takes to miss one. librdkafka
 /// ends its connection to a broker that is listed no more, and a partition whose new leader the same answer
@@ -16,8 +19,8 @@ pub(super) const REPLACED_MS: u64 = 2_000;
 #[derive(Clone, Debug)]
 pub struct ClusterView {
     reachable: BTreeSet<NodeId>,
-    /// Those whose replicas have caught up with their leaders.
-    pub(super) in_sync: BTreeSet<NodeId>,
+    /// Which replicas each node has in sync; none if the node is missing here.
+    in_sync: BTreeMap<NodeId, Arc<SyncState>>,
     /// Those that were lost, and when.
     pub(super) lost: BTreeMap<NodeId, Now>,
     /// When this core has looked at its clock last.
@@ -27,7 +30,7 @@ pub struct ClusterView {
     pub(super) me: NodeId,
     /// Gossip says that no other node reaches these either.
     pub(crate) down: Vec<NodeId>,
-    /// This node is cut off: what it leads may be led by others.
+    /// This node is cut off: its metadata may be stale.
     pub(super) is_isolated: bool,
 }
 
@@ -37,7 +40,7 @@ impl ClusterView {
     pub fn new(me: NodeId) -> ClusterView {
         ClusterView {
             reachable: BTreeSet::from([me]),
-            in_sync: BTreeSet::new(),
+            in_sync: BTreeMap::new(),
             lost: BTreeMap::new(),
             now: Now::default(),
             reported: BTreeSet::from([me]),
@@ -58,11 +61,28 @@ impl ClusterView {
         }
     }
 
-    pub(crate) fn note_in_sync(&mut self, node: NodeId, is_in_sync: bool) {
-        match is_in_sync {
-            true => self.in_sync.insert(node),
-            false => self.in_sync.remove(&node),
+    pub(crate) fn note_in_sync(&mut self, node: NodeId, state: NodeSync) {
+        match state {
+            Some(state) => self.in_sync.insert(node, state),
+            None => self.in_sync.remove(&node),
         };
+    }
+
+    /// Whether a node's replica belongs to the ISR of a partition, provided that the node is up.
+    pub(super) fn is_in_sync(
+        &self,
+        node: NodeId,
+        partition: Partition,
+        placed: &Assignment,
+    ) -> bool {
+        let is_voter = placed.quorum.voters().contains(&node);
+        let leads = placed.leader.is_some_and(|it| it.node == node);
+        let has_caught_up = || {
+            self.in_sync
+                .get(&node)
+                .is_some_and(|it| it.has(partition, is_voter))
+        };
+        (is_voter || placed.is_arriving(node)) && (leads || has_caught_up())
     }
 
     /// Time has passed.
@@ -82,7 +102,7 @@ impl ClusterView {
         let leader = replicas.leader?.node;
         let is_replaceable = replicas.quorum.voters().len() > 1;
         let is_up = match leader == self.me {
-            true => !self.is_isolated,
+            true => !self.is_isolated || !is_replaceable,
             false => self.has(leader) || is_replaceable && self.is_up_for_others(leader),
         };
         is_up.then_some(leader)

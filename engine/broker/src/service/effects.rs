@@ -53,11 +53,8 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
                 .iter_mut()
                 .for_each(|it| it.forwarding.lost(cx, node));
         }
-        Effect::Isolated(is_isolated) => {
-            owners.routing.set_isolated(cx, is_isolated);
-            leadership::follow_isolation(cx);
-        }
-        Effect::InSync(node, is_in_sync) => cx.core.cluster_view().note_in_sync(node, is_in_sync),
+        Effect::Contact(contact) => owners.routing.set_contact(cx, contact),
+        Effect::InSync(node, state) => cx.core.cluster_view().note_in_sync(node, state),
         Effect::Down(nodes) => cx.core.cluster_view().down = nodes,
         Effect::Answered(node, question) => owners.routing.answered(node, question),
         Effect::Unrepairable(log) => {

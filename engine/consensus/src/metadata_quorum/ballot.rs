@@ -76,15 +76,21 @@ pub struct Timing {
 
 impl Default for Timing {
     fn default() -> Timing {
-        Timing {
-            heartbeat_ns: 50_000_000,
-            election_ns: 300_000_000,
-            lease_ns: 250_000_000,
-        }
+        Timing::of_election_timeout(300_000_000)
     }
 }
 
 impl Timing {
+    /// Heartbeats keep their rate, so nodes with different timeouts work together.
+    #[must_use]
+    pub fn of_election_timeout(election_ns: u64) -> Timing {
+        Timing {
+            heartbeat_ns: 50_000_000,
+            election_ns,
+            lease_ns: election_ns / 6 * 5,
+        }
+    }
+
     /// Nobody votes against a leader that may still answer by itself.
     #[must_use]
     pub fn is_consistent(&self) -> bool {

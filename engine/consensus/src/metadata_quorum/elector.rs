@@ -356,6 +356,16 @@ impl Elector {
         self.timeout_ns = rank * self.timing.election_ns / 16;
     }
 
+    /// This node has not run for so long, which is no reason to stand for election or to step down.
+    pub fn excuse(&mut self, now_ns: u64, stall_ns: u64) {
+        let heard_ns = self.lease_until_ns().unwrap_or(self.heard_at_ns);
+        let since_ns = match &mut self.stage {
+            Stage::Leading { since_ns, .. } => since_ns,
+            Stage::Follower | Stage::PreCandidate(_) | Stage::Candidate(_) => &mut self.tried_at_ns,
+        };
+        *since_ns = heard_ns.max(*since_ns).saturating_add(stall_ns).min(now_ns);
+    }
+
     /// This node cannot lead, whatever the votes say: somebody else has to.
     pub fn abort(&mut self, now_ns: u64, out: &mut Vec<Choice>) {
         if let Stage::Leading { .. } = self.stage {

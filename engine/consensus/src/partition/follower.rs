@@ -7,6 +7,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, Offset};
 
 use crate::partition::epochs::{Log, sync_point};
+use crate::partition::lag::Lag;
 use crate::partition::message::{Incarnation, Lead, Message};
 use crate::partition::replica::{Notice, Output, Replica, Role};
 
@@ -25,7 +26,8 @@ pub(crate) struct Follower {
     /// was committed, lies in front of it.
     leader_end: Offset,
     /// What the leader says is committed, wherever this log ends.
-    committed: Offset,
+    pub committed: Offset,
+    pub lag: Lag,
     /// It told the leader that it misses batches, and has appended none since. When it has no room, it does
     /// not ask for the same ones all the time.
     has_complained: bool,
@@ -162,6 +164,7 @@ impl Replica {
             leader_start: Offset::ZERO,
             leader_end: lead.end,
             committed: lead.committed,
+            lag: Lag::default(),
             has_complained: false,
             oldest_epoch,
             corrupt_at: None,

@@ -4,6 +4,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId, Offset};
 
 use crate::partition::assignment::Assignment;
+use crate::partition::check_quorum::QuorumCheck;
 use crate::partition::epochs::Log;
 use crate::partition::leadership_transfer::Leaving;
 use crate::partition::message::{Ack, Incarnation, Lead, Message};
@@ -25,11 +26,18 @@ pub(crate) struct Leader {
     pub confirmation: Confirmation,
     /// It lets another replica lead: see `transfer`.
     pub leaving: Option<Leaving>,
+    pub quorum_check: QuorumCheck,
 }
 
 impl Leader {
     pub fn progress(&self, node: NodeId) -> Option<&Progress> {
         self.followers.iter().find(|it| it.follower.node == node)
+    }
+
+    pub fn progress_mut(&mut self, node: NodeId) -> Option<&mut Progress> {
+        self.followers
+            .iter_mut()
+            .find(|it| it.follower.node == node)
     }
 
     pub fn followers(&self) -> &[Progress] {
@@ -82,6 +90,7 @@ impl Replica {
             followers: Vec::new(),
             confirmation: Confirmation::default(),
             leaving: None,
+            quorum_check: QuorumCheck::default(),
         }));
         if assignment.unclean_epoch == Some(assignment.epoch) {
             // Whatever it has is the partition from now on.
@@ -146,7 +155,11 @@ impl Replica {
             && ack.epoch == leader.epoch
             && (ack.version >= progress.since_version || mutant("P24"))
         {
+            let was_stalled = progress.is_stalled();
             progress.note(ack, leader.epoch);
+            if was_stalled {
+                leader.maintain_voters(self.me.node, 0);
+            }
             self.commit(log, out);
         }
     }
@@ -217,10 +230,22 @@ impl Replica {
 
     /// Consumers read a follower: it hears at once what is committed.
     pub fn is_read_at(&mut self, node: NodeId) {
-        if let Role::Leading(leader) = &mut self.role {
-            let mut followers = leader.followers.iter_mut();
-            let progress = followers.find(|it| it.follower.node == node);
-            progress.into_iter().for_each(Progress::notify_at_once);
+        self.progress_mut(node)
+            .into_iter()
+            .for_each(Progress::notify_at_once);
+    }
+
+    /// Before [`Replica::tick`]: the link to a follower has a backlog since that time.
+    pub fn hold_probe(&mut self, now_ns: u64, node: NodeId, backlog_ns: u64) {
+        if let Some(progress) = self.progress_mut(node) {
+            progress.hold_probe(now_ns, backlog_ns);
+        }
+    }
+
+    pub(crate) fn progress_mut(&mut self, node: NodeId) -> Option<&mut Progress> {
+        match &mut self.role {
+            Role::Leading(leader) => leader.progress_mut(node),
+            Role::Idle | Role::Fencing(_) | Role::Following(_) => None,
         }
     }
 
@@ -241,22 +266,28 @@ impl Replica {
         let Role::Leading(leader) = &mut self.role else {
             panic!("only a leader sends batches");
         };
-        let followers = &mut leader.followers;
-        let progress = followers.iter_mut().find(|it| it.follower.node == node);
-        let progress = progress.expect("batches go to a follower that is known");
+        let progress = leader
+            .progress_mut(node)
+            .expect("batches go to a follower that is known");
         progress.sent(now_ns, upto, bytes, log.committed);
     }
 
     /// Asks followers again that did not answer, and tells those what is committed that get no batches.
     pub fn tick(&mut self, now_ns: u64, log: &Log<'_>, out: &mut Vec<Output>) {
-        let Role::Leading(leader) = &mut self.role else {
-            return;
+        let leader = match &mut self.role {
+            Role::Leading(leader) => leader,
+            Role::Following(follower) => {
+                return follower.lag.tick(now_ns, log.intact, follower.committed);
+            }
+            Role::Idle | Role::Fencing(_) => return,
         };
+        let mut has_stalled = false;
         let mut followers = std::mem::take(&mut leader.followers);
         for progress in &mut followers {
             let node = progress.follower.node;
             if progress.ask_again(now_ns, log.end) {
                 leader.introduce(log, node, out);
+                has_stalled |= progress.is_stalled();
             } else if progress.tell(now_ns, log) {
                 let commit = Message::Commit {
                     epoch: leader.epoch,
@@ -267,6 +298,9 @@ impl Replica {
             }
         }
         leader.followers = followers;
+        if has_stalled && leader.voters.deadline_ns().is_none() {
+            leader.maintain_voters(self.me.node, now_ns);
+        }
         self.check_voters(now_ns, log, out);
         self.end_transfer(now_ns, log, out);
     }
@@ -274,8 +308,12 @@ impl Replica {
     /// When [`Replica::tick`] has something to do.
     #[must_use]
     pub fn deadline_ns(&self, log: &Log<'_>) -> Option<u64> {
-        let Role::Leading(leader) = &self.role else {
-            return None;
+        let leader = match &self.role {
+            Role::Leading(leader) => leader,
+            Role::Following(follower) => {
+                return follower.lag.deadline_ns(log.intact, follower.committed);
+            }
+            Role::Idle | Role::Fencing(_) => return None,
         };
         let followers = leader.followers.iter();
         let deadlines = followers.filter_map(|it| it.deadline_ns(log));

@@ -29,7 +29,7 @@ impl Replica {
         epoch: Epoch,
         out: &mut Vec<Output>,
     ) {
-        let me = self.me.node;
+        let (me, is_suspended) = (self.me.node, self.is_suspended());
         let Role::Leading(leader) = &mut self.role else {
             return;
         };
@@ -37,7 +37,7 @@ impl Replica {
         let progress = preferred.and_then(|it| leader.progress(it));
         // It has all that is committed, or it is on its way.
         let is_near = progress.is_some_and(|it| it.next() >= Some(log.committed));
-        if leader.epoch == epoch && preferred != Some(me) && is_near {
+        if leader.epoch == epoch && preferred != Some(me) && is_near && !is_suspended {
             leader.leaving = Some(Leaving {
                 look_at_ns: now_ns,
                 until_ns: now_ns + TIMEOUT_NS,

@@ -23,6 +23,11 @@ const START_AGAIN_NS: u64 = 50_000_000;
 /// had no room. When it has none, it gets the same again this often.
 const STUCK_AFTER_NS: u64 = 500_000_000;
 
+/// A follower that lacks records and stores none for so long is stalled: its disk is full or broken.
+const STALLED_AFTER_NS: u64 = 5_000_000_000;
+/// A probe that waits for a busy link is reconsidered after this time at the earliest.
+const HOLD_NS: u64 = 20_000_000;
+
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Progress {
@@ -52,6 +57,13 @@ pub(crate) struct Progress {
     /// When it was looked at whether it acknowledges any of them, and whether it has since.
     looked_at_ns: u64,
     has_moved: bool,
+    /// No probe is sent before this time.
+    held_until_ns: u64,
+    /// Its last reported durable end, in any epoch, and the first probe since that has grown.
+    durable: Offset,
+    stuck_since_ns: Option<u64>,
+    /// It has promised a later epoch.
+    pub is_outbid: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -89,11 +101,36 @@ impl Progress {
             window_bytes: WINDOW_BYTES,
             looked_at_ns: now_ns,
             has_moved: false,
+            held_until_ns: 0,
+            durable: Offset::ZERO,
+            stuck_since_ns: None,
+            is_outbid: false,
         }
     }
 
     /// When it has to be asked where it is, unless it says so before.
     fn ask_at_ns(&self) -> Option<u64> {
+        Some(self.timeout_at_ns()?.max(self.held_until_ns))
+    }
+
+    /// The link has not delivered what was sent since `backlog_ns`, so the follower may not have had the
+    /// chance to respond. A probe would make the leader send everything twice.
+    pub fn hold_probe(&mut self, now_ns: u64, backlog_ns: u64) {
+        if self
+            .timeout_at_ns()
+            .is_some_and(|at_ns| (backlog_ns..=now_ns).contains(&at_ns))
+        {
+            self.held_until_ns = now_ns + (now_ns - backlog_ns).max(HOLD_NS);
+        }
+    }
+
+    /// Whether the follower has made no progress through a long series of probes.
+    pub fn is_stalled(&self) -> bool {
+        self.stuck_since_ns
+            .is_some_and(|since_ns| self.looked_at_ns >= since_ns + STALLED_AFTER_NS)
+    }
+
+    fn timeout_at_ns(&self) -> Option<u64> {
         match self.stage {
             Stage::Asked { at_ns, timeout_ns } => Some(at_ns + timeout_ns),
             Stage::Replicating { .. } if self.in_flight.is_empty() => None,
@@ -110,6 +147,7 @@ impl Progress {
         if std::mem::take(&mut self.has_moved) {
             return false;
         }
+        self.stuck_since_ns.get_or_insert(now_ns);
         let timeout_ns = match self.stage {
             Stage::Asked { timeout_ns, .. } => (2 * timeout_ns).min(LEAD_AGAIN_NS_MAX),
             Stage::Replicating { .. } => LEAD_AGAIN_NS,
@@ -169,6 +207,11 @@ impl Progress {
         if ack.held == epoch || mutant("P02") {
             // Less than before, when it has found damage.
             self.matched = Some(ack.durable);
+        }
+        if std::mem::replace(&mut self.durable, ack.durable) < ack.durable
+            || ack.durable >= self.introduced_at
+        {
+            self.stuck_since_ns = None;
         }
         let stored = match mutant("P16") {
             true => ack.end,

@@ -94,6 +94,10 @@ impl Voters {
         self.target.nodes.contains(&node)
     }
 
+    pub fn allow_unclean(&self) -> bool {
+        self.target.allows_unclean
+    }
+
     /// When [`Replica::check_voters`] has something to do.
     pub fn deadline_ns(&self) -> Option<u64> {
         self.look_at_ns
@@ -130,10 +134,11 @@ fn better_quorum(
 }
 
 impl Leader {
-    /// Whether a follower can be reached, however far behind it is.
+    /// Whether a follower can be reached and makes progress, however far behind it is.
     fn is_up(&self, node: NodeId) -> bool {
         let is_late = |it: &Progress| it.matched < Some(self.start) && mutant("P35");
-        self.progress(node).is_some_and(|it| !is_late(it))
+        self.progress(node)
+            .is_some_and(|it| !is_late(it) && !it.is_stalled())
     }
 
     /// The voters that can be reached, `me` included.
@@ -410,6 +415,23 @@ mod tests {
         assert_eq!(leading.proposes(), None);
         leading.replica.peer_down(NodeId(2));
         assert_eq!(leading.proposes(), Some(1));
+    }
+
+    /// Its disk is full: it responds to every probe, and never stores the record.
+    #[test]
+    fn a_voter_that_stores_nothing_is_given_up() {
+        let mut leading = Leading::among(&[1, 2]);
+        leading.follower_has(10);
+        (leading.log.durable, leading.log.intact, leading.log.end) =
+            (Offset(12), Offset(12), Offset(12));
+        let proposals = [(); 4].map(|()| {
+            leading.follower_has(10);
+            leading
+                .replica
+                .sent(leading.now_ns, &leading.log, NodeId(2), Offset(12), 100);
+            leading.proposes()
+        });
+        assert_eq!((proposals[0], proposals[3]), (None, Some(1)));
     }
 
     /// The proposal may be accepted before its withdrawal arrives.

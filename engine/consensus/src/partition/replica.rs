@@ -38,7 +38,7 @@ pub enum Notice {
     Leads(Epoch),
     /// The leader accepts no records until the next `Leads`.
     Pauses(Epoch),
-    /// The replica no longer leads. Uncommitted records may survive or not.
+    /// The replica no longer leads, or is suspended. Uncommitted records may survive or not.
     Resigns(Epoch),
     /// No later leader existed at the last call of [`Replica::confirm`].
     Confirmed,
@@ -159,6 +159,12 @@ impl Replica {
         self.is_behind
     }
 
+    /// Whether it [`Replica::is_behind`], or has fallen behind its leader since.
+    #[must_use]
+    pub fn is_out_of_sync(&self) -> bool {
+        self.is_behind || matches!(&self.role, Role::Following(it) if it.lag.is_lagging)
+    }
+
     /// Whether it leads, or has heard from the replica that does.
     #[must_use]
     pub fn is_led(&self) -> bool {
@@ -169,7 +175,7 @@ impl Replica {
     #[must_use]
     pub fn may_be_read(&self) -> bool {
         let follows = matches!(self.role, Role::Following(_));
-        follows && !self.is_truncating && (!self.is_behind || mutant("P29"))
+        follows && !self.is_truncating && (!self.is_out_of_sync() || mutant("P29"))
     }
 
     /// The metadata says who leads. Older news than what was promised changes nothing. A new controller
@@ -262,8 +268,13 @@ impl Replica {
 
     /// Ends what it does.
     pub(crate) fn rest(&mut self, out: &mut Vec<Output>) {
-        if let Role::Leading(leader) = &self.role {
-            out.push(Output::Notice(Notice::Resigns(leader.epoch)));
+        match &self.role {
+            Role::Leading(leader) => out.push(Output::Notice(Notice::Resigns(leader.epoch))),
+            // A leader without contact to the controller learns only this way that it is replaced.
+            Role::Following(it) if self.peers.contains(&it.leader) => {
+                self.outbid(it.leader, it.epoch, out)
+            }
+            Role::Idle | Role::Fencing(_) | Role::Following(_) => {}
         }
         self.role = Role::Idle;
         self.waiting = None;
@@ -345,6 +356,9 @@ impl Replica {
             } => self.sent_committed(log, (from, epoch), (upto, log_start), out),
             Message::Outbid { epoch, promised } => {
                 if self.leads() == Some(epoch) && promised > epoch {
+                    self.progress_mut(from.node)
+                        .into_iter()
+                        .for_each(|it| it.is_outbid = true);
                     out.push(Output::Notice(Notice::Abandoned { epoch, promised }));
                 }
             }

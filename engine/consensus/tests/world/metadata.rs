@@ -78,6 +78,7 @@ impl Metadata {
     /// A world takes one step in this time.
     pub fn new(quorum: Quorum, step_ns: u64) -> Metadata {
         let timing = Timing {
+            partitions_per_turn: 1,
             lease_ns: 400 * step_ns,
             first_lease_ns: 400 * step_ns,
             retry_ns: 100 * step_ns,

@@ -80,6 +80,9 @@ pub struct NodeConfig {
     pub rack: String,
     pub replica_selector_class: String,
     pub watchdog: bool,
+    pub node_timeout_ms: usize,
+    pub controller_election_timeout_ms: usize,
+    pub replication_window_mb: usize,
     pub direct_cores_max: usize,
     pub steering: bool,
     pub cores: usize,
@@ -295,6 +298,7 @@ impl NodeConfig {
         self.check_write_path()?;
         self.check_groups()?;
         self.check_bounds()?;
+        self.check_cluster()?;
         self.check_texts()?;
         self.topic_defaults()?;
         Ok(())
@@ -316,6 +320,28 @@ impl NodeConfig {
         }
         if !self.ops_listen.is_empty() && !has_port(&self.ops_listen) {
             return wrong("ops_listen", self.ops_listen.as_str(), OPS_LISTEN_ALLOWED);
+        }
+        Ok(())
+    }
+
+    fn check_cluster(&self) -> Result<(), ConfigError> {
+        let (timeout_ms, election_ms) = (self.node_timeout_ms, self.controller_election_timeout_ms);
+        if !(400..=60_000).contains(&timeout_ms) {
+            return wrong("node_timeout_ms", timeout_ms, "400 to 60000");
+        }
+        if !(150..=30_000).contains(&election_ms) {
+            return wrong(
+                "controller_election_timeout_ms",
+                election_ms,
+                "150 to 30000",
+            );
+        }
+        if !(1..=1024).contains(&self.replication_window_mb) {
+            return wrong(
+                "replication_window_mb",
+                self.replication_window_mb,
+                "1 to 1024",
+            );
         }
         Ok(())
     }

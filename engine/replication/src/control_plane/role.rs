@@ -41,6 +41,21 @@ impl ControlPlane {
         }
     }
 
+    /// As [`Controller::answered_probe`].
+    pub(crate) fn answered_probe(&mut self, now: Now, node: NodeId) {
+        if let ControllerRole::Active(controller) = &mut self.office {
+            controller.answered_probe(now.monotonic_ns, node);
+        }
+    }
+
+    /// This node has not run for so long.
+    pub(crate) fn excuse(&mut self, now: Now, stall_ns: u64) {
+        self.elector.excuse(now.monotonic_ns, stall_ns);
+        if let ControllerRole::Active(controller) = &mut self.office {
+            controller.excuse(now.monotonic_ns, stall_ns);
+        }
+    }
+
     /// The elections that this node ended in doubt, its own included.
     #[must_use]
     pub fn doubts(&self) -> &Doubts {

@@ -220,6 +220,7 @@ impl Generator<'_> {
                 from,
                 sent_at_ns: self.number(),
                 is_healthy: self.prng.chance(1, 2),
+                unreachable: (0..self.prng.below(4) as i32).map(NodeId).collect(),
             },
             3 => {
                 let fenced = Fenced {
@@ -297,6 +298,11 @@ impl Generator<'_> {
             ),
             13 => frame.corrupt(partition, from),
             14 => frame.request_producers(partition, from),
+            15 if self.prng.chance(1, 3) => frame.detached(self.prng.chance(1, 2)),
+            15 if self.prng.chance(1, 2) => frame.sync_state(&highwater_membership::SyncState {
+                behind: vec![partition],
+                arrived: vec![partition],
+            }),
             15 => frame.in_sync(self.prng.chance(1, 2)),
             16 => frame.reply(self.number(), b"{}"),
             _ => {

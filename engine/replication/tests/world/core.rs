@@ -189,10 +189,12 @@ impl Core {
             Effect::Replica(log, Notice::Conflict { leader, at }) => {
                 panic!("{leader:?} lacks what {log:?} has committed from {at} on")
             }
-            Effect::InSync(node, true) => drop(self.in_sync.insert(node)),
-            Effect::InSync(node, false) => drop(self.in_sync.remove(&node)),
+            Effect::InSync(node, Some(state)) if state.behind.is_empty() => {
+                drop(self.in_sync.insert(node))
+            }
+            Effect::InSync(node, _) => drop(self.in_sync.remove(&node)),
             Effect::Lost(_) => self.losses += 1,
-            Effect::Reached(_) | Effect::Isolated(_) => {}
+            Effect::Reached(_) | Effect::Contact(_) => {}
             Effect::Replica(_, Notice::Confirmed) => panic!("nobody asks for it"),
             Effect::Replica(..) | Effect::Fence(_) | Effect::ResendReports => {}
             Effect::Answered(..) | Effect::Request { .. } | Effect::Reply { .. } => {

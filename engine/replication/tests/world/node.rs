@@ -155,6 +155,10 @@ impl Node {
             identity,
             metadata: METADATA,
             control,
+            tuning: highwater_replication::Tuning {
+                logs_per_turn: 1 + seed as usize % 8,
+                ..Default::default()
+            },
             seed,
         });
         if core == CoreId(0) {

@@ -1,0 +1,139 @@
+//! What the controller does when, in slices: no turn's work grows with the number of partitions.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+
+use highwater_base::NodeId;
+use highwater_consensus::Partition;
+
+use super::{Controller, Output};
+use crate::cluster::Cluster;
+use crate::message::Order;
+
+/// A node gets this much more time for each fence that it has yet to answer. Elections that are begun anew
+/// sooner than thousands can be answered never end.
+const FENCE_NS: u64 = 150_000;
+/// The pause between two slices.
+const SLICE_NS: u64 = 100_000;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// When elections are retried. An entry counts if it equals the election's `scheduled_at_ns`.
+    retries: BinaryHeap<Reverse<(u64, Partition)>>,
+    /// While all partitions are checked: the next one, and when.
+    scan: Option<(Partition, u64)>,
+    /// When each node should have answered all its fences.
+    busy_until_ns: BTreeMap<NodeId, u64>,
+}
+
+impl Controller {
+    /// Begins to check every partition for a missing leader.
+    pub(super) fn check_all(&mut self, now_ns: u64, cluster: &Cluster) {
+        self.schedule.scan = cluster
+            .partitions()
+            .next()
+            .map(|(first, _)| (first, now_ns));
+        self.continue_scan(now_ns, cluster);
+    }
+
+    fn continue_scan(&mut self, now_ns: u64, cluster: &Cluster) {
+        let Some((from, _)) = self.schedule.scan.take_if(|it| now_ns >= it.1) else {
+            return;
+        };
+        let mut partitions = cluster.partitions_from(from);
+        for (partition, assignment) in partitions.by_ref().take(self.timing.partitions_per_turn) {
+            if !self.has_leader(now_ns, cluster, assignment) {
+                self.ensure_leader(now_ns, cluster, partition);
+            }
+        }
+        self.schedule.scan = partitions.next().map(|(next, _)| (next, now_ns + SLICE_NS));
+    }
+
+    /// Makes sure that an election is looked at no later than it is due.
+    pub(super) fn schedule_retry(&mut self, partition: Partition) {
+        let election = self.elections.get_mut(&partition);
+        let at_ns = election.and_then(|it| it.schedule());
+        self.schedule
+            .retries
+            .extend(at_ns.map(|at_ns| Reverse((at_ns, partition))));
+    }
+
+    /// A node is back, and may complete elections.
+    pub(super) fn hurry_elections(&mut self) {
+        for (partition, election) in &mut self.elections {
+            election.hurry();
+            self.schedule.retries.extend(
+                election
+                    .schedule()
+                    .map(|at_ns| Reverse((at_ns, *partition))),
+            );
+        }
+    }
+
+    fn retry_elections(&mut self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
+        for _ in 0..self.timing.partitions_per_turn.max(1024) {
+            let due = self.schedule.retries.peek().filter(|it| now_ns >= it.0.0);
+            let Some(Reverse((at_ns, partition))) = due.copied() else {
+                return;
+            };
+            self.schedule.retries.pop();
+            if let Some(election) = self.elections.get_mut(&partition)
+                && election
+                    .scheduled_at_ns
+                    .take_if(|it| *it == at_ns)
+                    .is_some()
+            {
+                if now_ns >= election.retry_at_ns() {
+                    self.end_round(now_ns, cluster, partition, out);
+                }
+                self.schedule_retry(partition);
+            }
+        }
+    }
+
+    fn send_fences(&mut self, now_ns: u64, out: &mut Vec<Output>) {
+        for (node, fences) in std::mem::take(&mut self.fences) {
+            if self.elections.len() <= fences.len() {
+                // Every earlier election is over, so the node has nothing else to answer.
+                self.schedule.busy_until_ns.remove(&node);
+            }
+            let busy_until_ns = self.schedule.busy_until_ns.entry(node).or_default();
+            *busy_until_ns = now_ns.max(*busy_until_ns) + (fences.len() as u64 - 1) * FENCE_NS;
+            for fence in &fences {
+                let election = self.elections.get_mut(&fence.partition);
+                election
+                    .into_iter()
+                    .for_each(|it| it.allow_for(*busy_until_ns - now_ns));
+            }
+            out.push(Output::Send(node, Order::Fence(fences)));
+        }
+    }
+
+    /// Time has passed, or something has happened in this turn.
+    pub fn tick(&mut self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
+        match self.leases.take_lapsed(now_ns).is_empty() {
+            true => self.continue_scan(now_ns, cluster),
+            false => self.check_all(now_ns, cluster),
+        }
+        self.retry_elections(now_ns, cluster, out);
+        if now_ns >= self.rebalance_at_ns {
+            self.rebalance_at_ns = now_ns + self.timing.rebalance_ns;
+            self.rebalance(now_ns, cluster, out);
+        }
+        self.send_fences(now_ns, out);
+    }
+
+    /// When [`Controller::tick`] has something to do.
+    #[must_use]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        let deadlines = [
+            (!self.fences.is_empty()).then_some(0),
+            self.schedule.retries.peek().map(|it| it.0.0),
+            self.schedule.scan.map(|it| it.1),
+            self.leases.deadline_ns(),
+            Some(self.rebalance_at_ns),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+}

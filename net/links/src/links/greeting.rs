@@ -1,0 +1,208 @@
+//! The first frames of a connection: each end checks the other, and the connection becomes a link.
+
+use highwater_base::{CoreId, NodeId, Now};
+use highwater_peer::{Entry, Frame, Hello, Lane, PROTOCOL};
+use highwater_port::{CloseReason, ConnectionId, Outbox, SendPiece};
+
+use super::{Event, Greeting, Links, Peer, Process, Target, lost, refusal};
+use crate::admission::Rejection;
+use crate::link::Link;
+use crate::redial::Redial;
+
+/// Nodes whose last rejection is remembered. Beyond that, the oldest one may be reported again.
+const REPORTED_MAX: usize = 64;
+
+impl Links {
+    fn hello(&self, target: Target) -> Hello {
+        let (me, to) = (&self.me, target.peer);
+        Hello {
+            cluster: me.cluster,
+            node: me.node,
+            to: to.node,
+            disk: me.disk,
+            starts: me.starts,
+            core: me.core,
+            to_core: to.core,
+            cores: me.cores,
+            protocol: PROTOCOL,
+            features: if target.is_control {
+                0
+            } else {
+                Hello::DATA_LANE
+            },
+            credentials: Vec::new(),
+            recorded_disks: self.admission.recorded_disks(to.node),
+            history: self.admission.history(to.node),
+        }
+    }
+
+    pub(super) fn say_hello<M>(&self, connection: ConnectionId, to: Target, out: &mut Outbox<M>) {
+        let (mut frame, mut bytes) = (Frame::default(), out.take_bytes());
+        frame.hello(&self.hello(to));
+        frame.finish(&mut bytes);
+        out.send(connection, SendPiece::Bytes(bytes));
+    }
+
+    /// Reports why there is no link to a node, unless the reason is the same as last time.
+    pub(super) fn report(
+        &mut self,
+        node: NodeId,
+        why: String,
+        events: &mut Vec<Event>,
+    ) -> CloseReason {
+        if !self.reported.iter().any(|it| it.0 == node && it.1 == why) {
+            self.reported.retain(|it| it.0 != node);
+            if self.reported.len() == REPORTED_MAX {
+                self.reported.remove(0);
+            }
+            self.reported.push((node, why.clone()));
+            events.push(Event::Stranger(why.clone()));
+        }
+        CloseReason::new(why)
+    }
+
+    /// Checks the disk and the history of a node that has the right cluster id.
+    fn admit<M>(
+        &mut self,
+        greeting: &Greeting,
+        (target, theirs): (Target, &Hello),
+        out: &mut Outbox<M>,
+        events: &mut Vec<Event>,
+    ) -> Result<(), CloseReason> {
+        let (peer, had_history) = (target.peer, self.admission.knows_history());
+        // An older release dials nodes that it is going to reject, but responds only to those that it
+        // admits.
+        let is_conclusive = greeting.dialled.is_some() || theirs.history.is_some();
+        let admitted = self
+            .admission
+            .admit(&self.hello(target), theirs, is_conclusive);
+        if admitted.is_ok() && (is_conclusive || had_history) {
+            self.reported.retain(|it| it.0 != peer.node);
+        }
+        if !had_history && self.admission.knows_history() {
+            // These links were admitted when no history was known. They are checked again when redialled.
+            for link in self.known.iter().filter_map(|known| known.link.as_ref()) {
+                out.close(link.connection, lost("the cluster is founded already"));
+            }
+        }
+        admitted.map_err(|rejection| {
+            if greeting.dialled.is_none() && theirs.understands_rejection() {
+                // The other node derives the same reason from this greeting, and logs it.
+                self.say_hello(greeting.connection, target, out);
+            }
+            match rejection {
+                // Normal for a moment whenever founders start. A founder that stays silent is reported.
+                Rejection::Waiting { .. } => lost(&rejection.to_string()),
+                // Only the greeting between the cores 0 stops a founding, so only that one is reported.
+                Rejection::MyDisk(_) if !target.is_control => lost(&rejection.to_string()),
+                _ => self.report(peer.node, rejection.to_string(), events),
+            }
+        })
+    }
+
+    /// The other end says who it is. Another core of this node, if it is for that.
+    pub(super) fn meet<M>(
+        &mut self,
+        now: Now,
+        greeting: &Greeting,
+        frame: &[u8],
+        out: &mut Outbox<M>,
+        events: &mut Vec<Event>,
+    ) -> Result<Option<CoreId>, CloseReason> {
+        let mut lane = Lane::default();
+        let first = lane
+            .decode(frame)
+            .and_then(|mut entries| entries.take_next());
+        let theirs = match first {
+            Ok(Some(Entry::Hello(hello))) => hello,
+            Ok(_) => {
+                return Err(CloseReason::new(
+                    "a connection between nodes begins with a greeting",
+                ));
+            }
+            Err(error) => return Err(refusal(&error)),
+        };
+        let peer = Peer {
+            node: theirs.node,
+            core: theirs.core,
+        };
+        let are_first = (self.me.core, peer.core) == (CoreId(0), CoreId(0));
+        let is_control = are_first && theirs.features & Hello::DATA_LANE == 0;
+        let target = Target { peer, is_control };
+        let mine = self.hello(greeting.dialled.unwrap_or(target));
+        let version = mine.agree(&theirs).map_err(|stranger| {
+            if greeting.dialled.is_none() {
+                // It has the same reason in its log then.
+                self.say_hello(greeting.connection, target, out);
+            }
+            self.report(mine.to, stranger.to_string(), events)
+        })?;
+        if theirs.to_core != self.me.core || greeting.dialled.is_some_and(|it| it != target) {
+            let is_here = greeting.dialled.is_none() && theirs.to_core.0 < self.me.cores;
+            // A node that starts may have fewer cores than its last registration says.
+            let missing = || CloseReason::new("it is for a core that this node does not have");
+            return is_here.then_some(Some(theirs.to_core)).ok_or_else(missing);
+        }
+        self.admit(greeting, (target, &theirs), out, events)?;
+        let dialled_by = greeting.dialled.map_or(theirs.node, |_| self.me.node);
+        let process = Process {
+            disk: theirs.disk,
+            starts: theirs.starts,
+        };
+        let link = Link::new(greeting.connection, dialled_by, (process, version), now);
+        self.install(now, (target, link), out, events)?;
+        if greeting.dialled.is_none() {
+            self.say_hello(greeting.connection, target, out);
+        }
+        Ok(None)
+    }
+
+    /// Makes a connection the link to a target, unless a better one exists.
+    fn install<M>(
+        &mut self,
+        now: Now,
+        (target, link): (Target, Link),
+        out: &mut Outbox<M>,
+        events: &mut Vec<Event>,
+    ) -> Result<(), CloseReason> {
+        let (peer, process) = (target.peer, link.process);
+        if !target.is_control
+            && self
+                .known(Target::control(peer.node))
+                .is_some_and(|it| it.target.peer == peer && it.is_shared())
+        {
+            return Err(lost("the node runs an older release now"));
+        }
+        let known = self.known_or_new(target);
+        if known.link.as_ref().is_some_and(|old| !link.replaces(old)) {
+            return Err(CloseReason::new(
+                "there is another connection between these cores",
+            ));
+        }
+        if let Some(old) = known.take_link(events) {
+            out.close(old.connection, lost("a later connection replaces it"));
+        }
+        (known.link, known.has_ended, known.redial) = (Some(link), false, Redial::default());
+        let is_shared = known.is_shared();
+        if target.is_control {
+            events.push(Event::ControlUp {
+                node: peer.node,
+                process,
+            });
+            let data = self.known_or_new(Target::data(peer));
+            data.is_held = is_shared;
+            if data.link.as_ref().is_some_and(|old| old.process != process) {
+                let old = data.take_link(events).expect("it was there just now");
+                out.close(old.connection, lost("its process has ended"));
+            }
+            if data.link.is_none() {
+                data.redial = Redial::now(now);
+            }
+        }
+        if !target.is_control || is_shared {
+            events.push(Event::Up { peer, process });
+        }
+        self.set_timeouts(peer.node);
+        Ok(())
+    }
+}
