@@ -317,6 +317,15 @@ impl BufferPool {
         Some(Rc::new(AlignedBuffer::with_capacity(bytes)))
     }
 
+    /// A buffer that exceeds the bound, unless another one does so already.
+    pub fn take_beyond_limit(&mut self, capacity: usize) -> Option<Rc<AlignedBuffer>> {
+        let class = Self::class_of(capacity);
+        (class < POOL_CLASSES && self.bytes_allocated <= self.bytes_max).then(|| {
+            self.bytes_allocated += POOL_CLASS_BYTES_MIN << class;
+            Rc::new(AlignedBuffer::with_capacity(POOL_CLASS_BYTES_MIN << class))
+        })
+    }
+
     /// Returns a buffer for reuse as soon as nobody else holds it.
     pub fn give_back(&mut self, mut buffer: Rc<AlignedBuffer>) {
         match Rc::get_mut(&mut buffer) {

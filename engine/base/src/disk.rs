@@ -53,6 +53,8 @@ pub enum DiskOperation {
         size_bytes: u64,
         first_block: Rc<AlignedBuffer>,
         first_len: usize,
+        /// The node depends on it, or space is freed after it: it goes first and may use reserved space.
+        is_essential: bool,
     },
     /// Writes zeros over `offset..offset + len` by direct I/O and makes the blocks durable, so
     /// that later appends there change no metadata. Background work.

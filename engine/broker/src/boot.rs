@@ -8,6 +8,7 @@ mod advice;
 mod doubts;
 mod metadata_copy;
 pub(crate) mod partitions;
+pub(crate) mod rebuild;
 pub mod restored;
 pub mod set_aside;
 #[cfg(test)]
@@ -17,7 +18,7 @@ use highwater_base::mutants::mutant;
 use std::sync::Arc;
 
 use highwater_base::disk::{BootDisk, DiskError};
-use highwater_base::{CoreId, Now, Offset};
+use highwater_base::{CoreId, Now, Offset, TopicId};
 use highwater_groups::OFFSETS_TOPIC;
 use highwater_meta::controller::ControllerConfig;
 use highwater_meta::record::{MetadataRecord, decode_batch};
@@ -28,14 +29,14 @@ use highwater_store::{
     Barrier, LedgerImage, LogId, MarksLedger, PartitionKey, PartitionSpec, Quorum, RecoverError,
     Store, StoreConfig,
 };
-use set_aside::{Moved, Tombstones};
+use set_aside::{Tombstones, report_moved};
 
 use crate::cluster::Member;
 use crate::cluster::start::{ClusterStart, MetadataStart};
 use crate::identity::NodeIdentity;
 use crate::metadata::controller::NodeMetadata;
 use crate::metadata::log::MetadataLog;
-use crate::quarantine::{DeleteRetention, Entry, Reason, Removals};
+use crate::quarantine::{DeleteRetention, Entry, Removals};
 use crate::replicas::lead;
 use crate::scrubbing;
 use crate::shard::{Shard, ShardParts};
@@ -84,31 +85,6 @@ impl Unusable {
 struct Replayed {
     start: MetadataStart,
     records: Vec<MetadataRecord>,
-}
-
-/// Says what became of data that no topic has.
-fn report_moved(moved: &Moved) {
-    match moved {
-        Moved::Removed { from } => {
-            tracing::info!(directory = %from, "removed data of a deleted topic");
-        }
-        Moved::ToQuarantine { from, entry } if entry.reason == Reason::Unknown => {
-            tracing::error!(
-                directory = %from,
-                %entry,
-                "the metadata log has neither this topic nor its deletion, so its data is kept in \
-                 quarantine; `highwater log quarantine restore` restores it, and `purge` removes \
-                 it"
-            );
-        }
-        Moved::ToQuarantine { from, entry } => {
-            tracing::info!(directory = %from, %entry, "moved data of a deleted topic to quarantine");
-        }
-        Moved::Failed { from, error } => {
-            tracing::error!(directory = %from, %error, "cannot move the data of an unknown topic \
-                to quarantine; it stays in place and is not served");
-        }
-    }
 }
 
 /// How the store opens the metadata log.
@@ -200,6 +176,7 @@ struct RecoveredMetadata {
     node: NodeMetadata,
     start: MetadataStart,
     metadata: LoggedMetadata,
+    unknown_topics: Vec<(String, TopicId)>,
 }
 
 impl LoggedMetadata {
@@ -228,6 +205,7 @@ pub fn recover_shard(
     let defaults = config.topic_defaults().map_err(|error| error.to_string())?;
     let mut image = Image::new(config.node_id, defaults);
     let mut store = facts.empty_store(core);
+    let mut unknown_topics = Vec::new();
     let (metadata, mut node, start) = match metadata {
         Metadata::Records(metadata) => {
             metadata
@@ -238,6 +216,7 @@ pub fn recover_shard(
         Metadata::Log { pass_on } => {
             let recovered = facts.recover_metadata(&mut image, &mut store, boot)?;
             pass_on(recovered.metadata.clone());
+            unknown_topics = recovered.unknown_topics;
             (
                 recovered.metadata,
                 Some(recovered.node),
@@ -250,6 +229,7 @@ pub fn recover_shard(
         store.set_producer_id_expiration_ms(expiration_ms);
     }
     let mut recovered = facts.recover_partitions(core, (&image, &known), &mut store, boot)?;
+    recovered.replicas.unknown_topics = unknown_topics;
     recovered.replicas.removals = start.map(|_| facts.plan_removals(boot));
     if let Some(cluster) = &facts.cluster {
         let (may_lack_metadata, unlisted) = facts.record_doubts(
@@ -327,6 +307,7 @@ impl BootFacts<'_> {
         }
         let run = self.cluster.as_ref().map_or(0, |it| it.starts);
         let mut node = NodeMetadata::new(self.controller(), log, run, self.metadata_records_max);
+        let mut unknown_topics = Vec::new();
         if self.cluster.is_some() {
             // Data that no topic has may belong to one whose record is still to come.
             let images = [&*image, &self.known_topics(image, &metadata)];
@@ -335,15 +316,22 @@ impl BootFacts<'_> {
             let moved =
                 moved.map_err(|error| format!("partitions that have left this node: {error}"))?;
             moved.iter().for_each(report_moved);
+            self.set_aside(
+                (images[1], &tombstones),
+                store,
+                boot,
+                Some(&mut unknown_topics),
+            );
         } else {
             self.restore(&mut node, (image, &mut metadata), boot)?;
-            self.set_aside(image, &tombstones, store, boot);
+            self.set_aside((image, &tombstones), store, boot, None);
             note_lost_offsets(image, boot, &mut node.controller);
         }
         Ok(RecoveredMetadata {
             node,
             start,
             metadata,
+            unknown_topics,
         })
     }
 
@@ -432,6 +420,8 @@ impl BootFacts<'_> {
             journal_settle_ms: config.journal_settle_ms,
             zero_ahead_bytes: config.zero_ahead_bytes,
             first_segment_bytes: config.first_segment_bytes,
+            preallocation_bytes: StoreConfig::default().preallocation_bytes
+                / self.identity.cores as u64,
             producer_id_expiration_ms: config.producer_id_expiration_ms,
             quarantine_ms: config.delete_retention_hours * 3_600_000,
             retention_check_interval_ms: config.log_retention_check_interval_ms as u64,
@@ -507,17 +497,23 @@ impl BootFacts<'_> {
     /// until the next start.
     fn set_aside(
         &self,
-        image: &Image,
-        tombstones: &Tombstones,
+        (image, tombstones): (&Image, &Tombstones),
         store: &mut Store,
         boot: &mut dyn BootDisk,
+        postponed: Option<&mut Vec<(String, TopicId)>>,
     ) {
         let gone = self.ledgers.keys().filter(|key| {
             let id = key.topic_id;
             id != METADATA_TOPIC_ID && image.topic(id).is_none() && tombstones.has(id)
         });
         store.forget_marks(self.now, gone.copied());
-        match set_aside::set_aside(boot, image, tombstones, self.retention(), self.now.wall_ms) {
+        match set_aside::set_aside(
+            boot,
+            image,
+            tombstones,
+            (self.retention(), self.now.wall_ms),
+            postponed,
+        ) {
             Ok(moved) => moved.iter().for_each(report_moved),
             Err(error) => {
                 tracing::error!(%error, "cannot list topics/; data of unknown topics stays in \

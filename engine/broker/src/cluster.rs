@@ -14,11 +14,16 @@ use highwater_base::disk::DiskError;
 use highwater_consensus::QuorumState;
 use highwater_membership::MemberState;
 use highwater_port::{ConnectionId, Frame, FrameVerdict};
+use highwater_store::LogId;
 
 use self::copying::{COPY_TICKET, Copying};
 use self::start::ClusterStart;
 use self::votes::VoteWriter;
+use crate::boot::rebuild::marker_path;
 use crate::shard::context::Context;
+use crate::shard::shutdown::Stop;
+
+const REBUILD_TICKET: u32 = 2;
 
 /// See the module. That of a standalone node is the default, and does nothing.
 #[derive(Debug, Default)]
@@ -80,6 +85,19 @@ impl Member {
         self.votes.write(&mut cx.core.store, state);
     }
 
+    /// Has the next startup rebuild a replica, and restarts.
+    pub(crate) fn rebuild(&mut self, cx: &mut Context<'_>, log: LogId) {
+        let key = cx.core.store.key(log).expect("the log of an effect exists");
+        let (topic, partition) = cx.core.name_of(log);
+        tracing::error!(
+            topic,
+            partition,
+            "a majority of the replicas has other committed records; this node restarts to copy them"
+        );
+        let path = marker_path(topic, key.topic_id, key.partition);
+        cx.core.store.write_file(path, Vec::new(), REBUILD_TICKET);
+    }
+
     /// A small file is durable, or could not be written.
     pub(crate) fn file_written(
         &mut self,
@@ -88,6 +106,12 @@ impl Member {
         result: Result<(), DiskError>,
     ) {
         match &mut self.copying {
+            _ if ticket == REBUILD_TICKET => match result {
+                // An operator's stop is not turned into a restart.
+                Ok(()) if cx.core.stop == Stop::Serving => cx.out.start_again(),
+                Ok(()) => {}
+                Err(error) => tracing::error!(%error, "cannot mark a replica to be rebuilt"),
+            },
             Some(copying) if ticket == COPY_TICKET => copying.written(cx, result),
             Some(_) | None => self.votes.written(cx, result),
         }

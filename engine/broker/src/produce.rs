@@ -9,6 +9,7 @@
 mod answer;
 pub mod backlog;
 pub mod pending;
+mod queued;
 pub mod rejections;
 #[cfg(test)]
 mod sequence_tests;
@@ -24,7 +25,7 @@ use highwater_store::{AppendError, Appended, LogId};
 use highwater_wire::Acks;
 use highwater_wire::answer_text::shortened;
 
-use crate::batch_check::{BatchCheck, Refusal};
+use crate::batch_check::Refusal;
 use crate::log_map::LogMap;
 use crate::message::{Message, ProducePart, ProduceResult};
 use crate::partition_table::{Owner, TopicEntry};
@@ -36,7 +37,6 @@ use crate::produce::waiting::{ProduceWaiter, Stored, Waiters};
 use crate::request::Request;
 use crate::shard::core::Core;
 use crate::slab::{Key, Slab};
-use crate::unpacking::line::{Waiting, WaitingProduce};
 
 /// The produce requests of a core.
 #[derive(Debug)]
@@ -56,12 +56,20 @@ fn refusal_of(error: &AppendError) -> Refusal {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
         AppendError::TooLarge => ErrorCode::RecordListTooLarge,
-        AppendError::DiskFull | AppendError::Offline => ErrorCode::KafkaStorageError,
+        AppendError::DiskFull | AppendError::Offline | AppendError::NoMemory => {
+            ErrorCode::KafkaStorageError
+        }
         AppendError::Busy | AppendError::TooManyProducers | AppendError::UnknownProducer { .. } => {
             ErrorCode::NotEnoughReplicas
         }
     };
     Refusal::new(code, error.to_string())
+}
+
+fn requests_of(core: &Core, connection: ConnectionId) -> usize {
+    core.connections
+        .get(connection)
+        .map_or(0, |it| it.requests_in_flight())
 }
 
 /// A request that has no answer yet. It stays when its client goes: its records are stored all the same.
@@ -112,14 +120,26 @@ impl Produces {
         self.look_at_ns
     }
 
-    /// A produce request waits, unread, in its socket.
-    pub fn defer(&mut self, connection: ConnectionId) {
-        self.backlog.defer(connection);
+    /// Whether a produce request of this size has to wait, unread, in its socket.
+    #[inline]
+    pub fn must_wait(&self, core: &Core, connection: ConnectionId, bytes: usize) -> bool {
+        core.unpacking.lacks_memory()
+            || self
+                .backlog
+                .holds_back(bytes, || requests_of(core, connection))
+    }
+
+    /// It does.
+    pub fn defer(&mut self, connection: ConnectionId, bytes: usize) {
+        self.backlog.defer(connection, bytes);
     }
 
     /// The turn ends: connections that waited are read again if there is room.
-    pub fn end_turn(&mut self, out: &mut Outbox<Message>) {
-        self.backlog.resume(out);
+    pub fn end_turn(&mut self, core: &Core, out: &mut Outbox<Message>) {
+        if !core.unpacking.lacks_memory() {
+            self.backlog
+                .resume(|connection| requests_of(core, connection), out);
+        }
     }
 
     /// An entry for a request, with the memory of an earlier one.
@@ -153,7 +173,7 @@ impl Produces {
     }
 
     /// Appends a batch, or records why not. False when that has to wait ([`Produces::append_later`]): it
-    /// takes long to unpack, or one in front of it does.
+    /// takes long to unpack or finds no memory, or one in front of it does.
     pub fn append(&mut self, core: &mut Core, now: Now, place: &Place<'_>, records: &[u8]) -> bool {
         if core.unpacking.holds(place.log) {
             return false;
@@ -164,11 +184,11 @@ impl Produces {
         let Some(header) = checked.transpose() else {
             return false;
         };
-        self.append_checked(core, now, place, header, records);
-        true
+        self.append_checked(core, now, place, header, records)
     }
 
-    /// Appends a batch that was checked, with the header that the check made of its own.
+    /// Appends a batch that was checked, with the header that the check made of its own. False when it has
+    /// to wait for memory.
     fn append_checked(
         &mut self,
         core: &mut Core,
@@ -176,7 +196,7 @@ impl Produces {
         place: &Place<'_>,
         header: Result<BatchHeader, Refusal>,
         records: &[u8],
-    ) {
+    ) -> bool {
         let append_time = place.config.log_append_time.then_some(now.wall_ms);
         let mut takes = core.check_leads(place.log);
         if let Err(too_few) = core.check_replicas(place.log) {
@@ -189,12 +209,22 @@ impl Produces {
             true => UnknownProducers::StartAnywhere,
             false => UnknownProducers::StartAtZero,
         };
-        let appended = takes.map_err(Refusal::from).and(header).and_then(|header| {
-            let appended =
-                core.store
-                    .append_with(place.log, now, &header, records, append_time, unknown);
-            appended.map_err(|error| refusal_of(&error))
-        });
+        let appended = match takes.map_err(Refusal::from).and(header) {
+            Ok(header) => {
+                match core
+                    .store
+                    .append_with(place.log, now, &header, records, append_time, unknown)
+                {
+                    // On a full disk no write frees the memory.
+                    Err(AppendError::NoMemory) if !core.store.lacks_room() => {
+                        core.unpacking.await_memory(now);
+                        return false;
+                    }
+                    appended => appended.map_err(|error| refusal_of(&error)),
+                }
+            }
+            Err(refusal) => Err(refusal),
+        };
         match appended {
             Ok(appended) => {
                 core.note_appended(place.log);
@@ -206,91 +236,7 @@ impl Produces {
                 self.refuse(place.key, place.index, refusal);
             }
         }
-    }
-
-    /// A batch waits in line to be unpacked; the request has a place for its result.
-    pub fn append_later(
-        &mut self,
-        core: &mut Core,
-        key: Key,
-        index: u32,
-        log: LogId,
-        part: ProducePart,
-    ) {
-        self.backlog.add(part.records.bytes().len());
-        core.unpacking
-            .push(Waiting::Produce(Box::new(WaitingProduce {
-                key,
-                index,
-                log,
-                part,
-                check: None,
-            })));
-    }
-
-    /// Goes on with the check of a batch that was the first in line; it is appended or refused at its
-    /// end. What comes back waits on.
-    pub fn unpack_on(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        waiting: Box<WaitingProduce>,
-        bytes_max: usize,
-        out: &mut Outbox<Message>,
-    ) -> Option<Waiting> {
-        let WaitingProduce {
-            key,
-            index,
-            log,
-            part,
-            check,
-        } = *waiting;
-        let records = part.records.bytes();
-        // The topic may have been deleted meanwhile, and the log be another's.
-        let entry = core.table.by_id(part.topic_id).cloned();
-        let entry = entry.filter(|entry| {
-            matches!(entry.owner(part.partition, core.cores), Some(Owner::Here(here)) if here == log)
-        });
-        let Some(entry) = entry else {
-            self.backlog.remove(records.len());
-            self.refuse(key, index, ErrorCode::UnknownTopicOrPartition.into());
-            self.finish(core, key, out);
-            return None;
-        };
-        let unpacker = &mut core.unpacking.line_unpacker;
-        let begun = match check {
-            Some(check) => Ok(check),
-            None => BatchCheck::begin(records, &entry.config, part.version, now, unpacker),
-        };
-        let walked = begun.and_then(|mut check| {
-            let is_through = check.walk_on(records, unpacker, bytes_max)?;
-            Ok((check, is_through))
-        });
-        let header = match walked {
-            Ok((check, false)) => {
-                return Some(Waiting::Produce(Box::new(WaitingProduce {
-                    key,
-                    index,
-                    log,
-                    part,
-                    check: Some(check),
-                })));
-            }
-            Ok((check, true)) => check.finish(),
-            Err(refusal) => Err(refusal),
-        };
-        self.backlog.remove(records.len());
-        let place = Place {
-            key,
-            index,
-            log,
-            config: &entry.config,
-            version: part.version,
-            is_oldest: part.is_oldest,
-        };
-        self.append_checked(core, now, &place, header, records);
-        self.finish(core, key, out);
-        None
+        true
     }
 
     /// Settles or queues the result of an append that went through.

@@ -44,6 +44,8 @@ pub enum Reason {
     Restoring,
     /// The bytes were cut from the end of a log.
     Truncated,
+    /// The replica was unreadable or outvoted, and is copied again. The broker never removes it.
+    Corrupt,
 }
 
 impl Reason {
@@ -56,6 +58,7 @@ impl Reason {
             Reason::Unknown => "unknown",
             Reason::Restoring => "restoring",
             Reason::Truncated => "truncated",
+            Reason::Corrupt => "corrupt",
         }
     }
 
@@ -66,6 +69,7 @@ impl Reason {
             Reason::Unknown,
             Reason::Restoring,
             Reason::Truncated,
+            Reason::Corrupt,
         ];
         all.into_iter().find(|reason| reason.name() == name)
     }
@@ -235,7 +239,11 @@ impl Removals {
                 self.due.insert((self.retention.ends_ms(entry), entry));
                 self.plan(now);
             }
-            Reason::Deleted | Reason::Moved | Reason::Unknown | Reason::Restoring => {}
+            Reason::Deleted
+            | Reason::Moved
+            | Reason::Unknown
+            | Reason::Restoring
+            | Reason::Corrupt => {}
             // The store of core 0 removes it.
             Reason::Truncated => {}
         }

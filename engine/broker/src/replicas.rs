@@ -35,6 +35,8 @@ pub struct Replicas {
     pub(crate) may_lack_metadata: bool,
     /// Only on core 0, which empties the quarantine for the node.
     pub(crate) removals: Option<Removals>,
+    /// Only on core 0: topics with data here that the metadata did not have at startup.
+    pub(crate) unknown_topics: Vec<(String, TopicId)>,
     /// Reassignments that have to wait: when to retry, and when the metadata decided them.
     postponed: BTreeMap<Partition, (u64, Timestamp)>,
 }
@@ -192,6 +194,27 @@ impl Replicas {
         Some(entry)
     }
 
+    /// This member has the current metadata now. A topic that it still lacks was deleted while the node was
+    /// away, unless the cluster has lost metadata.
+    fn quarantine_unknown_topics(&mut self, cx: &mut Context<'_>) {
+        for (name, topic_id) in self.unknown_topics.drain(..) {
+            if cx.core.image.topic(topic_id).is_none() {
+                let entry = Entry {
+                    since_ms: cx.now.wall_ms,
+                    reason: Reason::Unknown,
+                    topic_id,
+                };
+                tracing::warn!(topic = %name, %entry, "moving data of a topic that the cluster no longer \
+                    has to quarantine; `highwater log quarantine purge` removes it");
+                cx.core.store.move_aside(
+                    format!("topics/{name}/{topic_id}"),
+                    entry.topic_path(&name),
+                    cx.out.disk(),
+                );
+            }
+        }
+    }
+
     pub(crate) fn deadline_ns(&self) -> Option<u64> {
         let removal_ns = self.removals.as_ref().and_then(Removals::next_deadline_ns);
         self.postponed
@@ -213,6 +236,9 @@ impl Replicas {
                 tracing::info!(%entry, "removing data of a deleted topic from quarantine");
                 cx.core.store.discard(entry.path(), cx.out.disk());
             }
+        }
+        if !self.unknown_topics.is_empty() && !cx.core.is_joining() {
+            self.quarantine_unknown_topics(cx);
         }
         let due: Vec<_> = self
             .postponed

@@ -90,10 +90,12 @@ impl Service for Shard {
             // Answers under way still leave; then the sockets are shut.
             return FrameVerdict::Pause;
         }
-        if (self.produces.backlog().is_full() || self.core.stop.holds_produces())
+        let bytes = frame.bytes().len();
+        if (self.produces.must_wait(&self.core, connection, bytes)
+            || self.core.stop.holds_produces())
             && is_produce(frame)
         {
-            self.defer(connection);
+            self.defer(connection, bytes);
             return FrameVerdict::Defer;
         }
         match self.admit(now, connection, frame, out) {
@@ -262,7 +264,7 @@ impl Service for Shard {
             self.produces.next_deadline_ns(),
             core.store.next_deadline_ns(),
             self.groups.deadline_ns(),
-            core.unpacking.is_waiting().then_some(0),
+            core.unpacking.deadline_ns(),
             core.stop.deadline_ns(),
             core.connections.deadline_ns(),
             replicator.and_then(Replicator::deadline_ns),
@@ -298,7 +300,7 @@ impl Service for Shard {
             self.continue_stop(now, out);
         }
         if !self.core.stop.holds_produces() {
-            self.produces.end_turn(out);
+            self.produces.end_turn(&self.core, out);
         }
     }
 
@@ -377,9 +379,9 @@ impl Shard {
     }
 
     /// A produce request waits in its socket.
-    fn defer(&mut self, id: ConnectionId) {
+    fn defer(&mut self, id: ConnectionId, bytes: usize) {
         self.core.counters.produces_deferred += 1;
-        self.produces.defer(id);
+        self.produces.defer(id, bytes);
         if let Some(connection) = self.core.connections.get_mut(id)
             && connection.client.deferred_ns.is_none()
         {

@@ -1,7 +1,8 @@
 //! Batches that take long to unpack: a produced one whose records are checked, or one in which a
 //! look-up by time searches. What is not through at once waits in line and is unpacked a part at a
 //! time, so that no client holds the core for longer than others. Batches for the same partition stay
-//! behind it, in their order; the bytes that wait count as unacknowledged, which bounds them.
+//! behind it, in their order; the bytes that wait count as unacknowledged, which bounds them. A batch
+//! that finds the tail cache full waits in the same line, and no produce request is read meanwhile.
 
 pub(crate) mod line;
 
@@ -17,6 +18,7 @@ impl Shard {
     pub(crate) fn unpack_on(&mut self, now: Now, out: &mut Outbox<Message>) {
         let (core, mut left) = (&mut self.core, AT_ONCE_BYTES);
         while left > 0
+            && core.unpacking.wake(now)
             && let Some(first) = core.unpacking.pop()
         {
             let rest = match first {

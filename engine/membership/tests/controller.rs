@@ -182,6 +182,40 @@ fn what_a_dead_node_led_goes_to_the_others() {
     assert!(nodes.fences.is_empty(), "nothing is left to do");
 }
 
+impl Nodes {
+    /// A tenth of a lease passes without a heartbeat from node 0, which answers the probes of its peers.
+    fn pass_with_probes(&mut self) {
+        self.now_ns += LEASE_NS / 10;
+        self.beat(1, true);
+        self.beat(2, true);
+        for node in self.controller.overdue(self.now_ns).collect::<Vec<_>>() {
+            self.controller.answered_probe(self.now_ns, node);
+        }
+        self.tick();
+    }
+}
+
+#[test]
+fn a_node_that_answers_probes_keeps_its_partitions_for_a_limited_time() {
+    let mut nodes = Nodes::new();
+    (0..79).for_each(|_| nodes.pass_with_probes());
+    assert!(nodes.fences.is_empty(), "it is slow, not dead");
+    (0..2).for_each(|_| nodes.pass_with_probes());
+    nodes.answer(&[1, 2]);
+    assert_eq!(nodes.led(), [0, 20, 10]);
+}
+
+#[test]
+fn a_controller_does_not_blame_others_for_its_own_stall() {
+    let mut nodes = Nodes::new();
+    nodes.now_ns += 3 * LEASE_NS;
+    nodes.controller.excuse(nodes.now_ns, 3 * LEASE_NS);
+    nodes.beat(1, true);
+    nodes.beat(2, true);
+    nodes.tick();
+    assert!(nodes.fences.is_empty());
+}
+
 #[test]
 fn a_process_that_has_ended_is_replaced_at_once() {
     let mut nodes = Nodes::new();

@@ -32,6 +32,8 @@ use crate::{barrier, configuration, logging, spares};
 
 /// Connections to other nodes: two between each pair of cores while both have dialled.
 const PEER_CONNECTIONS_MAX: usize = 1024;
+/// Enough for a startup and for thousands of metadata changes on a full disk.
+const RESERVE_BYTES_MAX: u64 = 32 << 20;
 /// A slice of the work that concerns all logs of a core takes a few milliseconds.
 const LOGS_PER_TURN: usize = 1024;
 
@@ -366,6 +368,7 @@ pub fn reactor_config(
         connections_max: config.connections_max,
         connections_per_address_max: config.connections_per_address_max,
         peer_greeting_bytes_max: highwater_peer::GREETING_BYTES_MAX,
+        reserve_bytes_max: RESERVE_BYTES_MAX,
         open_files_max: config.open_files_max,
         receive_bytes_max: config.receive_buffers_mb << 20,
         frame_receive_timeout: Duration::from_millis(config.frame_receive_timeout_ms as u64),

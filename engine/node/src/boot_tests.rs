@@ -209,6 +209,7 @@ fn perform(
             size_bytes,
             first_block,
             first_len,
+            ..
         } => {
             let path = &paths[&file];
             let filled = first_len.min(first_block.filled());

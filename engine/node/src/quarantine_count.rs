@@ -52,10 +52,11 @@ fn fresh_count(
 }
 
 fn count(disk: &dyn BootDisk) -> Result<Vec<QuarantineFigures>, DiskError> {
-    let mut all = [Reason::Deleted, Reason::Unknown].map(|reason| QuarantineFigures {
-        reason: reason.name(),
-        ..QuarantineFigures::default()
-    });
+    let mut all =
+        [Reason::Deleted, Reason::Unknown, Reason::Corrupt].map(|reason| QuarantineFigures {
+            reason: reason.name(),
+            ..QuarantineFigures::default()
+        });
     for entry in entries(disk)? {
         let name = entry.reason.name();
         if let Some(figures) = all.iter_mut().find(|figures| figures.reason == name) {
@@ -101,6 +102,7 @@ mod tests {
             (format!("5-deleted-{id}/a/1/x.log"), 20),
             (format!("6-deleted-{id}/topic.json"), 3),
             (format!("5-unknown-{id}/b/0/x.log"), 40),
+            (format!("7-corrupt-{id}/c/0/x.log"), 7),
             (format!("5-restoring-{id}/topic.json"), 50),
             ("something-else/x".to_owned(), 60),
         ] {
@@ -112,7 +114,10 @@ mod tests {
             .iter()
             .map(|it| (it.reason, it.topics, it.bytes))
             .collect();
-        assert_eq!(counted, [("deleted", 2, 33), ("unknown", 1, 40)]);
+        assert_eq!(
+            counted,
+            [("deleted", 2, 33), ("unknown", 1, 40), ("corrupt", 1, 7)]
+        );
         assert!(count(&TestDirectory::new().disk()).is_ok());
     }
 }

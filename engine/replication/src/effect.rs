@@ -78,6 +78,8 @@ pub enum Effect {
     },
     /// No replica has the records of a hole, so the log rejects appends.
     Unrepairable(LogId),
+    /// A majority of the voters has other committed records than this replica.
+    Outvoted(LogId),
     /// No replica has supplied the producer state of batches that were corrupted and deleted here.
     LostProducers(LogId),
     /// The batches that another node sent for a hole do not match the local log.
@@ -116,6 +118,7 @@ impl Effect {
             Effect::Store(event) => event.log(),
             Effect::Replica(log, _)
             | Effect::Unrepairable(log)
+            | Effect::Outvoted(log)
             | Effect::LostProducers(log)
             | Effect::CorruptionReported { log, .. }
             | Effect::RepairRejected { log, .. } => Some(*log),

@@ -21,8 +21,8 @@ pub enum Contact {
     Attached,
     /// There seems to be no controller at all, so the metadata is current. Leaders that can commit go on.
     Detached,
-    /// Other nodes may have a controller, so the metadata may be stale. Leaders that can commit still go on,
-    /// but clients have to ask other nodes who leads.
+    /// Other nodes may have a controller, so the metadata may be stale. Leaders that can commit still go
+    /// on, but clients have to ask other nodes who leads.
     Isolated,
 }
 

@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 mod control_plane;
+mod disputes;
 mod effect;
 mod gossip;
 mod health;

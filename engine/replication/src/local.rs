@@ -11,6 +11,7 @@ use highwater_links::{Identity, Peer, Process};
 use highwater_membership::{Fence, Report};
 use highwater_store::{LogId, StoreEvent};
 
+use crate::disputes::Disputes;
 use crate::effect::{Mail, Step};
 use crate::producer_repair::ProducerRepairs;
 use crate::receiving::LogLimit;
@@ -53,6 +54,7 @@ pub(crate) struct Local {
     /// Logs with holes.
     pub repairs: Repairs,
     pub producer_repairs: ProducerRepairs,
+    pub disputes: Disputes,
     /// What replicas and control plane want, until the replicator has done it.
     pub out: crate::Outbox,
 }
@@ -94,6 +96,7 @@ impl Local {
             may_join: false,
             repairs: Repairs::default(),
             producer_repairs: ProducerRepairs::default(),
+            disputes: Disputes::default(),
             out: crate::Outbox::default(),
         }
     }
@@ -208,7 +211,8 @@ impl Local {
         Some(log)
     }
 
-    /// Whether a log's replica does not know the present link to `peer`, the core of `node` that has it too.
+    /// Whether a log's replica does not know the present link to `peer`, the core of `node` that has it
+    /// too.
     pub fn is_stale(&self, log: LogId, node: NodeId, peer: Option<Peer>) -> bool {
         let opened = self.opened.get(log.0 as usize).and_then(Option::as_ref);
         opened.is_some_and(|it| self.sweep.has_missed(it.seen, node, peer))

@@ -1,6 +1,6 @@
 //! The replicator's own reaction to the effects in the host's queue.
 
-use highwater_base::CoreId;
+use highwater_base::{CoreId, Digest};
 use highwater_consensus::{Notice, VoterSet};
 use highwater_membership::{Fence, Report};
 use highwater_store::{LogId, StoreEvent};
@@ -12,8 +12,16 @@ impl Replicator {
     pub fn observe<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, effect: &Effect) {
         match effect {
             Effect::Store(event) => {
-                if let StoreEvent::Digested { log, digest } = *event {
-                    self.send_digest(step, log, digest);
+                match *event {
+                    StoreEvent::Digested { log, digest } if self.leads(log) => {
+                        self.send_digest(step, log, digest)
+                    }
+                    StoreEvent::Differs {
+                        log,
+                        digest,
+                        own_checksum: checksum,
+                    } => self.dispute(step, log, Digest { checksum, ..digest }),
+                    _ => {}
                 }
                 self.local.handle(step, event);
             }

@@ -163,7 +163,7 @@ impl Local {
         entry: Entry<'_>,
         requests: &mut Requests,
     ) -> Result<(), CorruptBatch> {
-        let (peer, node) = (sender.peer, sender.peer.node);
+        let (peer, node, cores) = (sender.peer, sender.peer.node, self.me.cores);
         match entry {
             // The connection has begun long since.
             Entry::Hello(_) => {}
@@ -171,12 +171,8 @@ impl Local {
             Entry::Answer(receipt @ RECEIPT..) => requests.receipt = Some((node, receipt)),
             Entry::Ask(question) => requests.asked = Some(question),
             Entry::Answer(question) => step.effects.push_back(Effect::Answered(node, question)),
-            Entry::InSync(is_in_sync) => {
-                broadcast_in_sync(step, self.me.cores, node, is_in_sync.then(Arc::default))
-            }
-            Entry::SyncState(state) => {
-                broadcast_in_sync(step, self.me.cores, node, Some(Arc::new(state)))
-            }
+            Entry::InSync(all) => broadcast_in_sync(step, cores, node, all.then(Arc::default)),
+            Entry::SyncState(state) => broadcast_in_sync(step, cores, node, Some(Arc::new(state))),
             Entry::Detached(is_detached) => requests.detached = Some((node, is_detached)),
             Entry::Missing { partition, from } => requests.missing = Some((peer, partition, from)),
             Entry::Found {
@@ -184,7 +180,7 @@ impl Local {
                 from,
                 batches,
             } => self.take_found(step, (peer, partition, from), batches),
-            Entry::Digest(partition, digest) => self.compare(step, partition, digest),
+            Entry::Digest(partition, digest) => self.compare(step, node, partition, digest),
             Entry::Corrupt(partition, offset) => self.verify(step, node, partition, offset),
             Entry::Ballot(ballot) => self.control(step, node, ControlMessage::Ballot(ballot)),
             Entry::Voters(voters) => self.control(step, node, ControlMessage::Voters(voters)),

@@ -9,10 +9,9 @@
 use std::collections::VecDeque;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{Digest, NodeId, Now, Offset};
+use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::Partition;
 use highwater_links::Peer;
-use highwater_membership::version;
 use highwater_port::ConnectionId;
 use highwater_store::{LogId, ReadError, RepairError, StoreEvent};
 
@@ -207,19 +206,6 @@ impl Replicator {
         None
     }
 
-    /// The scrubber has read some of a log. Where that is led here, the other replicas compare it.
-    pub(crate) fn send_digest<M>(&mut self, step: &Step<'_, M>, log: LogId, digest: Digest) {
-        let Some(partition) = self.local.partition_of(log).filter(|_| self.leads(log)) else {
-            return;
-        };
-        for node in self.local.nodes_with(step, partition) {
-            let link = self.link_for(step, node, partition);
-            if let Some(link) = link.filter(|link| link.version >= version::DIGESTS) {
-                link.frame().digest(partition, digest);
-            }
-        }
-    }
-
     /// Another node lacks what its log had at an offset.
     pub(crate) fn send_missing<M>(
         &mut self,
@@ -252,13 +238,6 @@ impl Replicator {
 }
 
 impl Local {
-    /// The leader of a partition has sent a digest.
-    pub fn compare<M>(&self, step: &mut Step<'_, M>, partition: Partition, digest: Digest) {
-        if let Some(log) = self.log_of(partition) {
-            step.store.compare(step.now, log, digest);
-        }
-    }
-
     /// Another replica has deleted the records before `log_start`. A hole there will never be repaired, and
     /// retention waits for repairs, so this log deletes it too.
     pub fn follow_deletion<M>(step: &mut Step<'_, M>, log: LogId, log_start: Offset) {

@@ -2,8 +2,8 @@
 //! 100,000 logs, telling them all at once would stall the core for longer than a lease.
 //!
 //! So each change only increments a *generation*, and a sweep refreshes some logs in each turn. A log that
-//! gets input is refreshed first. Until then it has merely not noticed the change, which the protocol allows
-//! at any time, and what it sends on a link that it does not know is dropped.
+//! gets input is refreshed first. Until then it has merely not noticed the change, which the protocol
+//! allows at any time, and what it sends on a link that it does not know is dropped.
 
 use std::collections::BTreeMap;
 

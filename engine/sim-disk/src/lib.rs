@@ -65,6 +65,8 @@ pub struct SimDisk {
     pub modified_ms: i64,
     /// Creating a file fails with "no space".
     pub full: bool,
+    /// Essential files can be created nevertheless.
+    pub has_reserve: bool,
     /// Blocks the device cannot read.
     pub unreadable: BTreeSet<(String, u64)>,
     /// Changing boot operations so far.

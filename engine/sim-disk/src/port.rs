@@ -160,11 +160,12 @@ impl SimDisk {
             size_bytes,
             first_block,
             first_len,
+            is_essential,
         } = operation
         else {
             unreachable!("{operation:?} creates nothing");
         };
-        if self.full {
+        if self.full && !(*is_essential && self.has_reserve) {
             return Err(DiskError::Full);
         }
         let name = self.created_as(*file)?;
@@ -309,6 +310,7 @@ impl SimDisk {
             size_bytes,
             first_block,
             first_len,
+            ..
         } = operation
         else {
             unreachable!("only creations come here");

@@ -169,6 +169,7 @@ impl Node {
         disk: &mut SimDisk,
         prng: &mut Prng,
     ) -> Result<Vec<Shard>, Box<dyn Error>> {
+        disk.has_reserve = self.machine % 2 == 1;
         let cores = 1 + prng.below(if self.founders.is_empty() { 4 } else { 3 }) as usize;
         check_directory(disk, (!self.founders.is_empty()).then_some(CLUSTER))?;
         let mut superblock = Superblock::open(disk)?;

@@ -17,6 +17,9 @@ use crate::segment::{HEADER_BLOCK_BYTES, SEGMENT_BYTES_LIMIT, Stage, block_floor
 use crate::shutdown::Shutdown;
 use crate::store::Store;
 
+/// The largest buffer of the tail cache holds such a batch with the blocks around it.
+const BATCH_BYTES_MAX: u64 = 511 << 20;
+
 /// A batch that is in the tail cache, not durable yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
@@ -44,9 +47,11 @@ pub enum AppendError {
     InvalidProducerEpoch { current: i16, found: i16 },
     #[error("the disk has no space for the next segment")]
     DiskFull,
-    #[error("the tail cache is exhausted or the log is busy, try again")]
+    #[error("the log is being truncated, repaired or closed; try again")]
     Busy,
-    #[error("the batch is larger than a segment can hold")]
+    #[error("the tail cache is full; try again")]
+    NoMemory,
+    #[error("the batch is larger than a segment can hold, or than 511 MiB")]
     TooLarge,
     #[error(
         "part of the partition's log is lost: it rejects new records until that part is restored \
@@ -103,6 +108,7 @@ impl Store {
         let stored = stamped.as_ref().unwrap_or(header);
         let segment_limit = self.logs[log].config.segment_bytes.min(SEGMENT_BYTES_LIMIT);
         let batch_bytes_max = segment_limit.max(BLOCK_BYTES as u64 * 2) - HEADER_BLOCK_BYTES;
+        let batch_bytes_max = batch_bytes_max.min(BATCH_BYTES_MAX);
         if batch.len() as u64 > batch_bytes_max {
             return Err(AppendError::TooLarge);
         }
@@ -125,7 +131,7 @@ impl Store {
     /// producer was judged there. An epoch that is new begins with it.
     ///
     /// # Errors
-    /// `Busy`, `DiskFull` and `Offline`; nothing changed then.
+    /// `Busy`, `NoMemory`, `DiskFull` and `Offline`; nothing changed then.
     ///
     /// # Panics
     /// When the batch does not follow the log, or its epoch is an earlier one.
@@ -290,7 +296,14 @@ impl Store {
         let relative_end =
             state.ends.end().0 - active.base_offset.0 + i64::from(header.last_offset_delta);
         let age_ms = active.age_for_roll_ms(now.wall_ms, header.max_timestamp);
+        // To reopen a window takes twice the memory of the batch.
+        let is_too_large_to_reopen = || {
+            bytes > (self.config.tail_cache_bytes / 16).max(1 << 20)
+                && state.tail.buffers.is_empty()
+                && state.tail.loading.is_none()
+        };
         active.stage == Stage::Closing
+            || is_too_large_to_reopen()
             || active.epoch != state.epochs.current()
             || active.end_position + bytes as u64 > active.file.size_bytes
             || relative_end > i64::from(i32::MAX)

@@ -18,6 +18,7 @@ use crate::log_queue::LogQueue;
 use crate::logs::Logs;
 use crate::read::Reader;
 use crate::store::Store;
+use crate::tail::WINDOW_BYTES_MAX;
 
 /// Consumers borrow memory until half of the cache is borrowed, replicas until three quarters are.
 const BORROWED_QUARTERS_CONSUMERS: usize = 2;
@@ -207,7 +208,8 @@ impl Buffers {
 
 impl Store {
     /// An empty buffer, taking from the tails what is needed: older buffers first, oldest first,
-    /// then append windows of logs that rest. `None` when all of it is in use.
+    /// then append windows of logs that rest. `None` when all of it is in use. One buffer that is larger
+    /// than any usual window may exceed the limit, so that every allowed batch can be written and read.
     pub(crate) fn take_buffer(&mut self, capacity: usize) -> Option<Rc<AlignedBuffer>> {
         loop {
             if let Some(buffer) = self.buffers.pool.take(capacity) {
@@ -219,7 +221,8 @@ impl Store {
                 || self.buffers.evict_window(&mut self.logs);
             if !freed {
                 self.settle_all_soon();
-                return None;
+                let is_oversized = capacity > WINDOW_BYTES_MAX;
+                return is_oversized.then(|| self.buffers.pool.take_beyond_limit(capacity))?;
             }
         }
     }
@@ -238,7 +241,7 @@ impl Store {
         let window = self.take_buffer(wanted);
         window
             .or_else(|| self.take_buffer(needed))
-            .ok_or(AppendError::Busy)
+            .ok_or(AppendError::NoMemory)
     }
 
     /// Bytes of buffers that readers were given and have not returned, and the bound for consumers.

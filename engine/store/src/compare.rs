@@ -3,7 +3,7 @@
 //!
 //! What the scrubber has read of a replicated log it tells as a [`Digest`]. The host of a leader sends that
 //! to the followers, whose scrubbers read the same offsets, at their pace and before anything else. A
-//! difference is told and not mended: nothing here can know which replica is right.
+//! difference is reported to the host: nothing here can know which replica is right.
 
 use std::collections::VecDeque;
 
@@ -172,6 +172,7 @@ impl Store {
             self.outbox.event(StoreEvent::Differs {
                 log,
                 digest: theirs,
+                own_checksum: mine.checksum,
             });
         }
     }

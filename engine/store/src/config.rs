@@ -41,6 +41,8 @@ pub struct StoreConfig {
     pub zero_ahead_bytes: u64,
     /// Size of a partition's first segment; each next one is four times as large.
     pub first_segment_bytes: u64,
+    /// The logs share this much space for segments that are larger than all their data so far.
+    pub preallocation_bytes: u64,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
     /// `log.retention.check.interval.ms`
@@ -64,6 +66,7 @@ impl Default for StoreConfig {
             journal_settle_ms: 10_000,
             zero_ahead_bytes: 8 << 20,
             first_segment_bytes: 128 << 10,
+            preallocation_bytes: 256 << 20,
             producer_id_expiration_ms: 24 * 3600 * 1000,
             retention_check_interval_ms: 5 * 60 * 1000,
             quarantine_ms: 0,

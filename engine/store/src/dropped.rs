@@ -269,6 +269,7 @@ impl Store {
         let is_live = |log: &LogId| logs.is_live(*log);
         self.buffers.retain_logs(is_live);
         self.journal.retain(is_live);
+        self.creating.retain(is_live);
         self.zeroing.retain(is_live);
         self.full_disk.retain(is_live);
         self.awaited_marks.retain(is_live);

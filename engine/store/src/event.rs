@@ -51,7 +51,11 @@ pub enum StoreEvent {
     /// The scrubber has read committed batches of a replicated log: for [`crate::Store::compare`].
     Digested { log: LogId, digest: Digest },
     /// This log has other batches than the replica whose digest this is.
-    Differs { log: LogId, digest: Digest },
+    Differs {
+        log: LogId,
+        digest: Digest,
+        own_checksum: u32,
+    },
     /// The index or the snapshot of producers beside a segment was damaged. It is written anew, or removed.
     DamagedSidecar { path: String },
     /// The header block of a segment file is damaged, and its batches are not.

@@ -11,7 +11,7 @@ use highwater_base::{Now, Offset};
 
 use crate::log::{LogId, Quorum};
 use crate::log_queue::LogQueue;
-use crate::segment::FileState;
+use crate::segment::{FileState, block_ceil};
 use crate::store::{Store, StoreEvent};
 
 /// How long a full disk is left alone.
@@ -141,6 +141,8 @@ impl Store {
         }
         let segment = state.segments.at_base(base).expect("its segment exists");
         segment.file.state = FileState::Absent;
+        // The next attempt is for what it holds, and no more.
+        segment.file.size_bytes = block_ceil(segment.end_position);
         self.full_disk.waiting.push(log);
         self.full_disk.retry_at_ns = now.plus_ms(RETRY_MS);
     }

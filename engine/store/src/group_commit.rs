@@ -26,8 +26,6 @@ use crate::{LedgerFlush, Mark};
 
 /// With so many dirty logs or fewer, each write is its own barrier.
 const INDIVIDUALLY_DURABLE_MAX: usize = 2;
-/// Segment files being created at once for logs that wait with appends.
-const CREATES_IN_FLIGHT_MAX: usize = 64;
 const FEW_DIRTY_MAX: usize = 256;
 /// `group` byte of a token whose request is a `Create`.
 pub(crate) const CREATE_GROUP: u8 = 0xff;
@@ -63,7 +61,6 @@ pub(crate) struct GroupCommit {
     /// Those that write with the group being put together; empty between calls.
     writing: Vec<LogId>,
     groups: Vec<Group>,
-    creates_in_flight: usize,
     /// How long the groups took that ended since the host last asked.
     times_ns: Vec<u64>,
 }
@@ -80,7 +77,6 @@ impl GroupCommit {
             dirty: LogQueue::default(),
             writing: Vec::new(),
             groups: (0..=groups).map(|_| group()).collect(),
-            creates_in_flight: 0,
             times_ns: Vec::with_capacity(TIMES_KEPT_MAX),
         }
     }
@@ -129,7 +125,7 @@ impl GroupCommit {
             .groups
             .iter()
             .all(|group| group.state == GroupState::Free);
-        self.dirty.is_empty() && self.creates_in_flight == 0 && all_free
+        self.dirty.is_empty() && all_free
     }
 }
 
@@ -141,27 +137,24 @@ impl Store {
         }
         self.issue_journal_writes(now);
         if self.group_commit.dirty.is_empty() {
-            return;
+            return self.issue_creates();
         }
         let group = self.group_commit.free_group();
-        let may_create = |commit: &GroupCommit| commit.creates_in_flight < CREATES_IN_FLIGHT_MAX;
         for _ in 0..self.group_commit.dirty.len() {
             let log = self.group_commit.dirty.pop().expect("counted just now");
             match self.readiness(log) {
                 Readiness::Waits => {}
-                Readiness::NeedsCreate if may_create(&self.group_commit) => {
-                    self.group_commit.creates_in_flight += 1;
-                    self.create_with_appends(log);
-                }
+                Readiness::NeedsCreate => self.await_file(log),
                 Readiness::Writes if self.logs[log].is_all_journalled() => {}
                 Readiness::Writes if group.is_some() => self.group_commit.writing.push(log),
-                Readiness::NeedsCreate | Readiness::Writes => self.group_commit.dirty.push(log),
+                Readiness::Writes => self.group_commit.dirty.push(log),
             }
             self.issue_load(log);
         }
         if let Some(group) = group {
             self.issue_group(now, group);
         }
+        self.issue_creates();
     }
 
     /// Sends out what is to be settled. A log that has to wait is due again when its wait ends.
@@ -227,8 +220,7 @@ impl Store {
     /// Counts down the group a write belonged to; the last one asks for the barrier.
     pub(crate) fn group_write_done(&mut self, now: Now, group: u8) {
         if group == CREATE_GROUP {
-            self.group_commit.creates_in_flight -= 1;
-            return;
+            return self.creating.end();
         }
         let index = group as usize;
         let group = &mut self.group_commit.groups[index];

@@ -39,6 +39,7 @@ impl Store {
             "a log with bytes to write is dirty, or waits for something that makes it so",
             self.group_commit.dirty.contains(id)
                 || self.journal.awaits(id)
+                || self.creating.knows(id)
                 || !log.has_bytes_to_write()
                 || log.operations > 0
                 || self.full_disk.knows(id)

@@ -13,6 +13,7 @@ mod check;
 mod checkpoint;
 mod compare;
 mod config;
+mod creating;
 mod damage;
 mod dropped;
 mod event;

@@ -108,6 +108,8 @@ pub(crate) struct Log {
     pub truncation: Option<Box<Truncation>>,
     /// Its host has dropped it, and it stays until it has left the journal.
     pub is_leaving: bool,
+    /// See [`crate::Store::set_essential`].
+    pub is_essential: bool,
     /// Disk operations under way for it, of every kind.
     pub operations: u32,
 }
@@ -135,6 +137,7 @@ impl Log {
             next_look_ns: 0,
             truncation: None,
             is_leaving: false,
+            is_essential: false,
             operations: 0,
         }
     }

@@ -71,7 +71,7 @@ impl Store {
             let window = self.take_window(grown, needed)?;
             let Some(interim) = self.take_buffer(window.capacity()) else {
                 self.buffers.release(window);
-                return Err(AppendError::Busy);
+                return Err(AppendError::NoMemory);
             };
             self.logs[log].tail.loading = Some(Box::new(Loading {
                 window,

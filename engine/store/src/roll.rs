@@ -50,6 +50,8 @@ impl Store {
                 .max(last.file.size_bytes)
                 .saturating_mul(SIZE_GROWTH)
                 .min(held.saturating_mul(SIZE_TO_DATA_MAX))
+                // Beyond its share of the core's allowance, a log reserves no more than it holds.
+                .min(held.max(self.config.preallocation_bytes / self.logs.id_count() as u64))
                 .max(self.config.first_segment_bytes),
             None => self.config.first_segment_bytes,
         };
@@ -167,7 +169,7 @@ impl Store {
         let filling = active.end_position > active.file.size_bytes / 2
             || (room < PREPARE_ROOM_BYTES && active.data_bytes() >= PREPARE_DATA_BYTES_MIN);
         let idle = state.segments.prepared.is_none() && active.file.state == FileState::Ready;
-        if filling && idle && self.full_disk.may_try(now) {
+        if filling && idle && self.creating.may_prepare() && self.full_disk.may_try(now) {
             self.create_prepared(log);
         }
     }
@@ -188,12 +190,15 @@ impl Store {
             size_bytes,
             first_block: Rc::new(blank_block()),
             first_len: BLOCK_BYTES,
+            is_essential: self.logs[log].is_essential && self.logs[log].room.is_short(),
         };
+        self.creating.begin();
         self.request(TokenKind::CreatePrepared, log, create);
     }
 
     /// The file made ready ahead is there, or could not be made.
     pub(crate) fn prepared_done(&mut self, now: Now, log: LogId, result: Result<usize, DiskError>) {
+        self.creating.end();
         if !self.operation_done(log) {
             return;
         }

@@ -104,8 +104,13 @@ impl Store {
         }
     }
 
+    pub(crate) fn needs_create(&mut self, log: LogId) -> bool {
+        matches!(self.readiness(log), Readiness::NeedsCreate)
+    }
+
     /// The first write of a segment whose file does not exist: `Create` carries header and batches.
     pub(crate) fn create_with_appends(&mut self, log: LogId) {
+        self.creating.begin();
         let state = &mut self.logs[log];
         let buffer = state.tail.first_unwritten().expect("it has bytes to write");
         assert_eq!(buffer.file_start, 0, "a file begins with its first buffer");
@@ -134,6 +139,7 @@ impl Store {
                 size_bytes,
                 first_block,
                 first_len,
+                is_essential: state.needs_files_now(),
             },
         );
     }

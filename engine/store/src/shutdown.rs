@@ -69,6 +69,7 @@ impl Store {
 
     fn is_drained(&self) -> bool {
         self.group_commit.is_idle()
+            && self.creating.is_idle()
             && self.journal.is_idle()
             && self.awaited_marks.is_idle()
             && self.zeroing.is_idle()

@@ -18,6 +18,7 @@ use crate::cache::Buffers;
 use crate::checkpoint::FormerCheckpoint;
 use crate::compare::Comparisons;
 pub use crate::config::{BARRIERS_IN_FLIGHT_MAX, Barrier, StoreConfig};
+use crate::creating::Creating;
 use crate::dropped::Dropped;
 pub use crate::event::StoreEvent;
 use crate::files::{FileName, Files};
@@ -54,6 +55,8 @@ pub struct Store {
 
     /// Appends on their way to the disk.
     pub(crate) group_commit: GroupCommit,
+    /// Logs that wait for a segment file.
+    pub(crate) creating: Creating,
     /// The short way there for small appends to many logs.
     pub(crate) journal: Journal,
     /// How far each log is durable, as recovery will read it.
@@ -123,6 +126,7 @@ impl Store {
             scrub: Scrub::default(),
             comparisons: Comparisons::default(),
             repair: None,
+            creating: Creating::default(),
             zeroing: Zeroing::default(),
             full_disk: FullDisk::default(),
             housekeeping: Housekeeping::default(),

@@ -184,7 +184,7 @@ fn random_life(seed: u64, config: StoreConfig) {
                     header.base_offset = done.base_offset.0;
                     appended[at].push(header);
                 }
-                Err(error) => assert_eq!(error, AppendError::Busy),
+                Err(error) => assert_eq!(error, AppendError::NoMemory),
             }
         }
         world.end_turn();

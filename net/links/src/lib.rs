@@ -10,9 +10,9 @@
 //! them, it is linked to all those that have partitions in common with it ([`Links::know`]). A node
 //! listens at one address for all of its cores; the greeting says which one is meant.
 //!
-//! Two cores 0 have two links. The *control lane* carries heartbeats, votes and metadata, so that they never
-//! wait behind records. The *data lane* is dialled once the control lane is up. Before version 4 there is
-//! only the first, which carries both.
+//! Two cores 0 have two links. The *control lane* carries heartbeats, votes and metadata, so that they
+//! never wait behind records. The *data lane* is dialled once the control lane is up. Before version 4
+//! there is only the first, which carries both.
 //!
 //! Both ends dial, because only who dials learns that nobody listens any more, which is the fastest sign
 //! that a process has ended. So two connections may come about. Both ends keep the one that the node with

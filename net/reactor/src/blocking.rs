@@ -19,8 +19,12 @@ use highwater_base::AlignedBuffer;
 use highwater_base::disk::{DiskCompletion, DiskError, DiskToken};
 use highwater_base::limits::BLOCK_BYTES;
 
-use crate::config::DirectIo;
+use crate::config::{DirectIo, ReactorConfig};
 use crate::mailbox::Doorbell;
+use crate::reserve::Reserve;
+
+/// Threads that create segments. The filesystem commits their syncs together.
+const CREATING_THREADS: usize = 4;
 
 /// What the helper does.
 #[derive(Debug)]
@@ -29,6 +33,7 @@ pub(crate) enum Task {
         path: PathBuf,
         size_bytes: u64,
         first: Vec<u8>,
+        is_essential: bool,
     },
     /// Renames are done by the same thread, so that the file has one of the two names meanwhile.
     Truncate {
@@ -74,8 +79,11 @@ pub(crate) struct BlockingHandle {
 impl BlockingHandle {
     pub fn submit(&self, token: DiskToken, task: Task) {
         let helper = match task {
-            Task::Create { .. } => &self.helpers.creating,
-            Task::WriteWhole { .. } => &self.helpers.small_files,
+            Task::Create {
+                is_essential: false,
+                ..
+            } => &self.helpers.creating,
+            Task::Create { .. } | Task::WriteWhole { .. } => &self.helpers.small_files,
             Task::Truncate { .. } | Task::Rename { .. } | Task::Remove { .. } => {
                 &self.helpers.tidying
             }
@@ -91,40 +99,74 @@ impl BlockingHandle {
     }
 }
 
+/// What the helper threads share.
+struct Shared {
+    /// Keeps a directory from going away while a file is being made in it.
+    tree: RwLock<()>,
+    reserve: Reserve,
+    data_dir: PathBuf,
+    direct: DirectIo,
+}
+
 /// Starts the helper threads.
-pub(crate) fn start(direct: DirectIo) -> io::Result<Helpers> {
-    let tree = Arc::new(RwLock::new(()));
-    let start_one = || {
-        let (tree, (sender, receiver)) = (Arc::clone(&tree), channel());
-        let thread = std::thread::Builder::new().name("disk-helper".to_string());
-        thread
-            .spawn(move || serve(&receiver, &tree, direct))
-            .map(|_| sender)
+pub(crate) fn start(config: &ReactorConfig) -> io::Result<Helpers> {
+    let shared = Arc::new(Shared {
+        tree: RwLock::new(()),
+        reserve: Reserve::new(&config.data_dir, config.reserve_bytes_max),
+        data_dir: config.data_dir.clone(),
+        direct: config.direct_io,
+    });
+    // On a full disk the next segment tries again.
+    let _ = shared.reserve.refill();
+    let start_pool = |threads| {
+        let (sender, receiver) = channel();
+        let jobs = Arc::new(Mutex::new(receiver));
+        for _ in 0..threads {
+            let (jobs, shared) = (Arc::clone(&jobs), Arc::clone(&shared));
+            let thread = std::thread::Builder::new().name("disk-helper".to_string());
+            thread.spawn(move || serve(&jobs, &shared))?;
+        }
+        io::Result::Ok(sender)
     };
     Ok(Helpers {
-        creating: start_one()?,
-        small_files: start_one()?,
-        tidying: start_one()?,
+        creating: start_pool(CREATING_THREADS)?,
+        small_files: start_pool(1)?,
+        tidying: start_pool(1)?,
     })
 }
 
-/// `tree` keeps a directory from going away while a file is being made in it.
-fn serve(jobs: &Receiver<Job>, tree: &RwLock<()>, direct: DirectIo) {
-    while let Ok(job) = jobs.recv() {
-        let _guards = match &job.task {
+fn serve(jobs: &Mutex<Receiver<Job>>, shared: &Shared) {
+    let next = || jobs.lock().ok()?.recv().ok();
+    while let Some(job) = next() {
+        let result = match &job.task {
             Task::Rename { from: path, .. } | Task::Remove { path } if path.is_dir() => {
-                (None, Some(tree.write()))
+                let _guard = shared.tree.write();
+                perform(&job.task, shared)
+                    .inspect(|()| remove_empty_parents(path, &shared.data_dir))
             }
-            _ => (Some(tree.read()), None),
+            _ => {
+                let _guard = shared.tree.read();
+                perform(&job.task, shared)
+            }
         };
-        let result = perform(&job.task, direct)
-            .map(|()| 0)
-            .map_err(|error| disk_error(&error));
         job.reply.push_completion(DiskCompletion {
             token: job.token,
-            result,
+            result: result.map(|()| 0).map_err(|error| disk_error(&error)),
         });
     }
+}
+
+/// The directories directly in the data directory stay. What a crash brings back goes at the next startup.
+fn remove_empty_parents(path: &Path, data_dir: &Path) {
+    let is_nested = |it: &&Path| {
+        it.strip_prefix(data_dir)
+            .is_ok_and(|it| it.components().count() > 1)
+    };
+    let _ = path
+        .ancestors()
+        .skip(1)
+        .take_while(is_nested)
+        .try_for_each(fs::remove_dir);
 }
 
 /// An I/O error in the terms of the Disk port.
@@ -136,13 +178,21 @@ pub(crate) fn disk_error(error: &io::Error) -> DiskError {
     }
 }
 
-fn perform(task: &Task, direct: DirectIo) -> io::Result<()> {
+fn perform(task: &Task, shared: &Shared) -> io::Result<()> {
+    let reserve = &shared.reserve;
     match task {
         Task::Create {
             path,
             size_bytes,
             first,
-        } => create(path, *size_bytes, first, direct),
+            is_essential,
+        } => {
+            let create = || create(path, *size_bytes, first, shared.direct);
+            match is_essential {
+                true => reserve.run_essential(*size_bytes, create),
+                false => reserve.run_ordinary(create),
+            }
+        }
         Task::Truncate {
             path,
             former,
@@ -154,8 +204,10 @@ fn perform(task: &Task, direct: DirectIo) -> io::Result<()> {
             };
             truncate(path, *size_bytes)
         }
-        Task::WriteWhole { path, bytes } => write_whole(path, bytes),
-        Task::Rename { from, to } => rename(from, to),
+        Task::WriteWhole { path, bytes } => {
+            reserve.run_essential(bytes.len() as u64, || write_whole(path, bytes))
+        }
+        Task::Rename { from, to } => reserve.run_essential(0, || rename(from, to)),
         Task::Remove { path } => remove(path),
     }
 }
@@ -190,7 +242,7 @@ fn create(path: &Path, size_bytes: u64, first: &[u8], direct: DirectIo) -> io::R
         .create(true)
         .custom_flags(flags)
         .open(path)?;
-    let reserved = reserve(&file, size_bytes).and_then(|()| {
+    let reserved = allocate(&file, size_bytes).and_then(|()| {
         if flags == 0 {
             file.write_all_at(first, 0)?;
         } else {
@@ -214,7 +266,7 @@ fn create(path: &Path, size_bytes: u64, first: &[u8], direct: DirectIo) -> io::R
 }
 
 /// Reserves blocks and sets the size; a filesystem without fallocate gets the size alone.
-fn reserve(file: &File, size_bytes: u64) -> io::Result<()> {
+fn allocate(file: &File, size_bytes: u64) -> io::Result<()> {
     if size_bytes == 0 {
         return Ok(());
     }

@@ -11,6 +11,7 @@ use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
 
 use crate::blocking::{self, disk_error};
+use crate::reserve::Reserve;
 
 /// Bytes written at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -20,6 +21,8 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 pub struct OsBootDisk {
     root: PathBuf,
     direct: bool,
+    /// Everything that a startup writes is essential.
+    reserve: Reserve,
 }
 
 impl OsBootDisk {
@@ -29,6 +32,7 @@ impl OsBootDisk {
         OsBootDisk {
             root: root.to_path_buf(),
             direct,
+            reserve: Reserve::new(root, 0),
         }
     }
 
@@ -112,7 +116,9 @@ impl BootDisk for OsBootDisk {
             "boot writes are whole blocks"
         );
         let file = sort(self.open_for_write(&self.root.join(path), false))?;
-        sort(Self::write_blocks(&file, offset, bytes))?;
+        sort(self.reserve.run_essential(bytes.len() as u64, || {
+            Self::write_blocks(&file, offset, bytes)
+        }))?;
         if !mutant("R06") {
             sort(file.sync_data())?;
         }
@@ -121,11 +127,7 @@ impl BootDisk for OsBootDisk {
 
     fn create_zeroed(&mut self, path: &str, size_bytes: u64) -> Result<(), DiskError> {
         let path = self.root.join(path);
-        if let Some(parent) = path.parent() {
-            sort(blocking::create_directories(parent))?;
-        }
-        let create = || -> io::Result<()> {
-            let file = self.open_for_write(&path, true)?;
+        let fill = |file: File| -> io::Result<()> {
             let zeros = vec![0u8; CHUNK_BYTES.min(size_bytes as usize)];
             let mut offset = 0;
             while offset < size_bytes {
@@ -136,11 +138,17 @@ impl BootDisk for OsBootDisk {
             file.sync_all()?;
             blocking::sync_parent(&path)
         };
-        sort(create())
+        sort(self.reserve.run_essential(size_bytes, || {
+            path.parent().map_or(Ok(()), blocking::create_directories)?;
+            // A partial file would keep the next attempt from its name.
+            fill(self.open_for_write(&path, true)?).inspect_err(|_| drop(fs::remove_file(&path)))
+        }))
     }
 
     fn write_whole(&mut self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        sort(blocking::write_whole(&self.root.join(path), bytes))
+        sort(self.reserve.run_essential(bytes.len() as u64, || {
+            blocking::write_whole(&self.root.join(path), bytes)
+        }))
     }
 
     fn truncate(&mut self, path: &str, size_bytes: u64) -> Result<(), DiskError> {
@@ -148,7 +156,9 @@ impl BootDisk for OsBootDisk {
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
-        sort(blocking::rename(&self.root.join(from), &self.root.join(to)))
+        sort(self.reserve.run_essential(0, || {
+            blocking::rename(&self.root.join(from), &self.root.join(to))
+        }))
     }
 
     fn remove(&mut self, path: &str) -> Result<(), DiskError> {

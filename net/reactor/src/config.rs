@@ -96,6 +96,8 @@ pub struct ReactorConfig {
     pub connections_max: usize,
     /// The same from one IP address.
     pub connections_per_address_max: usize,
+    /// Disk space that is kept for essential writes, and at most a twentieth of the volume.
+    pub reserve_bytes_max: u64,
     /// The largest first frame from a peer, which has not identified itself yet.
     pub peer_greeting_bytes_max: usize,
     /// Connections with other nodes of the whole process, whichever side connected; those under way
@@ -149,6 +151,7 @@ impl Default for ReactorConfig {
             send_bytes_max: 64 * 1024 * 1024,
             connections_max: 20_000,
             connections_per_address_max: usize::MAX,
+            reserve_bytes_max: 0,
             peer_greeting_bytes_max: usize::MAX,
             peer_connections_max: 0,
             peer_receive_bytes_max: 128 * 1024 * 1024,

@@ -119,14 +119,15 @@ pub(crate) fn dispatch<S: Service>(core: &Rc<Core<S>>, requests: &mut Vec<DiskRe
                 size_bytes,
                 first_block,
                 first_len,
+                is_essential,
             } => {
-                let first = first_block
-                    .slice(0, first_len.min(first_block.filled()))
-                    .to_vec();
+                let len = first_len.min(first_block.filled());
+                let first = first_block.slice(0, len).to_vec();
                 with_paths(core, token, file, |path, former| Task::Create {
                     path: former.unwrap_or(path),
                     size_bytes,
                     first,
+                    is_essential,
                 });
             }
             DiskOperation::Truncate { file, size_bytes } => {

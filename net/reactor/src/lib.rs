@@ -76,6 +76,7 @@ mod reader;
 mod readiness;
 mod receive_budget;
 mod receive_buffer;
+mod reserve;
 mod runtime;
 mod send_file;
 mod signal;

@@ -124,7 +124,7 @@ pub fn run<S: Service>(
     abort_on_panic();
     let signals = SignalFd::new().map_err(system("signalfd"))?;
     let ended = Arc::new(Doorbell::new().map_err(system("eventfd"))?);
-    let helpers = blocking::start(config.direct_io).map_err(system("starting the disk helper"))?;
+    let helpers = blocking::start(&config).map_err(system("starting the disk helper"))?;
     let boxes = mailboxes(config.cores).map_err(system("eventfd"))?;
     let doorbells: Vec<Arc<Doorbell>> = boxes
         .iter()

@@ -39,7 +39,7 @@ pub fn watch_volume(directory: &Path) -> io::Result<VolumeGauge> {
 }
 
 /// Reads the figures; may block.
-fn volume_space(directory: &Path) -> io::Result<VolumeSpace> {
+pub(crate) fn volume_space(directory: &Path) -> io::Result<VolumeSpace> {
     let path = CString::new(directory.as_os_str().as_bytes())?;
     let mut found = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
     // SAFETY: the path ends with a zero byte and `found` has room for the answer.

@@ -1,7 +1,7 @@
 //! The partitions of a core are recovered, and what is wrong with them is logged.
 //!
-//! A partition that cannot be recovered is offline and keeps nobody else from serving: its reason goes
-//! into the partition table, its files stay as they are. What is the process's own trouble, no
+//! A partition that cannot be recovered or rebuilt is offline and keeps nobody else from serving: its
+//! reason goes into the partition table, its files stay as they are. What is the process's own trouble, no
 //! descriptors or no memory, ends the start: every partition after it would be offline for nothing.
 
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl BootFacts<'_> {
                 let is_there = there.is_some_and(|topic| partition < topic.partitions);
                 let mut spec = partition_spec(topic, partition, self.quorum());
                 spec.has_peers = self.has_peers(known, topic, partition);
-                match store.recover(boot, spec, &ledgers, self.now) {
+                match self.recover_or_rebuild(store, boot, spec, &ledgers) {
                     Ok((log, report)) => {
                         found.logs.push(log);
                         found

@@ -92,14 +92,39 @@ pub(super) enum Moved {
     Failed { from: String, error: DiskError },
 }
 
+/// Says what became of data that no topic has.
+pub(super) fn report_moved(moved: &Moved) {
+    match moved {
+        Moved::Removed { from } => {
+            tracing::info!(directory = %from, "removed data of a deleted topic");
+        }
+        Moved::ToQuarantine { from, entry } if entry.reason == Reason::Unknown => {
+            tracing::error!(
+                directory = %from,
+                %entry,
+                "the metadata log has neither this topic nor its deletion, so its data is kept in \
+                 quarantine; `highwater log quarantine restore` restores it, and `purge` removes \
+                 it"
+            );
+        }
+        Moved::ToQuarantine { from, entry } => {
+            tracing::info!(directory = %from, %entry, "moved data of a deleted topic to quarantine");
+        }
+        Moved::Failed { from, error } => {
+            tracing::error!(directory = %from, %error, "cannot move the data of an unknown topic \
+                to quarantine; it stays in place and is not served");
+        }
+    }
+}
+
 /// Moves every directory of a topic that the image does not have. What cannot be moved stays and is
-/// reported.
+/// reported. With `postponed`, unknown topics are only listed there: their records may still come.
 pub(super) fn set_aside(
     boot: &mut dyn BootDisk,
     image: &Image,
     tombstones: &Tombstones,
-    retention: DeleteRetention,
-    now_ms: i64,
+    (retention, now_ms): (DeleteRetention, i64),
+    mut postponed: Option<&mut Vec<(String, TopicId)>>,
 ) -> Result<Vec<Moved>, DiskError> {
     let mut all = Vec::new();
     for topic in directories(boot, TOPICS)? {
@@ -123,6 +148,12 @@ pub(super) fn set_aside(
                 false => Reason::Unknown,
             };
             let from = format!("{parent}/{name}");
+            if let Some(postponed) = postponed.as_mut().filter(|_| reason == Reason::Unknown)
+                && holds_files(boot, &from)?
+            {
+                postponed.push((topic.clone(), id));
+                continue;
+            }
             let entry = Entry {
                 since_ms: now_ms,
                 reason,

@@ -55,7 +55,7 @@ fn offsets_that_nobody_deleted_are_found_in_quarantine() {
         let known = if is_deleted { &records[..] } else { &[] };
         let (image, tombstones) = tombstones_of(known);
         assert!(!set_aside::holds_offsets(&disk));
-        let moved = set_aside::set_aside(&mut disk, &image, &tombstones, DAY, 77);
+        let moved = set_aside::set_aside(&mut disk, &image, &tombstones, (DAY, 77), None);
         assert_eq!(moved.expect("goes through").len(), 1);
         assert_eq!(set_aside::holds_offsets(&disk), expected, "{name}");
     }
@@ -82,7 +82,7 @@ fn data_is_deleted_only_when_its_tombstone_was_read() {
     let (image, tombstones) =
         tombstones_of(&[created("orders", live), created("old", dead), deleted(dead)]);
     let none_kept = DeleteRetention::hours(0);
-    let moved = set_aside::set_aside(&mut disk, &image, &tombstones, none_kept, 77);
+    let moved = set_aside::set_aside(&mut disk, &image, &tombstones, (none_kept, 77), None);
     let from = format!("topics/old/{dead}");
     let entry = Entry {
         since_ms: 77,
@@ -106,7 +106,7 @@ fn data_is_deleted_only_when_its_tombstone_was_read() {
         entry.topic_path("orders")
     );
     assert!(exists(&there));
-    let again = set_aside::set_aside(&mut disk, &image, &tombstones, none_kept, 78);
+    let again = set_aside::set_aside(&mut disk, &image, &tombstones, (none_kept, 78), None);
     assert_eq!(again.expect("goes through"), []);
 }
 
@@ -126,7 +126,7 @@ fn deleted_data_that_a_crash_left_joins_what_was_moved_before_it() {
         disk.write_whole(&path, b"x").expect("written");
     }
     let (image, tombstones) = tombstones_of(&[created("old", dead), deleted(dead)]);
-    set_aside::set_aside(&mut disk, &image, &tombstones, DAY, 77).expect("goes through");
+    set_aside::set_aside(&mut disk, &image, &tombstones, (DAY, 77), None).expect("goes through");
     assert_eq!(set_aside::entries(&disk), Ok(vec![before]));
     let there = disk.list(&before.topic_path("old")).expect("it is there");
     assert_eq!(there.len(), 3);
@@ -136,7 +136,7 @@ fn deleted_data_that_a_crash_left_joins_what_was_moved_before_it() {
     // The name of a partition is taken: nothing is written over.
     let path = format!("topics/old/{dead}/0/other.log");
     disk.write_whole(&path, b"x").expect("written");
-    set_aside::set_aside(&mut disk, &image, &tombstones, DAY, 78).expect("goes through");
+    set_aside::set_aside(&mut disk, &image, &tombstones, (DAY, 78), None).expect("goes through");
     assert_eq!(set_aside::entries(&disk).expect("listed").len(), 2);
 }
 

@@ -17,8 +17,7 @@ fn code_of(error: AppendError) -> ErrorCode {
     match error {
         AppendError::DiskFull | AppendError::Offline => ErrorCode::KafkaStorageError,
         AppendError::TooLarge => ErrorCode::RecordListTooLarge,
-        // The tail cache is exhausted. A client tries again.
-        AppendError::Busy => ErrorCode::CoordinatorNotAvailable,
+        AppendError::Busy | AppendError::NoMemory => ErrorCode::CoordinatorNotAvailable,
         AppendError::OutOfOrderSequence { .. }
         | AppendError::UnknownProducer { .. }
         | AppendError::InvalidProducerEpoch { .. }
@@ -84,7 +83,7 @@ impl<C: Coordinator> Host<C> {
         let appended = core.store.append(log, now, &header, batch, None);
         let appended = appended.map_err(|error| {
             // Clients retry when the cache is full, and there may be many of them.
-            match error == AppendError::Busy {
+            match error == AppendError::NoMemory {
                 true => tracing::debug!(%error, partition, "{} rejected a write", C::TOPIC),
                 false => tracing::warn!(%error, partition, "{} rejected a write", C::TOPIC),
             }

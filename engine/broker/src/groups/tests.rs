@@ -299,7 +299,11 @@ fn a_coordinator_that_resumes_loads_its_own_uncommitted_writes() {
     let body = commit_body(&group, "orders", &[(0, 9)]);
     node.request(0, client, ApiKey::OffsetCommit, COMMIT, &body);
     node.settle();
-    let (log, epoch) = (node.log_of(OFFSETS_TOPIC, 0).1, highwater_base::Epoch(0));
+    let partition = offsets_partition(&group, OFFSETS_PARTITIONS) as i32;
+    let (log, epoch) = (
+        node.log_of(OFFSETS_TOPIC, partition).1,
+        highwater_base::Epoch(0),
+    );
     for notice in [Notice::Resigns(epoch), Notice::Leads(epoch)] {
         let MemoryHost { service, out, .. } = &mut node.cores[0].host;
         service.core.effects.push_back(Effect::Replica(log, notice));

@@ -79,6 +79,7 @@ impl NodeMetadata {
 
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
         cx.open_log(self.log.id, Tenant::Metadata);
+        cx.core.store.set_essential(self.log.id);
         self.log
             .applied_by(cx, METADATA_LEADER, self.log.applied_here());
     }
@@ -167,6 +168,7 @@ impl NodeMetadata {
 
     /// Appends what is queued, responds to the change in flight, and decides the next ones.
     pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
+        self.log.end_turn();
         let queued = self.append_queued(cx);
         if !is_controller(cx.core) {
             return self.resign(cx);

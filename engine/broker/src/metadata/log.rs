@@ -19,6 +19,8 @@ use crate::shard::context::Context;
 
 /// The delay before a read or an append is retried.
 pub(super) const RETRY_MS: u64 = 20;
+/// After this many records the reader pauses, so that a failover of many partitions stalls no core.
+const RECORDS_PER_TURN: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reader {
@@ -64,6 +66,7 @@ pub struct MetadataLog {
     /// By core, the offset up to which it has applied the log.
     applied: Vec<Offset>,
     reader: Reader,
+    read_in_turn: usize,
     pub(crate) unlisted: Unlisted,
 }
 
@@ -75,6 +78,7 @@ impl MetadataLog {
             id,
             applied: vec![applied; cores],
             reader: Reader::Due,
+            read_in_turn: 0,
             unlisted: Unlisted::default(),
         }
     }
@@ -138,6 +142,10 @@ impl MetadataLog {
         }
     }
 
+    pub(super) fn end_turn(&mut self) {
+        self.read_in_turn = 0;
+    }
+
     #[inline]
     pub(super) fn has_unread(&self) -> bool {
         self.reader == Reader::Due
@@ -146,6 +154,10 @@ impl MetadataLog {
     /// Returns the next committed batches if they are in memory. Core 0 must have applied the earlier ones.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> Vec<CommittedBatch> {
         assert_eq!(self.reader, Reader::Due);
+        if self.read_in_turn >= RECORDS_PER_TURN {
+            self.reader = Reader::RetryAt(cx.now.monotonic_ns + 1);
+            return Vec::new();
+        }
         let start = cx.core.store.log_start(self.id);
         if start > self.applied_here() {
             // The log begins with a snapshot, which only an empty image can load.
@@ -225,8 +237,12 @@ impl MetadataLog {
             for core in (1..cx.core.cores as u16).map(CoreId) {
                 cx.out.mail(core, Message::Metadata(batch.clone()));
             }
+            self.read_in_turn += batch.records.len();
             batches.push(batch);
             (next, self.reader) = (header.next_offset(), Reader::Due);
+            if self.read_in_turn >= RECORDS_PER_TURN {
+                break;
+            }
         }
         batches
     }

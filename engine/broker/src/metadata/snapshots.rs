@@ -1,8 +1,8 @@
 //! Keeps the metadata log short. The controller appends a snapshot of its image, and deletes the records
-//! before it once every voter has it.
+//! before it once every voter has it, or the log has grown by as many records again.
 //!
-//! So only an empty node loads a snapshot from another node. A learner that was away for too long restarts
-//! to load one.
+//! Only an empty node can load a snapshot from another node. One that was away for too long restarts to
+//! load it.
 
 use highwater_base::Offset;
 use highwater_base::mutants::mutant;
@@ -78,7 +78,9 @@ impl Snapshots {
             .is_none_or(|it| it.is_known_to_voters(end));
         // The other voters may commit the snapshot before this disk has it.
         let is_here = cx.core.store.durable_end(log.id) >= end || mutant("B55");
-        if is_on_voters && is_here {
+        // A voter that is away must not let the log grow without limit.
+        let is_overdue = cx.core.metadata_applied >= end.plus(self.records_max as i64);
+        if (is_on_voters || is_overdue) && is_here {
             self.pending = None;
             if let Err(error) = cx.core.store.delete_records(log.id, begin) {
                 tracing::warn!(%error, "cannot delete the metadata log before its snapshot");

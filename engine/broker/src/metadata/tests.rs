@@ -188,7 +188,8 @@ fn a_standalone_node_shortens_its_metadata_log_while_it_runs() {
     let records = (0..=snapshots::METADATA_RECORDS_MAX as i64)
         .map(|next| MetadataRecord::ProducerIds { next });
     records.for_each(|record| node.shard(0).owners.metadata.node().queue(record));
-    node.settle();
+    // Each turn applies a bounded number of them.
+    (0..20).for_each(|_| node.pass_ms(1));
     let start = node.shard(0).metadata_log_start().expect("core 0 has it");
     assert!(start > Offset(10_000), "{start}");
     node.restart_by_replay();

@@ -36,7 +36,7 @@ pub fn replicas_differ(core: &Core, log: LogId, digest: Digest) {
         partition,
         from = digest.from.0,
         to = digest.to.0,
-        "this replica's committed records differ from its leader's, although their checksums \
+        "this replica's committed records differ from another replica's, although their checksums \
              are valid; see HighwaterReplicasDiffer in docs/runbooks.md"
     );
 }

@@ -61,6 +61,7 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
             reports::unrepairable(cx.core, log);
             cx.fetches.wake_waiters(log, cx.out);
         }
+        Effect::Outvoted(log) => owners.member.rebuild(cx, log),
         Effect::Health(condition) => reports::health(condition),
         Effect::LostProducers(log) => reports::lost_producers(cx.core, log),
         Effect::RepairRejected {
@@ -137,7 +138,7 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
             "highwater: {error} on {path}; exiting, so that recovery checks the data \
              at the next startup"
         )),
-        StoreEvent::Differs { log, digest } => reports::replicas_differ(cx.core, log, digest),
+        StoreEvent::Differs { log, digest, .. } => reports::replicas_differ(cx.core, log, digest),
         StoreEvent::DamagedHeader { path, error, .. } => {
             tracing::error!(%error, path, "a segment's header is corrupt, its batches are not");
         }

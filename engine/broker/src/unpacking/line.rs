@@ -27,6 +27,8 @@ pub struct Unpacking {
     /// What this turn has unpacked.
     turn_bytes: usize,
     line: VecDeque<Waiting>,
+    /// A batch has found the tail cache full, and the line rests until then.
+    retry_at_ns: Option<u64>,
     /// Of the first in line.
     pub line_unpacker: Unpacker,
 }
@@ -48,6 +50,8 @@ pub struct WaitingProduce {
     pub part: ProducePart,
     /// Since it is the first in line.
     pub check: Option<BatchCheck>,
+    /// The result of the check, while the batch waits for memory.
+    pub header: Option<BatchHeader>,
 }
 
 /// A batch in which a look-up by time goes on.
@@ -108,7 +112,29 @@ impl Unpacking {
         bytes.sum()
     }
 
-    /// Whether the timer is to call at once.
+    /// A batch has found no memory. It is tried again when writes have had time to complete.
+    pub fn await_memory(&mut self, now: Now) {
+        self.retry_at_ns = Some(now.plus_ms(1));
+    }
+
+    /// Whether a batch waits for memory.
+    #[inline]
+    pub fn lacks_memory(&self) -> bool {
+        self.retry_at_ns.is_some()
+    }
+
+    /// Whether the line may go on now.
+    pub fn wake(&mut self, now: Now) -> bool {
+        self.retry_at_ns.take_if(|at_ns| now.reached(*at_ns));
+        !self.lacks_memory()
+    }
+
+    /// When the timer has to call.
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.retry_at_ns.or(self.is_waiting().then_some(0))
+    }
+
+    /// Whether anything is in line.
     pub fn is_waiting(&self) -> bool {
         !self.line.is_empty()
     }

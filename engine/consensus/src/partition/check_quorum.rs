@@ -28,8 +28,8 @@ impl Leader {
 }
 
 impl Replica {
-    /// Suspends or resumes a leader. The host calls it after each input while its node is detached, and once
-    /// when that ends.
+    /// Suspends or resumes a leader. The host calls it after each input while its node is detached, and
+    /// once when that ends.
     pub fn check_quorum(&mut self, is_detached: bool, out: &mut Vec<Output>) {
         let Role::Leading(leader) = &mut self.role else {
             return;

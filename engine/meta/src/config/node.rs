@@ -430,6 +430,7 @@ impl NodeConfig {
     fn check_bounds(&self) -> Result<(), ConfigError> {
         let frames_mb = (2 * self.frame_bytes_max).div_ceil(1 << 20);
         let ahead = self.cold_read_ahead_bytes;
+        let positive_int32 = |key, value| (key, value, 1..=i32::MAX as usize, "2147483647");
         let rows = [
             (
                 "receive_buffers_mb",
@@ -437,11 +438,9 @@ impl NodeConfig {
                 frames_mb..=1 << 20,
                 "1048576, and no less than twice frame_bytes_max",
             ),
-            (
+            positive_int32(
                 "connections_per_address_max",
                 self.connections_per_address_max,
-                1..=i32::MAX as usize,
-                "2147483647",
             ),
             (
                 "frame_receive_timeout_ms",
@@ -485,11 +484,9 @@ impl NodeConfig {
                 0..=87_600,
                 "87600",
             ),
-            (
+            positive_int32(
                 "log_retention_check_interval_ms",
                 self.log_retention_check_interval_ms,
-                1..=i32::MAX as usize,
-                "2147483647",
             ),
         ];
         match rows.iter().find(|row| !row.2.contains(&row.1)) {

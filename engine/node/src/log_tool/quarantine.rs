@@ -197,6 +197,12 @@ fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), LogToolError> 
              `highwater log dump` and produce the records that you need again"
         ));
     }
+    if entry.reason == Reason::Corrupt {
+        return usage(format!(
+            "{entry} holds replicas that were copied again from other nodes, and cannot be put back; \
+             read it with `highwater log dump`"
+        ));
+    }
     let held = look_into(&disk, entry)?;
     let Some(former) = held.topic.clone() else {
         return usage(format!(
@@ -296,7 +302,7 @@ fn purge(args: &PurgeArgs, out: &mut dyn Write) -> Result<(), LogToolError> {
     for entry in all_entries(&disk)? {
         let is_meant = match entry.reason {
             Reason::Deleted | Reason::Moved | Reason::Truncated => args.deleted || args.all,
-            Reason::Unknown => args.all,
+            Reason::Unknown | Reason::Corrupt => args.all,
             // It is a note of what has been put back.
             Reason::Restoring => false,
         };

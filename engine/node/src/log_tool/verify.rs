@@ -275,6 +275,9 @@ fn report_quarantine(disk: &dyn BootDisk, listener: &mut Listener<'_>) {
             Reason::Deleted => format!("topic {topic} was deleted"),
             Reason::Moved => format!("partitions of topic {topic} are on other nodes"),
             Reason::Unknown => "neither the topic nor its deletion was in the metadata".to_string(),
+            Reason::Corrupt => {
+                format!("replicas of topic {topic} were corrupt, and are copied again")
+            }
             Reason::Truncated => "copies of bytes that were truncated from a log".to_string(),
             Reason::Restoring => format!("topic {topic} was restored"),
         };

@@ -108,7 +108,7 @@ impl Replicas {
             }
             match store.append_replicated(log, now, &header, batch) {
                 Ok(_) => self.step(store, log, out, Replica::appended),
-                Err(AppendError::Busy) => {
+                Err(AppendError::Busy | AppendError::NoMemory) => {
                     self.await_memory(log);
                     break;
                 }

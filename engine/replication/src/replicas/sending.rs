@@ -54,17 +54,18 @@ impl Replicas {
         let (Some(next), Some(epoch)) = (next, replica.leads()) else {
             return false;
         };
-        let (to, counts) = ((log, follower.node), replica.counts(follower.node));
+        let to = follower.node;
+        let (stream, counts) = ((log, to), replica.counts(to));
         let catches_up = next < store.committed_end(log);
         if next >= store.log_end(log)
-            || !self.windows.allow(to)
-            || catches_up && !self.catch_up.allow(to)
+            || !self.windows.allow(stream)
+            || catches_up && !self.catch_up.allow(stream)
         {
             return false;
         }
         let bytes_max = match counts {
             true => SEND_BYTES_MAX,
-            false => match self.throttle.allow(now, to, SEND_BYTES_MAX) {
+            false => match self.throttle.allow(now, stream, SEND_BYTES_MAX) {
                 Some(bytes_max) => bytes_max,
                 None => return false,
             },
@@ -75,13 +76,13 @@ impl Replicas {
                 let log_now = view(store, log);
                 let committed = log_now.committed;
                 let upto = read.next_offset;
-                replica.sent(now.monotonic_ns, &log_now, follower.node, upto, read.bytes);
-                self.windows.sent(follower.node, read.bytes);
+                replica.sent(now.monotonic_ns, &log_now, to, upto, read.bytes);
+                self.windows.sent(to, read.bytes);
                 if catches_up {
-                    self.catch_up.sent(now, to, upto);
+                    self.catch_up.sent(now, stream, upto);
                 }
                 if !counts {
-                    self.throttle.sent(now, to, read.bytes);
+                    self.throttle.sent(now, stream, read.bytes);
                 }
                 let sent = Sent::Batches {
                     epoch,
@@ -89,23 +90,19 @@ impl Replicas {
                     committed,
                     pieces: first..out.pieces.len(),
                 };
-                let to = follower.node;
                 out.to_send.push(ToSend { to, log, sent });
                 true
             }
             // It goes on when the store has found the place, or what is missing is there again.
             Ok(_) | Err(ReadError::Locating | ReadError::Hole { .. }) => false,
-            Err(ReadError::OutOfRange { .. }) => {
-                // Retention was faster: the follower is led anew, and begins where this log does.
-                self.step(store, log, out, |replica, log, outputs| {
-                    replica.peer_up(now.monotonic_ns, log, follower, outputs);
-                });
-                false
-            }
-            Err(_) => {
-                // What it lacks is damaged here. Somebody else has to lead.
-                self.step(store, log, out, |replica, _, outputs| {
-                    replica.resign(outputs)
+            Err(error) => {
+                self.step(store, log, out, |replica, log, outputs| match error {
+                    // Retention was faster: the follower is led anew, and begins where this log does.
+                    ReadError::OutOfRange { .. } => {
+                        replica.peer_up(now.monotonic_ns, log, follower, outputs);
+                    }
+                    // What it lacks is damaged here. Somebody else has to lead.
+                    _ => replica.resign(outputs),
                 });
                 false
             }

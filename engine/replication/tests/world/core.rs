@@ -182,6 +182,7 @@ impl Core {
             Effect::Replica(_, Notice::Conflict { .. })
             | Effect::RepairRejected { .. }
             | Effect::PeerRejected(_)
+            | Effect::Outvoted(_)
             | Effect::Answered(..)
             | Effect::Request { .. }
             | Effect::Reply { .. }
@@ -190,7 +191,7 @@ impl Core {
                 panic!("{leader:?} lacks what {log:?} has committed from {at} on")
             }
             Effect::InSync(node, Some(state)) if state.behind.is_empty() => {
-                drop(self.in_sync.insert(node))
+                self.in_sync.extend([node]);
             }
             Effect::InSync(node, _) => drop(self.in_sync.remove(&node)),
             Effect::Lost(_) => self.losses += 1,
@@ -206,6 +207,7 @@ impl Core {
             }
             Effect::PeerRejected(why) => panic!("{why}"),
             Effect::Unrepairable(log) => self.halted.push(self.partition(log)),
+            Effect::Outvoted(_) => panic!("replicas are equal"),
             Effect::LostProducers(_) => panic!("another replica knows the producers"),
             Effect::RepairRejected { why, .. } => panic!("replicas are equal: {why}"),
         }

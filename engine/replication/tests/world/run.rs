@@ -313,7 +313,8 @@ impl World {
         for led in news.led {
             self.counts.leaders += 1;
             let me = member.expect("it leads as a member");
-            let earlier = self.leaders.insert(led, me);
+            // A suspended leader resumes in its epoch.
+            let earlier = self.leaders.insert(led, me).filter(|it| *it != me);
             assert_eq!(earlier, None, "{led:?} has one leader");
         }
         self.counts.acknowledged += news.acknowledged.len() as u64;

@@ -106,6 +106,7 @@ impl Store {
                     .attach(path_of(self.config.core), &mut self.outbox);
                 ring.state = State::Creating(file);
                 DiskOperation::Create {
+                    is_essential: false,
                     file,
                     size_bytes: ring.blocks * BLOCK_BYTES,
                     first_block: Rc::new(blank_block()),

@@ -147,6 +147,7 @@ impl Store {
     ) -> Result<Step, DiskError> {
         repair.phase = Phase::Creating { file, size_bytes };
         let create = DiskOperation::Create {
+            is_essential: false,
             file,
             size_bytes,
             first_block: Rc::clone(&repair.blocks),

@@ -92,7 +92,10 @@ impl Partition {
                 true
             }
             Err(error) => {
-                let full = matches!(error, AppendError::Busy | AppendError::DiskFull);
+                let full = matches!(
+                    error,
+                    AppendError::Busy | AppendError::NoMemory | AppendError::DiskFull
+                );
                 assert!(full, "{error}: {batch:?}");
                 false
             }

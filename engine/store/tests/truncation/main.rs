@@ -84,7 +84,7 @@ impl Replica {
                 self.contents.append(batch);
                 true
             }
-            Err(AppendError::Busy) => false,
+            Err(AppendError::Busy | AppendError::NoMemory) => false,
             Err(error) => panic!("{error}: {batch:?}"),
         }
     }

@@ -124,6 +124,7 @@ pub fn buffer_of(bytes: &[u8]) -> Rc<AlignedBuffer> {
 
 pub fn create(file: u32, size_bytes: u64, first: &[u8]) -> DiskOperation {
     DiskOperation::Create {
+        is_essential: false,
         file: FileId(file),
         size_bytes,
         first_block: buffer_of(first),
