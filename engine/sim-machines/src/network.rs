@@ -351,13 +351,23 @@ impl Network {
 
     /// An end is closed. Both hear of it, the other one behind what was sent.
     pub fn close(&mut self, now_ns: u64, id: ConnectionId) {
+        // A local close takes effect at once, whatever a cut is holding up, the other end's close included.
+        let mut place = self.ends.get(&id).map(|end| end.place);
+        self.arrivals.retain(|_, (at, arrival)| match arrival {
+            Arrival::Bytes(it, _) | Arrival::Drained(it) | Arrival::Closed(it) if *it == id => {
+                place = Some(*at);
+                false
+            }
+            _ => true,
+        });
+        if let Some(place) = place {
+            // It may be closed when it has just come about.
+            self.push(self.last_for(id).max(now_ns), place, Arrival::Closed(id));
+        }
         let Some(end) = self.ends.remove(&id) else {
             return;
         };
         let arrives_ns = self.arrives_ns(now_ns, end.place.machine, end.other_machine);
-        // It may be closed when it has just come about.
-        let here_ns = self.last_for(id).max(now_ns);
-        self.push(here_ns, end.place, Arrival::Closed(id));
         if let Some(other) = self.ends.remove(&end.other) {
             let there_ns = end.arrives_ns.max(arrives_ns).max(self.last_for(end.other));
             self.push(there_ns, other.place, Arrival::Closed(end.other));
