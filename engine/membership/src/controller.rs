@@ -359,6 +359,12 @@ impl Controller {
         self.leases.may_lead(node, now_ns)
     }
 
+    /// Whether a node has a link to another one, by its last heartbeat.
+    #[must_use]
+    pub fn reaches(&self, node: NodeId, other: NodeId) -> bool {
+        self.leases.reaches(node, other)
+    }
+
     /// The nodes whose heartbeats are late. The host probes them by gossip.
     pub fn overdue(&self, now_ns: u64) -> impl Iterator<Item = NodeId> + '_ {
         self.leases.overdue(now_ns)

@@ -15,7 +15,7 @@ use crate::replicator::Replicator;
 pub(crate) struct GossipState {
     pub gossip: Gossip,
     /// What the cores were told last.
-    down: Vec<NodeId>,
+    pub down: Vec<NodeId>,
 }
 
 impl GossipState {

@@ -11,6 +11,8 @@ use crate::effect::{Effect, Mail, Step};
 use crate::replicator::Replicator;
 
 const LOOK_MS: u64 = 100;
+/// For so many node timeouts a controller bears a bad link. Probes extend leases for longer than that.
+const BAD_LINK_TIMEOUTS: u64 = 3;
 /// A timer that fires later than this shows that the core has stalled.
 const STALL_NS: u64 = 20_000_000;
 /// A core stands still when it has said nothing during so many looks of core 0.
@@ -66,6 +68,8 @@ pub(crate) struct Health {
     planned_ns: Option<u64>,
     /// On core 0: the nodes without a control lane at the last look.
     unlinked: Vec<NodeId>,
+    /// On the controller: when it steps down for a voter with better links.
+    yield_ns: Option<u64>,
     /// On core 0: what each other core said last, and how many looks ago.
     others: Vec<(CoreHealth, u32)>,
     /// On core 0: that of the node.
@@ -165,8 +169,14 @@ impl Replicator {
         if std::mem::replace(&mut health.condition, condition) != condition {
             step.effects.push_back(Effect::Health(condition));
         }
-        if condition.is_some() {
-            control.step_down(now, step.store, &mut self.local.out);
+        // A controller can elect no leader among nodes that it does not reach.
+        let down = self.rumours.as_ref().map_or(&[][..], |it| &it.down);
+        let is_outdone = control.has_better_successor(now, step.cluster, down);
+        let patience_ns = BAD_LINK_TIMEOUTS * self.tuning.node_timeout_ns;
+        let yield_ns = health.yield_ns.unwrap_or(now.monotonic_ns + patience_ns);
+        health.yield_ns = is_outdone.then_some(yield_ns);
+        if condition.is_some() || is_outdone && now.reached(yield_ns) {
+            control.step_down(now, step.store, condition.is_none(), &mut self.local.out);
         }
         // A link counts as missing from the second look on.
         let others = step.cluster.nodes().map(|it| it.incarnation.node);

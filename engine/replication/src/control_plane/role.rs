@@ -15,7 +15,7 @@ pub(crate) enum ControllerRole {
     None,
     /// It leads the metadata log, and has not applied all that its predecessors wrote.
     Elected(Epoch),
-    Active(Controller),
+    Active(Box<Controller>),
 }
 
 impl ControlPlane {
@@ -23,7 +23,7 @@ impl ControlPlane {
     pub(crate) fn activate(&mut self, now: Now, cluster: &Cluster, out: &mut Outbox) {
         let mut controller = Controller::new(now.monotonic_ns, cluster, self.controller_timing);
         self.ended.iter().for_each(|node| controller.lost(*node));
-        self.office = ControllerRole::Active(controller);
+        self.office = ControllerRole::Active(Box::new(controller));
         if cluster.nodes().next().is_none() {
             // A new cluster has no release to go back to.
             let version = version::NEWEST;
@@ -75,16 +75,42 @@ impl ControlPlane {
         Some(controller.recover(now.monotonic_ns, cluster, partition))
     }
 
-    /// This node's disk or one of its cores does not keep up, so it may not get to apply what it decides.
-    /// It leaves the metadata log to the others, if those that are fit can do without it.
-    pub fn step_down(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
+    /// Whether this node is the controller, and a healthy voter reaches all nodes that it reaches and a
+    /// live one that it does not. `down` are the nodes that gossip reports as dead.
+    pub(crate) fn has_better_successor(
+        &self,
+        now: Now,
+        cluster: &Cluster,
+        down: &[NodeId],
+    ) -> bool {
+        let (me, unreachable) = (self.me.node, &self.member.unreachable);
+        let Some(controller) = self.controller().filter(|_| !unreachable.is_empty()) else {
+            return false;
+        };
+        self.voters().nodes().into_iter().any(|voter| {
+            let reaches = |node: NodeId| controller.reaches(voter, node);
+            let mut nodes = cluster.nodes().map(|it| it.incarnation.node);
+            voter != me
+                && controller.is_healthy(voter, now.monotonic_ns)
+                && nodes.all(|node| reaches(node) || unreachable.contains(&node))
+                && unreachable
+                    .iter()
+                    .any(|node| reaches(*node) && !down.contains(node))
+        })
+    }
+
+    /// This node may not get to apply what it decides, or cannot tell all nodes. It leaves the metadata log
+    /// to the others, if enough are healthy to elect one of them. `votes`: its own disk can still take part
+    /// in that.
+    pub fn step_down(&mut self, now: Now, store: &mut Store, votes: bool, out: &mut Outbox) {
         let Some(controller) = self.controller() else {
             return;
         };
         let (now_ns, voters) = (now.monotonic_ns, self.voters().nodes());
         let is_healthy =
             |node: &&NodeId| **node != self.me.node && controller.is_healthy(**node, now_ns);
-        if 2 * voters.iter().filter(is_healthy).count() > voters.len() {
+        let others = voters.iter().filter(is_healthy).count();
+        if 2 * (others + usize::from(votes)) > voters.len() {
             self.elector.step_down(now_ns, &mut self.choices);
             self.choose(now, store, out);
             self.handle_notices(now, store, out);

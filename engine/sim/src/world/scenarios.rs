@@ -12,6 +12,8 @@ use crate::plan::Profile;
 use crate::programs::{self, mover};
 use crate::shape::Situation;
 
+mod availability;
+
 const SEEDS: std::ops::Range<u64> = 1..7;
 const SECOND: u64 = 1_000 * MS;
 
