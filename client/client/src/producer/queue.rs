@@ -32,6 +32,8 @@ pub(super) struct Queue {
     pub gap: bool,
     sequence_next: i32,
     ordinal_next: u64,
+    /// The highest id of a batch that was ever sent. Batches are first sent in their order.
+    sent_id: Option<u64>,
     backoff_ms: u64,
     pub retry_at_ns: u64,
 }
@@ -71,11 +73,17 @@ impl Queue {
         }
     }
 
+    /// The front of the queue, where all batches with a sequence are. The backlog behind it can be long.
+    fn sent_before(&self) -> impl Iterator<Item = &Batch> {
+        let batches = self.batches.iter();
+        batches.take_while(|batch| Some(batch.id) <= self.sent_id)
+    }
+
     /// Position of the batch to send next: the oldest that has a sequence and is not in flight,
     /// else the oldest that is not in flight.
     pub fn waiting(&self) -> Option<usize> {
         let again = |batch: &Batch| !batch.in_flight && batch.sequence.is_some();
-        let again = self.batches.iter().position(again);
+        let again = self.sent_before().position(again);
         again.or_else(|| self.batches.iter().position(|batch| !batch.in_flight))
     }
 
@@ -90,6 +98,7 @@ impl Queue {
             self.ordinal_next += 1;
         }
         batch.in_flight = true;
+        self.sent_id = self.sent_id.max(Some(batch.id));
         self.in_flight += 1;
         self.leader = leader;
     }
@@ -122,7 +131,7 @@ impl Queue {
 
     /// Whether the broker may still have to sort out batches of the current identity.
     pub fn has_sequenced(&self) -> bool {
-        self.batches.iter().any(|batch| batch.sequence.is_some())
+        self.sent_before().any(|batch| batch.sequence.is_some())
     }
 
     /// Starts counting anew under a new identity.
