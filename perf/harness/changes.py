@@ -15,7 +15,7 @@ from kit.kafka_cluster import KafkaCluster
 from kit.topic import Topic
 from timing.producers import RECORDS_PER_S, Producer, during, java, librdkafka, waited_ms
 
-from .bench import Line, at_most, median
+from .bench import Line, at_least, at_most, median
 from .machine import say
 
 LIVE_PARTITIONS = 6
@@ -35,9 +35,12 @@ class Figure:
     # The value, of the rounds' samples.
     sum_up: Callable = median
     limit: float | None = None
+    minimum: float | None = None
 
     def line(self, ours, kafkas):
         line = Line(f"cluster_{self.key}", self.what, self.unit, kafkas, ours, self.sum_up(ours))
+        if self.minimum is not None:
+            return at_least(line, line.value, self.minimum)
         return line if self.limit is None else at_most(line, line.value, self.limit)
 
 

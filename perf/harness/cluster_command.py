@@ -11,7 +11,7 @@ from kit.cluster import Cluster
 from kit.kafka_cluster import KafkaCluster
 from node_losses import loss_of
 
-from . import catching_up, leader_changes, replicated
+from . import catching_up, leader_changes, overload, replicated, scale
 from .bench import Line
 from .changes import Stage
 from .machine import CannotMeasure, say
@@ -30,12 +30,15 @@ parts:
   catch-up       a node gets what it has missed: the rate, and p99 of live records against quiet
   reassignment   the same of a replica that moves
   partitions     a node with 10,000 replicas is killed, and comes back
+  overload       twice the load that network, CPU, disk and cold reads can take, 30 s each
+  first-writes   how long a producer waits during the first writes to 2,000 other partitions
+  scale          a node with 10,000, then 100,000 idle replicas is killed, and comes back
 
 Needs root, for network namespaces. docs/internals/benchmarking.md has the method and the JSON keys.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:
-  perf/run cluster                        everything: about ten minutes
+  perf/run cluster                        everything: about twenty minutes
   perf/run cluster --kafka                beside Apache Kafka: a minute or more for each part
   perf/run cluster --only rolling --rounds 20
   perf/run cluster --kafka --only replicas partitions     Kafka does these two only when named
@@ -51,6 +54,9 @@ PARTS = {
     "coordinator": Part(leader_changes.measure_coordinator, leader_changes.COORDINATOR),
     "handoff": Part(leader_changes.measure_handoff, leader_changes.HANDOFF),
     "rolling": Part(leader_changes.measure_rolling, leader_changes.ROLLING),
+    "overload": Part(overload.measure_overload, overload.OVERLOAD),
+    "first-writes": Part(scale.measure_first_writes, scale.FIRST_WRITES),
+    "scale": Part(scale.measure_scale, scale.SCALE),
     "catch-up": Part(catching_up.measure_catch_up, catching_up.CATCH_UP),
     "reassignment": Part(catching_up.measure_reassignment, catching_up.REASSIGNMENT),
     "partitions": Part(catching_up.measure_partitions, catching_up.PARTITIONS),
@@ -58,6 +64,8 @@ PARTS = {
 NAMES = [REPLICAS, *PARTS]
 # Each takes Kafka minutes.
 KAFKA_WHEN_NAMED = (REPLICAS, "partitions")
+# These read Highwater's metrics and log.
+NOT_FOR_KAFKA = ("overload", "first-writes", "scale")
 FIGURES = [figure for part in PARTS.values() for figure in part.figures]
 KEYS = replicated.KEYS + [
     f"{side}_{figure.key}" for side in ("cluster", "cluster_kafka") for figure in FIGURES
@@ -81,7 +89,7 @@ def measure(bench, options):
     """All lines, and what could not be measured and why."""
     names = options.only or NAMES
     kafka_names = options.only or [name for name in NAMES if name not in KAFKA_WHEN_NAMED]
-    kafka_names = kafka_names if options.kafka else []
+    kafka_names = [name for name in kafka_names if options.kafka and name not in NOT_FOR_KAFKA]
     lines, failures = [], []
     if REPLICAS in names:
         with noting(failures, REPLICAS):

@@ -21,14 +21,17 @@ CREATED_AT_ONCE_MAX = 5_000
 class Topic:
     """A new one, made with the commands of `binary`; it is asked about every `interval_s`."""
 
-    def __init__(self, binary, cluster, name, partitions, replicas=NODES, interval_s=INTERVAL_S):
+    def __init__(
+        self, binary, cluster, name, partitions, replicas=NODES, interval_s=INTERVAL_S, configs=(),
+        at_once=CREATED_AT_ONCE_MAX,
+    ):
         self.binary, self.cluster, self.name = binary, cluster, name
-        self.partitions, self.interval_s = min(partitions, CREATED_AT_ONCE_MAX), interval_s
+        self.partitions, self.interval_s = min(partitions, at_once), interval_s
         self.command("topic", "create", name, "--partitions", self.partitions,
-                     "--replication-factor", replicas)
+                     "--replication-factor", replicas, *(f"--config={it}" for it in configs))
         self.wait_until_in_sync()
         while self.partitions < partitions:
-            self.partitions = min(partitions, self.partitions + CREATED_AT_ONCE_MAX)
+            self.partitions = min(partitions, self.partitions + at_once)
             self.command("topic", "add-partitions", name, "--total", self.partitions)
             self.wait_until_in_sync()
 
