@@ -148,6 +148,12 @@ class Directory:
     def read_lock(self, content, _):
         content.check(not content.data, 0, "a lock is empty")
 
+    def read_reserve(self, content, _):
+        content.check(not content.data.strip(b"\0"), 0, "a reserve has only zeros")
+
+    def read_rebuild_marker(self, content, _):
+        content.check(not content.data, 0, "a marker is empty")
+
     def read_cluster_file(self, content, _):
         content.note(0, len(content.data), "text")
         voters = tomllib.loads(content.data.decode())["voters"]

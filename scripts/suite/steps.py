@@ -135,6 +135,9 @@ def of_clusters(is_full: bool) -> list[Step]:
         Step("shared-settings", "nodes with different defaults", _chaos("shared_settings")),
         _full("unclean-stops", "a corrupt tail beside a lagging node", _chaos("unclean_stops")),
         Step("cluster-of-one", "a standalone node becomes a cluster", _chaos("cluster_of_one")),
+        Step("self-healing", "full disks, bad replicas, large batches", _chaos("self_healing")),
+        Step("cluster-protocol", "connection limits and Kafka's responses",
+             _chaos("cluster_protocol")),
         Step("allocations", "a replicated produce allocates nothing", _chaos("allocations")),
         Step("recovery", "lost disks, recovery and backups", _chaos("cluster_recover")),
     ]

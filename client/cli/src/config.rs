@@ -273,7 +273,7 @@ async fn entries_of(
             entry
                 .value
                 .clone()
-                .unwrap_or_else(|| "(not shown)".to_string()),
+                .unwrap_or_else(|| "(no value)".to_string()),
             entry.source.name().to_string(),
         ]);
         document.push(json!({

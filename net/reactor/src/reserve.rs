@@ -84,7 +84,8 @@ impl Reserve {
             .is_whole
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        match (*is_whole).then_some(Ok(())).unwrap_or_else(|| self.grow()) {
+        let grown = if *is_whole { Ok(()) } else { self.grow() };
+        match grown {
             Err(error) if is_full(&error) => Err(error),
             Ok(()) | Err(_) => {
                 *is_whole = true;

@@ -309,6 +309,7 @@ fn a_file_that_ends_early_is_reported() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods)] // It waits for another thread.
 fn a_client_that_leaves_keeps_no_file_open() {
     let (node, _, reasons) = node();
     let mut client = node.client(0);

@@ -56,7 +56,7 @@ pub fn verify_node(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> NodeFacts 
             ),
             false => matches!(
                 entry.name.as_str(),
-                "superblock" | "lock" | "vote" | "cluster.toml"
+                "superblock" | "lock" | "reserve" | "vote" | "cluster.toml"
             ),
         };
         if !is_ours {
