@@ -417,6 +417,7 @@ impl Replicator {
         if self.isolation.contact != Contact::Attached {
             self.check_contact(step);
         }
+        self.links.require_version(step.cluster.version());
         self.local.continue_sweep(step);
         self.local.sweep.end_turn();
         let (now, out) = (step.now, &mut self.local.out);

@@ -191,6 +191,7 @@ pub struct Links {
     /// The last rejection that was reported for a node, until that node is linked.
     reported: Vec<(NodeId, String)>,
     timeout_ns: u64,
+    versions: (u16, u16),
     /// Nodes whose control lane is down.
     unreachable: Vec<NodeId>,
     prng: Prng,
@@ -206,6 +207,7 @@ impl Links {
             greetings: Vec::new(),
             reported: Vec::new(),
             timeout_ns: TIMEOUT_NS,
+            versions: highwater_peer::PROTOCOL,
             unreachable: Vec::new(),
             prng: Prng::new(seed),
         }

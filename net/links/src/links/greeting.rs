@@ -13,6 +13,12 @@ use crate::redial::Redial;
 const REPORTED_MAX: usize = 64;
 
 impl Links {
+    /// The cluster has this version, so new links need at least that. Releases do not check it at startup.
+    #[inline]
+    pub fn require_version(&mut self, finalized: u16) {
+        self.versions.0 = finalized.max(PROTOCOL.0);
+    }
+
     fn hello(&self, target: Target) -> Hello {
         let (me, to) = (&self.me, target.peer);
         Hello {
@@ -24,7 +30,7 @@ impl Links {
             core: me.core,
             to_core: to.core,
             cores: me.cores,
-            protocol: PROTOCOL,
+            protocol: self.versions,
             features: if target.is_control {
                 0
             } else {
