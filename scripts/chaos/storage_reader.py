@@ -150,6 +150,7 @@ class Directory:
 
     def read_reserve(self, content, _):
         content.check(not content.data.strip(b"\0"), 0, "a reserve has only zeros")
+        content.note(0, len(content.data), "zeros")
 
     def read_rebuild_marker(self, content, _):
         content.check(not content.data, 0, "a marker is empty")

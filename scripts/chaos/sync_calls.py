@@ -29,7 +29,7 @@ NAMES = {
     "rmdir",
 }
 # Nothing rests on these.
-FREE_NAMES = re.compile(r"/(lock|\.direct-io-probe-\d+)$")
+FREE_NAMES = re.compile(r"/(lock|reserve|\.direct-io-probe-\d+)$")
 TRACER_ENDS_SECONDS_MAX = 30
 
 

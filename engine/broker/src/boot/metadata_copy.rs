@@ -81,12 +81,21 @@ impl BootFacts<'_> {
             Ok(it) if may_copy && !it.start.vouches && !mutant("B49") => {
                 "its marks are lost, so its end cannot be verified".to_owned()
             }
-            // A log that fell behind a snapshot is emptied, and the process may end just then.
-            Ok(it)
+            Ok(mut it)
                 if may_copy
                     && it.records.is_empty()
                     && self.ledgers.keys().any(|key| *key != KEY) =>
             {
+                // A log that fell behind a snapshot is emptied, and the process may end just then. The node
+                // has lost nothing: a majority has that snapshot, and it replaces all that was here.
+                if it.start.vouches && store.log_start(it.start.log) > Offset::ZERO {
+                    tracing::warn!(
+                        "this node waits for a snapshot of the metadata, and then restarts"
+                    );
+                    self.note_unopened(store);
+                    it.start.is_copying = true;
+                    return Ok(it);
+                }
                 "it is empty, and this node has partitions".to_owned()
             }
             Ok(it) if wanted.is_some() => {
@@ -107,11 +116,7 @@ impl BootFacts<'_> {
         self.give_log_up(cluster, boot).map_err(disk_trouble)?;
         *store = self.empty_store(CoreId(0));
         store.forget_marks(self.now, [KEY].into_iter());
-        if !self.ledgers.is_readable() && !mutant("B50") {
-            store.doubt_log(UNOPENED);
-        } else if self.ledgers.stopped_uncleanly() {
-            store.doubt_tail(UNOPENED);
-        }
+        self.note_unopened(store);
         let start = MetadataStart {
             log: store.create(metadata_spec(Quorum::OfSeveral)),
             vouches: false,
@@ -119,6 +124,15 @@ impl BootFacts<'_> {
         };
         let records = Vec::new();
         Ok(Replayed { start, records })
+    }
+
+    /// Records what the next process has to doubt in all partitions.
+    fn note_unopened(&self, store: &mut Store) {
+        if !self.ledgers.is_readable() && !mutant("B50") {
+            store.doubt_log(UNOPENED);
+        } else if self.ledgers.stopped_uncleanly() {
+            store.doubt_tail(UNOPENED);
+        }
     }
 
     /// The ledgers by which partitions are recovered.

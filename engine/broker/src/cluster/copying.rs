@@ -1,8 +1,9 @@
 //! A process that has discarded a corrupt metadata log (`boot/metadata_copy`) follows the controller until
 //! it has the whole log again, records that in a file, and restarts.
 //!
-//! It does not vote, because it lacks what it has acknowledged. It applies no record and opens no
-//! partition, because an old record may remove a replica that has come back since.
+//! So does one whose log was emptied for a snapshot that has not arrived yet. Only that one votes, because
+//! the other lacks what it has acknowledged. Neither applies a record or opens a partition, because an old
+//! record may remove a replica that has come back since.
 
 use highwater_base::disk::DiskError;
 

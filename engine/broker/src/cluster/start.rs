@@ -71,7 +71,7 @@ pub struct MetadataStart {
     pub log: LogId,
     /// It has all that it ever acknowledged.
     pub vouches: bool,
-    /// It was given up, and this process only copies it.
+    /// It was given up or lacks its snapshot, and this process only copies it.
     pub is_copying: bool,
 }
 
@@ -122,7 +122,7 @@ impl ClusterStart {
             };
             let mut control = ControlPlane::new(now, store, metadata.log, start);
             if metadata.is_copying {
-                control.only_follow();
+                control.only_follow(metadata.vouches);
             }
             control
         });

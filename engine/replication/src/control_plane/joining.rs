@@ -39,10 +39,13 @@ impl Joining {
 }
 
 impl ControlPlane {
-    /// This process has given up its metadata log: it follows, and neither votes nor joins.
-    pub fn only_follow(&mut self) {
+    /// This process only copies the metadata log, and does not join. It votes only if the log `vouches` for
+    /// all that it has acknowledged.
+    pub fn only_follow(&mut self, vouches: bool) {
         self.joining.only_follows = true;
-        self.elector.abstain();
+        if !vouches {
+            self.elector.abstain();
+        }
     }
 
     /// Whether the metadata log has on disk all that its leader had when they met.

@@ -170,3 +170,49 @@ fn the_metadata_log_is_shortened_while_a_voter_is_away() {
         world.end();
     }
 }
+
+#[test]
+fn a_voter_that_waits_for_a_snapshot_still_votes() {
+    let start_on = |world: &World, node| {
+        let mut shards = world.machines.services().filter(|it| it.0.machine == node);
+        shards.find_map(|it| it.1.metadata_log_start())
+    };
+    let mut tried = 0;
+    for seed in 1..4 {
+        let mut world = with_clients(seed, &[Kind::Producers, Kind::Administrators]);
+        world.kill(1);
+        for _ in 0..3 {
+            let before = start_on(&world, 0);
+            assert!(
+                world.pass_until(20 * SECOND, |it| start_on(it, 0) > before),
+                "seed {seed}"
+            );
+        }
+        // The node ends a little later after each start, until that finds its log emptied.
+        for step in 0..200 {
+            world.start(1);
+            let mut shards = world.machines.services().filter(|it| it.0.machine == 1);
+            let (applied, durable) = shards
+                .find_map(|it| it.1.metadata_applied_and_durable())
+                .expect("it runs");
+            drop(shards);
+            if start_on(&world, 1) == Some(durable) && applied == durable {
+                world.kill(0);
+                let directory = format!("topics/{METADATA_TOPIC}");
+                world
+                    .machines
+                    .disk(0)
+                    .remove(&directory)
+                    .expect("it is in memory");
+                world.start(0);
+                world.kill(2);
+                world.end();
+                tried += 1;
+                break;
+            }
+            world.pass(step * MS / 10);
+            world.kill(1);
+        }
+    }
+    assert!(tried > 0);
+}
