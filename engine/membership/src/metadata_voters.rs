@@ -14,6 +14,11 @@ fn voter_of(node: &Node) -> Voter {
     }
 }
 
+/// An even number survives no more losses than one less does.
+fn voters_wanted(nodes: usize) -> usize {
+    if nodes >= 5 { 5 } else { 3 }
+}
+
 /// The voters that the controller `me` had better change to, if others are better than the present ones:
 /// one more, one less, or the same ones with the disks and addresses that are known by now. `leaving` is a
 /// node that is to vote no more.
@@ -28,6 +33,16 @@ pub fn next_voters(
     leaving: Option<NodeId>,
     is_up: impl Fn(NodeId) -> bool,
 ) -> Option<Vec<Voter>> {
+    // The controller asks at every tick, so the usual case does not allocate.
+    let is_current = |it: &Voter| cluster.node(it.node).map(voter_of).as_ref() == Some(it);
+    let nodes = cluster.nodes().map(|it| it.incarnation.node);
+    let available = nodes.filter(|it| present.voter(*it).is_some() || is_up(*it));
+    if leaving.is_none()
+        && present.voters.iter().all(is_current)
+        && present.voters.len() == voters_wanted(available.count())
+    {
+        return None;
+    }
     let mut voters = present.voters.clone();
     for voter in &mut voters {
         if let Some(node) = cluster.node(voter.node)
@@ -57,12 +72,7 @@ pub fn next_voters(
         present.voter(id).is_none() && Some(id) != leaving && is_up(id)
     };
     let others: Vec<&Node> = cluster.nodes().filter(can_vote).collect();
-    // An even number survives no more losses than one less does.
-    let wanted = if staying.len() + others.len() >= 5 {
-        5
-    } else {
-        3
-    };
+    let wanted = voters_wanted(staying.len() + others.len());
     if staying.len() < wanted && staying.len() + others.len() >= wanted {
         let shares_rack = |node: &&&Node| {
             let own = node.registration.rack.as_ref();
