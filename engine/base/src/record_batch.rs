@@ -78,6 +78,7 @@ impl BatchHeader {
     ///
     /// # Errors
     /// [`BatchHeaderError`]; `Truncated` only when fewer than [`HEADER_BYTES`] bytes are given.
+    #[inline]
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchHeaderError> {
         if bytes.len() < HEADER_BYTES {
             return Err(BatchHeaderError::Truncated {

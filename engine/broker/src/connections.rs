@@ -105,6 +105,7 @@ impl Connections {
     }
 
     /// Stops reading a connection that has too many requests under way. True when it has.
+    #[inline]
     pub fn pause_if_full(&mut self, id: ConnectionId) -> bool {
         let requests_max = self.requests_max;
         match self.open.get_mut(&id) {

@@ -171,7 +171,12 @@ impl<R> Gathers<R> {
     }
 
     /// The replies of the turn for one gather of another core. Call until there are none.
+    #[inline]
     pub fn pop_leaving(&mut self) -> Option<LeavingReplies<R>> {
+        // Every turn asks, and this check is much cheaper than the removal.
+        if self.leaving.is_empty() {
+            return None;
+        }
         self.leaving.pop_first()
     }
 }

@@ -135,6 +135,7 @@ impl Produces {
     }
 
     /// The turn ends: connections that waited are read again if there is room.
+    #[inline]
     pub fn end_turn(&mut self, core: &Core, out: &mut Outbox<Message>) {
         if !core.unpacking.lacks_memory() {
             self.backlog
@@ -143,6 +144,7 @@ impl Produces {
     }
 
     /// An entry for a request, with the memory of an earlier one.
+    #[inline]
     pub fn entry(&mut self, core: &Core, origin: ProduceOrigin, acks: Acks) -> PendingProduce {
         let spare = self.spares.pop();
         let mut pending = spare.unwrap_or_else(|| PendingProduce::new(origin, acks));
@@ -152,12 +154,14 @@ impl Produces {
     }
 
     /// The request waits for a result of each partition in the entry.
+    #[inline]
     pub fn begin(&mut self, mut pending: PendingProduce) -> Key {
         pending.missing = pending.results.len();
         self.pending.insert(pending)
     }
 
     /// An entry for a client's request, which is answered within `timeout_ms` unless it wants no answer.
+    #[inline]
     pub fn entry_for_client(
         &mut self,
         core: &Core,

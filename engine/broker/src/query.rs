@@ -440,6 +440,7 @@ impl Queries {
     }
 
     /// The turn ends: replies to other cores leave.
+    #[inline]
     pub fn end_turn(&mut self, out: &mut Outbox<Message>) {
         while let Some(((to, ticket), results)) = self.gathers.pop_leaving() {
             out.mail(to, Message::QueryDone { ticket, results });

@@ -338,9 +338,10 @@ impl Shard {
     /// Handles the queued effects, and then the committed metadata. Handlers only add to the queue, so none
     /// is entered twice, and each metadata record sees all the effects of the one before it.
     pub(crate) fn drain(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.core
-            .effects
-            .extend(self.events.drain(..).map(Effect::Store));
+        if !self.events.is_empty() {
+            let events = self.events.drain(..);
+            self.core.effects.extend(events.map(Effect::Store));
+        }
         let (owners, mut cx) = self.split(now, out);
         loop {
             if let Some(effect) = cx.core.effects.pop_front() {

@@ -183,6 +183,11 @@ impl Producer {
                 _ => ProducerVerdict::OutOfOrderSequence { expected: 0, found },
             };
         }
+        let last = self.window().last().filter(|it| it.epoch == self.epoch);
+        let expected = last.map(|it| sequence_plus(it.last_sequence, 1));
+        if expected == Some(found) {
+            return ProducerVerdict::Fresh;
+        }
         let last_sequence = sequence_plus(found, header.last_offset_delta);
         let window_batches = PRODUCER_BATCHES_MAX - usize::from(mutant("S06"));
         let recent = self.window().iter().rev().take(window_batches);
@@ -206,16 +211,9 @@ impl Producer {
                 max_timestamp: -1,
             };
         }
-        match self.window().last() {
-            Some(last) if last.epoch == self.epoch => {
-                let expected = sequence_plus(last.last_sequence, 1);
-                match found == expected {
-                    true => ProducerVerdict::Fresh,
-                    false => ProducerVerdict::OutOfOrderSequence { expected, found },
-                }
-            }
-            _ => ProducerVerdict::Fresh,
-        }
+        expected.map_or(ProducerVerdict::Fresh, |expected| {
+            ProducerVerdict::OutOfOrderSequence { expected, found }
+        })
     }
 }
 

@@ -99,7 +99,14 @@ impl Fetches {
     }
 
     /// The turn ends: every fetch that was woken in it reads again.
+    #[inline]
     pub fn end_turn(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+        if !self.woken.is_empty() {
+            self.read_woken(core, now, out);
+        }
+    }
+
+    fn read_woken(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
         let mut woken = std::mem::take(&mut self.woken);
         for key in woken.drain(..) {
             // It may have been answered since.

@@ -90,6 +90,7 @@ impl Backlog {
     }
 
     /// Resumes all connections once half of the room is free, and light ones as soon as they may go on.
+    #[inline]
     pub fn resume(&mut self, in_flight: impl Fn(ConnectionId) -> usize, out: &mut Outbox<Message>) {
         if self.waiting.is_empty() || !self.has_spare_room() {
             return;
