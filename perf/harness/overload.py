@@ -26,6 +26,8 @@ PEAK_SHARE_MIN = 0.8
 NETWORK_KBIT_PER_S, NETWORK_QUEUE_MS = 100_000, 20
 RETENTION = ("retention.ms=5000", "segment.bytes=67108864")
 TICKS_PER_S = 100
+# A sticky producer fills its buffer for the slowest leader, and then starves the others.
+ROUND_ROBIN = ("--spread", "round-robin")
 # They take most of the CPU of the nodes, so that one load generator can outpace these.
 BUSY_PROCESSES = 6
 
@@ -41,12 +43,12 @@ class Load(NamedTuple):
 
 
 LOADS = {
-    "network": Load("links of 100 Mbit/s", 6, 65_536, ("--connections", 12), (4, 32)),
+    "network": Load("links of 100 Mbit/s", 6, 65_536, ("--connections", 12, *ROUND_ROBIN), (4, 32)),
     "cpu": Load(
         "a busy CPU, single-record batches",
         12,
         600,
-        ("--connections", 12, "--spread", "round-robin", "--batch-bytes-max", 1024),
+        ("--connections", 12, *ROUND_ROBIN, "--batch-bytes-max", 1024),
         (20, 200),
     ),
     "disk": Load("batches of 1 MB", 6, 65_536, ("--connections", 12), (16, 128)),
