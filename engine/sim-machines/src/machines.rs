@@ -26,8 +26,9 @@ const MAIL_NS: (u64, u64) = (500, 20_000);
 /// A core that something has arrived for runs within this time.
 const WAKE_NS: u64 = 10_000;
 
-/// A core whose timer is due so many times in a row does not do what it is for.
-const TURNS_DUE_MAX: u32 = 100;
+/// A core whose timer is due so many times in a row does not do what it is for. A sweep over hundreds
+/// of logs, one per turn, keeps it due for as many turns.
+const TURNS_DUE_MAX: u32 = 1_000;
 
 /// A core of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
