@@ -29,6 +29,8 @@ use crate::{Mark, PartitionKey, Quorum};
 const RETIRED_SHARES: usize = 4;
 /// What could not be moved, written or removed is tried again after this time.
 const AGAIN_MS: u64 = 1_000;
+/// How many other names a move tries when its target exists.
+const COLLISIONS_MAX: usize = 100;
 
 /// What is to become of a path that no log has.
 #[derive(Debug)]
@@ -171,6 +173,14 @@ impl Store {
         let Some(error) = result.err().filter(|error| *error != DiskError::NotFound) else {
             return;
         };
+        if let (DiskError::Exists, Fate::MovedTo(to)) = (error, &mut ended.fate)
+            && to.matches('+').count() < COLLISIONS_MAX
+        {
+            // Names in quarantine come from a wall clock, which can repeat itself.
+            to.push('+');
+            dropped.moving.insert(number, ended);
+            return self.issue_move(number);
+        }
         if !std::mem::replace(&mut ended.is_told, true) {
             let path = ended.path.clone();
             self.outbox.event(StoreEvent::StaysBehind { path, error });

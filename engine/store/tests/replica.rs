@@ -273,6 +273,23 @@ fn a_delayed_removal_takes_no_file_of_a_log_that_has_come_back() {
     assert_eq!(world.disk.paths(&directory(0)), files);
 }
 
+#[test]
+fn a_log_that_is_moved_aside_twice_under_one_name_is_kept_twice() {
+    let (mut world, mut log) = replica(test_config());
+    let mut kept = Vec::new();
+    for _ in 0..2 {
+        world.append(log, &Batch::of(2, 439)).expect("room");
+        world.settle();
+        world.move_partition_away(log);
+        world.pass_ms(1_100);
+        world.settle();
+        assert!(!world.store.is_clearing(&directory(0)));
+        kept.push(world.disk.paths("aside").len());
+        log = world.create(replica_spec(small_segments()));
+    }
+    assert!(0 < kept[0] && kept[0] < kept[1], "{kept:?}");
+}
+
 /// What broke: the partition came back, met its former files, and the process ended.
 #[test]
 fn nothing_takes_the_place_of_a_log_that_a_full_disk_could_not_move_aside() {
