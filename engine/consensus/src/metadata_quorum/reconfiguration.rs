@@ -249,4 +249,46 @@ mod tests {
         persist(&mut elector, 6, &mut out);
         assert!(elector.votes());
     }
+
+    #[test]
+    fn a_vote_is_sent_only_when_it_is_durable() {
+        let (mut elector, mut out) = (elector(NodeId(1), &[1, 2, 3], Epoch(0)), Vec::new());
+        let (now_ns, term, position) = (1 << 40, Epoch(1), Position::default());
+        let voters = elector.voters().version;
+        let ask = Ballot::RequestVote {
+            term,
+            position,
+            voters,
+        };
+        let in_doubt = false;
+        let voted = Choice::Send(NodeId(2), Ballot::Voted { term, in_doubt });
+        elector.receive(now_ns, NodeId(2), ask, position, &mut out);
+        assert!(!out.contains(&voted), "{out:?}");
+        persist(&mut elector, now_ns, &mut out);
+        assert!(out.contains(&voted), "{out:?}");
+    }
+
+    #[test]
+    fn the_voters_change_only_when_a_majority_has_the_present_ones() {
+        let (mut elector, mut out) = (elector(NodeId(1), &[1, 2, 3], Epoch(0)), Vec::new());
+        let (now_ns, term, position) = (1 << 40, Epoch(1), Position::default());
+        let (other, in_doubt) = (NodeId(2), false);
+        elector.tick(now_ns, position, &mut out);
+        for ballot in [
+            Ballot::PreVoted { term, in_doubt },
+            Ballot::Voted { term, in_doubt },
+        ] {
+            elector.receive(now_ns, other, ballot, position, &mut out);
+            persist(&mut elector, now_ns, &mut out);
+        }
+        let more = || [1, 2, 3, 4].map(voter).to_vec();
+        assert!(!elector.change_voters(more(), &mut out));
+        let heard = Ballot::HeartbeatAck {
+            term,
+            sent_at_ns: now_ns,
+            voters: elector.voters().version,
+        };
+        elector.receive(now_ns, other, heard, position, &mut out);
+        assert!(elector.change_voters(more(), &mut out));
+    }
 }

@@ -480,4 +480,24 @@ mod tests {
         replica.persisted(&log(9), &mut out);
         assert!(!replica.is_tail_in_doubt());
     }
+
+    #[test]
+    fn a_fenced_replica_follows_no_earlier_epoch() {
+        let [me, leader] = [1, 2].map(|node| Incarnation {
+            node: NodeId(node),
+            registration: 1,
+        });
+        let (mut replica, mut out) = (Replica::new(me, Epoch(1), &log(5), true), Vec::new());
+        replica.fence(&log(5), (Epoch(2), 0), &mut out);
+        let lead = Lead {
+            epoch: Epoch(1),
+            epochs: log(9).epochs.to_vec(),
+            first: Offset::ZERO,
+            end: Offset(9),
+            committed: Offset::ZERO,
+            version: 0,
+        };
+        replica.receive(&log(5), leader, Message::Lead(lead), &mut out);
+        assert!(!replica.is_led());
+    }
 }
