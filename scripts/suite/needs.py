@@ -149,8 +149,11 @@ ROOT_USER, RING = Root(), Ring()
 CC = Package("cc", "gcc libc6-dev")
 CXX = Package("g++", "g++")
 VENV = VirtualEnvironments("Python's venv", "python3-venv")
-JAVA = (Package("javac", "default-jdk-headless"), Package("mvn", "maven"),
-        Downloads("Kafka's Java client", "java"))
+JAVA_TOOLS = (Package("javac", "default-jdk-headless"), Package("mvn", "maven"))
+JAVA = (*JAVA_TOOLS, Downloads("Kafka's Java client", "java"))
+APPLICATIONS = (
+    *JAVA_TOOLS, Downloads("Kafka Streams, Connect, MirrorMaker and a Kafka broker", "examples")
+)
 CONFLUENT = (VENV, Downloads("confluent-kafka", "confluent"))
 PURE_PYTHON = (VENV, Downloads("kafka-python and aiokafka", "pure-python"))
 KCAT = Package("kcat", "kcat")

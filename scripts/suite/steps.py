@@ -171,6 +171,26 @@ def of_clients(is_full: bool) -> list[Step]:
     ]
 
 
+def of_applications() -> list[Step]:
+    titles = {
+        "streams": "Kafka Streams restores its state",
+        "connect": "Kafka Connect resumes after a restart",
+        "mirror-maker": "MirrorMaker 2 migrates from Kafka",
+    }
+    found = []
+    for name, title in titles.items():
+        command = f"examples/{name}/run --binary $HIGHWATER"
+        found += [
+            _full(name, title, command, *needs.APPLICATIONS),
+            _full(f"{name}-cluster", "the same on three nodes, killed in turn",
+                  f"{command} --nodes 3", *needs.APPLICATIONS),
+        ]
+    return found
+
+
 def everything(is_full: bool) -> list[Step]:
     """Of both tiers, with the sizes of one."""
-    return [*of_source(is_full), *of_one_node(is_full), *of_clusters(is_full), *of_clients(is_full)]
+    return [
+        *of_source(is_full), *of_one_node(is_full), *of_clusters(is_full), *of_clients(is_full),
+        *of_applications(),
+    ]

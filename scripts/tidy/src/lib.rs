@@ -251,7 +251,7 @@ fn walk(root: &Path, relative: &Path, found: &mut Vec<String>) {
             if !name.starts_with('.') && !skipped.contains(&name.as_str()) {
                 walk(root, &path, found);
             }
-        } else if ["rs", "toml", "md", "py", "txt"]
+        } else if ["rs", "toml", "md", "py", "txt", "java", "properties"]
             .iter()
             .any(|end| path.extension().is_some_and(|extension| extension == *end))
         {
@@ -394,6 +394,22 @@ pub fn check_source(file: &str, text: &str) -> Vec<Finding> {
     findings
 }
 
+/// Lines of a file in `examples` that are too long or end in white space.
+#[must_use]
+pub fn check_example(file: &str, text: &str) -> Vec<Finding> {
+    let is_untidy =
+        |line: &str| line.chars().count() > LINE_CHARS_MAX || line.ends_with([' ', '\t']);
+    text.lines()
+        .enumerate()
+        .filter(|(_, line)| is_untidy(line))
+        .map(|(at, _)| Finding {
+            file: file.to_string(),
+            line: at + 1,
+            what: format!("longer than {LINE_CHARS_MAX} characters, or ends in white space"),
+        })
+        .collect()
+}
+
 /// What is wrong with a Markdown file.
 #[must_use]
 pub fn check_markdown(file: &str, text: &str) -> Vec<Finding> {
@@ -433,6 +449,9 @@ mod tests {
             } else if file.ends_with(".md") {
                 findings.extend(check_markdown(&file, &text));
             }
+            if file.starts_with("examples/") {
+                findings.extend(check_example(&file, &text));
+            }
         }
         let report: Vec<String> = findings
             .iter()
@@ -459,6 +478,8 @@ mod tests {
         );
         assert_eq!(check_source("engine/broker/src/a.rs", &long).len(), 1);
         assert!(check_source("engine/broker/tests/a.rs", &long).is_empty());
+        let java = format!("{}\nend \nfine\n", "x".repeat(LINE_CHARS_MAX + 1));
+        assert_eq!(check_example("examples/A.java", &java).len(), 2);
         assert_eq!(check_markdown("a.md", "# one\n# two\n").len(), 1);
         assert!(check_markdown("a.md", "# one\n```\n# not a title\n```\n").is_empty());
     }
