@@ -90,10 +90,12 @@ class Client:
         return {it["partition"]: it["offset"] for it in self.json("topic", "offsets", topic)}
 
     def committed(self, group: str, topic: str) -> Offsets:
-        if group not in self.groups():
+        done = commands.run(self.binary, "group", "describe", group, "--json", address=self.address)
+        if "there is no group" in done.stderr:
             return {}
+        assert done.returncode == 0, f"highwater group describe {group}: {done.stderr.strip()}"
         return {
-            it["partition"]: it["current_offset"] for it in self.json("group", "describe", group)
+            it["partition"]: it["current_offset"] for it in json.loads(done.stdout)
             if it["topic"] == topic and it["current_offset"] is not None
         }
 

@@ -134,7 +134,8 @@ class Example:
             self.client.run("topic", "compact", topic)
         records, written = self.client.read(topic), sum(self.client.ends(topic).values())
         assert len(records) < written, f"{topic} still has all its {written} records"
-        if not self.args.bootstrap:
+        # After a kill, the new leader may not have copied the result of the last pass yet.
+        if not self.args.bootstrap and not self.killer:
             require_equal(f"records of {topic}", len(records), len({it.key for it in records}))
         self.say(f"{topic} is compacted: {len(records)} of {written} records remain")
         return records
