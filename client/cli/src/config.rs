@@ -206,6 +206,18 @@ async fn alter(
         validate_only,
     };
     client.call(target, &call).await?;
+    if let ConfigResource::Topic(topic) = &call.resource {
+        let set = call
+            .changes
+            .iter()
+            .filter(|it| matches!(it.operation, ConfigOperation::Set(_)));
+        warn_of_ineffective(
+            client,
+            topic,
+            &Vec::from_iter(set.map(|it| it.name.clone())),
+        )
+        .await;
+    }
     let done = match validate_only {
         true => "Could change",
         false => "Changed",
@@ -222,6 +234,28 @@ async fn alter(
         ConfigResource::AllBrokers => document["all_brokers"] = json!(true),
     }
     Ok(print_either(common.json, &document, &text)?)
+}
+
+/// Warns of those keys that the broker accepts for Kafka's sake, and ignores.
+pub(crate) async fn warn_of_ineffective(client: &Client, topic: &str, keys: &[String]) {
+    if keys.is_empty() {
+        return;
+    }
+    let resource = ConfigResource::Topic(topic.to_owned());
+    // The change has succeeded, whatever becomes of this request.
+    let entries = client
+        .call(Target::Any, &DescribeConfigs { resource })
+        .await
+        .unwrap_or_default();
+    for entry in entries.iter().filter(|it| keys.contains(&it.name)) {
+        if let Some(why) = entry
+            .documentation
+            .as_deref()
+            .and_then(|it| it.strip_prefix(highwater_wire::NO_EFFECT))
+        {
+            crate::output::warn(&format!("{} has no effect: {why}", entry.name));
+        }
+    }
 }
 
 async fn describe(

@@ -34,9 +34,13 @@ impl Progress {
         let rate = (records - self.records) as f64 * 1e9 / elapsed_ns as f64;
         (self.records, self.at_ns) = (records, now.monotonic_ns);
         let (count, rate) = (counted(records, "record"), grouped(rate as u64));
+        self.draw(&format!("{count}, {rate}/s, {}", more()));
+    }
+
+    /// Draws any line.
+    pub fn draw(&self, text: &str) {
         // The cursor goes back, so that a line that is printed in between takes this one's place.
-        let line = format!("{ERASE}{count}, {rate}/s, {}\r", more());
-        let _ = stderr().write_all(line.as_bytes());
+        let _ = stderr().write_all(format!("{ERASE}{}\r", crate::printable::line(text)).as_bytes());
     }
 }
 

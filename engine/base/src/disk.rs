@@ -69,6 +69,8 @@ pub enum DiskOperation {
         start: usize,
         len: usize,
         durable: bool,
+        /// Nobody waits for it: it goes behind everything else.
+        aside: bool,
     },
     /// Cuts the attached file at `size_bytes`, durably. It consists of whole blocks afterwards: what was
     /// in the last one behind the cut is zeros. Only for bytes that no reader was ever given.

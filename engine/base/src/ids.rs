@@ -167,6 +167,17 @@ impl fmt::Display for CoreId {
     }
 }
 
+/// Names one result of compacting a partition. Equal ids mean equal bytes, and the greater one wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct GenerationId {
+    /// The generation covers the offsets below this one.
+    pub base: Offset,
+    /// Grows with each pass.
+    pub counter: u32,
+    /// Random: two replicas may clean up to the same base.
+    pub nonce: u32,
+}
+
 /// What a replica has in a range of committed offsets, in few bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {

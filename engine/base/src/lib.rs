@@ -24,8 +24,8 @@ pub mod zeros;
 pub use buffer::{AlignedBuffer, BufferPool, BufferSlice, SharedSlice};
 pub use error_code::ErrorCode;
 pub use ids::{
-    ClusterId, CoreId, Digest, DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, ProducerId,
-    TopicId,
+    ClusterId, CoreId, Digest, DiskId, Epoch, GenerationId, NodeId, Offset, PartitionIndex,
+    Position, ProducerId, TopicId,
 };
 pub use lookup_map::LookupMap;
 pub use record_batch::{BatchHeader, BatchHeaderError};

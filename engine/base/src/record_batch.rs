@@ -133,6 +133,35 @@ impl BatchHeader {
         Ok(())
     }
 
+    /// Writes the header to the front of a whole batch, with the length and the CRC of that batch. Returns
+    /// the header as written.
+    pub fn seal(mut self, batch: &mut [u8]) -> BatchHeader {
+        self.batch_length = (batch.len() - LENGTH_PREFIX_BYTES) as i32;
+        let fields: [&[u8]; 13] = [
+            &self.base_offset.to_be_bytes(),
+            &self.batch_length.to_be_bytes(),
+            &self.partition_leader_epoch.to_be_bytes(),
+            &self.magic.to_be_bytes(),
+            &[0; 4],
+            &self.attributes.to_be_bytes(),
+            &self.last_offset_delta.to_be_bytes(),
+            &self.base_timestamp.to_be_bytes(),
+            &self.max_timestamp.to_be_bytes(),
+            &self.producer_id.to_be_bytes(),
+            &self.producer_epoch.to_be_bytes(),
+            &self.base_sequence.to_be_bytes(),
+            &self.record_count.to_be_bytes(),
+        ];
+        let mut at = 0;
+        for field in fields {
+            batch[at..at + field.len()].copy_from_slice(field);
+            at += field.len();
+        }
+        self.crc = crc32c(&batch[CRC_COVERED_FROM..]);
+        batch[CRC_AT..CRC_AT + 4].copy_from_slice(&self.crc.to_be_bytes());
+        self
+    }
+
     /// Bytes of the whole batch, header included.
     #[must_use]
     pub fn total_bytes(&self) -> usize {

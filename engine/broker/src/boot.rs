@@ -27,7 +27,7 @@ use highwater_replication::Replicator;
 use highwater_store::segment::SegmentHeaderError;
 use highwater_store::{
     Barrier, LedgerImage, LogId, MarksLedger, PartitionKey, PartitionSpec, Quorum, RecoverError,
-    Store, StoreConfig,
+    Store, StoreConfig, Superblock,
 };
 use set_aside::{Tombstones, report_moved};
 
@@ -145,8 +145,8 @@ pub struct BootFacts<'a> {
     pub has_served: bool,
     pub barrier: Barrier,
     pub now: Now,
-    /// Fresh randomness, for the ids of topics and of group members.
-    pub seeds: [u64; 2],
+    /// Fresh randomness: for the ids of topics, for those of group members, and for compaction.
+    pub seeds: [u64; 3],
     /// The number of records between two snapshots of the metadata log.
     pub metadata_records_max: u64,
     /// Only in a cluster of several nodes.
@@ -217,11 +217,8 @@ pub fn recover_shard(
             let recovered = facts.recover_metadata(&mut image, &mut store, boot)?;
             pass_on(recovered.metadata.clone());
             unknown_topics = recovered.unknown_topics;
-            (
-                recovered.metadata,
-                Some(recovered.node),
-                Some(recovered.start),
-            )
+            let (node, start) = (Some(recovered.node), Some(recovered.start));
+            (recovered.metadata, node, start)
         }
     };
     let known = facts.known_topics(&image, &metadata);
@@ -262,6 +259,7 @@ pub fn recover_shard(
         replicas: recovered.replicas,
         metadata: node,
         group_id_seed: facts.seeds[1],
+        compaction_seed: facts.seeds[2] ^ u64::from(core.0),
     }))
 }
 
@@ -326,6 +324,9 @@ impl BootFacts<'_> {
             self.restore(&mut node, (image, &mut metadata), boot)?;
             self.set_aside((image, &tombstones), store, boot, None);
             note_lost_offsets(image, boot, &mut node.controller);
+        }
+        if crate::compaction::is_enabled_in(image) {
+            Superblock::raise_format(boot).map_err(|error| format!("superblock: {error}"))?;
         }
         Ok(RecoveredMetadata {
             node,

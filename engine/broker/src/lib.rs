@@ -12,6 +12,7 @@ mod admission;
 pub mod batch_check;
 pub mod boot;
 pub mod cluster;
+mod compaction;
 mod connection;
 mod connections;
 mod coordinator;

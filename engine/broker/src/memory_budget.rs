@@ -27,6 +27,7 @@ const SHARE_PERCENT: u64 = 75;
 /// What the defaults are not reduced below. Such a node serves a few clients, slowly.
 const TAIL_CACHE_MB_MIN: usize = 16;
 const FRAME_BYTES_MIN: usize = 16 << 20;
+const COMPACTION_MAP_BYTES_MIN: usize = 1 << 20;
 const CONNECTIONS_MIN: usize = 1000;
 const GROUPS_MIN: usize = 1000;
 
@@ -45,6 +46,8 @@ pub struct MemoryBudget {
     pub connections_bytes: usize,
     /// Consumer groups and their committed offsets (`groups_max`).
     pub groups_bytes: usize,
+    /// The key maps of passes (`compaction_map_bytes`).
+    pub compaction_bytes: usize,
 }
 
 impl MemoryBudget {
@@ -61,6 +64,7 @@ impl MemoryBudget {
             copies_bytes,
             write_copies_bytes: DISK_OPERATIONS_MAX * WRITE_COPY_BYTES_MAX * cores,
             connections_bytes: config.connections_max * IDLE_CONNECTION_BYTES,
+            compaction_bytes: config.compaction_map_bytes * cores,
             groups_bytes: config.groups_max * GROUP_BYTES,
         }
     }
@@ -76,6 +80,7 @@ impl MemoryBudget {
             ("write_copies", self.write_copies_bytes),
             ("connections", self.connections_bytes),
             ("groups", self.groups_bytes),
+            ("compaction", self.compaction_bytes),
         ]
     }
 
@@ -148,7 +153,15 @@ fn reduce(config: &NodeConfig, percent: usize) -> NodeConfig {
     reduced.receive_buffers_mb = reduce("receive_buffers_mb", receive_mb, two_frames_mb);
     reduced.connections_max = reduce("connections_max", config.connections_max, CONNECTIONS_MIN);
     reduced.groups_max = reduce("groups_max", config.groups_max, GROUPS_MIN);
+    let map_bytes = config.compaction_map_bytes;
+    reduced.compaction_map_bytes =
+        reduce("compaction_map_bytes", map_bytes, COMPACTION_MAP_BYTES_MIN);
     for (key, before, after) in [
+        (
+            "compaction_map_bytes",
+            map_bytes,
+            reduced.compaction_map_bytes,
+        ),
         ("tail_cache_mb", config.tail_cache_mb, reduced.tail_cache_mb),
         (
             "frame_bytes_max",
@@ -266,11 +279,11 @@ mod tests {
         ];
         let config = NodeConfig::load(None, [], &sets).expect("valid");
         let one = MemoryBudget::of(&config, 1);
-        assert_eq!(one.total_bytes(), (64 + 100 + 256 + 4 + 8 + 4) << 20);
+        assert_eq!(one.total_bytes(), (64 + 100 + 256 + 4 + 64 + 8 + 4) << 20);
         let four = MemoryBudget::of(&config, 4);
         assert_eq!(
             four.total_bytes(),
-            (64 + 4 * (100 + 256 + 64 + 4) + 8 + 4) << 20
+            (64 + 4 * (100 + 256 + 64 + 4 + 64) + 8 + 4) << 20
         );
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::{CoreId, ErrorCode, Offset, SharedSlice, Timestamp, TopicId};
 use highwater_meta::{Change, ChangeOutcome};
+use highwater_ops::figures::compaction::CompactionFigures;
 use highwater_store::{FileName, Hole};
 use highwater_wire::Acks;
 use highwater_wire::produce_response::RecordError;
@@ -68,6 +69,8 @@ pub enum Message {
     Counters(CoreCounters),
     /// About the replicas of the cores.
     Replicator(highwater_replication::Mail),
+    /// From this same core: the cleaner may go on.
+    Compact,
     /// From the operations thread: a question, with the way back.
     Ops(highwater_ops::OpenQuestion),
 }
@@ -195,6 +198,8 @@ pub enum Query {
     DeleteRecords { offset: i64 },
     /// DeleteRecords of a damaged partition of offsets: what is known of it is all there is.
     AcceptLoss,
+    /// DeleteRecords with our tag: a pass of compaction over everything that is committed.
+    Compact { accepts_loss: bool },
     /// DescribeLogDirs: what the log takes on disk and where it begins and ends.
     LogSize,
 }
@@ -221,6 +226,7 @@ pub enum QueryResult {
         holes: Vec<Hole>,
         /// False when its marks were lost.
         vouched: bool,
+        compaction: Option<Box<CompactionFigures>>,
     },
     /// To `LogSize`: the partition could not be recovered, and why.
     Offline(Arc<str>),

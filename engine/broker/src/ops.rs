@@ -208,6 +208,7 @@ impl Shard {
             bytes_out: total.bytes_out,
             follower_bytes_out: self.core.meters.follower_bytes_out,
             cold_reads: gauges.counted.bounds.cold_reads,
+            compaction: self.core.cleaner_figures(),
             scrub: self.core.scrub_figures(repaired.unwrap_or_default()),
             groups: self.groups.coordinator_figures(),
             cluster: self.core.cluster_figures(),
@@ -268,6 +269,7 @@ impl Shard {
                 bytes_in: meter.bytes_in,
                 records_out: meter.records_out,
                 bytes_out: meter.bytes_out,
+                compaction: self.core.compaction_figures(log).map(Into::into),
             });
         }
         figures
@@ -294,7 +296,7 @@ impl Shard {
     }
 
     fn partition(&self, partition: u32, log: LogId) -> PartitionFigures {
-        let holes = self.core.store.holes(log).iter();
+        let holes = self.core.store.all_holes(log).into_iter();
         PartitionFigures {
             partition,
             core: self.core.id.0,
@@ -307,6 +309,7 @@ impl Shard {
             holes: holes.map(|hole| (hole.from, hole.to)).collect(),
             offline: None,
             vouched: !self.core.is_unverified(log),
+            compaction: self.core.compaction_figures(log),
         }
     }
 

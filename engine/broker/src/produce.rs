@@ -10,6 +10,7 @@ mod answer;
 pub mod backlog;
 pub mod pending;
 mod queued;
+pub mod recompression;
 pub mod rejections;
 #[cfg(test)]
 mod sequence_tests;
@@ -177,9 +178,10 @@ impl Produces {
     }
 
     /// Appends a batch, or records why not. False when that has to wait ([`Produces::append_later`]): it
-    /// takes long to unpack or finds no memory, or one in front of it does.
+    /// takes long to unpack, is compressed again or finds no memory, or one in front of it does.
     pub fn append(&mut self, core: &mut Core, now: Now, place: &Place<'_>, records: &[u8]) -> bool {
-        if core.unpacking.holds(place.log) {
+        if core.unpacking.holds(place.log) || recompression::target(place.config, records).is_some()
+        {
             return false;
         }
         let checked = core

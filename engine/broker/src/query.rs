@@ -13,7 +13,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::disk::DiskError;
+use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Epoch, ErrorCode, Offset, TopicId};
+use highwater_compaction::Request;
 use highwater_meta::change::Deletion;
 use highwater_port::Outbox;
 use highwater_store::LogId;
@@ -173,7 +175,9 @@ impl Queries {
                 timestamp: EARLIEST | EARLIEST_LOCAL,
                 ..
             } => core.check_leads(log),
-            Query::ListOffset { .. } | Query::DeleteRecords { .. } => core.check_knows_end(log),
+            Query::ListOffset { .. } | Query::DeleteRecords { .. } | Query::Compact { .. } => {
+                core.check_knows_end(log)
+            }
             Query::EpochEnd { .. } | Query::AcceptLoss => core.check_leads(log),
             // Every replica has a size.
             Query::LogSize => Ok(()),
@@ -197,6 +201,7 @@ impl Queries {
                 Ok(()) => epoch_end(core, log, epoch),
             }),
             Query::DeleteRecords { offset } => self.delete_records(core, reply_to, log, offset),
+            Query::Compact { accepts_loss } => Some(compact(core, log, accepts_loss)),
             Query::AcceptLoss => {
                 self.accepted_losses.push((reply_to, log));
                 None
@@ -458,10 +463,25 @@ fn offline(core: &Core, topic_id: TopicId, partition: i32, query: &Query) -> Que
             Query::ListOffset { .. }
             | Query::EpochEnd { .. }
             | Query::DeleteRecords { .. }
+            | Query::Compact { .. }
             | Query::AcceptLoss
             | Query::LogSize,
             _,
         ) => QueryResult::Error(ErrorCode::KafkaStorageError),
+    }
+}
+
+/// Responds at once, with the offset up to which the pass will go.
+fn compact(core: &mut Core, log: LogId, accepts_loss: bool) -> QueryResult {
+    match core.request_compaction(
+        log,
+        Request {
+            accepts_loss,
+            ..Request::default()
+        },
+    ) {
+        true => QueryResult::LogStart(core.store.committed_end(log)),
+        false => QueryResult::Error(ErrorCode::PolicyViolation),
     }
 }
 
@@ -471,7 +491,8 @@ fn log_size(core: &Core, log: LogId) -> QueryResult {
         segments: core.store.segments(log).count(),
         log_start: core.log_start(log),
         high_watermark: core.store.committed_end(log),
-        holes: core.store.holes(log).to_vec(),
+        holes: core.store.all_holes(log),
+        compaction: core.compaction_figures(log).map(Box::new),
         vouched: !core.is_unverified(log),
     }
 }
@@ -488,7 +509,7 @@ fn epoch_end(core: &Core, log: LogId, epoch: i32) -> QueryResult {
     match known.and_then(|wanted| {
         core.store
             .epoch_end(log, wanted)
-            .or(Some((wanted, oldest?)))
+            .or(Some((wanted, oldest?)).filter(|_| !mutant("K18")))
     }) {
         Some((found, end)) => QueryResult::EpochEnd {
             epoch: found.as_leader_epoch(),

@@ -66,7 +66,10 @@ impl Replicas {
             }
             Effect::Open { topic, from, to } => self.create(cx, &known_topic(cx, topic), from, to),
             Effect::Drop { topic } => self.delete(cx, &topic, applied.decided_ms),
-            Effect::Reconfigure { topic } => reconfigure(cx, &known_topic(cx, topic)),
+            Effect::Reconfigure { topic } => {
+                reports::ineffective_settings(cx.core, &known_topic(cx, topic));
+                reconfigure(cx, &known_topic(cx, topic));
+            }
             Effect::DeleteRecords { partition, before } => {
                 if let Some(Owner::Here(log)) = cx.core.owner_of(partition.0, partition.1.0) {
                     cx.core.keep_from(log, before);
@@ -84,6 +87,7 @@ impl Replicas {
     /// Partitions `from..to` of a topic are new.
     fn create(&mut self, cx: &mut Context<'_>, topic: &Topic, from: u32, to: u32) {
         if from == 0 {
+            reports::ineffective_settings(cx.core, topic);
             // Offsets that were committed for an earlier topic of this name do not apply.
             cx.groups
                 .topic_deleted(cx.core, cx.now, &topic.name, cx.out);
@@ -135,6 +139,7 @@ impl Replicas {
             if !mutant("B48") {
                 cx.core.store.set_config(log, topic.config.log_config());
             }
+            cx.core.configure_compaction(log, &topic.config);
             // The ledger is the only authority on the start of a log without other replicas.
             if cx.core.cluster.is_some() && !mutant("B20") {
                 cx.core.keep_from(log, cx.core.image.first_kept(partition));
@@ -279,6 +284,7 @@ fn reconfigure(cx: &mut Context<'_>, topic: &Topic) {
     cx.core.table.put(&cx.core.image, topic, &[]);
     for (partition, log) in local_logs([topic].into_iter(), &cx.core.table) {
         cx.core.store.set_config(log, topic.config.log_config());
+        cx.core.configure_compaction(log, &topic.config);
         cx.replicate(|replicator, step| replicator.reconfigured(step, partition));
     }
 }

@@ -243,6 +243,7 @@ impl Service for Shard {
         self.produces.expire(&mut self.core, now, out);
         self.groups.tick(&mut self.core, now, out);
         self.unpack_on(now, out);
+        self.core.tick_cleaner(now, out);
         self.core.connections.close_idle(now, out);
         if let Some(view) = &mut self.core.cluster {
             view.tick(now);
@@ -265,6 +266,7 @@ impl Service for Shard {
             core.store.next_deadline_ns(),
             self.groups.deadline_ns(),
             core.unpacking.deadline_ns(),
+            core.cleaner_deadline_ns(),
             core.stop.deadline_ns(),
             core.connections.deadline_ns(),
             replicator.and_then(Replicator::deadline_ns),
@@ -452,6 +454,7 @@ impl Shard {
             Message::Replicator(mail) => {
                 core.replicate(now, out, |replicator, step| replicator.mail(step, mail));
             }
+            Message::Compact => core.step_cleaner(now, out),
             Message::Ops(_) => unreachable!("the operations thread is no core"),
             Message::Adopt(_) => unreachable!("travelling state arrives with its connection"),
         }

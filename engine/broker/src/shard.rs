@@ -26,6 +26,7 @@ use self::context::Context;
 use self::core::Core;
 use self::shutdown::Stop;
 use crate::cluster::Member;
+use crate::compaction::Compaction;
 use crate::connections::Connections;
 use crate::counters::CounterReport;
 use crate::fetch::table::Fetches;
@@ -83,6 +84,8 @@ pub struct ShardParts {
     pub cluster: Option<(Replicator, Member)>,
     /// Fresh randomness for the ids of group members.
     pub group_id_seed: u64,
+    /// Fresh randomness that no client ever sees, for the secret of key maps.
+    pub compaction_seed: u64,
 }
 
 impl Shard {
@@ -103,6 +106,7 @@ impl Shard {
                     .as_ref()
                     .map(|_| ClusterView::new(NodeId(config.node_id))),
                 connections: Connections::new(config),
+                compaction: Compaction::new(config, parts.compaction_seed),
                 node: parts.node,
                 image: parts.image,
                 table: parts.table,

@@ -70,6 +70,7 @@ impl TestShard {
             metadata: None,
             cluster: None,
             group_id_seed: 1,
+            compaction_seed: 1,
         };
         TestShard {
             shard: Shard::new(parts),

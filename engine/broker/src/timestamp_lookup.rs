@@ -9,6 +9,7 @@ use highwater_base::{BatchHeader, Offset, Timestamp};
 use highwater_store::Hole;
 use highwater_wire::batch_walk::{BatchFlaw, BatchWalk};
 use highwater_wire::compression::Codec;
+use highwater_wire::record_walk::Walked;
 use highwater_wire::unpack::Unpacker;
 
 /// What is looked for.
@@ -237,7 +238,11 @@ impl BatchSearch {
         let until = unpacker.unpacked_bytes().saturating_add(bytes_max as u64);
         loop {
             let (mut walk, mut found) = (self.walk.clone(), self.found);
-            let visit = |offset_delta, timestamp| {
+            let visit = |Walked {
+                             offset_delta,
+                             timestamp,
+                             ..
+                         }| {
                 let record = self.record(offset_delta, timestamp);
                 let is_better = timestamp >= self.least
                     && self.header.base_offset + i64::from(offset_delta) >= self.log_start.0

@@ -25,6 +25,7 @@ impl Shard {
                 Waiting::Produce(batch) => self.produces.unpack_on(core, now, batch, left, out),
                 Waiting::Search(batch) => self.queries.search_on(core, batch, left, out),
             };
+            left = left.saturating_sub(core.unpacking.recompressor.take_work());
             if let Some(rest) = rest {
                 core.unpacking.push_front(rest);
                 return;

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 2 | | |
 //! | 3 | digests of logs | unclean elections; a disk keeps which of its starts has joined last |
-//! | 4 | tails in doubt; producer state; corruption reports; the control lane and its reports | |
+//! | 4 | tails in doubt; producer state; corruption reports; the control lane | compaction |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
@@ -32,3 +32,5 @@ pub const CORRUPTION_REPORTS: u16 = 4;
 /// From this one on, data between the cores 0 of two nodes has a connection of its own, and nodes report
 /// their replicas by partition and their contact with the controller.
 pub const CONTROL_LANE: u16 = 4;
+/// From this one on, topics may be compacted, and replicas copy generations.
+pub const COMPACTION: u16 = 4;

@@ -207,7 +207,7 @@ impl ShardFactory {
             has_served: self.has_served,
             barrier: self.barrier,
             now: started,
-            seeds: [random(), random()],
+            seeds: [random(), random(), random()],
             metadata_records_max: METADATA_RECORDS_MAX,
             cluster: self.cluster.clone(),
         };

@@ -125,6 +125,31 @@ tests:
               description: At the limit new ones are rejected. Raise the key of that name, or find out who uses it.
       - {eval_time: 20m, alertname: HighwaterMemory, exp_alerts: []}
 
+  - name: compaction
+    interval: 1m
+    input_series:
+      - series: highwater_compaction_blocked_partitions{instance="a", topic="users"}
+        values: 0x5 2x400
+      - series: highwater_compaction_purge_delayed_partitions{instance="a", topic="users", node="3"}
+        values: 1x405
+    alert_rule_test:
+      - {eval_time: 12m, alertname: HighwaterCompactionBlocked, exp_alerts: []}
+      - eval_time: 20m
+        alertname: HighwaterCompactionBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, topic: users}
+            exp_annotations:
+              summary: a cannot compact 2 partitions of users
+              description: "They grow until a pass succeeds. highwater topic describe shows the reason."
+      - {eval_time: 5h, alertname: HighwaterPurgeDelayed, exp_alerts: []}
+      - eval_time: 370m
+        alertname: HighwaterPurgeDelayed
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, topic: users, node: "3"}
+            exp_annotations:
+              summary: Node 3 delays the purge of tombstones in users
+              description: "Tombstones stay until every replica has had them compacted for delete.retention.ms."
+
   - name: damage on disk
     interval: 1m
     input_series:

@@ -219,6 +219,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt partitions"
           description: "Records are lost or cannot be read, and in a cluster no other replica has supplied them. GET /health names the partitions, the log what to do."
+      - alert: HighwaterCompactionBlocked
+        expr: highwater_compaction_blocked_partitions > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot compact {{ $value }} partitions of {{ $labels.topic }}"
+          description: "They grow until a pass succeeds. highwater topic describe shows the reason."
+      - alert: HighwaterPurgeDelayed
+        expr: highwater_compaction_purge_delayed_partitions > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} delays the purge of tombstones in {{ $labels.topic }}"
+          description: "Tombstones stay until every replica has had them compacted for delete.retention.ms."
       - alert: HighwaterUnvouched
         expr: sum by (instance) (highwater_partitions_unvouched) > 0
         labels: {severity: warning}

@@ -3,6 +3,7 @@
 //! Every answer is bounded by its question, so that no question holds a core for long: lists come in
 //! pages, and between two pages the core does its work.
 
+pub mod compaction;
 mod groups;
 
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
+use self::compaction::{CleanerFigures, CompactionFigures, TopicCompaction};
 pub use self::groups::{
     CommittedOffset, GroupFigures, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures,
     OFFSETS_LISTED_MAX,
@@ -308,6 +310,7 @@ pub struct CoreFigures {
     pub follower_bytes_out: u64,
     pub cold_reads: u64,
     pub scrub: ScrubFigures,
+    pub compaction: CleanerFigures,
     pub groups: CoordinatorFigures,
     /// Core 0 of a member of a cluster has it. A node alone has none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -398,6 +401,8 @@ pub struct TopicFigures {
     pub bytes_in: u64,
     pub records_out: u64,
     pub bytes_out: u64,
+    /// Only of a compacted topic.
+    pub compaction: Option<TopicCompaction>,
 }
 
 impl TopicFigures {
@@ -410,6 +415,9 @@ impl TopicFigures {
         self.bytes_in += other.bytes_in;
         self.records_out += other.records_out;
         self.bytes_out += other.bytes_out;
+        if let Some(compaction) = &other.compaction {
+            self.compaction.get_or_insert_default().add(compaction);
+        }
     }
 }
 
@@ -430,6 +438,8 @@ pub struct PartitionFigures {
     pub offline: Option<String>,
     /// False when the marks are lost, so that it is not known how far it was durable.
     pub vouched: bool,
+    /// Only in a compacted topic.
+    pub compaction: Option<CompactionFigures>,
 }
 
 /// A partition with something wrong.

@@ -1,5 +1,7 @@
 //! From the answers of all cores to an exposition. Families come in the order of the catalog.
 
+mod compaction;
+
 use crate::catalog::{self as metric, Metric};
 use crate::cluster;
 use crate::collect::Topics;
@@ -60,6 +62,7 @@ pub fn expose(snapshot: &Snapshot<'_>) -> String {
     expose_times(snapshot.cores, &mut text);
     expose_queues(snapshot.cores, &mut text);
     expose_topics(snapshot, &mut text);
+    compaction::expose(snapshot, &mut text);
     expose_coordinators(snapshot, &mut text);
     expose_groups(snapshot, &mut text);
     text.finish()

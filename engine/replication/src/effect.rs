@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
-use highwater_base::{CoreId, NodeId, Now, Offset};
+use highwater_base::{CoreId, GenerationId, NodeId, Now, Offset};
 use highwater_consensus::{Notice, Partition, QuorumState, VoterSet};
 use highwater_membership::{Cluster, Fence, Record, Report};
 use highwater_port::Outbox;
+use highwater_store::generation::DraftError;
 use highwater_store::{LogId, Store, StoreEvent};
 
 use crate::health::{CoreHealth, HealthCondition};
@@ -78,6 +79,10 @@ pub enum Effect {
     },
     /// No replica has the records of a hole, so the log rejects appends.
     Unrepairable(LogId),
+    /// This generation is corrupt wherever it is, and this replica has the records to make a greater one.
+    Recompact(LogId, GenerationId),
+    /// A generation could not be copied to this disk. The replica tries again.
+    NotCopied(LogId, DraftError),
     /// A majority of the voters has other committed records than this replica.
     Outvoted(LogId),
     /// No replica has supplied the producer state of batches that were corrupted and deleted here.
@@ -119,6 +124,8 @@ impl Effect {
             Effect::Replica(log, _)
             | Effect::Unrepairable(log)
             | Effect::Outvoted(log)
+            | Effect::Recompact(log, _)
+            | Effect::NotCopied(log, _)
             | Effect::LostProducers(log)
             | Effect::CorruptionReported { log, .. }
             | Effect::RepairRejected { log, .. } => Some(*log),

@@ -18,6 +18,7 @@
 mod control_plane;
 mod disputes;
 mod effect;
+mod generations;
 mod gossip;
 mod health;
 mod in_sync;

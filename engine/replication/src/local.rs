@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ControlPlane;
 use crate::Replicas;
+use crate::generations::Generations;
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, LookupMap, NodeId};
 use highwater_consensus::{Incarnation, Partition};
@@ -54,6 +55,7 @@ pub(crate) struct Local {
     /// Logs with holes.
     pub repairs: Repairs,
     pub producer_repairs: ProducerRepairs,
+    pub generations: Generations,
     pub disputes: Disputes,
     /// What replicas and control plane want, until the replicator has done it.
     pub out: crate::Outbox,
@@ -96,6 +98,7 @@ impl Local {
             may_join: false,
             repairs: Repairs::default(),
             producer_repairs: ProducerRepairs::default(),
+            generations: Generations::default(),
             disputes: Disputes::default(),
             out: crate::Outbox::default(),
         }
@@ -166,6 +169,7 @@ impl Local {
             self.repairs.note(log);
         }
         self.producer_repairs.check(step.store, log);
+        self.generations.check(step.store, log);
         self.sweep.include(at);
         self.continue_sweep(step);
     }
@@ -177,6 +181,7 @@ impl Local {
             self.arriving.remove(&log);
             self.repairs.forget(log);
             self.producer_repairs.forget(log);
+            self.generations.forget(log);
         }
     }
 
@@ -331,6 +336,7 @@ impl Local {
 
     pub fn handle<M>(&mut self, step: &mut Step<'_, M>, event: &StoreEvent) {
         self.repairs.handle(step.now, event);
+        self.handle_generation_event(step, event);
         if let StoreEvent::LogStart { log, .. } | StoreEvent::Truncated { log, .. } = *event
             && self.partition_of(log).is_some_and(|it| it != self.metadata)
         {

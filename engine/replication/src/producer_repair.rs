@@ -74,7 +74,7 @@ impl Replicator {
                 reaches_any = true;
                 if link.version >= PRODUCER_STATE {
                     link.frame()
-                        .request_producers(partition, step.store.log_start(log));
+                        .request_producers(partition, step.store.live_start(log));
                 }
             }
         }

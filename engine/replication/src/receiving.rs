@@ -5,13 +5,14 @@
 use std::sync::Arc;
 
 use crate::ControlMessage;
+use crate::outbox::{Sent, ToSend};
 use crate::{Batches, CorruptBatch};
 use highwater_base::mutants::mutant;
 use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::{Incarnation, Message, Partition};
 use highwater_links::{Peer, Process, RECEIPT, Received};
 use highwater_membership::version;
-use highwater_peer::Entry;
+use highwater_peer::{Entry, GenerationEntry};
 use highwater_port::{CloseReason, ConnectionId, FrameVerdict};
 use highwater_store::LogId;
 
@@ -198,13 +199,13 @@ impl Local {
             Entry::Message(partition, message) => self.message(step, sender, partition, message),
             Entry::ProducersRequest(partition, offset) => {
                 if let Some((_, log)) = self.replica_for(step, sender, partition) {
-                    let (replicas, out) = (&mut self.replicas, &mut self.out);
-                    replicas.export_producers(step.now, step.store, (log, offset), node, out);
+                    self.export_producers(step, (log, offset), node);
                 }
             }
             Entry::Producers(partition, offset, state) => {
                 self.take_producers(step, sender, (partition, offset), state);
             }
+            Entry::Generation(partition, entry) => self.generation(step, sender, partition, &entry),
             Entry::Batches {
                 partition,
                 epoch,
@@ -246,6 +247,61 @@ impl Local {
                 }
                 message => self.replicas.receive(step.store, log, from, message, out),
             }
+        }
+    }
+
+    fn generation<M>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        sender: Sender,
+        partition: Partition,
+        entry: &GenerationEntry<'_>,
+    ) {
+        let Some((from, log)) = self.replica_for(step, sender, partition) else {
+            return;
+        };
+        self.take_generation(step, (log, from.node), entry);
+        if let GenerationEntry::ProducersAtBase(status, state) = *entry {
+            let base = status.id.base;
+            if step.store.has_generation_at(log, base) || mutant("K07") {
+                self.replicas.take_producers(
+                    step.now,
+                    step.store,
+                    (log, base),
+                    (from, state),
+                    &mut self.out,
+                );
+            }
+            step.store.note_peer_start(log, base);
+            // Invalid state counts as no response.
+            let _ = step.store.complete_producers(step.now, log, (base, state));
+        }
+    }
+
+    /// Another replica asks for the producer state of the batches before `offset`. The plain response says
+    /// that those are deleted, so for compacted ones it gets the state at the base.
+    pub fn export_producers<M>(
+        &mut self,
+        step: &Step<'_, M>,
+        (log, offset): (LogId, Offset),
+        to: NodeId,
+    ) {
+        let generation = step
+            .store
+            .generation_id(log)
+            .filter(|_| offset > step.store.log_start(log) && !mutant("K08"));
+        let offset = generation.map_or(offset, |id| id.base);
+        match self
+            .replicas
+            .export_producers(step.now, step.store, (log, offset))
+        {
+            Some(state) if generation.is_some() => self.generations.respond(log, to, state),
+            Some(state) => self.out.to_send.push(ToSend {
+                to,
+                log,
+                sent: Sent::Producers(offset, state),
+            }),
+            None => {}
         }
     }
 

@@ -230,9 +230,13 @@ impl Replicator {
             && partition != self.local.metadata
         {
             // The producer state at the log start tells the other node how far the log is deleted.
-            let Local { replicas, out, .. } = &mut self.local;
-            let (at, out) = ((log, log_start), out);
-            replicas.export_producers(step.now, step.store, at, peer.node, out);
+            let start = step.store.log_start(log);
+            let offset = match step.store.generation_id(log) {
+                Some(id) if from >= start => id.base,
+                Some(_) => start,
+                None => log_start,
+            };
+            self.local.export_producers(step, (log, offset), peer.node);
         }
     }
 }

@@ -143,6 +143,11 @@ impl Replicas {
         self.replica(log)?.leads()
     }
 
+    /// The epoch in which this node leads or follows in a log.
+    pub(crate) fn epoch(&self, log: LogId) -> Option<Epoch> {
+        self.replica(log)?.epoch()
+    }
+
     /// Whether a log is led here, and every follower that can be reached knows that it is committed up to
     /// there.
     #[must_use]

@@ -379,6 +379,7 @@ impl Replicator {
         self.check_contact(step);
         self.repair(step);
         self.repair_producers(step);
+        self.tick_generations(step);
         self.rumours
             .iter_mut()
             .for_each(|it| it.gossip.tick(now.monotonic_ns));
@@ -406,6 +407,7 @@ impl Replicator {
             self.local.replicas.deadline_ns(),
             self.local.repairs.deadline_ns(),
             self.local.producer_repairs.deadline_ns(),
+            self.local.generations.deadline_ns(),
             control.and_then(ControlPlane::deadline_ns),
         ];
         deadlines.into_iter().flatten().min()
@@ -420,6 +422,9 @@ impl Replicator {
         self.links.require_version(step.cluster.version());
         self.local.continue_sweep(step);
         self.local.sweep.end_turn();
+        if self.local.generations.has_work() {
+            self.exchange_generations(step);
+        }
         let (now, out) = (step.now, &mut self.local.out);
         self.local.replicas.end_turn(now, step.store, out);
         if let Some(control) = &mut self.local.control {

@@ -7,7 +7,7 @@ use highwater_base::{CoreId, Epoch, NodeId, Now, Offset, Position};
 use highwater_consensus::{Ballot, Message, Partition, SetVersion};
 use highwater_links::{Identity, Peer};
 use highwater_membership::{Order, Registration, Report};
-use highwater_peer::Entry;
+use highwater_peer::{Entry, GenerationEntry};
 
 /// Kafka's leader epochs are signed. The same limit serves for other 32-bit counters.
 const COUNTER_MAX: u32 = i32::MAX as u32;
@@ -29,6 +29,7 @@ pub(crate) fn partition_of(entry: &Entry<'_>) -> Option<Partition> {
         | Entry::ProducersRequest(partition, _)
         | Entry::Producers(partition, ..)
         | Entry::Digest(partition, _)
+        | Entry::Generation(partition, _)
         | Entry::Missing { partition, .. }
         | Entry::Found { partition, .. } => Some(*partition),
         _ => None,
@@ -65,6 +66,7 @@ pub(crate) fn check(
         | Entry::Missing { from, .. }
         | Entry::Found { from, .. } => offsets([*from]),
         Entry::Digest(_, digest) => offsets([digest.from, digest.to]),
+        Entry::Generation(_, entry) => check_generation(entry),
         Entry::Report(report) => check_report(from.node, report),
         Entry::Order(Order::Heard { sent_at_ns, upto }) => {
             echoed_time(now, *sent_at_ns).and(offsets([*upto]))
@@ -99,6 +101,21 @@ fn check_message(message: &Message) -> Checked {
         } => epochs([*epoch]).and(offsets([*upto, *log_start])),
         Message::Outbid { epoch, promised } => epochs([*epoch, *promised]),
         Message::Confirm { epoch, .. } | Message::Confirmed { epoch, .. } => epochs([*epoch]),
+    }
+}
+
+fn check_generation(entry: &GenerationEntry<'_>) -> Checked {
+    match entry {
+        GenerationEntry::Status(status) | GenerationEntry::ProducersAtBase(status, _) => {
+            offsets([status.id.base, status.log_start, status.aged_base])?;
+            match status.log_start < status.id.base && status.aged_base <= status.id.base {
+                true => epochs([status.epoch]),
+                false => Err("its generation ends before its log start or its aged base".into()),
+            }
+        }
+        GenerationEntry::PieceRequest(name) | GenerationEntry::Piece(name, _) => {
+            offsets([name.id.base])
+        }
     }
 }
 

@@ -140,6 +140,10 @@ impl Pages {
     /// cut was never written.
     pub fn truncate(&mut self, size: usize) {
         self.shorten(size);
+        if size > self.size {
+            self.size = size.next_multiple_of(BLOCK);
+            Rc::make_mut(&mut self.blocks).resize(self.size / BLOCK, None);
+        }
         if let Some(Some(last)) = Rc::make_mut(&mut self.blocks).get_mut(size / BLOCK) {
             let mut block = last.to_vec();
             block[size % BLOCK..].fill(0);

@@ -123,6 +123,7 @@ impl SimDisk {
                 start,
                 len,
                 durable,
+                ..
             } => {
                 let inode = self.inode(*file)?;
                 let offset = *offset as usize;

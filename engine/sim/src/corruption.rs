@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use highwater_base::Offset;
 use highwater_base::disk::BootDisk;
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::prng::Prng;
@@ -17,7 +18,7 @@ use highwater_store::segment::HEADER_BLOCK_BYTES;
 use highwater_store::spare::Spare;
 
 use crate::client::TOPIC;
-use crate::durable::{Stretch, logs_of, stretch_of};
+use crate::durable::{Stretch, generation_of, logs_of, stretch_of};
 use crate::shape::pick;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -64,6 +65,31 @@ pub fn in_segments(disk: &mut SimDisk, topics: &[&str], prng: &mut Prng) -> Vec<
         }
     }
     changes
+}
+
+/// Corrupts or removes a file of a generation that the marks name, or removes the whole generation.
+pub fn in_generation(disk: &mut SimDisk, may_remove: bool, prng: &mut Prng) -> Option<String> {
+    let marks = marks_of(disk);
+    let named = Vec::from_iter(marks.keys().filter_map(|key| marks.get(key)?.generation));
+    let mut paths = disk.paths(&format!("topics/{TOPIC}/"));
+    paths.retain(|path| generation_of(path).is_some_and(|id| named.contains(&id)));
+    let path = (!paths.is_empty()).then(|| pick(prng, &paths))?;
+    let (directory, _) = path.rsplit_once('/')?;
+    if may_remove && prng.chance(1, 3) {
+        let path = pick(prng, &[&path, &path, directory]);
+        disk.remove(path).expect("it is in memory");
+        return Some(format!("{path} is removed"));
+    }
+    let Some(stretch) = stretch_of(disk, path.clone(), Offset(i64::MAX)) else {
+        disk.damage(&path, |bytes| bytes[prng.below(64) as usize] ^= 1);
+        return Some(format!("a bit flips in {path}"));
+    };
+    Some(corrupt(
+        disk,
+        &path,
+        HEADER_BLOCK_BYTES..stretch.end_position,
+        prng,
+    ))
 }
 
 /// Corrupts one of the last batches of each log of these topics, whether a mark covers it or not.

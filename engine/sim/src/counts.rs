@@ -100,4 +100,9 @@ counts! {
     fenced_commits: "fenced commits",
     leaves: "leaves",
     deaths: "deaths",
+    generations: "generations made",
+    copied_generations: "generations copied",
+    resets_to_generations: "resets to generations",
+    corrupt_generations: "corrupt generations",
+    purging_generations: "generations with purges",
 }

@@ -7,9 +7,10 @@ use std::ops::Range;
 use highwater_base::disk::BootDisk;
 use highwater_base::limits::FRAME_BYTES_MAX;
 use highwater_base::record_batch::HEADER_BYTES;
-use highwater_base::{BatchHeader, Offset};
+use highwater_base::{BatchHeader, GenerationId, Offset};
 use highwater_sim_disk::SimDisk;
 use highwater_store::LedgerImage;
+use highwater_store::generation::parse_directory;
 use highwater_store::segment::HEADER_BLOCK_BYTES;
 
 use crate::client::recycler;
@@ -22,6 +23,11 @@ pub struct Stretch {
     pub end_position: u64,
 }
 
+/// The generation that a file belongs to, if any.
+pub fn generation_of(path: &str) -> Option<GenerationId> {
+    path.split('/').find_map(parse_directory)
+}
+
 /// Looks up every batch that is durable and not deleted, which shows that no mark is ahead of its data, and
 /// makes the disk reject any change to them.
 ///
@@ -32,10 +38,20 @@ pub fn protect(disk: &mut SimDisk, ledgers: &LedgerImage) {
     let is_recycled = |path: &String| path["topics/".len()..].starts_with(recycler::PREFIX);
     for key in ledgers.keys() {
         let marks = ledgers.get(key).expect("the key is from there");
-        let (start, end) = (marks.log_start, marks.persisted_end);
         let directory = format!("/{}/{}/", key.topic_id, key.partition.0);
         let paths = all.iter().filter(|path| path.contains(&directory));
-        let paths: Vec<&String> = paths.filter(|path| path.ends_with(".log")).collect();
+        // A standalone node takes a whole generation even if it has not marked it.
+        let whole = paths.clone().filter(|path| path.ends_with("/manifest"));
+        let base = whole
+            .filter_map(|path| generation_of(path))
+            .map(|id| id.base);
+        let (start, end) = (
+            base.fold(marks.live_start(), Offset::max),
+            marks.persisted_end,
+        );
+        let paths: Vec<&String> = paths
+            .filter(|path| path.ends_with(".log") && generation_of(path).is_none())
+            .collect();
         // The marks of a deleted topic may outlive its files. The final read finds a log that has vanished.
         if paths.iter().all(|path| is_recycled(path)) {
             continue;
@@ -65,12 +81,14 @@ pub fn protect(disk: &mut SimDisk, ledgers: &LedgerImage) {
     }
 }
 
-/// The segments of a topic that have batches, by partition directory and in the order of their offsets.
+/// The live segments of a topic that have batches, by partition directory and in the order of their
+/// offsets.
 pub fn logs_of(disk: &SimDisk, topic: &str) -> BTreeMap<String, Vec<Stretch>> {
     let mut logs: BTreeMap<String, Vec<Stretch>> = BTreeMap::new();
     for path in disk.paths(&format!("topics/{topic}/")) {
         let directory = path.rsplit_once('/').map_or("", |it| it.0).to_owned();
         if path.ends_with(".log")
+            && generation_of(&path).is_none()
             && let Some(stretch) = stretch_of(disk, path, Offset(i64::MAX))
         {
             logs.entry(directory).or_default().push(stretch);

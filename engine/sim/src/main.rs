@@ -177,7 +177,13 @@ fn main() -> ExitCode {
     let (runs, seconds) = (plans.len(), started.elapsed().as_secs_f64());
     println!("{runs} runs in {seconds:.1} s: {counts}");
     let untried = match arguments.has_all_kinds() && failed.is_empty() {
-        true => counts.missing(),
+        // Only the profile `compaction` has generations.
+        true => Vec::from_iter(
+            counts
+                .missing()
+                .into_iter()
+                .filter(|it| !it.contains("generations")),
+        ),
         false => Vec::new(),
     };
     if !untried.is_empty() {

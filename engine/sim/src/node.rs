@@ -84,7 +84,16 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
         sets.push(("topic.retention.ms", SHORT_RETENTION_MS));
     }
     let sets = sets.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
-    NodeConfig::load(None, [], &sets.collect::<Vec<_>>()).expect("the settings are valid")
+    let config =
+        NodeConfig::load(None, [], &sets.collect::<Vec<_>>()).expect("the settings are valid");
+    match &shape.compacted {
+        Some(compacted) => NodeConfig {
+            compaction_map_bytes: compacted.map_bytes,
+            log_cleaner_backoff_ms: 20,
+            ..config
+        },
+        None => config,
+    }
 }
 
 /// No journal, a tiny one or one that lasts; for every append or for those of many logs. The marks
@@ -195,7 +204,10 @@ impl Node {
             has_served,
             barrier: self.device.0,
             now,
-            seeds: [prng.next_u64(), prng.next_u64()],
+            seeds: {
+                let (first, second) = (prng.next_u64(), prng.next_u64());
+                [first, second, Prng::new(second).next_u64()]
+            },
             metadata_records_max: [3, METADATA_RECORDS_MAX][self.machine % 2],
             cluster: self.cluster_start(disk, &mut superblock)?,
         };

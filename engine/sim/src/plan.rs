@@ -20,6 +20,8 @@ pub enum Profile {
     Disks,
     /// Clocks run at a quarter to four times their rate, and the time of day jumps.
     Clocks,
+    /// Some of everything, with a compacted topic.
+    Compaction,
 }
 
 /// Faults, situations and clients that a run can do without.
@@ -91,6 +93,8 @@ pub enum Kind {
     Movers,
     /// A client that deletes a topic and creates it again.
     Recyclers,
+    /// An operator who requests passes of compaction, and switches it off and on.
+    Compactors,
 }
 
 /// One run.

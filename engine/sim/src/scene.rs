@@ -46,6 +46,7 @@ impl Scene {
     pub fn new(now: Now, shape: Shape, prints: bool) -> Scene {
         let mut oracle = Oracle::default();
         oracle.records.retention_ms = shape.retention_ms;
+        oracle.records.keys = shape.compacted.as_ref().map(|it| it.keys);
         Scene {
             now,
             calm_from_ns: if shape.is_standalone() { 0 } else { u64::MAX },

@@ -50,6 +50,50 @@ pub enum DiskFate {
     Lost,
 }
 
+/// How the topic is compacted. Everything is small or short, so that a run has many passes.
+#[derive(Clone, Debug)]
+pub struct Compacted {
+    /// Of each partition.
+    pub keys: u64,
+    /// Whether its policy includes `delete`.
+    pub deletes: bool,
+    pub delete_retention_ms: i64,
+    pub map_bytes: usize,
+    /// Its other settings.
+    pub settings: Vec<(&'static str, &'static str)>,
+}
+
+impl Compacted {
+    fn draw(must_delete: bool, prng: &mut Prng) -> Compacted {
+        let choices: [(&str, &[&str]); 5] = [
+            ("segment.ms", &["20", "100", "300"]),
+            ("min.cleanable.dirty.ratio", &["0", "0.1", "0.5"]),
+            ("min.compaction.lag.ms", &["0", "0", "0", "150"]),
+            ("max.compaction.lag.ms", &["200", "100000", "100000"]),
+            (
+                "compression.type",
+                &["producer", "producer", "producer", "gzip", "snappy", "lz4"],
+            ),
+        ];
+        Compacted {
+            keys: pick(prng, &[3, 20, 60]),
+            deletes: prng.chance(1, 3) || must_delete,
+            delete_retention_ms: pick(prng, &[1, 100, 400, 1_500]),
+            map_bytes: pick(prng, &[400, 64 << 10]),
+            settings: Vec::from(choices.map(|(name, values)| (name, pick(prng, values)))),
+        }
+    }
+
+    /// Its `cleanup.policy`.
+    pub fn policy(&self) -> &'static str {
+        if self.deletes {
+            "compact,delete"
+        } else {
+            "compact"
+        }
+    }
+}
+
 /// See the module.
 #[derive(Clone, Debug)]
 pub struct Shape {
@@ -77,6 +121,7 @@ pub struct Shape {
     pub has_wrong_rates: bool,
     pub disk_fate: DiskFate,
     pub situation: Option<Situation>,
+    pub compacted: Option<Compacted>,
 }
 
 /// One of the items, each as likely as any other.
@@ -99,6 +144,22 @@ impl Plan {
 
 impl Shape {
     pub fn draw(plan: &Plan, prng: &mut Prng) -> Shape {
+        let mut shape = Shape::draw_common(plan, prng);
+        if plan.profile == Profile::Compaction {
+            let resets = shape.situation == Some(Situation::ResetReplica);
+            shape.compacted = Some(Compacted::draw(
+                resets || shape.retention_ms.is_some(),
+                prng,
+            ));
+            shape.partitions = shape.partitions.min(4);
+            shape
+                .clients
+                .extend(prng.chance(1, 2).then_some(Kind::Compactors));
+        }
+        shape
+    }
+
+    fn draw_common(plan: &Plan, prng: &mut Prng) -> Shape {
         let profile = plan.profile;
         let nodes = match profile {
             Profile::Reconfiguration => pick(prng, &[3, 3, 3, 3, 3, 5]),
@@ -113,7 +174,7 @@ impl Shape {
         };
         let movers = match (profile, prng.below(3)) {
             (Profile::Reconfiguration, _) => 2,
-            (Profile::Mixed | Profile::Clocks, 0) if situation.is_none() => 1,
+            (Profile::Mixed | Profile::Clocks | Profile::Compaction, 0) if situation.is_none() => 1,
             _ => 0,
         };
         let movers = if nodes > 1 { movers } else { 0 };
@@ -156,7 +217,13 @@ impl Shape {
             has_wrong_rates: nodes > 1 && (wrong_rates || profile == Profile::Clocks),
             disk_fate,
             situation: situation.filter(|_| plan.has(Kind::Situation)),
+            compacted: None,
         }
+    }
+
+    /// Whether clients may delete records of the topic.
+    pub fn allows_deletion(&self) -> bool {
+        self.compacted.as_ref().is_none_or(|it| it.deletes)
     }
 
     pub fn is_standalone(&self) -> bool {
@@ -207,6 +274,16 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 OtherVoters,
                 RestoredBackup,
                 LostMajority,
+            ],
+        ),
+        Profile::Compaction => (
+            30,
+            &[
+                PausedFollowers,
+                ResetReplica,
+                LastingFullDisks,
+                CorruptTail,
+                CorruptLeader,
             ],
         ),
         Profile::Reconfiguration | Profile::Clocks => (15, &[PausedFollowers, ResetReplica]),

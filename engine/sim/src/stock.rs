@@ -122,7 +122,8 @@ impl Life {
                 continue;
             };
             while let Some(attempt) = partition.next_attempt(scene.now, leader) {
-                let body = request::encode(self.producer_id, index, &attempt);
+                let body =
+                    request::encode(self.producer_id, index, &attempt, scene.oracle.records.keys);
                 let tag = line.send(scene.now, leader, ApiKey::Produce, request::VERSION, &body);
                 self.in_flight.insert(tag, (index, attempt));
             }

@@ -8,6 +8,7 @@
 //! | `disks` | corrupted and lost disks |
 //! | `situations` | directed sequences of faults |
 //! | `backups` | such sequences with backups and `cluster recover` |
+//! | `generations` | checks of a compacted topic's files |
 //! | `ending` | the final checks |
 
 mod backups;
@@ -15,6 +16,7 @@ mod cast;
 mod disks;
 mod ending;
 mod faults;
+mod generations;
 #[cfg(test)]
 mod scenarios;
 mod situations;
@@ -104,6 +106,7 @@ struct World {
     replaced: Option<(usize, bool)>,
     /// The node that an operator is stopping: the service manager does not start it again.
     kept_down: Option<usize>,
+    sightings: generations::Sightings,
     turns: u64,
     trace_hash: u64,
 }
@@ -175,6 +178,7 @@ impl World {
             corrupted: None,
             replaced: None,
             kept_down: None,
+            sightings: generations::Sightings::default(),
             turns: 0,
             trace_hash: 0xcbf2_9ce4_8422_2325,
         }
@@ -252,6 +256,7 @@ impl World {
         self.counts().metadata_copies += u64::from(is_copying);
         self.note(|| format!("node {} starts with {} cores", node + 1, shards.len()));
         self.machines.start(node, shards);
+        self.watch_restart(node);
     }
 
     /// Restarts processes that have ended by themselves, as a service manager does.
@@ -354,6 +359,7 @@ impl World {
             self.trace_hash = (self.trace_hash ^ word).wrapping_mul(0x0100_0000_01b3);
         }
         self.turns += 1;
+        self.watch_generations(place);
         let every = CHECK_EVERY * (self.shape.partitions as u64).div_ceil(4);
         if self.turns.is_multiple_of(every) {
             let shard = self.machines.service(place);

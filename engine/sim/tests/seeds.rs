@@ -92,3 +92,13 @@ fn what_is_left_out_does_not_happen() {
     assert!(with.power_losses > 0 && with.assignments > 0);
     assert_eq!((without.power_losses, without.assignments), (0, 0));
 }
+
+#[test]
+fn guarantees_hold_with_compaction() {
+    let plan = |seed| Plan {
+        profile: Profile::Compaction,
+        ..Plan::of(seed)
+    };
+    let counts = counts_of(&Vec::from_iter((26..60).chain([117, 348, 898]).map(plan)));
+    assert!(counts.resets_to_generations > 0 && counts.purging_generations > 0);
+}

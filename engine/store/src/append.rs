@@ -205,7 +205,7 @@ impl Store {
 
     fn admit(&self, log: LogId) -> Result<(), AppendError> {
         let state = &self.logs[log];
-        if state.holes.refuse_appends(state.ends.quorum()) {
+        if state.holes.refuse_appends(state.ends.quorum()) || self.is_generation_lost(log) {
             return Err(AppendError::Offline);
         }
         if state.room.is_short() {

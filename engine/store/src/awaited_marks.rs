@@ -4,7 +4,7 @@
 use highwater_base::mutants::mutant;
 use std::collections::VecDeque;
 
-use highwater_base::{Epoch, Offset};
+use highwater_base::{Epoch, Now, Offset};
 
 use crate::log::LogId;
 use crate::log_queue::LogQueue;
@@ -24,6 +24,8 @@ pub(crate) enum AwaitedMark {
     Cut,
     /// A log may be emptied.
     Reset,
+    /// A generation takes the place of the records below its base.
+    Base,
     /// What a dropped log has left may be cleared away.
     Dropped,
 }
@@ -110,7 +112,7 @@ impl Store {
     }
 
     /// Marks up to `flush` are durable.
-    pub(crate) fn awaited_marks_flushed(&mut self, flush: LedgerFlush) {
+    pub(crate) fn awaited_marks_flushed(&mut self, now: Now, flush: LedgerFlush) {
         while let Some(&(awaited, log, mark)) = self.awaited_marks.flushing.front()
             && awaited <= flush
         {
@@ -128,7 +130,11 @@ impl Store {
                 }
                 AwaitedMark::Cutting => self.cut_log(log),
                 AwaitedMark::Cut => self.end_truncation(log),
-                AwaitedMark::Reset => self.empty_log_files(log),
+                AwaitedMark::Reset => {
+                    self.empty_log_files(log);
+                    self.generation_reset(now, log);
+                }
+                AwaitedMark::Base => self.swap_generation(now, log),
                 AwaitedMark::Dropped => unreachable!("its id is free when this is done"),
             }
         }

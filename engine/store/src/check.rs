@@ -27,7 +27,7 @@ use crate::damage::is_damage;
 use crate::log::LogId;
 use crate::segment::SegmentHeader;
 use crate::slots::Slots;
-use crate::store::{Store, StoreEvent};
+use crate::store::Store;
 use crate::stretch::Stretch;
 use crate::tail::TailBuffer;
 use crate::tokens::{TokenKind, token};
@@ -395,7 +395,7 @@ impl Store {
             self.scrubbed(&request.stretch, holes);
         }
         if request.purpose == CheckFor::Reader || holes > 0 {
-            self.outbox.event(StoreEvent::Located { log });
+            self.wake(log);
         }
     }
 
@@ -571,6 +571,6 @@ impl Store {
             return self.scrub_given_up(stretch);
         }
         self.logs[log].note_failure(stretch.segment_base, request.offset, error);
-        self.outbox.event(StoreEvent::Located { log });
+        self.wake(log);
     }
 }

@@ -68,7 +68,7 @@ impl Store {
 
     /// Makes holes of what was found.
     pub(crate) fn declare(&mut self, stretch: &Stretch, found: &[Found]) {
-        let log = stretch.log;
+        let (log, partition) = (stretch.log, self.partition_log(stretch.log));
         let state = &mut self.logs[log];
         let mut declared = false;
         for damage in found {
@@ -77,12 +77,18 @@ impl Store {
                 to: damage.resumes.1.0,
             };
             if state.add_hole(stretch.segment_base, damage) {
-                self.outbox.event(StoreEvent::Damaged { log, hole });
+                self.outbox.event(StoreEvent::Damaged {
+                    log: partition,
+                    hole,
+                });
                 declared = true;
             }
         }
         if !declared {
             return;
+        }
+        if partition != log {
+            return self.note_corrupt_file(partition, stretch.segment_base);
         }
         // Should the log take appends again, they go into a file of their own.
         state.segments.close_active();
@@ -119,7 +125,10 @@ impl Store {
     pub(crate) fn damaged_header(&mut self, stretch: &Stretch, error: SegmentHeaderError) {
         let name = self.file_name(stretch.file);
         let path = name.map_or_else(String::new, |name| name.path.clone());
-        let log = stretch.log;
+        let log = self.partition_log(stretch.log);
+        if log != stretch.log {
+            self.note_corrupt_file(log, stretch.segment_base);
+        }
         self.outbox
             .event(StoreEvent::DamagedHeader { log, path, error });
     }
@@ -237,9 +246,9 @@ impl Log {
 }
 
 /// What was read of a file, as a disk: nothing else can be asked of it.
-struct InMemory<'a> {
-    bytes: &'a [u8],
-    start: u64,
+pub(crate) struct InMemory<'a> {
+    pub bytes: &'a [u8],
+    pub start: u64,
 }
 
 impl View for InMemory<'_> {

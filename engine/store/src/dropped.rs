@@ -65,7 +65,7 @@ pub(crate) struct Dropped {
     leaving: Vec<(LogId, Option<String>)>,
     dropping: Vec<Dropping>,
     /// Ids of dropped logs that queues or disk operations may still name.
-    retired: Vec<LogId>,
+    pub retired: Vec<LogId>,
     /// Moves and notes that are not done, by the number in their token.
     moving: BTreeMap<u32, Move>,
     next_move: u32,
@@ -96,7 +96,8 @@ impl Store {
         disk: &mut Vec<DiskRequest>,
     ) -> bool {
         let state = &self.logs[log];
-        let keeps = !state.segments.is_empty() || !state.holes.is_empty();
+        let keeps =
+            !state.segments.is_empty() || !state.holes.is_empty() || state.compacted.is_some();
         self.drop_log(log, keeps.then_some(aside));
         self.outbox.hand_over_requests(disk);
         keeps
@@ -229,6 +230,7 @@ impl Store {
     }
 
     fn forget_log(&mut self, log: LogId, aside: Option<String>) {
+        self.forget_generations(log);
         for path in self.removals.take_within(&self.logs[log].directory()) {
             self.request_in_background(log, DiskOperation::Remove { path });
         }

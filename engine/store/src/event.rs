@@ -3,6 +3,7 @@
 use highwater_base::disk::DiskError;
 use highwater_base::{BufferSlice, Digest, Epoch, Offset};
 
+use crate::generation::PieceError;
 use crate::log::{Hole, LogId};
 use crate::segment::SegmentHeaderError;
 use crate::store::TruncatedBytes;
@@ -66,6 +67,17 @@ pub enum StoreEvent {
     },
     /// A new log start is durable.
     LogStart { log: LogId, offset: Offset },
+    /// The log has another generation, or none any more.
+    Compacted { log: LogId },
+    /// [`crate::Store::draft_state`] has changed.
+    Drafted { log: LogId },
+    /// A piece of a generation was read and verified.
+    PieceRead {
+        ticket: u64,
+        bytes: Result<BufferSlice, PieceError>,
+    },
+    /// Earlier releases reject the data directory from now on, unless this failed.
+    FormatRaised(Result<(), DiskError>),
     /// Bytes were truncated: the path of their copy in quarantine, or why there is none.
     Quarantined(Box<(TruncatedBytes, Result<String, String>)>),
     /// What no log needs any more could not be moved or removed.
@@ -105,6 +117,8 @@ impl StoreEvent {
             | StoreEvent::NotRepaired { log, .. }
             | StoreEvent::Digested { log, .. }
             | StoreEvent::Differs { log, .. }
+            | StoreEvent::Compacted { log }
+            | StoreEvent::Drafted { log }
             | StoreEvent::Located { log } => Some(*log),
             StoreEvent::EpochBegun { .. }
             | StoreEvent::Truncated { .. }
@@ -112,6 +126,8 @@ impl StoreEvent {
             | StoreEvent::LookupRead { .. }
             | StoreEvent::DamagedHeader { .. }
             | StoreEvent::DamagedSidecar { .. }
+            | StoreEvent::PieceRead { .. }
+            | StoreEvent::FormatRaised(_)
             | StoreEvent::Quarantined(_)
             | StoreEvent::StaysBehind { .. }
             | StoreEvent::FileWritten { .. }

@@ -259,7 +259,7 @@ impl Store {
             }
             self.group_commit.groups[group].waiting = waiting;
         }
-        self.awaited_marks_flushed(flush);
+        self.awaited_marks_flushed(now, flush);
         self.release_flushed(flush);
         self.clean_marks_flushed(flush);
         self.issue_writes(now);

@@ -15,6 +15,7 @@
 //! flushes every write that completed before it. The second copy is written along plainly and
 //! becomes durable with a later flush.
 
+mod entry;
 mod image;
 mod partition_marks;
 
@@ -26,8 +27,12 @@ use highwater_base::disk::{
     BootDisk, DiskCompletion, DiskError, DiskOperation, DiskRequest, DiskToken, FileId,
 };
 use highwater_base::limits::BLOCK_BYTES;
-use highwater_base::{AlignedBuffer, CoreId, Epoch, Offset};
+use highwater_base::{AlignedBuffer, CoreId, Epoch};
 
+use self::entry::{
+    Entry, PENDING_BASE, PENDING_CLEAN, PENDING_DROPPED, PENDING_EPOCH, PENDING_LOG_START,
+    PENDING_PROGRESS, PENDING_RESET, PENDING_TRUNCATED, PENDING_UNVOUCHED,
+};
 use crate::checkpoint;
 use crate::marks::{
     BlockHeader, Mark, PartitionKey, RECORDS_PER_BLOCK, SNAPSHOT_ENDS, decode_block, encode_block,
@@ -91,40 +96,6 @@ pub fn forget_former_process(boot: &mut dyn BootDisk, cores: usize) -> Result<()
 /// One flush; later ones are greater, and the first is 1: with 0, none has ended yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LedgerFlush(pub u64);
-
-#[derive(Debug)]
-struct Entry {
-    marks: PartitionMarks,
-    /// Kinds of marks recorded since the last flush.
-    pending: u8,
-    /// The lowest epoch recorded since then: those from it on are new, an epoch ends all above it.
-    epochs_from: Epoch,
-    /// What the log was cut to since then: the lowest end, and the lowest last epoch.
-    truncated: Option<Cut>,
-    /// Where it goes on since it was emptied, if it was since then.
-    reset: Option<Offset>,
-}
-
-impl Entry {
-    fn new(marks: PartitionMarks) -> Entry {
-        Entry {
-            marks,
-            pending: 0,
-            epochs_from: Epoch(u32::MAX),
-            truncated: None,
-            reset: None,
-        }
-    }
-}
-
-const PENDING_EPOCH: u8 = 1;
-const PENDING_PROGRESS: u8 = 2;
-const PENDING_TRUNCATED: u8 = 4;
-const PENDING_LOG_START: u8 = 8;
-const PENDING_CLEAN: u8 = 16;
-const PENDING_DROPPED: u8 = 32;
-const PENDING_UNVOUCHED: u8 = 64;
-const PENDING_RESET: u8 = 128;
 
 #[derive(Debug)]
 struct Flight {
@@ -352,14 +323,15 @@ impl MarksLedger {
             Mark::Dropped { .. } => PENDING_DROPPED,
             Mark::Unvouched { .. } => PENDING_UNVOUCHED,
             Mark::Reset { .. } => PENDING_RESET,
+            Mark::Base { .. } => PENDING_BASE,
         };
         entry.marks.apply(&mark);
         match mark {
             Mark::Dropped { .. } => *entry = Entry::new(PartitionMarks::default()),
-            Mark::Reset { to, .. } => {
+            Mark::Reset { .. } | Mark::Base { resets: true, .. } => {
                 *entry = Entry {
                     pending: entry.pending & (PENDING_DROPPED | PENDING_UNVOUCHED),
-                    reset: Some(to),
+                    reset: Some(mark),
                     ..Entry::new(std::mem::take(&mut entry.marks))
                 };
             }
@@ -448,6 +420,7 @@ impl MarksLedger {
                 len,
                 // Flushes behind a snapshot are worth nothing without it.
                 durable: (durable || (switches && !mutant("S19"))) && copy == 0,
+                aside: false,
             };
             disk.push(DiskRequest {
                 token: token_of(flush),
@@ -481,7 +454,7 @@ impl MarksLedger {
                     continue;
                 }
             }
-            self.scratch.extend(reset.map(|to| Mark::Reset { key, to }));
+            self.scratch.extend(reset);
             if let Some(truncated) = truncated {
                 self.scratch.push(truncated.mark(key));
             }
@@ -492,6 +465,9 @@ impl MarksLedger {
             }
             if pending & (PENDING_PROGRESS | PENDING_TRUNCATED) != 0 {
                 self.scratch.push(marks.progress(key));
+            }
+            if pending & PENDING_BASE != 0 {
+                self.scratch.extend(marks.base(key));
             }
             if pending & PENDING_LOG_START != 0 {
                 self.scratch.push(Mark::LogStart {

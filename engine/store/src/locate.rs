@@ -17,7 +17,7 @@ use crate::damage::is_damage;
 use crate::log::{Log, LogId};
 use crate::segment::{HEADER_BLOCK_BYTES, Segment, block_ceil, block_floor};
 use crate::slots::Slots;
-use crate::store::{Store, StoreEvent};
+use crate::store::Store;
 use crate::tokens::{TokenKind, token};
 
 /// Bytes read at once.
@@ -295,7 +295,7 @@ impl Store {
                 position,
             };
             self.logs[log].positions.note(entry, None);
-            self.outbox.event(StoreEvent::Located { log });
+            self.wake(log);
         } else {
             self.lookups.readers.push(walk.log);
         }

@@ -15,10 +15,11 @@ mod segments;
 use highwater_base::mutants::mutant;
 use std::rc::Rc;
 
-use highwater_base::{Offset, PartitionIndex, TopicId};
+use highwater_base::{GenerationId, Offset, PartitionIndex, TopicId};
 
 use crate::PartitionKey;
 use crate::full_disk::Room;
+use crate::generation::{Compacted, generation_directory};
 use crate::journal::Journalled;
 use crate::locate::KnownPositions;
 use crate::producer_state::ProducerTable;
@@ -98,6 +99,10 @@ pub(crate) struct Log {
     pub positions: KnownPositions,
     /// Idempotent producers, if there are any.
     pub producers: Option<Box<ProducerTable>>,
+    /// What compaction has left of the records below `ends.start()`.
+    pub compacted: Option<Box<Compacted>>,
+    /// Set if this is no partition's live log, but the sealed log of a generation.
+    pub generation_of: Option<Box<(LogId, GenerationId)>>,
     /// Whether the disk has room for its next segment.
     pub room: Room,
     /// Whether retention is applied to it here: a follower's log starts where its leader's does.
@@ -132,6 +137,8 @@ impl Log {
             journalled: Journalled::default(),
             positions: KnownPositions::default(),
             producers: None,
+            compacted: None,
+            generation_of: None,
             room: Room::default(),
             decides_retention: spec.quorum == Quorum::OfOne,
             next_look_ns: 0,
@@ -143,7 +150,11 @@ impl Log {
     }
 
     pub fn directory(&self) -> String {
-        partition_directory(&self.topic, self.key.topic_id, self.key.partition)
+        let directory = partition_directory(&self.topic, self.key.topic_id, self.key.partition);
+        match self.generation_of.as_deref() {
+            Some((_, id)) => generation_directory(&directory, *id),
+            None => directory,
+        }
     }
 
     /// Appends from `from` on, none of them acknowledged, are taken back: they never were. Their

@@ -4,7 +4,7 @@
 
 use highwater_base::disk::{DiskError, DiskOperation, DiskRequest};
 use highwater_base::limits::BLOCK_BYTES;
-use highwater_base::{BufferSlice, Offset, Timestamp};
+use highwater_base::{BatchHeader, BufferSlice, Offset, Timestamp};
 
 use crate::check::{Checks, HeaderVerdict};
 use crate::damage::is_damage;
@@ -78,7 +78,7 @@ impl Store {
         disk: &mut Vec<DiskRequest>,
     ) -> Lookup {
         let scan_bytes = SCAN_BYTES.min((self.config.tail_cache_bytes / SCAN_SHARES) as u64);
-        let range = self.logs[log].timestamp_range(log, timestamp, from, scan_bytes);
+        let range = self.range_in_parts(log, timestamp, from, scan_bytes);
         self.look_up_range(range, lookup, disk)
     }
 
@@ -91,8 +91,39 @@ impl Store {
         lookup: u64,
         disk: &mut Vec<DiskRequest>,
     ) -> Lookup {
-        let range = self.logs[log].timestamp_range(log, Timestamp::MIN, offset, 0);
+        let range = self.range_in_parts(log, Timestamp::MIN, offset, 0);
         self.look_up_range(range, lookup, disk)
+    }
+
+    /// The range in the generation, or else in the live log.
+    fn range_in_parts(
+        &self,
+        log: LogId,
+        timestamp: Timestamp,
+        from: Offset,
+        scan_bytes: u64,
+    ) -> Option<Stretch> {
+        let mut parts = self.sealed_log(log).into_iter().chain([log]);
+        parts.find_map(|part| self.logs[part].timestamp_range(part, timestamp, from, scan_bytes))
+    }
+
+    /// The batches of a stretch at `start` in a buffer, but for those that a generation has replaced.
+    fn batches_of(
+        &self,
+        stretch: &Stretch,
+        buffer: &std::rc::Rc<highwater_base::AlignedBuffer>,
+        start: usize,
+    ) -> BufferSlice {
+        let (mut start, end) = (start, start + (stretch.to.0 - stretch.from.0) as usize);
+        if let Some(compacted) = &self.logs[stretch.log].compacted {
+            while let Ok(header) = BatchHeader::parse(buffer.slice(start, end - start))
+                && header.next_offset() <= compacted.id.base
+                && start + header.total_bytes() < end
+            {
+                start += header.total_bytes();
+            }
+        }
+        BufferSlice::new(std::rc::Rc::clone(buffer), start, end - start)
     }
 
     fn look_up_range(
@@ -134,7 +165,10 @@ impl Store {
         let state = &self.logs[log];
         let segments = state.segments.iter();
         let largest = segments.map(|segment| state.largest_in(segment)).max();
-        largest.unwrap_or(-1)
+        let compacted = self
+            .sealed_log(log)
+            .map(|sealed| self.largest_timestamp(sealed));
+        largest.max(compacted).unwrap_or(-1)
     }
 
     fn fetch_range(&mut self, log: LogId, range: Stretch, lookup: u64) -> Lookup {
@@ -146,9 +180,7 @@ impl Store {
         });
         if let Some(tail) = tail {
             let start = (range.from.0 - tail.file_start) as usize;
-            let len = (range.to.0 - range.from.0) as usize;
-            let buffer = std::rc::Rc::clone(&tail.buffer);
-            return Lookup::Ready(BufferSlice::new(buffer, start, len));
+            return Lookup::Ready(self.batches_of(&range, &tail.buffer, start));
         }
         self.read_range(range, lookup)
     }
@@ -228,10 +260,11 @@ impl Store {
         if !self.passes(&stretch, &read.buffer, stretch.start()) {
             return Err(DAMAGED);
         }
-        let buffer = std::rc::Rc::clone(&read.buffer);
-        let skip_bytes = (stretch.from.0 - stretch.start()) as usize;
-        let bytes = (stretch.to.0 - stretch.from.0) as usize;
-        Ok(BufferSlice::new(buffer, skip_bytes, bytes))
+        Ok(self.batches_of(
+            &stretch,
+            &read.buffer,
+            (stretch.from.0 - stretch.start()) as usize,
+        ))
     }
 }
 

@@ -8,7 +8,7 @@
 
 use highwater_base::crc::crc32c;
 use highwater_base::limits::BLOCK_BYTES;
-use highwater_base::{CoreId, Epoch, Offset, PartitionIndex, Position, TopicId};
+use highwater_base::{CoreId, Epoch, GenerationId, Offset, PartitionIndex, Position, TopicId};
 
 const MAGIC: u32 = 0x4857_4d4b; // "HWMK"
 const VERSION: u16 = 1;
@@ -77,6 +77,14 @@ pub enum Mark {
     },
     /// The log was emptied and goes on at `to`: whatever is known of it from before is not true of it.
     Reset { key: PartitionKey, to: Offset },
+    /// A generation holds the records from `start` to its base, and the live log begins there. With
+    /// `resets` the live log was emptied, as by [`Mark::Reset`] to the base.
+    Base {
+        key: PartitionKey,
+        generation: GenerationId,
+        start: Offset,
+        resets: bool,
+    },
 }
 
 impl Mark {
@@ -91,6 +99,7 @@ impl Mark {
             | Mark::Clean { key, .. }
             | Mark::Unvouched { key, .. }
             | Mark::Reset { key, .. }
+            | Mark::Base { key, .. }
             | Mark::Dropped { key } => key,
         }
     }
@@ -114,10 +123,17 @@ impl Mark {
                 ..
             } => (7, Epoch(0), upto.0, i64::from(is_tail_in_doubt)),
             Mark::Reset { to, .. } => (8, Epoch(0), to.0, 0),
+            Mark::Base {
+                generation: id,
+                start,
+                resets,
+                ..
+            } => (9 + u8::from(resets), Epoch(id.counter), id.base.0, start.0),
         };
         let key = self.key();
         let position = match *self {
             Mark::Progress { position, .. } | Mark::Truncated { position, .. } => position,
+            Mark::Base { generation, .. } => generation.nonce,
             Mark::Epoch { .. }
             | Mark::LogStart { .. }
             | Mark::Clean { .. }
@@ -176,6 +192,16 @@ impl Mark {
                 is_tail_in_doubt: second.0 != 0,
             },
             8 => Mark::Reset { key, to: first },
+            kind @ (9 | 10) => Mark::Base {
+                key,
+                generation: GenerationId {
+                    base: first,
+                    counter: epoch.0,
+                    nonce: position,
+                },
+                start: second,
+                resets: kind == 10,
+            },
             _ => return None,
         })
     }

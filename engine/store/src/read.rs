@@ -139,7 +139,7 @@ impl Store {
         pieces: &mut Vec<ReadPiece>,
     ) -> Result<ReadOutcome, ReadError> {
         let cursor = Cursor::new(offset, max_bytes, at_least_one);
-        self.read_from(log, cursor, (Reader::Consumer, true), pieces)
+        self.read_committed(log, cursor, true, pieces)
     }
 
     /// As [`Store::read`], up to the end of the log, for a replica that does not have it yet. What is not
@@ -201,7 +201,26 @@ impl Store {
         pieces: &mut Vec<ReadPiece>,
     ) -> Result<ReadOutcome, ReadError> {
         let cursor = Cursor::new(offset, max_bytes, at_least_one);
-        self.read_from(log, cursor, (Reader::Consumer, false), pieces)
+        self.read_committed(log, cursor, false, pieces)
+    }
+
+    /// Below the base a consumer reads the generation.
+    fn read_committed(
+        &mut self,
+        log: LogId,
+        cursor: Cursor,
+        memory: bool,
+        pieces: &mut Vec<ReadPiece>,
+    ) -> Result<ReadOutcome, ReadError> {
+        let part = self.part_at(log, cursor.offset);
+        let mut outcome = self.read_from(part, cursor, (Reader::Consumer, memory), pieces);
+        if let Ok(outcome) = &mut outcome
+            && self.logs[log].compacted.is_some()
+        {
+            (outcome.log_start, outcome.high_watermark) =
+                (self.log_start(log), self.committed_end(log));
+        }
+        outcome
     }
 
     fn read_from(

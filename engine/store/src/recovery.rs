@@ -31,6 +31,7 @@ mod cut;
 mod doubt;
 mod find;
 mod from_checkpoint;
+pub(crate) mod generation;
 mod segment_scan;
 mod uncommitted;
 mod walk;
@@ -133,6 +134,10 @@ impl Store {
         let (quorum, has_peers) = (spec.quorum, spec.has_peers);
         let log = self.empty_log(spec);
         let mut known = marks.get(&log.key).cloned().unwrap_or_default();
+        let trust = Trust::of(marks, &log.key);
+        let generation = generation::find(boot, &log, &known, (trust, has_peers))?;
+        // The walk is over the live log.
+        known.log_start = generation.as_ref().map_or(known.log_start, |it| it.id.base);
         let is_believed = marks.is_readable() && !self.former_checkpoint.is_out_of_date();
         let clean = known.clean.filter(|_| is_believed);
         let checkpoint = &mut self.former_checkpoint;
@@ -143,8 +148,9 @@ impl Store {
             directory: log.directory(),
             durable: clean.map_or(known.persisted_end, |at| at.end.max(known.persisted_end)),
             clean_end: clean.map(|at| at.end),
-            trust: Trust::of(marks, &log.key),
-            has_peers,
+            trust,
+            // A generation proves where the live log begins.
+            has_peers: has_peers || generation.is_some(),
             stopped_cleanly: marks.stopped_cleanly(),
             // Of a quorum of one all that is found is committed.
             committed: match quorum {
@@ -154,7 +160,7 @@ impl Store {
             boundaries: marks.boundaries(&log.key),
             leftovers: Vec::new(),
             log_start: known.log_start,
-            epochs_at_start: Vec::new(),
+            snapshots: Vec::new(),
             expected: known.log_start,
             producers: ProducerTable::default(),
             snapshot: None,
@@ -169,11 +175,33 @@ impl Store {
         walk.find_log(&known, image, quorum)?;
         let Walk {
             mut log,
-            mut producers,
+            producers,
             mut report,
             trust,
             ..
         } = walk;
+        report.torn |= was_being_cut;
+        self.complete_recovered(now, (&mut log, producers), &known, &mut report);
+        if quorum == Quorum::OfSeveral && marks.stopped_uncleanly() {
+            self.doubt_tail(log.key);
+        }
+        self.record_recovered(now, &log, &known, &report, trust);
+        self.attach_segments(&mut log);
+        let log = self.add_log(log);
+        if let Some(generation) = generation {
+            self.open_recovered_generation(now, log, generation);
+        }
+        (report.log_start, report.holes) = (self.log_start(log), self.all_holes(log));
+        Ok((log, report))
+    }
+
+    fn complete_recovered(
+        &self,
+        now: Now,
+        (log, mut producers): (&mut Log, ProducerTable),
+        known: &PartitionMarks,
+        report: &mut RecoveryReport,
+    ) {
         producers.keep_for_resends(now.wall_ms, self.config.producer_id_expiration_ms);
         if !producers.is_empty() {
             log.producers = Some(Box::new(producers));
@@ -181,18 +209,10 @@ impl Store {
         }
         log.forget_deleted_holes();
         report.vouch &= known.unvouched_below <= log.ends.start() || mutant("S68");
-        (report.log_start, report.end) = (log.ends.start(), log.ends.end());
-        (report.holes, report.segments) = (log.holes.as_slice().to_vec(), log.segments.len());
-        report.torn |= was_being_cut;
-        if quorum == Quorum::OfSeveral && marks.stopped_uncleanly() {
-            self.doubt_tail(log.key);
-        }
-        self.record_recovered(now, &log, &known, &report, trust);
-        self.attach_segments(&mut log);
-        Ok((self.add_log(log), report))
+        (report.end, report.segments) = (log.ends.end(), log.segments.len());
     }
 
-    fn attach_segments(&mut self, log: &mut Log) {
+    pub(crate) fn attach_segments(&mut self, log: &mut Log) {
         let directory = log.directory();
         for segment in log.segments.iter_mut() {
             let path = segment_path(&directory, segment.base_offset, segment.epoch, "log");

@@ -11,6 +11,7 @@ use highwater_base::Now;
 use highwater_base::mutants::mutant;
 
 use crate::outbox::Outbox;
+use crate::shutdown::Shutdown;
 use crate::store::Store;
 
 const DELAY_MS: u64 = 1_000;
@@ -67,6 +68,14 @@ impl Removals {
 }
 
 impl Store {
+    /// Removes a file or directory that readers may still open.
+    pub(crate) fn remove_later(&mut self, path: String) {
+        match self.shutdown {
+            Shutdown::Serving => self.removals.push(path),
+            _ => self.outbox.remove(path),
+        }
+    }
+
     /// Removes files whose time has come.
     pub(crate) fn remove_due_files(&mut self, now: Now) {
         let removals = &mut self.removals;

@@ -195,7 +195,7 @@ impl Store {
     #[must_use]
     pub fn awaits_repair(&self, log: LogId) -> bool {
         let state = &self.logs[log];
-        state.holes.may_be_had(state.ends.quorum())
+        state.holes.may_be_had(state.ends.quorum()) && !self.is_generation_lost(log)
     }
 
     fn read_around(&mut self, log: LogId, file: FileId, offset: u64, buffer: Rc<AlignedBuffer>) {
@@ -346,6 +346,7 @@ impl Store {
             start: 0,
             len: repair.blocks.zero_block_rest(),
             durable: true,
+            aside: false,
         };
         self.request(TokenKind::Repair, repair.log, write);
         Ok(Step::GoesOn)

@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 use highwater_base::mutants::mutant;
 use highwater_base::{Now, Offset};
 
+use crate::awaited_marks::AwaitedMark;
 use crate::log::{Log, LogId};
+use crate::marks::Mark;
 use crate::read::ReadError;
 use crate::segment::{Naming, Segment, sidecar_paths};
-use crate::shutdown::Shutdown;
 use crate::store::{Store, StoreEvent};
 
 /// Logs looked at in one tick.
@@ -80,9 +81,14 @@ impl Store {
 
     /// The leader's log starts at `offset`: so does this one, as far as it goes.
     pub fn follow_log_start(&mut self, log: LogId, offset: Offset) {
-        let ends = &self.logs[log].ends;
+        let Log {
+            ends, compacted, ..
+        } = &self.logs[log];
         let offset = offset.min(ends.committed_on_disk().offset);
-        if offset > ends.start() && !ends.will_start_at(offset) {
+        let start = compacted
+            .as_ref()
+            .map_or(ends.start(), |it| it.planned_start);
+        if offset > start && !ends.will_start_at(offset) {
             self.move_log_start(log, offset);
         }
     }
@@ -112,13 +118,18 @@ impl Store {
         }
         let refuses = state.holes.refuse_appends(state.ends.quorum());
         let is_left_alone = refuses || state.truncation.is_some();
-        if state.segments.is_empty() || is_left_alone {
+        if state.segments.is_empty() && state.compacted.is_none() || is_left_alone {
             return;
         }
         // Only finalized segments are removed. In an idle log no write finalizes what recovery found.
         self.finalize_sealed(log);
+        if self.logs[log].compacted.is_some() {
+            self.remove_below(log, self.live_start(log));
+        }
         let state = &self.logs[log];
-        let start = state.decides_retention.then(|| state.retention_start(now));
+        let start = state
+            .decides_retention
+            .then(|| self.retention_start(now, log));
         let Some(start) = start.flatten() else {
             return;
         };
@@ -130,8 +141,27 @@ impl Store {
         self.move_log_start(log, start);
     }
 
-    fn move_log_start(&mut self, log: LogId, offset: Offset) {
+    /// Retention takes the generation first. Live segments below the base say nothing about it.
+    fn retention_start(&self, now: Now, log: LogId) -> Option<Offset> {
+        let live = &self.logs[log];
+        let Some(sealed) = self.sealed_log(log).filter(|_| !mutant("K12")) else {
+            return live.retention_start(now, 0);
+        };
+        let start = self.logs[sealed].retention_start(now, self.dirty_bytes(log))?;
+        match start < live.ends.start() {
+            true => Some(start),
+            false => live.retention_start(now, 0).max(Some(start)),
+        }
+    }
+
+    pub(crate) fn move_log_start(&mut self, log: LogId, offset: Offset) {
         let state = &mut self.logs[log];
+        if let Some(compacted) = state.compacted.as_mut().filter(|it| offset < it.id.base) {
+            let (key, offset) = (state.key, offset.max(compacted.planned_start));
+            compacted.planned_start = offset;
+            self.ledger.record(Mark::LogStart { key, offset });
+            return self.awaited_marks.push(log, AwaitedMark::LogStart(offset));
+        }
         let offset = state.ends.plan_start(offset);
         self.awaited_marks.push_log_start(log);
         if mutant("S10") {
@@ -141,9 +171,10 @@ impl Store {
 
     /// A log start is durable: whole segments below it go.
     pub(crate) fn log_start_flushed(&mut self, log: LogId, offset: Offset) {
+        self.trim_generation(log, offset);
         let state = &mut self.logs[log];
         if offset < state.ends.start() {
-            // The log was emptied since, and goes on behind it.
+            // It is in the generation, or the log was emptied since and goes on behind it.
             return;
         }
         state.ends.move_start(offset);
@@ -167,7 +198,7 @@ impl Store {
 
     /// Removes the segments that end at `start` or in front of it, once what they tell of producers is
     /// saved elsewhere. Those of a log that is being cut go in the next round over all logs.
-    fn remove_below(&mut self, log: LogId, start: Offset) {
+    pub(crate) fn remove_below(&mut self, log: LogId, start: Offset) {
         let state = &mut self.logs[log];
         if state.truncation.is_some() {
             return;
@@ -199,10 +230,7 @@ impl Store {
                 self.buffers.release(buffer);
             }
             let path = self.files.detach(segment.file.file, &mut self.outbox);
-            match self.shutdown {
-                Shutdown::Serving => self.removals.push(path),
-                _ => self.outbox.remove(path),
-            }
+            self.remove_later(path);
             for path in sidecar_paths(&directory, segment.base_offset, segment.epoch) {
                 self.outbox.remove(path);
             }
@@ -219,9 +247,9 @@ impl Log {
 
     /// Where the log should start by retention: behind the last segment that has to go. The active
     /// one goes for its age or size alone: records that DeleteRecords took stay in it.
-    fn retention_start(&self, now: Now) -> Option<Offset> {
+    fn retention_start(&self, now: Now, later_bytes: u64) -> Option<Offset> {
         let mut start = None;
-        let mut kept_bytes = self.segments.data_bytes();
+        let mut kept_bytes = self.segments.data_bytes() + later_bytes;
         for segment in self.segments.iter().take_while(|it| self.may_go(it)) {
             let bytes = segment.data_bytes();
             let below = segment.is_sealed()

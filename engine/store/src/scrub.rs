@@ -207,6 +207,10 @@ impl Store {
             self.begin_pass(now, Some(image));
             return true;
         }
+        if scrub.began_ms > now.wall_ms.max(scrub.wanted_ms) {
+            // The clock was set back. Otherwise the last pass would answer every request until then.
+            scrub.began_ms = 0;
+        }
         let interval_ms = scrub.config.interval_ms;
         let next_ms = scrub.began_ms.saturating_add(interval_ms);
         let is_due = interval_ms > 0 && (scrub.began_ms == 0 || now.wall_ms >= next_ms);

@@ -43,7 +43,11 @@ pub(crate) struct SidecarRead {
 impl Store {
     /// Begins with the files of a segment, if this stretch was its last one.
     pub(crate) fn scrub_sidecars(&mut self, stretch: &Stretch) {
-        let Some(state) = self.logs.live(stretch.log) else {
+        let Some(state) = self
+            .logs
+            .live(stretch.log)
+            .filter(|it| it.generation_of.is_none())
+        else {
             return;
         };
         let sidecar = Sidecar {

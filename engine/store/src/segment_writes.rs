@@ -195,6 +195,7 @@ impl Store {
             start,
             len,
             durable,
+            aside: false,
         };
         self.outbox.request(write_token(log, group), write);
         self.prepare_ahead(now, log);

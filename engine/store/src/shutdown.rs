@@ -86,7 +86,11 @@ impl Store {
         self.remove_journal();
         self.full_disk.give_up();
         for log in self.logs.ids() {
-            if self.logs.is_live(log) && self.logs[log].is_quiet() {
+            if self
+                .logs
+                .live(log)
+                .is_some_and(|it| it.is_quiet() && it.generation_of.is_none())
+            {
                 self.save_log(log);
             }
         }
@@ -185,6 +189,7 @@ impl Log {
     fn is_clean(&self) -> bool {
         // Recovery finds the ends of batches that are not committed by looking at the batches.
         self.is_quiet()
+            && self.generation_of.is_none()
             && self.ends.committed().offset == self.ends.end()
             && self.holes.is_empty()
             && self.are_segments_named()

@@ -8,7 +8,7 @@
 //!
 //! Each part is in a file of its own, with the steps of the store that are its business.
 
-use highwater_base::disk::{BootDisk, DiskCompletion, DiskError, DiskRequest, FileId};
+use highwater_base::disk::{BootDisk, DiskCompletion, DiskError, DiskRequest};
 use highwater_base::mutants::mutant;
 use highwater_base::{ClusterId, Epoch, Now, Offset};
 
@@ -21,12 +21,14 @@ pub use crate::config::{BARRIERS_IN_FLIGHT_MAX, Barrier, StoreConfig};
 use crate::creating::Creating;
 use crate::dropped::Dropped;
 pub use crate::event::StoreEvent;
-use crate::files::{FileName, Files};
+use crate::files::Files;
+use crate::format::Raising;
 use crate::full_disk::FullDisk;
+use crate::generation::Generations;
 use crate::group_commit::GroupCommit;
 use crate::journal::{self, Journal};
 use crate::ledger_lag::LedgerLag;
-use crate::log::{Hole, Log, LogConfig, LogId, PartitionSpec, Quorum};
+use crate::log::{Log, LogConfig, LogId, PartitionSpec, Quorum};
 use crate::log_queue::LogQueue;
 use crate::logs::Logs;
 use crate::lookup::Lookups;
@@ -35,7 +37,6 @@ use crate::removals::Removals;
 use crate::repair::Repair;
 use crate::retention::Housekeeping;
 use crate::scrub::Scrub;
-use crate::segment::SegmentInfo;
 use crate::shutdown::Shutdown;
 use crate::tokens::{TokenKind, may_have_lost_writes};
 use crate::truncate::quarantine::Quarantine;
@@ -78,6 +79,11 @@ pub struct Store {
     pub(crate) comparisons: Comparisons,
     /// Batches on their way into a hole.
     pub(crate) repair: Option<Box<Repair>>,
+
+    /// Generations that are being written or read for a copy.
+    pub(crate) generations: Generations,
+    /// The superblock while its format is being raised.
+    pub(crate) raising: Option<Raising>,
 
     /// Logs with blocks to write zeros to, ahead of their appends.
     pub(crate) zeroing: Zeroing,
@@ -126,6 +132,8 @@ impl Store {
             scrub: Scrub::default(),
             comparisons: Comparisons::default(),
             repair: None,
+            generations: Generations::default(),
+            raising: None,
             creating: Creating::default(),
             zeroing: Zeroing::default(),
             full_disk: FullDisk::default(),
@@ -323,6 +331,7 @@ impl Store {
         self.flush_awaited_marks();
         self.flush_ledger_if_due(now);
         self.start_zeroing();
+        self.issue_drafts();
         self.issue_locates();
         self.issue_checks();
         self.plan_waking_readers(now);
@@ -356,6 +365,9 @@ impl Store {
             TokenKind::Journal => self.journal_written(now, id, result),
             TokenKind::JournalFile => self.journal_prepared(now, result),
             TokenKind::CreatePrepared => self.prepared_done(now, LogId(id), result),
+            TokenKind::Draft => self.draft_step_done(LogId(id), result),
+            TokenKind::Piece => self.piece_read(id, result),
+            TokenKind::FormatRead | TokenKind::FormatWrite => self.format_step_done(result),
             TokenKind::Truncation => self.truncation_request_done(LogId(id), result),
             TokenKind::QuarantineRead | TokenKind::QuarantineWrite => {
                 self.copy_request_done(now, id, result);
@@ -396,6 +408,10 @@ impl Store {
 
     /// Changes a partition's topic settings.
     pub fn set_config(&mut self, log: LogId, config: LogConfig) {
+        let sealed = self.sealed_log(log);
+        sealed
+            .into_iter()
+            .for_each(|sealed| self.logs[sealed].config = config.clone());
         let state = &mut self.logs[log];
         state.config = config;
         self.housekeeping.look_soon(log, state);
@@ -404,143 +420,5 @@ impl Store {
     /// Producers silent for so long are forgotten, from the next round of retention on.
     pub fn set_producer_id_expiration_ms(&mut self, expiration_ms: i64) {
         self.config.producer_id_expiration_ms = expiration_ms;
-    }
-
-    /// The high-water mark: the first offset that is not committed. Consumers read up to there.
-    #[must_use]
-    pub fn committed_end(&self, log: LogId) -> Offset {
-        self.logs[log].ends.committed().offset
-    }
-
-    /// The first offset that a power loss of this replica may take.
-    #[must_use]
-    pub fn durable_end(&self, log: LogId) -> Offset {
-        self.logs[log].ends.durable().offset
-    }
-
-    /// The first offset that is not durable in its segment.
-    #[must_use]
-    pub fn settled_end(&self, log: LogId) -> Offset {
-        self.logs[log].ends.settled().offset
-    }
-
-    /// The first offset that is not both committed and durable: state machines read their logs up to there.
-    #[must_use]
-    pub fn committed_durable_end(&self, log: LogId) -> Offset {
-        self.committed_end(log).min(self.durable_end(log))
-    }
-
-    /// The durable end, or the first offset that is missing: up to there this replica has everything.
-    #[must_use]
-    pub fn intact_end(&self, log: LogId) -> Offset {
-        let state = &self.logs[log];
-        let durable = state.ends.durable().offset;
-        let hole = state.holes.as_slice().first();
-        hole.map_or(durable, |hole| durable.min(Offset(hole.from)))
-    }
-
-    /// First offset that still exists.
-    #[must_use]
-    pub fn log_start(&self, log: LogId) -> Offset {
-        self.logs[log].ends.start()
-    }
-
-    /// Offset of the first batch that is there: records that were deleted may be in it, and batches behind
-    /// it.
-    #[must_use]
-    pub fn first_offset(&self, log: LogId) -> Offset {
-        self.logs[log].first_offset()
-    }
-
-    /// Offset of the next append.
-    #[must_use]
-    pub fn log_end(&self, log: LogId) -> Offset {
-        self.logs[log].ends.end()
-    }
-
-    /// Epoch that appends are stamped with; 0 where none has begun.
-    #[must_use]
-    pub fn epoch(&self, log: LogId) -> Epoch {
-        self.logs[log].epochs.current()
-    }
-
-    /// The last epoch that has begun.
-    #[must_use]
-    pub fn last_epoch(&self, log: LogId) -> Option<Epoch> {
-        self.logs[log].epochs.last()
-    }
-
-    /// Bytes of batches.
-    #[must_use]
-    pub fn size_bytes(&self, log: LogId) -> u64 {
-        self.logs[log].segments.data_bytes()
-    }
-
-    /// The segments, oldest first.
-    pub fn segments(&self, log: LogId) -> impl Iterator<Item = SegmentInfo> {
-        self.logs[log].segments.iter().map(|segment| segment.info())
-    }
-
-    /// Declared holes, ascending.
-    #[must_use]
-    pub fn holes(&self, log: LogId) -> &[Hole] {
-        self.logs[log].holes.as_slice()
-    }
-
-    /// Since when a log refuses records because the disk has no room for its next segment.
-    ///
-    /// A nearly full disk has room for small files and none for large ones, so that records are taken
-    /// and refused in turn: it counts as full until none was refused for a while.
-    #[must_use]
-    pub fn disk_full_since_ms(&self, log: LogId, now_ns: u64) -> Option<i64> {
-        self.logs[log].room.short_since_ms(now_ns)
-    }
-
-    /// Whether some log waits for room on the disk.
-    #[must_use]
-    pub fn lacks_room(&self) -> bool {
-        self.full_disk.deadline_ns().is_some()
-    }
-
-    /// When the oldest write of appends was issued that is not durable yet.
-    #[must_use]
-    pub fn writing_since_ns(&self) -> Option<u64> {
-        let oldest = [
-            self.group_commit.oldest_issued_ns(),
-            self.journal.oldest_issued_ns(),
-        ];
-        oldest.into_iter().flatten().min()
-    }
-
-    /// Each epoch that the log knows and its first offset, ascending.
-    #[must_use]
-    pub fn epochs(&self, log: LogId) -> &[(Epoch, Offset)] {
-        self.logs[log].epochs.starts()
-    }
-
-    /// The largest epoch not above `epoch` and the offset where it ends (OffsetForLeaderEpoch,
-    /// KIP-320). `None` when every known epoch is larger.
-    #[must_use]
-    pub fn epoch_end(&self, log: LogId, epoch: Epoch) -> Option<(Epoch, Offset)> {
-        let state = &self.logs[log];
-        state.epochs.end_of(epoch, state.ends.end())
-    }
-
-    /// What the file behind an id of the store is called.
-    #[must_use]
-    pub fn file_name(&self, file: FileId) -> Option<&FileName> {
-        self.files.name(file)
-    }
-
-    /// Memory of the buffers: append windows, tail cache, lookups.
-    #[must_use]
-    pub fn buffer_bytes(&self) -> usize {
-        self.buffers.bytes_allocated()
-    }
-
-    /// Memory of one log, buffers aside.
-    #[must_use]
-    pub fn memory_bytes(&self, log: LogId) -> usize {
-        self.logs[log].memory_bytes()
     }
 }

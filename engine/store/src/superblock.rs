@@ -26,6 +26,9 @@ const MAGIC: u32 = 0x4857_5342; // "HWSB"
 pub const FORMAT_VERSION: u32 = 2;
 /// Format of one that was stopped cleanly. Versions that know no journal can open it.
 const FORMAT_VERSION_AT_REST: u32 = 1;
+/// Format of one that has or had a compacted topic, served or not. Earlier releases would delete such a
+/// topic's records by retention.
+pub const FORMAT_VERSION_COMPACTED: u32 = 3;
 pub(crate) const COPIES: usize = 4;
 const AGREEING_MIN: usize = 2;
 pub(crate) const CONTENT_BYTES: usize = 64;
@@ -143,7 +146,7 @@ impl Superblock {
         }
         for copy in &copies {
             if let Copy::Foreign(found) = copy {
-                let supported = FORMAT_VERSION;
+                let supported = FORMAT_VERSION_COMPACTED;
                 return Err(SuperblockError::UnknownFormat {
                     found: *found,
                     supported,
@@ -268,8 +271,13 @@ impl Superblock {
     fn become_next(
         &mut self,
         boot: &mut dyn BootDisk,
-        next: Superblock,
+        mut next: Superblock,
     ) -> Result<(), SuperblockError> {
+        // Core 0 may have raised the format since this copy was read.
+        let stored = Superblock::open(boot).map_or(0, |it| it.format_version);
+        if stored.max(self.format_version) == FORMAT_VERSION_COMPACTED && !mutant("K13") {
+            next.format_version = FORMAT_VERSION_COMPACTED;
+        }
         next.write(boot)?;
         *self = next;
         Ok(())
@@ -333,7 +341,7 @@ pub(crate) fn decode(block: &[u8]) -> Copy {
         return Copy::Damaged;
     }
     let format_version = u32::from_le_bytes(take(block, 4));
-    if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION).contains(&format_version) {
+    if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION_COMPACTED).contains(&format_version) {
         return Copy::Foreign(format_version);
     }
     Copy::Good(Superblock {

@@ -45,9 +45,16 @@ pub(crate) enum TokenKind {
     /// A copy of truncated bytes: the number of the request.
     QuarantineRead,
     QuarantineWrite,
+    /// The files of a log's next generation.
+    Draft,
+    /// A piece of a generation, for a copy: the slot.
+    Piece,
+    /// The superblock, while its format is raised.
+    FormatRead,
+    FormatWrite,
 }
 
-const KINDS: [TokenKind; 22] = [
+const KINDS: [TokenKind; 26] = [
     TokenKind::Write,
     TokenKind::CreatePrepared,
     TokenKind::Zero,
@@ -70,6 +77,10 @@ const KINDS: [TokenKind; 22] = [
     TokenKind::Truncation,
     TokenKind::QuarantineRead,
     TokenKind::QuarantineWrite,
+    TokenKind::Draft,
+    TokenKind::Piece,
+    TokenKind::FormatRead,
+    TokenKind::FormatWrite,
 ];
 /// The top byte of the first kind's tokens. The ledger's is below.
 const FIRST_KIND: u64 = 0x02;
@@ -106,6 +117,8 @@ pub(crate) fn may_have_lost_writes(kind: TokenKind, error: DiskError) -> bool {
         | TokenKind::Check
         | TokenKind::RepairRead
         | TokenKind::QuarantineRead
+        | TokenKind::Piece
+        | TokenKind::FormatRead
         | TokenKind::Sidecar => false,
         // A tree that is in use or not empty stays where it is, and that is all.
         TokenKind::Remove | TokenKind::MoveAside => error == DiskError::Io(EIO),
@@ -121,6 +134,8 @@ pub(crate) fn may_have_lost_writes(kind: TokenKind, error: DiskError) -> bool {
         | TokenKind::JournalFile
         | TokenKind::Truncation
         | TokenKind::QuarantineWrite
+        | TokenKind::Draft
+        | TokenKind::FormatWrite
         | TokenKind::Repair => match error {
             DiskError::Io(errno) => !DESCRIPTORS.contains(&errno),
             DiskError::Full | DiskError::NotFound | DiskError::Exists | DiskError::Denied(_) => {

@@ -64,6 +64,11 @@ pub(crate) struct Truncation {
 }
 
 impl Log {
+    /// Where it goes on after the reset that is under way.
+    pub(crate) fn resets_to(&self) -> Option<Offset> {
+        self.truncation.as_ref()?.goes_on_at
+    }
+
     /// Where it ends when it is cut at `to`: in the last segment that stays. Beside a hole the nearest end
     /// of a batch may be known in another one.
     fn place_of_cut(&self, to: Offset) -> BatchEnd {
@@ -286,7 +291,10 @@ impl Store {
         truncation.step = Step::Resetting;
         let to = truncation.goes_on_at.expect("the log is being reset");
         let key = self.logs[log].key;
-        self.ledger.record(Mark::Reset { key, to });
+        let mark = self
+            .reset_to_base(log, to)
+            .unwrap_or(Mark::Reset { key, to });
+        self.ledger.record(mark);
         match mutant("S45") {
             true => self.empty_log_files(log),
             false => self.awaited_marks.push(log, AwaitedMark::Reset),

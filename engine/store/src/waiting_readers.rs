@@ -39,6 +39,12 @@ impl Store {
         }
     }
 
+    /// Whoever waits for a live log or for its generation reads again.
+    pub(crate) fn wake(&mut self, log: LogId) {
+        let log = self.partition_log(log);
+        self.outbox.event(StoreEvent::Located { log });
+    }
+
     pub(crate) fn wake_readers(&mut self, now: Now) {
         let readers = &mut self.lookups.readers;
         if readers
@@ -48,9 +54,12 @@ impl Store {
         {
             return;
         }
-        for log in std::iter::from_fn(|| readers.logs.pop()).take(WOKEN_MAX) {
+        for _ in 0..WOKEN_MAX {
+            let Some(log) = self.lookups.readers.logs.pop() else {
+                return;
+            };
             if self.logs.live(log).is_some() {
-                self.outbox.event(StoreEvent::Located { log });
+                self.wake(log);
             }
         }
     }

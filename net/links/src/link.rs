@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::{Message, Partition};
-use highwater_peer::{Frame, Lane};
+use highwater_peer::{Frame, Lane, PieceName, Refusal};
 use highwater_port::{ConnectionId, Outbox, SendPiece};
 
 use crate::links::Process;
@@ -136,6 +136,25 @@ impl Link {
             self.batches[before..].iter().map(SendPiece::len).sum()
         });
         self.frame.found(partition, from, bytes);
+        if self.frame.bytes() > FRAME_BYTES_ENOUGH {
+            self.send(now, out);
+        }
+    }
+
+    /// Sends a piece of a generation, or why there is none.
+    pub fn piece<M>(
+        &mut self,
+        now: Now,
+        (partition, name): (Partition, PieceName),
+        bytes: Result<SendPiece, Refusal>,
+        out: &mut Outbox<M>,
+    ) {
+        self.frame.piece(
+            partition,
+            name,
+            bytes.as_ref().map(SendPiece::len).map_err(|it| *it),
+        );
+        self.batches.extend(bytes);
         if self.frame.bytes() > FRAME_BYTES_ENOUGH {
             self.send(now, out);
         }

@@ -5,6 +5,7 @@ use highwater_consensus::{Ballot, Message, Partition, VoterSet};
 use highwater_membership::{Order, Report, SyncState};
 
 use crate::fields::{Fields, put, put_partition};
+use crate::generation::{GenerationEntry, PIECE, STATUS};
 use crate::hello::Hello;
 use crate::lane::{
     ACKNOWLEDGEMENT, AT_VERSION, BATCHES, COMMIT, CONFIRM, CONFIRMED, LEAD, Lane, OUTBID,
@@ -184,6 +185,8 @@ pub enum Entry<'a> {
     ProducersRequest(Partition, Offset),
     /// The response, which only the store can read.
     Producers(Partition, Offset, &'a [u8]),
+    /// About the generation of a compacted partition.
+    Generation(Partition, GenerationEntry<'a>),
     /// The first of a connection.
     Hello(Hello),
     Report(Report),
@@ -290,6 +293,7 @@ impl<'a> Entries<'a> {
             ASK => Entry::Ask(fields.u64()?),
             ANSWER => Entry::Answer(fields.u64()?),
             MISSING | FOUND | DIGEST => self.of_damage(*kind, &mut fields)?,
+            STATUS..=PIECE => self.of_generation(*kind, &mut fields)?,
             CORRUPT => Entry::Corrupt(fields.partition()?, fields.offset()?),
             PRODUCERS_REQUEST => Entry::ProducersRequest(fields.partition()?, fields.offset()?),
             PRODUCERS => Entry::Producers(fields.partition()?, fields.offset()?, fields.bytes()?),
@@ -366,7 +370,7 @@ impl<'a> Entries<'a> {
     }
 
     /// The next batches behind the frame.
-    fn take_batches(&mut self, bytes: usize) -> Result<&'a [u8], FrameError> {
+    pub(crate) fn take_batches(&mut self, bytes: usize) -> Result<&'a [u8], FrameError> {
         let parts = self.batches.split_at_checked(bytes);
         let (bytes, rest) = parts.ok_or(FrameError::Truncated("its batches"))?;
         self.batches = rest;

@@ -39,6 +39,14 @@
 //! | 28 | producers | since version 4: the same, then bytes u32: the producer state before that offset |
 //! | 29 | sync state | since version 4: two lists, each a number u32, then topic id 16, partition i32 |
 //! | 30 | detached | since version 4: u8, whether the sender has lost contact with the controller |
+//! | 31 | generation | since version 4: topic id 16, partition i32, a status |
+//! | 32 | producers at base | since version 4: the same, then bytes u32: the producer state there |
+//! | 33 | piece request | since version 4: topic id 16, partition i32, a piece |
+//! | 34 | piece | since version 4: the same, u8: 0 sent, 1 busy, 2 absent, 3 corrupt, then bytes u32 |
+//!
+//! A *generation* is a base i64, a counter u32 and a nonce u32. A *status* is a generation, an epoch u32,
+//! the log start i64, the aged base i64 and flags u8. A *piece* is a generation, a file's base offset i64
+//! (-1 for the manifest), a position u32 and a length u32; its bytes follow the entries, as batches do.
 //!
 //! A *position* is an epoch u32 and an end i64, a *version* a term u32 and a number u32. A connection
 //! begins with one table from each side, a [`Hello`].
@@ -68,10 +76,12 @@ mod control_generated;
 mod election;
 mod fields;
 mod frame;
+mod generation;
 mod hello;
 mod lane;
 
 pub use frame::{Entries, Entry, Frame};
+pub use generation::{GenerationEntry, GenerationStatus, PieceName, Refusal};
 pub use hello::{Hello, History, PROTOCOL, Stranger};
 pub use lane::Lane;
 

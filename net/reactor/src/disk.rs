@@ -2,7 +2,7 @@
 //!
 //! A fixed set of worker tasks takes requests from a queue, so that no task is made per write.
 //! Zeroing has a worker of its own, one chunk at a time, so that it never starves appends, and so
-//! have reads that nobody waits for: one at a time, in the gaps between writes ([`DurableWrites`]).
+//! have requests that nobody waits for: one at a time, in the gaps between writes ([`DurableWrites`]).
 //! Large reads for consumers and followers use the same gaps while the core writes.
 //!
 //! [`DurableWrites`]: crate::durable_writes::DurableWrites
@@ -90,25 +90,9 @@ pub(crate) fn dispatch<S: Service>(core: &Rc<Core<S>>, requests: &mut Vec<DiskRe
         match request.operation {
             DiskOperation::Attach { .. } => unreachable!("attached before"),
             DiskOperation::Detach { file } => core.files.borrow_mut().detach(file),
-            DiskOperation::Write { file, durable, .. } => {
-                if durable {
-                    core.durable_writes.started();
-                }
+            DiskOperation::Write { file, .. } | DiskOperation::Read { file, .. } => {
                 core.files.borrow_mut().hold(file);
-                core.disk.hot.push(request);
-            }
-            DiskOperation::Read {
-                file, aside: true, ..
-            } => {
-                core.files.borrow_mut().hold(file);
-                core.disk.aside.push(request);
-            }
-            DiskOperation::Read { file, len, .. } => {
-                core.files.borrow_mut().hold(file);
-                match len > HOT_READ_BYTES_MAX {
-                    true => core.disk.bulk.push(request),
-                    false => core.disk.hot.push(request),
-                }
+                queue_transfer(core, request);
             }
             DiskOperation::Zero { file, .. } => {
                 core.files.borrow_mut().hold(file);
@@ -152,6 +136,25 @@ pub(crate) fn dispatch<S: Service>(core: &Rc<Core<S>>, requests: &mut Vec<DiskRe
                 core.blocking.submit(token, Task::Remove { path });
             }
         }
+    }
+}
+
+fn queue_transfer<S: Service>(core: &Core<S>, request: DiskRequest) {
+    match request.operation {
+        DiskOperation::Write {
+            durable: true,
+            aside,
+            ..
+        } => {
+            assert!(!aside, "a durable write would wait for itself");
+            core.durable_writes.started();
+            core.disk.hot.push(request);
+        }
+        DiskOperation::Write { aside: true, .. } | DiskOperation::Read { aside: true, .. } => {
+            core.disk.aside.push(request)
+        }
+        DiskOperation::Read { len, .. } if len > HOT_READ_BYTES_MAX => core.disk.bulk.push(request),
+        _ => core.disk.hot.push(request),
     }
 }
 
@@ -240,6 +243,7 @@ async fn perform<S: Service>(
             start,
             len,
             durable,
+            aside: _,
         } => {
             let file = core.files.borrow_mut().for_io(file, durable)?;
             assert!(

@@ -13,7 +13,7 @@ use std::time::Duration;
 use highwater_port::{VolumeGauge, VolumeSpace};
 
 /// How often the filesystem is looked at.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Looks at the filesystem once and starts the thread that goes on with it until nobody reads the
 /// gauge.

@@ -63,6 +63,7 @@ fn a_write_takes_its_part_of_a_buffer() {
         start: 2 * BLOCK,
         len: BLOCK,
         durable: true,
+        aside: false,
     });
     assert_eq!(result, Ok(BLOCK));
     let mut wanted = vec![0; 4 * BLOCK];

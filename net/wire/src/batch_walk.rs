@@ -1,11 +1,11 @@
 //! Walks the records of a whole batch, packed or not, in as many steps as the host likes: each
 //! unpacks a bounded number of bytes, so that no batch holds a core for long.
 
+use highwater_base::BatchHeader;
 use highwater_base::record_batch::HEADER_BYTES;
-use highwater_base::{BatchHeader, Timestamp};
 
 use crate::compression::{Codec, CompressionError};
-use crate::record_walk::{RecordFlaw, RecordWalk};
+use crate::record_walk::{RecordFlaw, RecordWalk, Walked};
 use crate::unpack::Unpacker;
 
 /// What a batch may unpack to, whatever its size.
@@ -40,7 +40,7 @@ impl BatchWalk {
     }
 
     /// Walks on, and stops when so many more bytes were unpacked. `batch` is the whole batch, the
-    /// same in each call; `visit` is given the offset delta and the timestamp of each record.
+    /// same in each call; `visit` is given each record.
     /// Whether that was the last one.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ impl BatchWalk {
         batch: &[u8],
         unpacker: &mut Unpacker,
         bytes_max: usize,
-        mut visit: impl FnMut(i32, Timestamp),
+        mut visit: impl FnMut(Walked),
     ) -> Result<bool, BatchFlaw> {
         let body = batch.get(HEADER_BYTES..).unwrap_or_default();
         if self.codec != Codec::None {
@@ -67,7 +67,7 @@ impl BatchWalk {
         body: &[u8],
         unpacker: &mut Unpacker,
         bytes_max: usize,
-        mut visit: impl FnMut(i32, Timestamp),
+        mut visit: impl FnMut(Walked),
     ) -> Result<bool, BatchFlaw> {
         let until = unpacker.unpacked_bytes().saturating_add(bytes_max as u64);
         while unpacker.unpacked_bytes() < until {

@@ -4,9 +4,8 @@
 //! lz4 (frame format), zstd (RFC 8878, KIP-110). Batches are stored as sent; the broker unpacks them
 //! piece by piece to look at their records ([`crate::unpack`]).
 
-use std::io::Write;
-
-use crate::unpack::{Unpacker, XERIAL_MAGIC};
+use crate::pack::Packer;
+use crate::unpack::Unpacker;
 
 /// A codec, by its number in a batch's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,41 +100,14 @@ pub fn decompress(
     }
 }
 
-/// Size of the blocks that Java's clients pack into xerial's framing.
-const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
-
 /// Packs `bytes`.
 ///
 /// # Errors
 /// What the codec's library reports.
 pub fn compress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, CompressionError> {
-    let failed = |error: std::io::Error| damaged(codec, error);
-    match codec {
-        Codec::None => Ok(bytes.to_vec()),
-        Codec::Gzip => {
-            let level = flate2::Compression::default();
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-            encoder.write_all(bytes).map_err(failed)?;
-            encoder.finish().map_err(failed)
-        }
-        Codec::Snappy => {
-            let mut out = XERIAL_MAGIC.to_vec();
-            out.extend_from_slice(&1u32.to_be_bytes());
-            out.extend_from_slice(&1u32.to_be_bytes());
-            for block in bytes.chunks(XERIAL_BLOCK_BYTES) {
-                let packed = snap::raw::Encoder::new()
-                    .compress_vec(block)
-                    .map_err(|error| damaged(codec, error))?;
-                out.extend_from_slice(&(packed.len() as u32).to_be_bytes());
-                out.extend_from_slice(&packed);
-            }
-            Ok(out)
-        }
-        Codec::Lz4 => {
-            let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
-            encoder.write_all(bytes).map_err(failed)?;
-            encoder.finish().map_err(|error| damaged(codec, error))
-        }
-        Codec::Zstd => zstd::stream::encode_all(bytes, 3).map_err(failed),
-    }
+    let (mut packer, mut out) = (Packer::default(), Vec::new());
+    packer.begin(codec, None, &mut out)?;
+    packer.write(bytes, &mut out)?;
+    packer.finish(&mut out)?;
+    Ok(out)
 }

@@ -23,8 +23,10 @@ pub mod error;
 pub mod fetch_response;
 pub mod header;
 pub mod offered;
+pub mod pack;
 pub mod produce_response;
 pub mod reader;
+pub mod record_stream;
 pub mod record_walk;
 pub mod records;
 pub mod text;
@@ -60,3 +62,5 @@ pub use reader::Reader;
 pub const SCRUB_REQUESTED: &str = "log.scrub.requested.ms";
 /// Another one: where a broker serves its metrics. `highwater top` reads it.
 pub const OPS_LISTENER: &str = "ops.listener";
+/// How the documentation of a configuration key begins that is accepted and ignored. The reason follows.
+pub const NO_EFFECT: &str = "No effect: ";

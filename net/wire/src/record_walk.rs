@@ -75,11 +75,21 @@ impl Field {
     }
 }
 
+/// What a walk reports of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Walked {
+    pub offset_delta: i32,
+    pub timestamp: Timestamp,
+    pub has_key: bool,
+}
+
 /// A walk over the records of one batch.
 #[derive(Clone, Debug)]
 pub struct RecordWalk {
     base_timestamp: Timestamp,
     count: i32,
+    /// Offsets of the batch that have no record: none unless it was compacted.
+    gaps: i64,
     /// Records that are behind.
     walked: i32,
     field: Field,
@@ -92,6 +102,8 @@ pub struct RecordWalk {
     passing: u64,
     headers_left: i64,
     timestamp: Timestamp,
+    offset_delta: i32,
+    has_key: bool,
 }
 
 impl RecordWalk {
@@ -101,6 +113,7 @@ impl RecordWalk {
         RecordWalk {
             base_timestamp: header.base_timestamp,
             count: header.record_count,
+            gaps: i64::from(header.last_offset_delta) + 1 - i64::from(header.record_count),
             walked: 0,
             field: Field::Length,
             bits: 0,
@@ -109,11 +122,12 @@ impl RecordWalk {
             passing: 0,
             headers_left: 0,
             timestamp: -1,
+            offset_delta: 0,
+            has_key: false,
         }
     }
 
-    /// Walks on over the next bytes. `visit` is given the offset delta and the timestamp of each
-    /// record that ends in them.
+    /// Walks on over the next bytes. `visit` is given each record that ends in them.
     ///
     /// # Errors
     /// A record that is none, or bytes behind the last one.
@@ -122,16 +136,20 @@ impl RecordWalk {
     pub fn feed(
         &mut self,
         mut bytes: &[u8],
-        mut visit: impl FnMut(i32, Timestamp),
+        mut visit: impl FnMut(Walked),
     ) -> Result<(), RecordFlaw> {
         loop {
             if self.field == Field::Length && self.number_bytes == 0 {
                 let (base_timestamp, count, mut walked) =
                     (self.base_timestamp, self.count, self.walked);
                 while walked < count
-                    && let Some((timestamp_delta, rest)) = whole_record(bytes, walked)
+                    && let Some((timestamp_delta, has_key, rest)) = whole_record(bytes, walked)
                 {
-                    visit(walked, base_timestamp.saturating_add(timestamp_delta));
+                    visit(Walked {
+                        offset_delta: walked,
+                        timestamp: base_timestamp.saturating_add(timestamp_delta),
+                        has_key,
+                    });
                     walked += 1;
                     bytes = rest;
                 }
@@ -140,8 +158,8 @@ impl RecordWalk {
             if bytes.is_empty() {
                 return Ok(());
             }
-            if let Some((offset_delta, timestamp)) = self.walk_torn(&mut bytes)? {
-                visit(offset_delta, timestamp);
+            if let Some(record) = self.walk_torn(&mut bytes)? {
+                visit(record);
             }
         }
     }
@@ -167,7 +185,7 @@ impl RecordWalk {
     /// Goes on field by field: through a record that is cut off where the bytes end, and through one
     /// with a fault, to name it. Stops behind the record.
     #[cold]
-    fn walk_torn(&mut self, bytes: &mut &[u8]) -> Result<Option<(i32, Timestamp)>, RecordFlaw> {
+    fn walk_torn(&mut self, bytes: &mut &[u8]) -> Result<Option<Walked>, RecordFlaw> {
         if self.walked == self.count {
             return Err(self.flaw(RecordFault::Uncounted { count: self.count }));
         }
@@ -235,7 +253,7 @@ impl RecordWalk {
                 (-1, "-1 (null) or more")
             }
         };
-        let is_displaced = self.field == Field::OffsetDelta && number != lowest;
+        let is_displaced = self.field == Field::OffsetDelta && number > lowest + self.gaps;
         if number < lowest || is_displaced {
             return Err(self.flaw(RecordFault::Value {
                 field: self.field.name(),
@@ -253,8 +271,14 @@ impl RecordWalk {
                 self.timestamp = self.base_timestamp.saturating_add(number);
                 Field::OffsetDelta
             }
-            Field::OffsetDelta => Field::KeyLength,
-            Field::KeyLength => self.pass(number, Field::ValueLength)?,
+            Field::OffsetDelta => {
+                self.offset_delta = number as i32;
+                Field::KeyLength
+            }
+            Field::KeyLength => {
+                self.has_key = number >= 0;
+                self.pass(number, Field::ValueLength)?
+            }
             Field::ValueLength => self.pass(number, Field::HeaderCount)?,
             Field::HeaderCount => {
                 self.headers_left = number;
@@ -282,11 +306,15 @@ impl RecordWalk {
         }
     }
 
-    fn end_record(&mut self) -> Result<(i32, Timestamp), RecordFlaw> {
+    fn end_record(&mut self) -> Result<Walked, RecordFlaw> {
         if self.left > 0 {
             return Err(self.flaw(RecordFault::TooLong { left: self.left }));
         }
-        let record = (self.walked, self.timestamp);
+        let record = Walked {
+            offset_delta: self.offset_delta,
+            timestamp: self.timestamp,
+            has_key: self.has_key,
+        };
         self.field = Field::Length;
         self.walked += 1;
         Ok(record)
@@ -294,9 +322,9 @@ impl RecordWalk {
 }
 
 /// The record at the front of `bytes`, if it is there as a whole and without fault: its timestamp
-/// delta, and the bytes behind it. This is the hot path: everything is inlined.
+/// delta, whether it has a key, and the bytes behind it. This is the hot path: everything is inlined.
 #[inline(always)]
-fn whole_record(bytes: &[u8], offset_delta: i32) -> Option<(i64, &[u8])> {
+fn whole_record(bytes: &[u8], offset_delta: i32) -> Option<(i64, bool, &[u8])> {
     let mut rest = bytes;
     let length = varint(&mut rest)?;
     let (record, rest) = rest.split_at_checked(length as usize)?;
@@ -305,12 +333,12 @@ fn whole_record(bytes: &[u8], offset_delta: i32) -> Option<(i64, &[u8])> {
     if varint(&mut record)? != i64::from(offset_delta) {
         return None;
     }
-    pass_nullable(&mut record)?;
+    let has_key = pass_nullable(&mut record)?;
     pass_nullable(&mut record)?;
     if *record != [NO_HEADERS] {
         pass_headers(&mut record)?;
     }
-    Some((timestamp_delta, rest))
+    Some((timestamp_delta, has_key, rest))
 }
 
 /// Passes over the number of headers and the headers, which end the record.
@@ -327,14 +355,15 @@ fn pass_headers(record: &mut &[u8]) -> Option<()> {
     record.is_empty().then_some(())
 }
 
-/// Passes over a length and so many bytes. A negative length is too large as an unsigned one.
+/// Passes over a length and so many bytes; false for null. A negative length is too large as an unsigned
+/// one.
 #[inline(always)]
-fn pass_nullable(bytes: &mut &[u8]) -> Option<()> {
+fn pass_nullable(bytes: &mut &[u8]) -> Option<bool> {
     let length = varint(bytes)?;
     if length != -1 {
         *bytes = bytes.get(length as usize..)?;
     }
-    Some(())
+    Some(length != -1)
 }
 
 #[inline(always)]

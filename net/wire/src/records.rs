@@ -6,16 +6,13 @@
 
 use std::borrow::Cow;
 
-use highwater_base::crc::crc32c;
-use highwater_base::record_batch::{
-    ATTRIBUTE_CODEC_MASK, CRC_COVERED_FROM, HEADER_BYTES, LENGTH_PREFIX_BYTES,
-};
+use highwater_base::record_batch::HEADER_BYTES;
 use highwater_base::{BatchHeader, Timestamp};
 
 use crate::compression::{Codec, CompressionError, compress};
 use crate::error::DecodeError;
 use crate::reader::Reader;
-use crate::writer::{Fixed, put_varlong};
+use crate::writer::put_varlong;
 
 /// The smallest record: seven fields of one byte.
 pub const RECORD_BYTES_MIN: u64 = 7;
@@ -285,29 +282,28 @@ impl RecordBatchBuilder {
     fn with_header(&self, codec: Codec, mut batch: Vec<u8>) -> Vec<u8> {
         batch.resize(batch.len().max(HEADER_BYTES), 0);
         let (id, epoch, sequence) = self.producer.unwrap_or((-1, -1, -1));
-        let mut header = Vec::with_capacity(HEADER_BYTES);
-        0i64.put(&mut header);
-        ((batch.len() - LENGTH_PREFIX_BYTES) as i32).put(&mut header);
-        (-1i32).put(&mut header);
-        2i8.put(&mut header);
-        0u32.put(&mut header);
-        (codec as i16 & ATTRIBUTE_CODEC_MASK).put(&mut header);
-        (self.count - 1).put(&mut header);
-        self.base_timestamp.put(&mut header);
-        self.max_timestamp.put(&mut header);
-        id.put(&mut header);
-        epoch.put(&mut header);
-        sequence.put(&mut header);
-        self.count.put(&mut header);
-        batch[..HEADER_BYTES].copy_from_slice(&header);
-        let crc = crc32c(&batch[CRC_COVERED_FROM..]);
-        batch[CRC_COVERED_FROM - 4..CRC_COVERED_FROM].copy_from_slice(&crc.to_be_bytes());
+        let header = BatchHeader {
+            base_offset: 0,
+            batch_length: 0,
+            partition_leader_epoch: -1,
+            magic: 2,
+            crc: 0,
+            attributes: codec as i16,
+            last_offset_delta: self.count - 1,
+            base_timestamp: self.base_timestamp,
+            max_timestamp: self.max_timestamp,
+            producer_id: id,
+            producer_epoch: epoch,
+            base_sequence: sequence,
+            record_count: self.count,
+        };
+        header.seal(&mut batch);
         batch
     }
 }
 
 /// Bytes that [`put_varlong`] takes for a value.
-fn varlong_bytes(value: i64) -> usize {
+pub(crate) fn varlong_bytes(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
     let bits = u64::BITS - (zigzag | 1).leading_zeros();
     bits.div_ceil(7) as usize

@@ -5,6 +5,8 @@
 //! lz4 blocks must be independent, and what follows a gzip member and is none is not looked at.
 //! Between two pieces the unpacker may rest as long as its host likes.
 
+use std::hash::Hasher;
+
 use flate2::{Crc, Decompress, FlushDecompress, Status};
 use twox_hash::XxHash32;
 use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name};
@@ -22,7 +24,7 @@ const GZIP_TRAILER_BYTES: usize = 8;
 
 const LZ4_MAGIC: &[u8] = &[0x04, 0x22, 0x4d, 0x18];
 /// Bit of an lz4 block's length: its bytes are stored as they are.
-const LZ4_STORED: u32 = 1 << 31;
+pub(crate) const LZ4_STORED: u32 = 1 << 31;
 
 /// Start of xerial's framing: magic, version and compatible version follow, then blocks of a 4-byte
 /// length and raw snappy.
@@ -40,10 +42,12 @@ enum Stage {
 }
 
 /// The properties of the blocks of an lz4 frame, from its header.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Lz4Frame {
     block_bytes_max: usize,
     block_checksums: bool,
+    /// Of the content so far, if the frame ends with its checksum.
+    content: Option<XxHash32>,
 }
 
 /// Unpacks one batch after the other.
@@ -298,6 +302,11 @@ impl Unpacker {
             let word = u32::from_le_bytes(self.take_array(packed)?);
             let length = (word & !LZ4_STORED) as usize;
             if length == 0 {
+                if let Some(content) = self.lz4.content.take()
+                    && content.finish_32() != u32::from_le_bytes(self.take_array(packed)?)
+                {
+                    return Err(damaged(Codec::Lz4, "the checksum of its content is wrong"));
+                }
                 self.stage = Stage::End;
                 break;
             }
@@ -323,6 +332,9 @@ impl Unpacker {
                     length
                 }
             };
+            if let Some(content) = &mut self.lz4.content {
+                content.write(&self.out[..bytes]);
+            }
             if bytes > 0 {
                 return Ok((bytes, false));
             }
@@ -355,6 +367,7 @@ impl Unpacker {
             // 64 KiB, 256 KiB, 1 MiB or 4 MiB.
             block_bytes_max: 1 << (8 + 2 * (sizes >> 4)),
             block_checksums: flags & 0x10 != 0,
+            content: (flags & 0x04 != 0).then(|| XxHash32::with_seed(0)),
         })
     }
 

@@ -10,6 +10,7 @@ use std::cell::Cell;
 use highwater_base::BatchHeader;
 use highwater_wire::batch_walk::BatchWalk;
 use highwater_wire::compression::Codec;
+use highwater_wire::record_walk::Walked;
 use highwater_wire::records::RecordBatchBuilder;
 use highwater_wire::unpack::Unpacker;
 use support::{for_each_api, samples};
@@ -86,7 +87,7 @@ fn walking_the_records_of_batch_after_batch_allocates_nothing() {
         for round in 0..3 {
             let (before, mut latest) = (COUNT.get(), -1);
             let mut walk = BatchWalk::new(&header, codec, &mut unpacker);
-            let visit = |_, timestamp| latest = timestamp;
+            let visit = |record: Walked| latest = record.timestamp;
             let walked = walk.walk_on(&batch, &mut unpacker, usize::MAX, visit);
             let count = COUNT.get() - before;
             assert!(walked.is_ok_and(|is_through| is_through) && latest == 99);

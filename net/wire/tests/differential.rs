@@ -22,7 +22,12 @@ const NEWER: [(&str, i16, i16); 2] = [
 const UNKNOWN: [(&str, i16); 2] = [("OffsetCommitRequest", 10), ("OffsetFetchRequest", 10)];
 
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
-const OURS: [&str; 10] = [
+const OURS: [&str; 15] = [
+    "compacted_below",
+    "compacted_bytes",
+    "dirty_bytes",
+    "last_pass_ms",
+    "purge_waits_for",
     "segments",
     "log_start_offset",
     "high_watermark",

@@ -31,7 +31,7 @@ fn walk(header: &BatchHeader, body: &[u8], prng: &mut Prng, most: u64) -> Result
     let (mut walk, mut seen, mut rest) = (RecordWalk::new(header), Vec::new(), body);
     while !rest.is_empty() {
         let (piece, behind) = rest.split_at(rest.len().min(1 + prng.below(most) as usize));
-        walk.feed(piece, |delta, timestamp| seen.push((delta, timestamp)))?;
+        walk.feed(piece, |it| seen.push((it.offset_delta, it.timestamp)))?;
         rest = behind;
     }
     walk.finish().map(|()| seen)
@@ -39,7 +39,7 @@ fn walk(header: &BatchHeader, body: &[u8], prng: &mut Prng, most: u64) -> Result
 
 fn walk_whole(header: &BatchHeader, body: &[u8]) -> Result<Seen, RecordFlaw> {
     let (mut walk, mut seen) = (RecordWalk::new(header), Vec::new());
-    walk.feed(body, |delta, timestamp| seen.push((delta, timestamp)))?;
+    walk.feed(body, |it| seen.push((it.offset_delta, it.timestamp)))?;
     walk.finish().map(|()| seen)
 }
 

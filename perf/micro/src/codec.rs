@@ -105,9 +105,9 @@ impl Piece for RecordsWalk {
             let (batch, unpacker) = (black_box(&self.batch), &mut self.unpacker);
             let mut walk = BatchWalk::new(&self.header, self.codec, unpacker);
             let (mut walked, mut latest) = (0, -1);
-            let through = walk.walk_on(batch, unpacker, usize::MAX, |_, timestamp| {
+            let through = walk.walk_on(batch, unpacker, usize::MAX, |record| {
                 walked += 1;
-                latest = timestamp.max(latest);
+                latest = record.timestamp.max(latest);
             });
             match through {
                 Ok(true) => (walked, latest),

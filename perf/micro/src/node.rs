@@ -116,6 +116,7 @@ impl Node {
             metadata: None,
             cluster: None,
             group_id_seed: 1,
+            compaction_seed: 1,
         };
         let (mut shard, mut out) = (Shard::new(parts), Outbox::default());
         let connection = ConnectionId(1);

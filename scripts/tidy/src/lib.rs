@@ -81,9 +81,14 @@ pub const EDGES: &[(&str, &[&str])] = &[
         &["highwater-base", "highwater-client", "highwater-wire"],
     ),
     (
+        "highwater-compaction",
+        &["highwater-base", "highwater-store", "highwater-wire"],
+    ),
+    (
         "highwater-broker",
         &[
             "highwater-base",
+            "highwater-compaction",
             "highwater-membership",
             "highwater-groups",
             "highwater-links",

@@ -22,6 +22,7 @@ use crate::settings::SettingArguments;
   highwater consume 'orders.*' -f '%t %p %o %k: %s\n'      several topics, in a format
   highwater consume orders --partition 0 --offset 42 --max-records 1 --pretty
   highwater consume orders -o :end --raw | highwater produce copy --raw
+  highwater consume users --latest-per-key                 the current value of each key
   highwater consume orders --group billing                 shares the topic with other members
 
 With --group every member gets some of the partitions. Printed records are committed, and the next
@@ -90,6 +91,10 @@ pub(super) struct RangeArguments {
     /// End when every partition was read up to its high-water mark.
     #[arg(short, long)]
     pub exit_at_end: bool,
+    /// Read the topic as a table: from the beginning to the end, then print the last record of each key,
+    /// ordered by key. Deleted keys and records without a key are left out. The table is kept in memory.
+    #[arg(long, conflicts_with_all = ["follow", "group", "raw", "tail"])]
+    pub latest_per_key: bool,
     /// End after this many records are printed.
     #[arg(short = 'n', short_alias = 'c', long, aliases = ["max-messages", "num", "count"],
         value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -175,7 +180,7 @@ impl RangeArguments {
             .or(self.from_timestamp.map(Position::Time))
             .or(self.tail.map(Position::Last));
         let to = self.offset.iter().rev().find_map(|span| span.to);
-        let tail_ends = self.tail.is_some() && !self.follow;
+        let tail_ends = self.tail.is_some() && !self.follow || self.latest_per_key;
         let to = self.until.or(to).or(tail_ends.then_some(Position::Last(0)));
         Span {
             from: from.or(to.map(|_| Position::AfterFirst(0))),

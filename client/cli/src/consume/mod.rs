@@ -6,6 +6,7 @@
 mod arguments;
 mod assigned;
 mod format;
+mod latest;
 mod member;
 mod position;
 mod printer;
@@ -81,7 +82,16 @@ pub(crate) async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError
     if settings.group.group.is_empty() {
         let mut assigned =
             Assigned::start(&client, arguments, settings.consumer, (from, span.to)).await?;
+        if arguments.range.latest_per_key {
+            let mut table = latest::Latest::of(assigned);
+            return print_records(&client, &mut table, printer.with_keys(), arguments).await;
+        }
         return print_records(&client, &mut assigned, printer, arguments).await;
+    }
+    if arguments.range.latest_per_key {
+        return Err(CommandError::Usage(
+            "--latest-per-key reads all partitions, so it takes no group.id".to_owned(),
+        ));
     }
     let mut member = Member::join(&client, arguments, settings, (from, span.to)).await?;
     let printed = print_records(&client, &mut member, printer, arguments).await;

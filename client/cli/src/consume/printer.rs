@@ -26,13 +26,17 @@ pub(super) struct Printer<'a> {
     printed_max: u64,
 }
 
-fn format_of(arguments: &OutputArguments) -> Format {
+fn format_of(arguments: &OutputArguments, default_separator: Option<&[u8]>) -> Format {
     let end = match &arguments.delimiter {
         Some(delimiter) => &delimiter.0[..],
         None if arguments.null => b"\0",
         None => b"\n",
     };
-    let key_separator = arguments.key_separator.as_ref().map(|it| &it.0[..]);
+    let key_separator = arguments
+        .key_separator
+        .as_ref()
+        .map(|it| &it.0[..])
+        .or(default_separator);
     match &arguments.format {
         Some(format) => format.clone(),
         None if arguments.json => Format::Json,
@@ -53,7 +57,7 @@ impl<'a> Printer<'a> {
         }
         Ok(Printer {
             arguments,
-            format: format_of(arguments),
+            format: format_of(arguments, None),
             showing: Showing {
                 is_terminal,
                 shows_null: arguments.show_null,
@@ -63,6 +67,12 @@ impl<'a> Printer<'a> {
             printed: 0,
             printed_max: printed_max.unwrap_or(u64::MAX),
         })
+    }
+
+    /// Prints the key and a tab before each value, unless the arguments choose another shape.
+    pub fn with_keys(mut self) -> Self {
+        self.format = format_of(self.arguments, Some(b"\t"));
+        self
     }
 
     pub fn is_done(&self) -> bool {

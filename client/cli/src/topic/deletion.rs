@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use clap::Args;
-use highwater_client::ClientError;
 use highwater_client::calls::{DeleteRecords, DeleteTopic, OffsetSpec, Target};
 use highwater_client::driver::on_tokio::Client;
+use highwater_client::{ClientError, ErrorCode};
 use serde_json::json;
 
 use super::Topics;
@@ -158,7 +158,10 @@ pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result
                     partition,
                     before,
                 };
-                before = client.call_leader(topic, partition, &call).await?;
+                before = client
+                    .call_leader(topic, partition, &call)
+                    .await
+                    .map_err(|error| explain(topic, error))?;
             }
             let (verb, count) = (deleted(executes), counted(records, "record"));
             text +=
@@ -174,4 +177,16 @@ pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result
         print_either(arguments.common.json, &document, &text)?;
     }
     Ok(())
+}
+
+/// The protocol has no message for a rejected deletion.
+fn explain(topic: &str, error: ClientError) -> CommandError {
+    match error.code() {
+        Some(ErrorCode::PolicyViolation) if !topic.starts_with("__") => {
+            CommandError::Failed(format!(
+                "{error}; to delete records of a compacted topic, set cleanup.policy=compact,delete"
+            ))
+        }
+        _ => error.into(),
+    }
 }

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use clap::Args;
 use highwater_client::ClientError;
 use highwater_client::calls::{
-    ConfigResource, ConfigSource, DescribeConfigs, DescribeLogDirs, OffsetSpec, PartitionOnDisk,
-    Target,
+    CompactionState, ConfigResource, ConfigSource, DescribeConfigs, DescribeLogDirs, OffsetSpec,
+    PartitionOnDisk, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{PartitionMetadata, TopicMetadata};
 use serde_json::{Value, json};
 
-use super::Topics;
 use super::health::{Health, HealthFilter};
+use super::{Topics, compaction};
 use crate::CommandError;
 use crate::output::{Lean, Table, age, counted, grouped, line, listed, or_dash, size, time_of_day};
 use crate::watch::{Report, Watched};
@@ -82,7 +82,7 @@ impl Described<'_> {
         ]
     }
 
-    fn document(&self) -> Value {
+    fn document(&self, compactions: &BTreeMap<i32, CompactionState>) -> Value {
         let disk = self.disk;
         let holes = disk.iter().flat_map(|disk| &disk.holes);
         let holes: Vec<Value> = holes
@@ -106,6 +106,7 @@ impl Described<'_> {
             "segments": disk.and_then(|disk| disk.segments),
             "oldest_timestamp": self.oldest,
             "newest_timestamp": self.newest,
+            "compaction": compactions.get(&self.metadata.index).map(compaction::document),
         })
     }
 }
@@ -174,13 +175,15 @@ async fn describe(
             .iter()
             .map(|(key, value)| line(&format!("  {key}={value}"))),
     );
+    let compactions = compaction::states(client, name).await;
+    text += &compaction::text(&compactions, client.now().wall_ms);
     text += &format!("\n{}{}", table.render(), damage_text(&on_disk));
     let document = json!({
         "name": topic.name,
         "id": topic.id.to_string(),
         "internal": topic.is_internal,
         "configs": configs.into_iter().collect::<BTreeMap<_, _>>(),
-        "partitions": partitions.iter().map(Described::document).collect::<Vec<_>>(),
+        "partitions": Vec::from_iter(partitions.iter().map(|it| it.document(&compactions))),
     });
     Ok(Some((text, document)))
 }

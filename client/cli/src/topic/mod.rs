@@ -1,5 +1,6 @@
 //! `highwater topic`. A command that is given several topics prints a JSON document for each.
 
+mod compaction;
 mod deletion;
 mod describe;
 mod health;
@@ -72,6 +73,11 @@ pub enum TopicCommand {
   highwater topic delete-records orders --before-time 7d --dry-run     how many are older than a week
   highwater topic delete-records orders --all --yes")]
     DeleteRecords(deletion::DeleteRecordsArguments),
+    /// Compact topics now, whatever their dirty ratio is, and wait until that is done.
+    #[command(after_help = "Examples:
+  highwater topic compact users
+  highwater topic compact users --partition 3 --accept-loss    drop what is corrupt on all replicas")]
+    Compact(compaction::CompactArguments),
 }
 
 /// The topics that a command works on.
@@ -155,6 +161,7 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::Describe(arguments) => describe::run(&arguments).await,
         TopicCommand::Delete(arguments) => deletion::delete(&arguments).await,
         TopicCommand::DeleteRecords(arguments) => deletion::delete_records(&arguments).await,
+        TopicCommand::Compact(arguments) => compaction::run(&arguments).await,
         TopicCommand::Create(arguments) => {
             let client = arguments.common.connect.connect().await?;
             for name in &arguments.names {
@@ -273,6 +280,8 @@ async fn create(
         Err(error) => return Err(error.into()),
     };
     let partitions = client.topic_partitions(name).await?;
+    let keys = Vec::from_iter(arguments.configs.iter().map(|it| it.0.clone()));
+    crate::config::warn_of_ineffective(client, name, &keys).await;
     let text = match created {
         true => format!(
             "Created topic {name} with {}\n",

@@ -5,6 +5,7 @@
 
 mod attempts;
 mod cluster;
+mod compaction;
 mod configs;
 mod features;
 mod group_admin;
@@ -25,6 +26,7 @@ pub use cluster::{
     ClusterDescription, DescribeCluster, DescribeVoters, DescribedBroker, ElectionInDoubt,
     ListElectionsInDoubt, UnregisterBroker,
 };
+pub use compaction::{Compact, CompactionState, DescribeCompaction};
 pub use configs::{
     AlterConfig, AlterConfigs, ConfigEntry, ConfigOperation, ConfigResource, ConfigSource,
     DescribeConfigs,

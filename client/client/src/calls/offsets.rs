@@ -116,6 +116,7 @@ impl Call for DeleteRecords {
         let partitions = [DeleteRecordsPartition {
             partition_index: self.partition,
             offset: self.before,
+            ..Default::default()
         }];
         let topics = [DeleteRecordsTopic {
             name: &self.topic,

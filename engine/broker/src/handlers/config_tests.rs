@@ -242,7 +242,7 @@ fn what_cannot_be_changed_is_refused_with_a_reason() {
             INVALID_REQUEST,
             "allowed is 1",
         ),
-        ("log.cleanup.policy", "compact", INVALID_REQUEST, "delete"),
+        ("log.cleanup.policy", "squeeze", INVALID_REQUEST, "delete"),
     ];
     for (key, value, code, words) in rows {
         let answer = alter(&mut node, (BROKER, "1"), (key, SET, Some(value)), Mode::Do);

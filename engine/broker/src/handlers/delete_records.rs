@@ -21,15 +21,24 @@ use crate::shard::core::Core;
 
 /// The offset that stands for the high-water mark.
 const ALL: i64 = -1;
+/// Our tagged field `compact` asks for a pass instead of a deletion: 1, or this.
+const ACCEPT_LOSS: i8 = 2;
 
 /// The requested offset of each partition. Of one that is named more than once the last counts, as in
 /// Kafka: the first may delete more.
-fn offsets_of<'a>(decoded: &DeleteRecordsRequest<'a>) -> BTreeMap<&'a str, BTreeMap<i32, i64>> {
-    let mut offsets: BTreeMap<&str, BTreeMap<i32, i64>> = BTreeMap::new();
+fn offsets_of<'a>(
+    decoded: &DeleteRecordsRequest<'a>,
+) -> BTreeMap<&'a str, BTreeMap<i32, (i64, i8)>> {
+    let mut offsets: BTreeMap<&str, BTreeMap<i32, (i64, i8)>> = BTreeMap::new();
     for topic in decoded.topics.iter() {
         let of_topic = offsets.entry(topic.name).or_default();
         let partitions = topic.partitions.iter();
-        of_topic.extend(partitions.map(|requested| (requested.partition_index, requested.offset)));
+        of_topic.extend(partitions.map(|requested| {
+            (
+                requested.partition_index,
+                (requested.offset, requested.compact),
+            )
+        }));
     }
     offsets
 }
@@ -45,10 +54,18 @@ pub(super) fn handle(
     for (topic, offsets) in offsets_of(&decoded) {
         let is_internal = is_internal(topic);
         let id = shard.core.topic_id_of(topic);
-        for (partition, offset) in offsets {
+        let entry = shard.core.table.by_name(topic);
+        let only_compacts = entry.is_some_and(|it| it.config.compacts && !it.config.deletes);
+        for (partition, (offset, compact)) in offsets {
             let (id, query) = match offset {
+                _ if compact != 0 => (
+                    id,
+                    Query::Compact {
+                        accepts_loss: compact == ACCEPT_LOSS,
+                    },
+                ),
                 ALL if is_internal => (id, Query::AcceptLoss),
-                offset if is_internal => {
+                offset if is_internal || only_compacts => {
                     let refused = Err(ErrorCode::PolicyViolation);
                     (refused, Query::DeleteRecords { offset })
                 }

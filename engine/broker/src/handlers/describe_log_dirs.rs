@@ -3,7 +3,8 @@
 //!
 //! There is one directory. Partitions that do not exist are left out, as Kafka does. Tagged fields of
 //! our own (numbers from 10000 on, which other clients skip) add what our command line shows: number of
-//! segments, log start, high-water mark, holes, why a partition is offline, whether its marks were lost.
+//! segments, log start, high-water mark, holes, why a partition is offline, whether its marks were lost,
+//! and the state of its compaction.
 //! In direct mode each broker answers for the partitions it leads, so that a client that adds up all
 //! brokers counts each once.
 
@@ -13,8 +14,9 @@ use highwater_base::{CoreId, Now};
 use highwater_meta::Topic;
 use highwater_port::Outbox;
 use highwater_wire::describe_log_dirs::{
-    DescribableLogDirTopic, DescribeLogDirsHole, DescribeLogDirsPartition, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
+    DescribableLogDirTopic, DescribeLogDirsCompaction, DescribeLogDirsHole,
+    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
@@ -112,11 +114,14 @@ fn encode(
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(DescribeLogDirsRequest::parse);
     let holes: Vec<Vec<DescribeLogDirsHole>> = replies.iter().map(holes_of).collect();
-    let mut results = replies.iter().zip(&holes);
+    let compactions = Vec::from_iter(replies.iter().map(compaction_of));
+    let mut results = replies.iter().zip(holes.iter().zip(&compactions));
     let mut found: Vec<(&str, Vec<DescribeLogDirsPartition<'_>>)> = Vec::new();
     for topic in decoded.topics.unwrap_or_default().iter() {
         let rows = topic.partitions.iter().zip(&mut results);
-        let rows = rows.filter_map(|(index, (result, holes))| partition_row(index, result, holes));
+        let rows = rows.filter_map(|(index, (result, (holes, compaction)))| {
+            partition_row(index, result, holes, compaction.as_slice())
+        });
         found.push((topic.topic, rows.collect()));
     }
     found.retain(|(_, partitions)| !partitions.is_empty());
@@ -149,6 +154,7 @@ fn partition_row<'a>(
     index: i32,
     result: &'a QueryResult,
     holes: &'a [DescribeLogDirsHole],
+    compaction: &'a [DescribeLogDirsCompaction<'a>],
 ) -> Option<DescribeLogDirsPartition<'a>> {
     match result {
         QueryResult::LogSize {
@@ -166,6 +172,7 @@ fn partition_row<'a>(
             high_watermark: high_watermark.0,
             holes: Array::from(holes),
             unvouched: !vouched,
+            compaction: Array::from(compaction),
             ..Default::default()
         }),
         QueryResult::Offline(reason) => Some(DescribeLogDirsPartition {
@@ -178,6 +185,27 @@ fn partition_row<'a>(
         | QueryResult::LogStart(_)
         | QueryResult::Error(_) => None,
     }
+}
+
+/// -1 stands for none.
+fn compaction_of(result: &QueryResult) -> Option<DescribeLogDirsCompaction<'_>> {
+    let QueryResult::LogSize {
+        compaction: Some(figures),
+        ..
+    } = result
+    else {
+        return None;
+    };
+    Some(DescribeLogDirsCompaction {
+        compacted_below: figures.compacted_below.unwrap_or(-1),
+        compacted_bytes: figures.compacted_bytes as i64,
+        dirty_bytes: figures.dirty_bytes as i64,
+        last_pass_ms: figures.last_pass_ms.unwrap_or(-1),
+        percent: figures.percent.map_or(-1, |it| it as i8),
+        requested: figures.requested,
+        blocked: figures.blocked.as_deref(),
+        purge_waits_for: figures.purge_waits_for.unwrap_or(-1),
+    })
 }
 
 /// The holes of a partition, a bounded number of them.

@@ -213,6 +213,7 @@ mod tests {
         let partitions = [DeleteRecordsPartition {
             partition_index: 0,
             offset: -1,
+            ..DeleteRecordsPartition::default()
         }];
         let topics = [DeleteRecordsTopic {
             name: OFFSETS_TOPIC,

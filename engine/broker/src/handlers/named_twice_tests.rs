@@ -103,6 +103,7 @@ fn the_offsets_of_a_partition_named_twice_are_refused_and_the_last_deletion_coun
     let requested = [7, 3].map(|offset| DeleteRecordsPartition {
         partition_index: 0,
         offset,
+        ..DeleteRecordsPartition::default()
     });
     let topics = [DeleteRecordsTopic {
         name: "orders",

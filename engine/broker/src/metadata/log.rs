@@ -220,6 +220,14 @@ impl MetadataLog {
                     break;
                 }
             };
+            let enables = |record| crate::compaction::is_enabled_by(record, &cx.core.image);
+            if !cx.core.compaction.is_format_raised && records.iter().any(enables) && !mutant("K09")
+            {
+                // Earlier releases must reject this directory first.
+                cx.core.store.raise_format();
+                self.reader = Reader::RetryAt(cx.now.plus_ms(1));
+                break;
+            }
             // Only a startup can recover a partition. The next process finds these records on disk.
             let creates_stored = records.iter().any(|it| self.unlisted.is_created_by(it));
             if next >= self.unlisted.log_end && creates_stored && !mutant("B51") {

@@ -68,7 +68,7 @@ impl Core {
             if let Some(since_ms) = self.disk_full_since_ms(log) {
                 full.add_full(1, Some(since_ms));
             }
-            let holes = self.store.holes(log);
+            let holes = self.store.all_holes(log);
             if holes.is_empty() {
                 continue;
             }
@@ -103,6 +103,7 @@ impl Core {
             holes: Vec::new(),
             offline: Some(reason.to_owned()),
             vouched: true,
+            compaction: None,
         }
     }
 }

@@ -1,17 +1,19 @@
 //! Batches that wait in the core's line: they take long to unpack, or the tail cache has no room for them.
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::{BatchHeader, ErrorCode, Now};
+use highwater_meta::config::TopicConfig;
 use highwater_port::Outbox;
 use highwater_store::LogId;
 
 use super::Produces;
 use super::pending::Place;
-use crate::batch_check::BatchCheck;
+use crate::batch_check::{BatchCheck, Refusal};
 use crate::message::{Message, ProducePart};
 use crate::partition_table::Owner;
+use crate::produce::recompression;
 use crate::shard::core::Core;
 use crate::slab::Key;
-use crate::unpacking::line::{Waiting, WaitingProduce};
+use crate::unpacking::line::{Unpacking, Waiting, WaitingProduce};
 
 impl Produces {
     /// Puts a batch in line; the request has a place for its result.
@@ -33,6 +35,7 @@ impl Produces {
                 part,
                 check,
                 header,
+                recompression: None,
             })));
     }
 
@@ -65,25 +68,20 @@ impl Produces {
             self.finish(core, key, out);
             return None;
         };
-        let unpacker = &mut core.unpacking.line_unpacker;
-        let walked = waiting.header.map_or_else(
-            || {
-                let mut check = match waiting.check.take() {
-                    Some(check) => check,
-                    None => BatchCheck::begin(records, &entry.config, part.version, now, unpacker)?,
-                };
-                if check.walk_on(records, unpacker, bytes_max)? {
-                    return check.finish().map(Some);
-                }
-                waiting.check = Some(check);
-                Ok(None)
-            },
-            |header| Ok(Some(header)),
+        let bytes = records.len();
+        let prepared = prepare(
+            &mut core.unpacking,
+            now,
+            &mut waiting,
+            &entry.config,
+            bytes_max,
         );
-        let Some(header) = walked.transpose() else {
+        let (part, records) = (&waiting.part, waiting.part.records.bytes());
+        self.backlog.add(records.len());
+        self.backlog.remove(bytes);
+        let Some(header) = prepared.transpose() else {
             return Some(Waiting::Produce(waiting));
         };
-        waiting.header = header.as_ref().ok().copied();
         let place = Place {
             key,
             index,
@@ -99,4 +97,48 @@ impl Produces {
         self.finish(core, key, out);
         None
     }
+}
+
+/// Checks a batch, and gives it the topic's codec. Returns its header when both are done.
+fn prepare(
+    unpacking: &mut Unpacking,
+    now: Now,
+    waiting: &mut WaitingProduce,
+    config: &TopicConfig,
+    bytes_max: usize,
+) -> Result<Option<BatchHeader>, Refusal> {
+    let Unpacking {
+        line_unpacker: unpacker,
+        recompressor,
+        ..
+    } = unpacking;
+    let records = waiting.part.records.bytes();
+    let header = match waiting.header {
+        Some(header) => header,
+        None => {
+            let mut check = match waiting.check.take() {
+                Some(check) => check,
+                None => BatchCheck::begin(records, config, waiting.part.version, now, unpacker)?,
+            };
+            if !check.walk_on(records, unpacker, bytes_max)? {
+                waiting.check = Some(check);
+                return Ok(None);
+            }
+            let header = *waiting.header.insert(check.finish()?);
+            if let Some(codec) = recompression::target(config, records) {
+                waiting.recompression = Some(recompressor.begin(&header, codec, config)?);
+            }
+            header
+        }
+    };
+    let Some(state) = &mut waiting.recompression else {
+        return Ok(Some(header));
+    };
+    let Some((header, records)) =
+        recompressor.go_on(state, (&header, records), config, bytes_max)?
+    else {
+        return Ok(None);
+    };
+    (waiting.header, waiting.part.records, waiting.recompression) = (Some(header), records, None);
+    Ok(Some(header))
 }

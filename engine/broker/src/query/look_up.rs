@@ -35,7 +35,7 @@ pub(super) fn look_up(
         }
     }
     let (start, end) = (core.log_start(log), core.store.committed_end(log));
-    let lost = search.lost_in_front(core.store.holes(log), start, end);
+    let lost = search.lost_in_front(&core.store.all_holes(log), start, end);
     let found = lost.or(search.found());
     Some(QueryResult::Offset {
         offset: found.map_or(-1, |found| found.offset),

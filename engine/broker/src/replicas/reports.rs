@@ -2,8 +2,10 @@
 
 use highwater_base::disk::DiskError;
 use highwater_base::{Digest, NodeId, Offset};
+use highwater_meta::Topic;
 use highwater_replication::{HealthCondition, Rejection};
 use highwater_store::LogId;
+use highwater_store::generation::DraftError;
 
 use crate::shard::core::Core;
 
@@ -53,7 +55,7 @@ pub fn lost_producers(core: &Core, log: LogId) {
 
 pub fn unrepairable(core: &Core, log: LogId) {
     let (topic, partition) = core.name_of(log);
-    let holes = core.store.holes(log);
+    let holes = core.store.all_holes(log);
     let (from, to) = (holes.first(), holes.last());
     tracing::error!(
         topic,
@@ -61,8 +63,14 @@ pub fn unrepairable(core: &Core, log: LogId) {
         from = from.map_or(-1, |hole| hole.from),
         to = to.map_or(-1, |hole| hole.to),
         "records are corrupt in every replica: reads of them fail, and the partition rejects \
-             new records. `highwater topic delete-records` discards them and all earlier ones"
+             new records. `highwater topic delete-records` discards them and all earlier ones; in a \
+             compacted topic, `highwater topic compact --accept-loss` discards only them"
     );
+}
+
+pub fn not_copied(core: &Core, log: LogId, error: DraftError) {
+    let (topic, partition) = core.name_of(log);
+    tracing::warn!(topic, partition, %error, "cannot copy compacted records from a replica; retrying");
 }
 
 pub fn rejected(rejection: &Rejection) {
@@ -86,5 +94,16 @@ pub fn health(condition: Option<HealthCondition>) {
             to move its leaderships"
         ),
         None => tracing::info!("this node is healthy and can lead again"),
+    }
+}
+
+/// Kafka's protocol has no warnings, so the log is the only place for one.
+pub fn ineffective_settings(core: &Core, topic: &Topic) {
+    for (key, _) in topic.overrides.iter().filter(|_| core.id.0 == 0) {
+        if let Some(why) =
+            highwater_meta::config::topic::find(key).and_then(|it| it.why_ineffective())
+        {
+            tracing::warn!(topic = %topic.name, key, why, "a topic setting has no effect");
+        }
     }
 }

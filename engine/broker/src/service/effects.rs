@@ -1,8 +1,10 @@
 //! Routes one effect to the owners and parts that it concerns. Nothing here takes from the queue.
 
 use highwater_base::ErrorCode;
+use highwater_base::Offset;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
+use highwater_compaction::{READ_TICKET, Request};
 use highwater_membership::Change;
 use highwater_meta::image;
 use highwater_replication::Effect;
@@ -61,6 +63,17 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
             reports::unrepairable(cx.core, log);
             cx.fetches.wake_waiters(log, cx.out);
         }
+        Effect::Recompact(log, corrupt) => {
+            let outdoes = Some(corrupt.counter);
+            cx.core.request_compaction(
+                log,
+                Request {
+                    outdoes,
+                    ..Request::default()
+                },
+            );
+        }
+        Effect::NotCopied(log, error) => reports::not_copied(cx.core, log, error),
         Effect::Outvoted(log) => owners.member.rebuild(cx, log),
         Effect::Health(condition) => reports::health(condition),
         Effect::LostProducers(log) => reports::lost_producers(cx.core, log),
@@ -102,16 +115,8 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         StoreEvent::Discarded { log, from, error } if is_metadata(log) => {
             owners.metadata.node().discarded(cx, from, error);
         }
-        StoreEvent::Discarded { log, from, error } => {
-            tracing::warn!(%error, %from, "records were rejected before they were durable");
-            cx.produces.discard(cx.core, log, (from, error), cx.out);
-            cx.notify_coordinator(log, LogEvent::Discarded(from, error));
-        }
-        StoreEvent::LogStart { log, offset } => {
-            cx.notify_coordinator(log, LogEvent::StartMoved(offset));
-            cx.queries.log_start_moved(cx.core, log, cx.out);
-            cx.fetches.wake_waiters(log, cx.out);
-        }
+        StoreEvent::Discarded { log, from, error } => discarded(cx, log, from, error),
+        StoreEvent::LogStart { log, offset } => start_moved(cx, log, offset),
         StoreEvent::Damaged { log, hole } => {
             report_damage(cx.core, log, hole);
             cx.notify_coordinator(log, LogEvent::Corrupted);
@@ -120,7 +125,13 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
             reports::repaired(cx.core, log);
             cx.notify_coordinator(log, LogEvent::Repaired);
         }
-        StoreEvent::NotRepaired { log, error } => reports::not_repaired(cx.core, log, error),
+        StoreEvent::LookupRead {
+            lookup: READ_TICKET,
+            ..
+        }
+        | StoreEvent::Compacted { .. }
+        | StoreEvent::Drafted { .. }
+        | StoreEvent::FormatRaised(_) => handle_compaction_event(cx, event),
         StoreEvent::LookupRead { lookup, result } => {
             let bytes = result.as_ref().map(|slice| slice.bytes());
             read_done(owners, cx, lookup, bytes.map_err(|error| *error));
@@ -138,6 +149,7 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
             "highwater: {error} on {path}; exiting, so that recovery checks the data \
              at the next startup"
         )),
+        StoreEvent::NotRepaired { log, error } => reports::not_repaired(cx.core, log, error),
         StoreEvent::Differs { log, digest, .. } => reports::replicas_differ(cx.core, log, digest),
         StoreEvent::DamagedHeader { path, error, .. } => {
             tracing::error!(%error, path, "a segment's header is corrupt, its batches are not");
@@ -153,14 +165,44 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         | StoreEvent::Repaired { .. }
         | StoreEvent::EpochBegun { .. }
         | StoreEvent::Truncated { .. }
+        | StoreEvent::PieceRead { .. }
         | StoreEvent::Digested { .. }
         | StoreEvent::Quiet { .. } => {}
     }
 }
 
+fn discarded(cx: &mut Context<'_>, log: LogId, from: Offset, error: DiskError) {
+    tracing::warn!(%error, %from, "records were rejected before they were durable");
+    cx.produces.discard(cx.core, log, (from, error), cx.out);
+    cx.notify_coordinator(log, LogEvent::Discarded(from, error));
+}
+
+fn start_moved(cx: &mut Context<'_>, log: LogId, offset: Offset) {
+    cx.notify_coordinator(log, LogEvent::StartMoved(offset));
+    cx.queries.log_start_moved(cx.core, log, cx.out);
+    cx.fetches.wake_waiters(log, cx.out);
+}
+
+fn handle_compaction_event(cx: &mut Context<'_>, event: StoreEvent) {
+    let compaction = &mut cx.core.compaction;
+    if let StoreEvent::FormatRaised(result) = event {
+        compaction.is_format_raised = result.is_ok();
+        return result.unwrap_or_else(
+            |error| tracing::error!(%error, "cannot update the superblock; retrying"),
+        );
+    } else if let StoreEvent::LookupRead { result, .. } = event {
+        compaction.cleaner.take_read(result);
+    } else if !compaction.is_format_raised {
+        // A replica may copy a generation of a topic that is no longer compacted.
+        cx.core.store.raise_format();
+    }
+    cx.core.wake_cleaner(cx.out);
+}
+
 /// More of a partition is durable or committed.
 fn advanced(cx: &mut Context<'_>, log: LogId, stored: Stored) {
     leadership::confirm(cx, log);
+    cx.core.compaction.cleaner.note_busy(cx.now);
     cx.core.delete_unkept(log);
     cx.produces.acknowledge(cx.core, log, stored, cx.out);
     let committed = if mutant("B17") {

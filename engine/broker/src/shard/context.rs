@@ -50,6 +50,10 @@ impl Context<'_> {
     pub fn close_log(&mut self, log: LogId) {
         assert_ne!(self.core.logs[log].tenant, Tenant::Metadata);
         self.replicate(|replicator, _| replicator.close(log));
+        self.core
+            .compaction
+            .cleaner
+            .configure(&mut self.core.store, log, None);
         self.produces.close_log(self.core, log, self.out);
         self.queries.close_log(self.core, log, self.out);
         self.fetches.wake_waiters(log, self.out);

@@ -11,6 +11,7 @@ use highwater_store::{LogId, Store};
 use highwater_wire::EncodeError;
 
 use super::shutdown::Stop;
+use crate::compaction::Compaction;
 use crate::connection::Answer;
 use crate::connections::Connections;
 use crate::identity::NodeIdentity;
@@ -96,6 +97,7 @@ pub struct Core {
     pub reads: Slab<PendingRead>,
     pub connections: Connections,
     pub unpacking: Unpacking,
+    pub compaction: Compaction,
     pub meters: Meters,
     pub counters: CoreCounters,
 }

@@ -113,6 +113,7 @@ impl TestCore {
             metadata,
             cluster: None,
             group_id_seed: 1,
+            compaction_seed: 1,
         };
         TestCore {
             host: MemoryHost::start(now, Shard::new(parts)),

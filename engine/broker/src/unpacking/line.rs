@@ -9,6 +9,7 @@ use highwater_wire::unpack::Unpacker;
 
 use crate::batch_check::{BatchCheck, Refusal};
 use crate::message::ProducePart;
+use crate::produce::recompression::{Recompression, Recompressor};
 use crate::query::pending::PendingLookup;
 use crate::slab::Key;
 use crate::timestamp_lookup::BatchSearch;
@@ -31,6 +32,7 @@ pub struct Unpacking {
     retry_at_ns: Option<u64>,
     /// Of the first in line.
     pub line_unpacker: Unpacker,
+    pub recompressor: Recompressor,
 }
 
 /// A batch in line, and what it is unpacked for.
@@ -52,6 +54,7 @@ pub struct WaitingProduce {
     pub check: Option<BatchCheck>,
     /// The result of the check, while the batch waits for memory.
     pub header: Option<BatchHeader>,
+    pub recompression: Option<Recompression>,
 }
 
 /// A batch in which a look-up by time goes on.

@@ -5,7 +5,8 @@ use highwater_base::{Epoch, Offset, Position};
 /// A log at this moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Log<'a> {
-    /// Where its first batch begins. Some of what is there may be deleted.
+    /// Where its first batch begins. Some of what is there may be deleted. In a compacted log it is the
+    /// base, which lies after the start.
     pub first: Offset,
     /// Nothing in front of it is served.
     pub start: Offset,
@@ -69,7 +70,7 @@ pub fn sync_point(follower: &Log<'_>, leader: &[(Epoch, Offset)], leader_end: Of
     }
     SyncPoint {
         epoch: None,
-        end: follower.start,
+        end: follower.start.max(follower.first),
     }
 }
 

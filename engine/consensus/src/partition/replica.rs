@@ -127,6 +127,16 @@ impl Replica {
         }
     }
 
+    /// The epoch in which it leads or follows.
+    #[must_use]
+    pub fn epoch(&self) -> Option<Epoch> {
+        match &self.role {
+            Role::Leading(leader) => Some(leader.epoch),
+            Role::Following(follower) => Some(follower.epoch),
+            Role::Idle | Role::Fencing(_) => None,
+        }
+    }
+
     /// Whether its log has all that it ever acknowledged.
     #[must_use]
     pub fn is_complete(&self) -> bool {

@@ -107,6 +107,8 @@ pub struct NodeConfig {
     pub cold_read_share_percent: usize,
     pub scrub_mb_per_second: usize,
     pub scrub_interval_hours: usize,
+    pub compaction_map_bytes: usize,
+    pub log_cleaner_backoff_ms: usize,
     pub auto_create_topics: bool,
     pub num_partitions: i32,
     /// 0 chooses by the size of the cluster.
@@ -429,73 +431,73 @@ impl NodeConfig {
     /// The bounds that cannot be just any number.
     fn check_bounds(&self) -> Result<(), ConfigError> {
         let frames_mb = (2 * self.frame_bytes_max).div_ceil(1 << 20);
-        let ahead = self.cold_read_ahead_bytes;
-        let positive_int32 = |key, value| (key, value, 1..=i32::MAX as usize, "2147483647");
+        let int32 = i32::MAX as usize;
         let rows = [
             (
                 "receive_buffers_mb",
                 self.receive_buffers_mb,
                 frames_mb..=1 << 20,
-                "1048576, and no less than twice frame_bytes_max",
             ),
-            positive_int32(
+            (
                 "connections_per_address_max",
                 self.connections_per_address_max,
+                1..=int32,
             ),
             (
                 "frame_receive_timeout_ms",
                 self.frame_receive_timeout_ms,
                 1000..=3_600_000,
-                "3600000",
             ),
             (
                 "connection_requests_max",
                 self.connection_requests_max,
                 1..=1 << 16,
-                "65536",
             ),
             (
                 "cold_reads_in_flight_max",
                 self.cold_reads_in_flight_max,
                 1..=1024,
-                "1024",
             ),
             (
                 "cold_read_ahead_bytes",
-                ahead,
+                self.cold_read_ahead_bytes,
                 1 << 17..=1 << 30,
-                "1073741824",
             ),
             (
                 "cold_read_share_percent",
                 self.cold_read_share_percent,
                 1..=100,
-                "100",
             ),
-            (
-                "scrub_mb_per_second",
-                self.scrub_mb_per_second,
-                0..=10_000,
-                "10000",
-            ),
+            ("scrub_mb_per_second", self.scrub_mb_per_second, 0..=10_000),
             (
                 "scrub_interval_hours",
                 self.scrub_interval_hours,
                 0..=87_600,
-                "87600",
             ),
-            positive_int32(
+            (
+                "compaction_map_bytes",
+                self.compaction_map_bytes,
+                256..=1 << 32,
+            ),
+            (
+                "log_cleaner_backoff_ms",
+                self.log_cleaner_backoff_ms,
+                1..=int32,
+            ),
+            (
                 "log_retention_check_interval_ms",
                 self.log_retention_check_interval_ms,
+                1..=int32,
             ),
         ];
-        match rows.iter().find(|row| !row.2.contains(&row.1)) {
-            None => Ok(()),
-            Some((key, value, range, upto)) => {
-                let allowed = format!("{} to {upto}", range.start());
-                Err(ConfigError::of(key, &(*value).into(), &allowed))
-            }
+        let Some((key, value, range)) = rows.iter().find(|row| !row.2.contains(&row.1)) else {
+            return Ok(());
+        };
+        let mut allowed = format!("{} to {}", range.start(), range.end());
+        if *key == "receive_buffers_mb" {
+            allowed += ", and no less than twice frame_bytes_max";
         }
+        Err(ConfigError::of(key, &(*value).into(), &allowed))
     }
 
     /// The cluster that this node belongs to, if the configuration names one.

@@ -3,13 +3,15 @@
 //!
 //! Every key that a topic of Kafka 4.2 has is here, with the values that Kafka takes, so that
 //! scripts and copies of topics work. The documentation of keys marked "no effect" has the reason.
-//! Refused is what would promise something that does not happen: compaction and tiered storage.
+//! Refused is what would promise something that does not happen: tiered storage.
 
 mod keys;
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use highwater_store::LogConfig;
+use highwater_wire::compression::Codec;
 use highwater_wire::writer::STRING_BYTES_MAX;
 
 pub use self::keys::KEYS;
@@ -33,7 +35,7 @@ enum Rule {
     /// A range, and one value outside of it.
     RangeOr(i64, i64, i64),
     OneOf(&'static [&'static str]),
-    /// A list of `delete`, which may be empty.
+    /// A list of `compact` and `delete`, which may be empty.
     CleanupPolicy,
     Boolean,
     /// A switch that cannot be turned on.
@@ -109,6 +111,10 @@ pub struct TopicConfig {
     pub verify_on_fetch: bool,
     /// Whether `cleanup.policy` has old segments deleted at all.
     pub deletes: bool,
+    /// Whether it keeps only the last record of each key. The topic of offsets is not compacted that way.
+    pub compacts: bool,
+    /// What `compression.type` turns batches into; `None` keeps the producer's codec.
+    pub codec: Option<Codec>,
     /// The records of compressed batches are looked at as well (`record.validation`).
     pub walks_compressed: bool,
     values: BTreeMap<String, String>,
@@ -128,6 +134,8 @@ impl Default for TopicConfig {
             index_interval_bytes: 4096,
             verify_on_fetch: false,
             deletes: true,
+            compacts: false,
+            codec: None,
             walks_compressed: true,
             values: BTreeMap::new(),
         }
@@ -173,6 +181,7 @@ impl TopicConfig {
         for (name, value) in OFFSETS_TOPIC_CONFIG {
             self.put(name, value);
         }
+        self.compacts = false;
         self.retention_ms = -1;
         self.retention_bytes = -1;
     }
@@ -180,7 +189,18 @@ impl TopicConfig {
     fn put(&mut self, name: &str, value: &str) {
         let number = || value.parse::<i64>().unwrap_or(0);
         match name {
-            "cleanup.policy" => self.deletes = value == "delete",
+            "cleanup.policy" => {
+                (self.compacts, self.deletes) =
+                    (value.contains("compact"), value.contains("delete"))
+            }
+            "compression.type" => {
+                let name = if value == "uncompressed" {
+                    Codec::None.name()
+                } else {
+                    value
+                };
+                self.codec = Codec::ALL.into_iter().find(|codec| codec.name() == name);
+            }
             "max.message.bytes" => {
                 self.max_message_bytes = (number() as usize).min(MESSAGE_BYTES_MAX);
             }
@@ -211,11 +231,31 @@ impl TopicConfig {
             .unwrap_or_else(|| key.default.to_string())
     }
 
+    /// The value of one of the table's numeric keys.
+    #[must_use]
+    pub fn number<T: FromStr + Default>(&self, name: &str) -> T {
+        let key = find(name).expect("it is one of Kafka's keys");
+        self.values
+            .get(name)
+            .map_or(key.default, String::as_str)
+            .parse()
+            .unwrap_or_default()
+    }
+
     /// `min.insync.replicas`.
     #[must_use]
     pub fn min_insync(&self) -> usize {
-        let key = find("min.insync.replicas").expect("it is one of Kafka's keys");
-        self.value(key).parse().unwrap_or(1)
+        self.number("min.insync.replicas")
+    }
+
+    /// The level for [`TopicConfig::codec`], if that has levels.
+    #[must_use]
+    pub fn compression_level(&self) -> Option<i32> {
+        match self.codec? {
+            Codec::Gzip => Some(self.number("compression.gzip.level")),
+            Codec::Zstd => Some(self.number("compression.zstd.level")),
+            Codec::None | Codec::Snappy | Codec::Lz4 => None,
+        }
     }
 
     /// `unclean.leader.election.enable`.
@@ -244,6 +284,12 @@ impl TopicConfig {
 }
 
 impl ConfigKey {
+    /// Why the key has no effect here, if it has none.
+    #[must_use]
+    pub fn why_ineffective(&self) -> Option<&'static str> {
+        self.documentation.strip_prefix(highwater_wire::NO_EFFECT)
+    }
+
     /// The value that a text stands for, written as Kafka shows it: without blanks around it, `true`
     /// for `TRUE`. `called` is the key's name where the text was given.
     ///
@@ -274,8 +320,13 @@ impl ConfigKey {
             Rule::OneOf(values) => values.contains(&value).then(|| value.to_string()),
             Rule::CleanupPolicy if value.is_empty() => Some(String::new()),
             Rule::CleanupPolicy => {
-                let is_delete = value.split(',').all(|policy| policy.trim() == "delete");
-                is_delete.then(|| "delete".to_string())
+                let mut policies = Vec::new();
+                for policy in value.split(',').map(str::trim) {
+                    if !policies.contains(&policy) {
+                        policies.push(["compact", "delete"].into_iter().find(|it| *it == policy)?);
+                    }
+                }
+                Some(policies.join(","))
             }
             Rule::Boolean | Rule::Off => {
                 let value = value.to_ascii_lowercase();
@@ -311,9 +362,7 @@ impl Rule {
             Rule::RangeOr(low, high, other) => format!("{low} to {high}, or {other}"),
             Rule::OneOf(values) => values.join(", "),
             Rule::CleanupPolicy => {
-                "delete, or an empty list to keep everything (compaction is not supported, so \
-                                    compact is rejected)"
-                    .to_string()
+                "delete, compact, both, or an empty list to keep everything".to_string()
             }
             Rule::Boolean => "true or false".to_string(),
             Rule::Off => "false".to_string(),
@@ -336,14 +385,18 @@ mod tests {
     }
 
     #[test]
-    fn compaction_is_refused_with_a_reason() {
-        let error = TopicConfig::default()
-            .set("cleanup.policy", "compact")
-            .expect_err("refused");
-        assert!(
-            error.to_string().contains("compaction is not supported"),
-            "{error}"
-        );
+    fn the_policy_decides_on_compaction_and_retention_in_any_order() {
+        for (policy, compacts, deletes) in [
+            ("delete", false, true),
+            ("compact", true, false),
+            ("compact,delete", true, true),
+            ("delete, compact", true, true),
+        ] {
+            let mut config = TopicConfig::default();
+            config.set("cleanup.policy", policy).expect("allowed");
+            let found = (config.compacts, config.log_config().retention_ms >= 0);
+            assert_eq!(found, (compacts, deletes), "{policy}");
+        }
     }
 
     #[test]
@@ -447,7 +500,7 @@ mod tests {
         let refused = [
             ("compression.type", "brotli"),
             ("compression.gzip.level", "0"),
-            ("cleanup.policy", "compact,delete"),
+            ("cleanup.policy", "compact,squeeze"),
             ("cleanup.policy", "delete,"),
             ("remote.storage.enable", "true"),
             ("preallocate", "yes"),

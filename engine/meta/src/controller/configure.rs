@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, NodeId};
+use highwater_membership::version::COMPACTION;
 
 use super::{
     ChangeError, ChangeOutcome, Changed, ConfigChange, ConfigOperation, ConfigTarget,
@@ -45,6 +46,7 @@ fn check_changed_configs(
             return refuse(ErrorCode::InvalidConfig, error.to_string());
         }
         let value = topic::find(name).map_or_else(String::new, |key| parsed.value(key));
+        check_version(name, &value, image)?;
         overrides.retain(|(known, _)| known != name);
         overrides.push((name.clone(), value));
     }
@@ -55,6 +57,26 @@ fn check_changed_configs(
     }
     overrides.sort();
     Ok(overrides)
+}
+
+/// Every node of a cluster must know compaction before a topic may ask for it.
+fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeError> {
+    let (is_cluster, version) = (
+        image.cluster.nodes().next().is_some(),
+        image.cluster.version(),
+    );
+    if is_cluster
+        && version < COMPACTION
+        && name.ends_with("cleanup.policy")
+        && value.contains("compact")
+    {
+        let message = format!(
+            "{name} is {value:?}, which needs cluster version {COMPACTION}, but this cluster has \
+             {version}; update all nodes and run `highwater cluster upgrade`"
+        );
+        return refuse(ErrorCode::InvalidConfig, message);
+    }
+    Ok(())
 }
 
 /// Decides on the changes of one request. Each entry succeeds or fails by itself.
@@ -194,15 +216,12 @@ fn configure_broker(
         let is_kept = current
             .iter()
             .any(|(key, old)| *key == name && *old == value);
-        let parsed = match is_kept {
-            true => Ok(value),
-            false => broker::find_dynamic(&name).and_then(|key| key.parse(&value)),
+        let value = if is_kept {
+            value
+        } else {
+            check_broker_value(&name, &value, image)?
         };
-        match parsed {
-            Ok(value) => config.push((name, value)),
-            // Kafka's own code for a broker's value; for a topic's it is INVALID_CONFIG.
-            Err(error) => return refuse(ErrorCode::InvalidRequest, error.to_string()),
-        }
+        config.push((name, value));
     }
     if change.replace {
         config.extend(current.iter().filter(|(key, _)| key == PUBLISHED).cloned());
@@ -215,6 +234,14 @@ fn configure_broker(
         },
         config,
     })
+}
+
+fn check_broker_value(name: &str, value: &str, image: &Image) -> Result<String, ChangeError> {
+    match broker::find_dynamic(name).and_then(|key| key.parse(value)) {
+        Ok(value) => check_version(name, &value, image).map(|()| value),
+        // Kafka's own code for a broker's value; for a topic's it is INVALID_CONFIG.
+        Err(error) => refuse(ErrorCode::InvalidRequest, error.to_string()),
+    }
 }
 
 /// A node publishes the shared settings that it started with; the rest of its layer stays.

@@ -302,7 +302,7 @@ fn configuration_steps_build_on_what_is_in_force() {
     let outcome = run(
         &mut controller,
         &mut image,
-        set("cleanup.policy", ConfigOperation::Append, "compact", false),
+        set("cleanup.policy", ConfigOperation::Append, "squeeze", false),
     );
     assert_eq!(code(&outcome[0]), ErrorCode::InvalidConfig);
     run(

@@ -7,8 +7,8 @@ use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_store::inspect::{
     Field, FileKind, SuperblockCopy, frame_fields, ledger_block_fields, ledger_mark_fields,
-    read_checkpoint, read_index, read_ledger, read_producers, read_superblock, superblock_fields,
-    walk_segment,
+    read_checkpoint, read_compaction_times, read_index, read_ledger, read_manifest, read_producers,
+    read_superblock, superblock_fields, walk_segment,
 };
 use highwater_store::{Mark, inspect};
 
@@ -160,6 +160,8 @@ impl Dump<'_> {
             FileKind::Ledger => "ledger",
             FileKind::Journal => "journal",
             FileKind::Checkpoint => "checkpoint",
+            FileKind::Manifest => "manifest",
+            FileKind::CompactionTimes => "compaction_times",
             FileKind::Segment { .. } => "segment",
             FileKind::Index { .. } => "index",
             FileKind::Producers { .. } => "producers",
@@ -175,6 +177,8 @@ impl Dump<'_> {
             FileKind::Ledger => self.ledger(path),
             FileKind::Journal => self.journal(path, size_bytes),
             FileKind::Checkpoint => self.checkpoint(path, size_bytes),
+            FileKind::Manifest => self.manifest(path, size_bytes),
+            FileKind::CompactionTimes => self.compaction_times(path, size_bytes),
             FileKind::Segment { .. } => self.segment(path, size_bytes),
             FileKind::Index { .. } => self.index(path, size_bytes),
             FileKind::Producers { .. } => self.producers(path, size_bytes),
@@ -351,6 +355,54 @@ impl Dump<'_> {
         Ok(())
     }
 
+    fn manifest(&mut self, path: &str, size_bytes: u64) -> Result<(), LogToolError> {
+        self.frame_bytes(path, size_bytes)?;
+        let Some(manifest) =
+            read_manifest(self.disk, path, size_bytes).map_err(disk_error(path))?
+        else {
+            return self.bad();
+        };
+        let line = Line::new("manifest")
+            .with("base", manifest.base)
+            .with("counter", manifest.counter);
+        let line = line
+            .with("log_start", manifest.start)
+            .with("epoch", manifest.epoch);
+        self.line(
+            line.with("piece_bytes", manifest.piece_bytes)
+                .with("tombstones", manifest.has_tombstones),
+        )?;
+        for file in &manifest.files {
+            if !self.take_unit() {
+                break;
+            }
+            let line = Line::new("manifest_file")
+                .with("base_offset", file.base_offset)
+                .with("next_offset", file.next_offset);
+            let line = line
+                .with("end_position", file.end_position)
+                .with("max_timestamp", file.max_timestamp);
+            self.line(
+                line.with("index_entries", file.index.len())
+                    .with("pieces", file.checksums.len()),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn compaction_times(&mut self, path: &str, size_bytes: u64) -> Result<(), LogToolError> {
+        self.frame_bytes(path, size_bytes)?;
+        let Some(times) = read_compaction_times(self.disk, path).map_err(disk_error(path))? else {
+            return self.bad();
+        };
+        let mut lines = times.iter().map(|(base, time)| {
+            Line::new("reached")
+                .with("base", base.0)
+                .with("time_ms", *time)
+        });
+        lines.try_for_each(|line| self.line(line))
+    }
+
     fn checkpoint(&mut self, path: &str, size_bytes: u64) -> Result<(), LogToolError> {
         let found = read_checkpoint(self.disk, path, size_bytes).map_err(disk_error(path))?;
         let Some((run, logs)) = found else {
@@ -440,6 +492,16 @@ fn mark_line(mark: &Mark) -> Line {
         Mark::LogStart { offset, .. } => line("log_start").with("offset", offset.0),
         Mark::Unvouched { upto, .. } => line("unvouched").with("upto", upto.0),
         Mark::Reset { to, .. } => line("reset").with("to", to.0),
+        Mark::Base {
+            generation,
+            start,
+            resets,
+            ..
+        } => line(if resets { "reset_to_base" } else { "base" })
+            .with("base", generation.base.0)
+            .with("counter", generation.counter)
+            .with("nonce", generation.nonce)
+            .with("log_start", start.0),
         Mark::Clean { position, .. } => line("clean")
             .with("epoch", position.epoch.0)
             .with("end", position.end.0),

@@ -49,6 +49,10 @@ fn exposed() -> String {
     let topic = TopicFigures {
         name: "orders".to_owned(),
         records_in: 9,
+        compaction: Some(crate::figures::compaction::TopicCompaction {
+            purge_waits_for: [(3, 1)].into(),
+            ..Default::default()
+        }),
         ..TopicFigures::default()
     };
     topics.topics.insert("orders".to_owned(), topic.clone());

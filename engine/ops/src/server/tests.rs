@@ -92,6 +92,7 @@ fn partition(core: u16) -> PartitionFigures {
     PartitionFigures {
         partition: u32::from(core),
         core,
+        compaction: None,
         log_start: 0,
         high_watermark: 100,
         log_end: 100,

@@ -6,6 +6,8 @@
 //!        ── state ─▶ the replica gets the Lead ─▶ store: state durable, then the reset ─▶ Ack
 //! ```
 //!
+//! If that offset is the base of a generation, the follower copies the generation first (`generations`).
+//!
 //! To the replica the Lead only arrives late, so it acknowledges nothing and reports no new position before
 //! the state is durable. The leader repeats an unanswered Lead, and each one repeats the request.
 
@@ -80,7 +82,8 @@ impl Replicas {
         let (here, is_truncating) = (view(store, log), !entry.replica.can_lead());
         let running_to = entry.reset.as_ref().and_then(|it| it.running_to);
         let may_reset = match is_truncating {
-            true => lead.first > running_to.unwrap_or(here.committed),
+            // A reset to the committed end would drop the records below it, which may only be compacted.
+            true => lead.first >= running_to.unwrap_or(here.committed).max(Offset(1)),
             false => lead.first > sync_point(&here, &lead.epochs, lead.end).end,
         };
         if may_reset && !mutant("B38") {
@@ -97,15 +100,20 @@ impl Replicas {
         self.receive(store, log, from, Message::Lead(lead), out);
     }
 
-    /// Another replica asks for the producer state of the batches before `offset`.
+    /// The leader whose Lead waits for a reset, and the offset of that reset.
+    pub(crate) fn awaited_reset(&self, log: LogId) -> Option<(NodeId, Offset)> {
+        let entry = self.entries.get(log.0 as usize)?.as_ref()?;
+        let (leader, lead) = entry.reset.as_ref()?.held.as_ref()?;
+        (entry.replica.epoch() <= Some(lead.epoch)).then_some((leader.node, lead.first))
+    }
+
+    /// The producer state of the batches before `offset`, for another replica.
     pub fn export_producers(
         &mut self,
         now: Now,
         store: &Store,
         (log, offset): (LogId, Offset),
-        to: NodeId,
-        out: &mut Outbox,
-    ) {
+    ) -> Option<Vec<u8>> {
         if now.reached(self.export_budget.ends_at_ns) {
             let ends_at_ns = now.plus_ms(EXPORT_PERIOD_MS);
             self.export_budget = ExportBudget {
@@ -113,13 +121,10 @@ impl Replicas {
                 ends_at_ns,
             };
         }
-        if self.export_budget.bytes < EXPORT_BYTES_MAX
-            && let Some(state) = store.export_producers(log, offset)
-        {
-            self.export_budget.bytes += state.len();
-            let sent = Sent::Producers(offset, state);
-            out.to_send.push(ToSend { to, log, sent });
-        }
+        let has_budget = self.export_budget.bytes < EXPORT_BYTES_MAX;
+        let state = has_budget.then(|| store.export_producers(log, offset))??;
+        self.export_budget.bytes += state.len();
+        Some(state)
     }
 
     /// A leader has sent the producer state of the batches before `offset`.

@@ -1,6 +1,6 @@
 //! At the end of each turn, leaders read what their followers lack from the store.
 
-use highwater_base::Now;
+use highwater_base::{NodeId, Now};
 use highwater_consensus::Incarnation;
 use highwater_store::{LogId, ReadError, Store};
 
@@ -31,6 +31,17 @@ impl Replicas {
             }
             self.plan_wake(store, log);
         }
+    }
+
+    /// Whether a piece of a generation may go to a node now. If so, it counts against the throttle.
+    pub(crate) fn admit_piece(&mut self, now: Now, stream: (LogId, NodeId), bytes: usize) -> bool {
+        let counts = self.replica(stream.0).is_some_and(|it| it.counts(stream.1));
+        let is_admitted = self.windows.allow(stream)
+            && (counts || self.throttle.allow(now, stream, bytes).is_some());
+        if is_admitted && !counts {
+            self.throttle.sent(now, stream, bytes);
+        }
+        is_admitted
     }
 
     fn follower(&mut self, log: LogId, at: usize) -> Option<Incarnation> {

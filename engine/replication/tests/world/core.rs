@@ -197,6 +197,7 @@ impl Core {
             Effect::Lost(_) => self.losses += 1,
             Effect::Reached(_) | Effect::Contact(_) => {}
             Effect::Replica(_, Notice::Confirmed) => panic!("nobody asks for it"),
+            Effect::Recompact { .. } | Effect::NotCopied { .. } => panic!("no log is compacted"),
             Effect::Replica(..) | Effect::Fence(_) | Effect::ResendReports => {}
             Effect::Answered(..) | Effect::Request { .. } | Effect::Reply { .. } => {
                 panic!("nobody asks for anything")

@@ -157,7 +157,7 @@ impl Role for Administrator {
             return;
         }
         match line.prng.below(50) {
-            0..3 => self.delete_records(scene, line),
+            0..3 if scene.shape.allows_deletion() => self.delete_records(scene, line),
             3..6 if self.created < TOPICS_MAX => self.create_topic(scene, line),
             6..9 => {
                 let broker = line.any_broker();

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use highwater_base::prng::Prng;
-use highwater_client::RecordToSend;
 use highwater_client::calls::{Call, InitProducerId, ListOffsets, OffsetSpec};
 use highwater_client::connection::Response;
 use highwater_client::producer::{PRODUCE_VERSION_MAX, Producer, ProducerSettings};
@@ -12,7 +11,6 @@ use highwater_wire::ApiKey;
 
 use super::line::{Line, connection_lost, may_pass};
 use super::{PARTITIONS_MAX, Role, TOPIC};
-use crate::oracle::records::value_of;
 use crate::scene::Scene;
 
 /// First version with record batches of today's format.
@@ -79,18 +77,17 @@ impl Writer {
             }
             let token = self.first_token + self.sent;
             let partition = line.prng.below(partitions) as i32;
-            let value = value_of(token, some_length(&mut line.prng));
-            let record = RecordToSend {
-                value: Some(&value),
-                partition: Some(partition),
-                ..RecordToSend::default()
-            };
+            let at = (partition, scene.now.wall_ms);
+            let content = scene
+                .oracle
+                .records
+                .compose(token, at, some_length(&mut line.prng));
+            let headers = content.headers();
+            let record = content.record(partition, &headers);
             let sent = self
                 .producer
                 .send(scene.now, &line.topics, TOPIC, &record, self.sent);
             sent.expect("there is room, and the partition exists");
-            let timestamp_ms = scene.now.wall_ms;
-            scene.oracle.records.sent(token, partition, timestamp_ms);
             self.sent += 1;
         }
     }

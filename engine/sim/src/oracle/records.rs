@@ -1,37 +1,21 @@
 //! What must hold of records, whatever happens to the nodes: a record that was acknowledged, or that
 //! anybody has read, is at its offset until it is deleted or too old; none is there twice; those of one
 //! producer in one partition are in the order in which they were sent; nothing is missing between two that
-//! are there; and a record that was definitely rejected is never stored.
+//! are there; and a record that was definitely rejected is never stored. `compacted` says which records
+//! compaction may remove.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use highwater_base::prng::Prng;
+use highwater_client::FetchedRecord;
 use highwater_client::consumer::Fetched;
 use highwater_client::producer::Delivery;
 
-/// Bytes that name a record, in front of its value.
-const TOKEN_BYTES: usize = 8;
+mod compacted;
+mod content;
 
-/// The value of the record with this token: its name and as much noise, which follows from it.
-#[must_use]
-pub fn value_of(token: u64, length: usize) -> Vec<u8> {
-    let mut value = vec![0; TOKEN_BYTES + length];
-    Prng::new(token).fill(&mut value[TOKEN_BYTES..]);
-    value[..TOKEN_BYTES].copy_from_slice(&token.to_be_bytes());
-    value
-}
-
-/// The token of a value, whose noise has to be the token's.
-fn token_of(value: &[u8]) -> u64 {
-    let (token, noise) = value.split_first_chunk().expect("a record has its name");
-    let token = u64::from_be_bytes(*token);
-    assert!(
-        value == value_of(token, noise.len()),
-        "record {token:#x} holds other bytes than were sent"
-    );
-    token
-}
+pub use content::Content;
 
 /// What was promised of a record.
 #[derive(Clone, Debug)]
@@ -41,6 +25,9 @@ struct Record {
     is_acknowledged: bool,
     is_rejected: bool,
     offset: Option<i64>,
+    is_tombstone: bool,
+    /// As it was first read.
+    stored_timestamp_ms: Option<i64>,
 }
 
 /// See the module.
@@ -53,6 +40,8 @@ pub struct Records {
     deleted: BTreeMap<i32, (i64, i64)>,
     /// `retention.ms` of the topic; without it records do not get too old.
     pub retention_ms: Option<i64>,
+    /// The number of keys of a compacted topic.
+    pub keys: Option<u64>,
     /// Records with earlier timestamps may be gone.
     expired_before_ms: i64,
     acknowledged: u64,
@@ -92,9 +81,29 @@ impl Records {
             is_acknowledged: false,
             is_rejected: false,
             offset: None,
+            is_tombstone: false,
+            stored_timestamp_ms: None,
         };
         let former = self.records.insert(token, record);
         assert!(former.is_none(), "records have names of their own");
+    }
+
+    /// As [`Records::sent`], for a producer that never gives up. In a compacted topic the record may be a
+    /// tombstone.
+    pub fn compose(
+        &mut self,
+        token: u64,
+        (partition, timestamp_ms): (i32, i64),
+        length: usize,
+    ) -> Content {
+        self.sent(token, partition, timestamp_ms);
+        let is_tombstone =
+            self.keys.is_some() && length < 100_000 && Prng::new(!token).chance(1, 5);
+        self.records
+            .get_mut(&token)
+            .expect("it was sent")
+            .is_tombstone = is_tombstone;
+        Content::new(token, self.keys, (!is_tombstone).then_some(length))
     }
 
     /// A record is at this offset.
@@ -217,7 +226,9 @@ impl Records {
     #[must_use]
     pub fn may_skip(&self, partition: i32, wanted: i64, offset: i64) -> bool {
         let is_deleted = |offset| self.may_be_deleted(partition, Some(offset));
-        self.retention_ms.is_some() || (is_deleted(wanted) && is_deleted(offset - 1))
+        self.retention_ms.is_some()
+            || (is_deleted(wanted) && is_deleted(offset - 1))
+            || (wanted < offset && self.may_be_compacted(partition, wanted..offset))
     }
 
     /// The tokens that are known to be stored, by partition and in the order of their offsets.
@@ -230,9 +241,26 @@ impl Records {
     /// A consumer has read records.
     pub fn read(&mut self, fetched: &Fetched) {
         for record in &fetched.records {
-            let value = record.value.as_ref().expect("every record has a value");
-            self.learn(token_of(value), fetched.partition, record.offset);
+            self.read_record(fetched.partition, record);
         }
+    }
+
+    /// Returns its token.
+    fn read_record(&mut self, partition: i32, read: &FetchedRecord) -> u64 {
+        let token = Content::token_of(read, self.keys);
+        self.learn(token, partition, read.offset);
+        let record = self.records.get_mut(&token).expect("it was learned");
+        assert_eq!(
+            record.is_tombstone,
+            read.value.is_none(),
+            "the value of record {token:#x}"
+        );
+        let timestamp_ms = *record.stored_timestamp_ms.get_or_insert(read.timestamp);
+        assert_eq!(
+            timestamp_ms, read.timestamp,
+            "the timestamp of record {token:#x}"
+        );
+        token
     }
 
     /// Holds everything that is stored, read by `self` alone, against what `promised` knows.
@@ -245,11 +273,17 @@ impl Records {
             stored: self.known.len(),
             ..Totals::default()
         };
+        let is_compacted = self.keys.is_some();
+        if is_compacted {
+            self.verify_tables(promised);
+        }
         for ((partition, offset), token) in &promised.known {
-            if promised.may_be_deleted(*partition, Some(*offset)) {
+            let found = self.known.get(&(*partition, *offset));
+            if promised.may_be_deleted(*partition, Some(*offset))
+                || (is_compacted && found.is_none())
+            {
                 continue;
             }
-            let found = self.known.get(&(*partition, *offset));
             if found.is_none() && promised.is_expired(&promised.records[token]) {
                 totals.expired += 1;
                 continue;
@@ -264,7 +298,8 @@ impl Records {
         for (token, record) in acknowledged {
             let stored = self.records.get(token).and_then(|it| it.offset);
             let is_gone = || {
-                promised.is_expired(record)
+                is_compacted
+                    || promised.is_expired(record)
                     || promised.may_be_deleted(record.partition, record.offset)
             };
             assert!(
@@ -289,6 +324,10 @@ impl Records {
         let mut newest: BTreeMap<(i32, u64), u64> = BTreeMap::new();
         for ((partition, offset), token) in &self.known {
             let is_next = match next.insert(*partition, offset + 1) {
+                _ if self.keys.is_some() => promised
+                    .deleted
+                    .get(partition)
+                    .is_none_or(|it| it.1 <= *offset),
                 None => promised.may_start_at(*partition, *offset),
                 // A deletion whose connection broke may take effect while the partition is read.
                 Some(next) => {
@@ -344,10 +383,20 @@ impl Records {
     /// An oracle that knows what was sent, and nothing of where it is.
     #[must_use]
     pub fn afresh(&self) -> Records {
-        let mut fresh = Records::default();
-        for (token, record) in &self.records {
-            fresh.sent(*token, record.partition, record.timestamp_ms);
+        let forget = |record: &Record| Record {
+            is_acknowledged: false,
+            is_rejected: false,
+            offset: None,
+            ..*record
+        };
+        Records {
+            records: self
+                .records
+                .iter()
+                .map(|(token, record)| (*token, forget(record)))
+                .collect(),
+            keys: self.keys,
+            ..Records::default()
         }
-        fresh
     }
 }

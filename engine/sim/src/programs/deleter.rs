@@ -16,7 +16,6 @@ use super::{
 };
 use crate::client::{TOPIC, new_topic};
 use crate::lan::Lan;
-use crate::oracle::records::value_of;
 use crate::scene::Shared;
 
 /// A failure that passes is as good as no answer.
@@ -98,13 +97,14 @@ async fn roll_segment(scene: &Shared, client: &Client<Lan>) {
         records.delivered(first_token, delivery);
     });
     for token in first_token..first_token + 2 {
-        let (value, now_ms) = (value_of(token, 530_000), client.now().wall_ms);
-        let record = RecordToSend {
-            value: Some(&value),
-            partition: Some(0),
-            ..RecordToSend::default()
-        };
-        scene.borrow_mut().oracle.records.sent(token, 0, now_ms);
+        let at = (0, client.now().wall_ms);
+        let content = scene
+            .borrow_mut()
+            .oracle
+            .records
+            .compose(token, at, 530_000);
+        let headers = content.headers();
+        let record = content.record(0, &headers);
         patiently("sending", async || producer.send(TOPIC, &record).await).await;
     }
     producer.flush().await;

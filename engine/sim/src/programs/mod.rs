@@ -1,5 +1,6 @@
 //! Clients written as applications are, on the driver of the client library.
 
+pub mod compactor;
 pub mod deleter;
 pub mod mover;
 pub mod replacer;
@@ -21,7 +22,6 @@ use crate::client::producer::some_length;
 use crate::client::{TOPIC, new_topic};
 use crate::lan::Lan;
 use crate::node::machine_of;
-use crate::oracle::records::value_of;
 use crate::scene::Shared;
 
 /// A topic that is created while a voter is down.
@@ -111,6 +111,17 @@ pub async fn create_topic(scene: Shared) {
     let retention = shape.retention_ms.map(|ms| ms.to_string());
     let retention = retention.map(|ms| ("retention.ms".to_owned(), ms));
     create.configs.extend(retention);
+    if let Some(compacted) = &shape.compacted {
+        let retention_ms = compacted.delete_retention_ms.to_string();
+        let own = [
+            ("cleanup.policy", compacted.policy()),
+            ("delete.retention.ms", &retention_ms),
+        ];
+        let settings = own.iter().chain(&compacted.settings);
+        create
+            .configs
+            .extend(settings.map(|it| (it.0.to_owned(), it.1.to_owned())));
+    }
     make_topic(&scene, &connect(&scene).await, &create).await;
 }
 
@@ -170,17 +181,10 @@ pub async fn produce(scene: Shared, rounds: u64, mut prng: Prng) {
         for _ in 0..prng.below(8) {
             let (token, now) = (first_token + next, client.now());
             let partition = prng.below(shape.partitions as u64) as i32;
-            let value = value_of(token, some_length(&mut prng));
-            let record = RecordToSend {
-                value: Some(&value),
-                partition: Some(partition),
-                ..RecordToSend::default()
-            };
-            scene
-                .borrow_mut()
-                .oracle
-                .records
-                .sent(token, partition, now.wall_ms);
+            let (at, length) = ((partition, now.wall_ms), some_length(&mut prng));
+            let content = scene.borrow_mut().oracle.records.compose(token, at, length);
+            let headers = content.headers();
+            let record = content.record(partition, &headers);
             let mut sent = producer.send(TOPIC, &record).await;
             while matches!(
                 sent,

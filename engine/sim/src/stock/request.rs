@@ -10,7 +10,7 @@ use highwater_wire::records::RecordBatchBuilder;
 use super::partition::{Attempt, Reply};
 use crate::client::TOPIC;
 use crate::client::line::Line;
-use crate::oracle::records::value_of;
+use crate::oracle::records::Content;
 
 pub const VERSION: i16 = 10;
 /// Less than the client's own timeout, so that the broker's REQUEST_TIMED_OUT occurs.
@@ -22,12 +22,14 @@ pub fn leader(line: &Line, partition: i32) -> Option<i32> {
     line.topics.leader(TOPIC, partition).ok().map(|it| it.0)
 }
 
-pub fn encode(producer_id: i64, partition: i32, attempt: &Attempt) -> Vec<u8> {
+pub fn encode(producer_id: i64, partition: i32, attempt: &Attempt, keys: Option<u64>) -> Vec<u8> {
     let mut batch = RecordBatchBuilder::new();
     batch.set_producer(producer_id, attempt.epoch, attempt.sequence);
     for token in attempt.tokens.clone() {
-        let value = value_of(token, VALUE_BYTES);
-        batch.append(attempt.timestamp_ms, None, Some(&value), &[]);
+        let content = Content::new(token, keys, Some(VALUE_BYTES));
+        let headers = content.headers();
+        let record = content.record(partition, &headers);
+        batch.append(attempt.timestamp_ms, record.key, record.value, &headers);
     }
     let batch = batch.finish();
     let partitions = [PartitionProduceData {

@@ -17,7 +17,7 @@ use crate::client::{Client, Role};
 use crate::lan::Lan;
 use crate::node::rack_of;
 use crate::plan::Kind;
-use crate::programs::{self, deleter, mover};
+use crate::programs::{self, compactor, deleter, mover};
 use crate::scene::Shared;
 use crate::stock::StockProducer;
 
@@ -68,6 +68,7 @@ impl World {
             }
             Kind::Administrators => self.add_role("administrator", Administrator::new(number), own),
             Kind::Movers => self.add_program("mover", |it| mover::move_partitions(it, own)),
+            Kind::Compactors => self.add_program("compactor", |it| compactor::compact(it, own)),
             Kind::Recyclers => self.add_role("recycler", Recycler::default(), own),
             other => unreachable!("{other:?} is no client"),
         }

@@ -79,6 +79,12 @@ impl World {
         };
         *count += u64::from(!changes.is_empty());
         self.note(|| format!("on node {}: {}", node + 1, changes.join("; ")));
+        if self.shape.compacted.is_some() && matches!(kind, Kind::Rot | Kind::LiveCorruption) {
+            let is_stopped = !self.machines.is_running(node);
+            let change = corruption::in_generation(self.machines.disk(node), is_stopped, detail);
+            scene.counts.corrupt_generations += u64::from(change.is_some());
+            self.note(|| format!("on node {}: {}", node + 1, change.unwrap_or_default()));
+        }
     }
 
     /// A node loses its disk. It may be started on the new one before the operator has removed it from the
@@ -138,7 +144,8 @@ impl World {
     /// Corrupts a sealed segment of a standalone node and reads everything again. The reader has to get the
     /// same records as before, up to an error in the corrupted partition.
     pub(super) fn corrupt_standalone(&mut self, detail: &mut Prng) {
-        if !self.shape.is_standalone() || !detail.chance(1, 2) || !self.plan.has(Kind::Rot) {
+        let is_plain = self.shape.is_standalone() && self.shape.compacted.is_none();
+        if !is_plain || !detail.chance(1, 2) || !self.plan.has(Kind::Rot) {
             return;
         }
         let disk = self.machines.disk(0);

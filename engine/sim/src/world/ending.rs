@@ -42,11 +42,13 @@ impl World {
             world.are_all_ready() && world.are_replicas_equal() && world.are_in_sync()
         });
         self.pass_metadata_on();
+        self.settle_generations();
         let totals = self.read_all();
         if self.corrupted.is_some() || self.shape.scrubs {
             self.scrub();
         }
         self.compare_disks();
+        self.compare_generations();
         self.count_the_rest();
         totals
     }
@@ -182,8 +184,12 @@ impl World {
                 let (store, logs) = (shard.store(), shard.replicated_logs());
                 // A core without logs has no passes. Core 0 always has the metadata log.
                 let is_idle = logs.is_empty() && place.core.0 != 0;
-                let is_read = is_idle || store.scrub_progress().last_pass_began_ms >= asked_ms;
-                is_read && logs.iter().all(|(_, log)| store.holes(*log).is_empty())
+                let is_read = is_idle || store.scrub_progress().last_pass_began_ms == asked_ms;
+                is_read
+                    && logs.iter().all(|(_, log)| {
+                        store.all_holes(*log).is_empty()
+                            && store.generation(*log).is_none_or(|it| !it.is_corrupt)
+                    })
             };
             world.are_all_ready() && world.machines.services().all(is_intact)
         });
@@ -230,6 +236,7 @@ impl World {
                     let mut visit = |header: &BatchHeader, _: &[u8]| batches.push(*header);
                     let starts = extents[&partition].iter().map(|it| it.1[0]);
                     let start = starts.max().expect("this replica is one of them");
+                    let start = start.max(shard.store().live_start(log));
                     let scanned = shard.store().scan(&disk, log, start, &mut visit);
                     scanned.expect("all of it is on disk");
                     let other = logs.entry(partition).or_insert_with(|| batches.clone());

@@ -203,6 +203,18 @@ kinds! {
     ProducersDamaged "producers-damaged" Damage
         "the snapshot of producer sequences is unreadable or contradicts the log"
         "takes an older snapshot and replays the log from there"
+    ManifestDamaged "manifest-damaged" Damage
+        "the manifest of the compacted records is missing or unreadable"
+        "rebuilds it if their files are whole; otherwise all compacted records are a hole"
+    PieceDamaged "piece-damaged" Damage
+        "bytes of a compacted file differ from the checksum in its manifest"
+        "serves the intact batches; a member copies the rest from another replica"
+    StrayGeneration "stray-generation" Note
+        "compacted files that are unfinished or were replaced"
+        "removes them"
+    TimesDamaged "times-damaged" Note
+        "the times of compaction are unreadable"
+        "keeps tombstones for another delete.retention.ms"
     MetadataRecord "metadata-record" Damage
         "a record of the metadata log cannot be decoded"
         "refuses to start"

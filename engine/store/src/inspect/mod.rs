@@ -10,6 +10,7 @@
 
 mod dump;
 mod finding;
+mod generation;
 mod journal;
 mod layout;
 mod node;
@@ -28,6 +29,7 @@ pub use dump::{
     read_producers, read_superblock, walk_segment,
 };
 pub use finding::{Finding, FindingKind, Gravity};
+pub use generation::{read_compaction_times, read_manifest};
 pub use layout::{
     Field, batch_header_fields, frame_fields, ledger_block_fields, ledger_mark_fields,
 };

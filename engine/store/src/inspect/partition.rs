@@ -14,6 +14,7 @@ use super::places::{list, report_unknown};
 use super::segment::{Ending, SegmentScan};
 use super::{FileKind, Finding, FindingKind, NodeFacts, PartitionPlace, VerifyHost};
 use crate::batch_scan::BatchScan;
+use crate::generation::parse_directory;
 use crate::read_only::ReadOnly;
 use crate::recovery::{Trust, UNMARKED_REACH_BYTES};
 use crate::segment::{HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, segment_path};
@@ -44,10 +45,14 @@ pub(super) struct Known {
     pub stopped_cleanly: bool,
     /// Durable ends that the ledger tells, and their positions.
     pub boundaries: Vec<(Offset, u64)>,
+    /// The log is a generation: it has no sidecars, and its batches have fewer records than offsets.
+    pub is_generation: bool,
+    /// A generation proves where the log begins.
+    pub has_generation: bool,
 }
 
 impl Known {
-    fn of(facts: &NodeFacts, place: &PartitionPlace) -> Known {
+    pub(super) fn of(facts: &NodeFacts, place: &PartitionPlace) -> Known {
         let marks = place
             .key
             .and_then(|key| facts.ledgers.as_ref()?.get(&key).cloned());
@@ -68,6 +73,8 @@ impl Known {
             stopped_cleanly: ledgers.is_some_and(|(all, _)| all.stopped_cleanly()),
             boundaries: ledgers.map_or_else(Vec::new, |(all, key)| all.boundaries(&key).to_vec()),
             marks,
+            is_generation: false,
+            has_generation: false,
         }
     }
 
@@ -120,11 +127,32 @@ pub fn verify_partition(
     facts: &NodeFacts,
     host: &mut dyn VerifyHost,
 ) -> PartitionVerdict {
-    let known = Known::of(facts, place);
-    let expected = known.marks.log_start;
     let journal = &facts.journal;
+    let boot = &ReadOnly(AfterReplay { boot, journal });
+    let mut known = Known::of(facts, place);
+    let compacted = super::generation::verify(boot, (place, facts), &mut known, host);
+    let mut live = verify_log(boot, (place, facts), known, host);
+    if let Some(compacted) = compacted {
+        live.log_start = compacted.log_start;
+        live.segments += compacted.segments;
+        live.batches += compacted.batches;
+        live.records += compacted.records;
+        live.bytes += compacted.bytes;
+        live.holes.splice(..0, compacted.holes);
+    }
+    live
+}
+
+/// Verifies the segments of one directory: a live log, or a generation.
+pub(super) fn verify_log(
+    boot: &dyn BootDisk,
+    (place, facts): (&PartitionPlace, &NodeFacts),
+    known: Known,
+    host: &mut dyn VerifyHost,
+) -> PartitionVerdict {
+    let expected = known.marks.log_start;
     let mut check = Check {
-        boot: &ReadOnly(AfterReplay { boot, journal }),
+        boot,
         place,
         facts,
         verdict: PartitionVerdict {
@@ -181,7 +209,9 @@ impl Check<'_> {
             }
         }
         self.finish(&found);
-        self.sidecars(&entries, &found);
+        if !self.known.is_generation {
+            self.sidecars(&entries, &found);
+        }
     }
 
     fn tell(&mut self, finding: Finding) {
@@ -214,7 +244,13 @@ impl Check<'_> {
                 Some(FileKind::Segment { named }) => {
                     found.extend(self.open_segment(path, entry.size_bytes, named));
                 }
-                Some(FileKind::Index { .. } | FileKind::Producers { .. }) => {}
+                Some(
+                    FileKind::Index { .. }
+                    | FileKind::Producers { .. }
+                    | FileKind::Manifest
+                    | FileKind::CompactionTimes,
+                ) => {}
+                None if entry.is_directory && parse_directory(&entry.name).is_some() => {}
                 _ => report_unknown(&path, entry, self.host),
             }
         }
@@ -378,7 +414,7 @@ impl Check<'_> {
         let is_first = self.verdict.segments == 0;
         let holds = || files.iter().any(|file| holds_batches(self.boot, file));
         let has_batches = (is_first || !self.known.is_marked()) && holds();
-        if is_first && has_batches && !self.known.is_marked() {
+        if is_first && has_batches && !self.known.is_marked() && !self.known.has_generation {
             // Retention took what came before, and nothing says so.
             self.verdict.log_start = base;
             self.known.marks.log_start = base;

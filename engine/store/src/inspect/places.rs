@@ -5,6 +5,7 @@ use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
 
 use super::{Finding, FindingKind, VerifyHost};
 use crate::checkpoint::DIRECTORY as CHECKPOINT_DIRECTORY;
+use crate::generation::{manifest, times};
 use crate::journal::DIRECTORY as JOURNAL_DIRECTORY;
 use crate::ledger::DIRECTORY as MARKS_DIRECTORY;
 use crate::marks::PartitionKey;
@@ -21,6 +22,8 @@ pub enum FileKind {
     Ledger,
     Journal,
     Checkpoint,
+    Manifest,
+    CompactionTimes,
     /// A segment; its name tells where it begins unless it was made ready ahead.
     Segment {
         named: Option<(Offset, Epoch)>,
@@ -56,6 +59,8 @@ impl FileKind {
         };
         by_name.or(match (parent, name) {
             (_, SUPERBLOCK) => Some(FileKind::Superblock),
+            (_, manifest::FILE_NAME) => Some(FileKind::Manifest),
+            (_, times::FILE_NAME) => Some(FileKind::CompactionTimes),
             (MARKS_DIRECTORY, _) if is_ledger(name) => Some(FileKind::Ledger),
             (CHECKPOINT_DIRECTORY, _) if core_of(name).is_some() => Some(FileKind::Checkpoint),
             (JOURNAL_DIRECTORY, _) if core_of(name).is_some() => Some(FileKind::Journal),

@@ -113,7 +113,7 @@ impl<'a> SegmentScan<'a> {
         if let Some(index) = &mut self.index {
             index.batch(header.base_offset, position, self.max_timestamp, host);
         }
-        if let Some(detail) = wrong_field(header) {
+        if let Some(detail) = wrong_field(header, self.known.is_generation) {
             let finding = Finding::of(FindingKind::BatchField, file, detail).at(position);
             host.finding(finding.offset(Offset(header.base_offset)));
         }
@@ -282,7 +282,7 @@ impl Fault {
 }
 
 /// A field that the broker does not accept from producers.
-fn wrong_field(header: &BatchHeader) -> Option<String> {
+fn wrong_field(header: &BatchHeader, is_compacted: bool) -> Option<String> {
     if header.codec() > 4 {
         return Some(format!(
             "codec {} is unknown, 0 to 4 are known",
@@ -295,7 +295,9 @@ fn wrong_field(header: &BatchHeader) -> Option<String> {
             "attributes {attributes:#06x} name a transaction or a control batch"
         ));
     }
-    if i64::from(header.record_count) != i64::from(header.last_offset_delta) + 1 {
+    let offsets = i64::from(header.last_offset_delta) + 1;
+    let fewest = if is_compacted { 0 } else { offsets };
+    if !(fewest..=offsets).contains(&i64::from(header.record_count)) {
         let (count, delta) = (header.record_count, header.last_offset_delta);
         return Some(format!(
             "record count {count} with last offset delta {delta}"

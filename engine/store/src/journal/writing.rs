@@ -198,6 +198,7 @@ impl Store {
                 start,
                 len,
                 durable: !mutant("S70"),
+                aside: false,
             };
             self.outbox.request(token, write);
             flight.requests_left += 1;

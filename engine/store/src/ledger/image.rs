@@ -428,10 +428,13 @@ impl Generation {
                     ..
                 } if position > 0 => of_log.push((persisted_end, u64::from(position))),
                 Mark::Truncated { to, .. } => of_log.retain(|(end, _)| *end <= to),
-                Mark::Dropped { .. } | Mark::Reset { .. } => of_log.clear(),
+                Mark::Dropped { .. } | Mark::Reset { .. } | Mark::Base { resets: true, .. } => {
+                    of_log.clear()
+                }
                 Mark::Progress { .. }
                 | Mark::Epoch { .. }
                 | Mark::LogStart { .. }
+                | Mark::Base { resets: false, .. }
                 | Mark::Unvouched { .. }
                 | Mark::Clean { .. } => {}
             }

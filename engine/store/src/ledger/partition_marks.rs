@@ -1,6 +1,6 @@
 //! What the ledgers know of one partition: its marks, folded.
 
-use highwater_base::{Epoch, Offset, Position};
+use highwater_base::{Epoch, GenerationId, Offset, Position};
 
 use crate::marks::{Mark, PartitionKey};
 
@@ -16,7 +16,10 @@ pub struct PartitionMarks {
     /// Where that is in its segment's file; 0 when it is not known.
     pub position: u32,
     pub high_watermark: Offset,
+    /// Nothing below is kept.
     pub log_start: Offset,
+    /// It holds the records from the log start to its base.
+    pub generation: Option<GenerationId>,
     /// Marks were lost once when the log ended here; of no account when it begins behind it.
     pub unvouched_below: Offset,
     /// The log is a replica that has not caught up with a leader since an unclean stop.
@@ -97,18 +100,49 @@ impl PartitionMarks {
                 is_tail_in_doubt,
                 ..
             } => (self.unvouched_below, self.is_tail_in_doubt) = (upto, is_tail_in_doubt),
-            Mark::Reset { to, .. } => {
-                *self = PartitionMarks {
-                    persisted_end: to,
-                    high_watermark: to,
-                    log_start: to,
-                    // The replica may have acknowledged records after `to`.
-                    unvouched_below: self.unvouched_below,
-                    is_tail_in_doubt: self.is_tail_in_doubt,
-                    ..PartitionMarks::default()
-                };
+            Mark::Reset { to, .. } => self.reset(to),
+            Mark::Base {
+                generation,
+                start,
+                resets,
+                ..
+            } => {
+                let log_start = self.log_start.max(start);
+                if resets {
+                    self.reset(generation.base);
+                }
+                (self.log_start, self.generation) = (log_start, Some(generation));
             }
         }
+        self.generation.take_if(|it| it.base <= self.log_start);
+    }
+
+    fn reset(&mut self, to: Offset) {
+        *self = PartitionMarks {
+            persisted_end: to,
+            high_watermark: to,
+            log_start: to,
+            // The replica may have acknowledged records after `to`.
+            unvouched_below: self.unvouched_below,
+            is_tail_in_doubt: self.is_tail_in_doubt,
+            ..PartitionMarks::default()
+        };
+    }
+
+    /// Where the log of original batches begins.
+    #[must_use]
+    pub fn live_start(&self) -> Offset {
+        self.generation
+            .map_or(self.log_start, |it| it.base.max(self.log_start))
+    }
+
+    pub(super) fn base(&self, key: PartitionKey) -> Option<Mark> {
+        self.generation.map(|generation| Mark::Base {
+            key,
+            generation,
+            start: self.log_start,
+            resets: false,
+        })
     }
 
     pub(super) fn last_epoch(&self) -> Epoch {
@@ -124,6 +158,7 @@ impl PartitionMarks {
             start: *start,
         }));
         into.push(self.progress(key));
+        into.extend(self.base(key));
         if self.log_start > Offset::ZERO {
             into.push(Mark::LogStart {
                 key,

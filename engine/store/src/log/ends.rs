@@ -270,6 +270,16 @@ impl Ends {
         self.pending_start
     }
 
+    /// A generation covers the records below `base`. Returns the pending start that this overtakes.
+    pub fn skip_to(&mut self, base: Offset) -> Option<Offset> {
+        assert!(
+            base <= self.committed.offset,
+            "only committed records are compacted"
+        );
+        self.start = self.start.max(base);
+        self.pending_start.take_if(|pending| *pending < base)
+    }
+
     /// The ledger has a log start durably.
     pub fn move_start(&mut self, offset: Offset) {
         assert!(

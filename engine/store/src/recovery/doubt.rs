@@ -25,7 +25,7 @@ impl Store {
     /// Whether the marks of a log were lost, and the replica has not caught up since.
     pub(crate) fn is_unverified(&self, log: LogId) -> bool {
         let marks = self.ledger.marks(&self.logs[log].key);
-        marks.is_some_and(|marks| marks.unvouched_below > marks.log_start)
+        marks.is_some_and(|marks| marks.unvouched_below > marks.live_start())
     }
 
     /// Records that the tail of a partition is in doubt. The partition need not have a log.

@@ -50,8 +50,8 @@ impl Walk<'_> {
             Some(FileName::Segment { base_offset, epoch }) => (Some((base_offset, epoch)), None),
             Some(FileName::Prepared(number)) => (None, Some(number)),
             Some(FileName::Sidecar { base_offset, epoch }) => {
-                if base_offset == self.log_start {
-                    self.epochs_at_start.push(epoch);
+                if entry.name.ends_with(".producers") {
+                    self.snapshots.push((base_offset, epoch));
                 }
                 return Ok(None);
             }

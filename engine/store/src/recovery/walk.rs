@@ -49,8 +49,8 @@ pub(super) struct Walk<'a> {
     /// Made ready ahead, not blank, and nothing of the log that could be read.
     pub leftovers: Vec<(String, u64)>,
     pub log_start: Offset,
-    /// In the names of sidecars that are there for the log's start.
-    pub epochs_at_start: Vec<Epoch>,
+    /// The names of all producer snapshots, whether a segment begins there or not.
+    pub snapshots: Vec<(Offset, Epoch)>,
     /// Where the log goes on.
     pub expected: Offset,
     pub producers: ProducerTable,
@@ -126,7 +126,7 @@ impl Walk<'_> {
         self.log.segments = Segments::default();
         self.log.holes = Holes::default();
         self.leftovers.clear();
-        self.epochs_at_start.clear();
+        self.snapshots.clear();
         self.take_producers(ProducerTable::default(), Offset::ZERO);
         self.snapshot = None;
         self.report = RecoveryReport {
@@ -159,6 +159,7 @@ impl Walk<'_> {
         self.log.ends = Ends::recovered(self.log_start, end);
         self.refuse_taken_names()?;
         self.remove_leftovers()?;
+        self.remove_later_snapshots()?;
         if let Some(last) = self.log.segments.last_mut()
             && self.log.holes.is_empty()
         {
@@ -190,6 +191,17 @@ impl Walk<'_> {
         }
         for gone in found.drain(kept..) {
             self.remove(&gone)?;
+        }
+        Ok(())
+    }
+
+    /// A snapshot after the end of the log tells of batches that a crash has taken. Other batches will get
+    /// their offsets.
+    fn remove_later_snapshots(&mut self) -> Result<(), RecoverError> {
+        let (end, is_whole) = (self.log.ends.end(), self.log.holes.is_empty());
+        for (base, epoch) in self.snapshots.drain(..).filter(|it| is_whole && it.0 > end) {
+            let path = segment_path(&self.directory, base, epoch, "producers");
+            self.boot.remove(&path).map_err(at(&path))?;
         }
         Ok(())
     }
@@ -316,13 +328,23 @@ impl Walk<'_> {
     pub(super) fn choose_producers(&mut self, found: &[Found]) {
         let mut places: Vec<(Offset, Epoch)> = found.iter().map(|it| (it.base, it.epoch)).collect();
         // Retention that takes every segment leaves one where the log starts now, whatever files are left.
-        places.extend(self.epochs_at_start.iter().map(|it| (self.log_start, *it)));
+        places.extend(self.snapshots.iter().filter(|it| it.0 == self.log_start));
         places.sort_unstable();
         places.dedup();
         let certain = self.durable.min(self.committed).max(self.log_start);
         self.replay_from = Offset::ZERO;
         let first = places.first().copied().filter(|it| it.0 > Offset::ZERO);
-        for (base, epoch) in places.into_iter().rev() {
+        // A segment that ended at the log start may have been continued after a restart, and the start have
+        // moved on. The snapshot from then may be the only one.
+        let is_inside = |it: &(Offset, Epoch)| {
+            first.is_some_and(|first| first.0 < it.0) && it.0 < self.log_start
+        };
+        let inside = self.snapshots.iter().copied().filter(is_inside).max();
+        for (base, epoch) in places
+            .into_iter()
+            .rev()
+            .chain(inside.filter(|_| !mutant("K10")))
+        {
             let Some((offset, table)) = self.read_producers(base, epoch) else {
                 continue;
             };

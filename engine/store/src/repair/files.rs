@@ -224,6 +224,7 @@ impl Store {
             start: 0,
             len: BLOCK_BYTES,
             durable: true,
+            aside: false,
         };
         self.request_in_background(log, header);
         Some(DiskOperation::Truncate { file, size_bytes })

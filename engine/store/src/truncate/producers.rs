@@ -117,9 +117,13 @@ impl Store {
         if is_durable || mutant("S91") {
             return self.mark_reset(log);
         }
+        let to = self.truncation(log).goes_on_at;
+        let is_to_base = to.is_some_and(|to| self.has_generation_at(log, to));
         self.finish_truncation(log);
         // The disk is probably full, and the leader has deleted these records already.
-        self.follow_log_start(log, self.committed_end(log));
+        if !is_to_base {
+            self.follow_log_start(log, self.committed_end(log));
+        }
     }
 
     /// The log starts at `start` now, where the snapshot is.

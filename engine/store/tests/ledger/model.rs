@@ -149,7 +149,33 @@ pub fn apply(state: &mut State, mark: &Mark) {
                 ..PartitionMarks::default()
             }
         }
+        Mark::Base {
+            key,
+            generation,
+            start,
+            resets,
+        } => {
+            let start = start.max(marks.log_start);
+            if resets {
+                apply(
+                    state,
+                    &Mark::Reset {
+                        key,
+                        to: generation.base,
+                    },
+                );
+            }
+            let marks = state.entry(key).or_default();
+            (marks.log_start, marks.generation) = (start, Some(generation));
+        }
         Mark::Dropped { .. } => unreachable!("handled above"),
+    }
+    let marks = state.entry(mark.key()).or_default();
+    if marks
+        .generation
+        .is_some_and(|generation| generation.base <= marks.log_start)
+    {
+        marks.generation = None;
     }
 }
 

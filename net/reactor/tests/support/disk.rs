@@ -140,6 +140,7 @@ pub fn write(file: u32, offset: u64, bytes: &[u8], durable: bool) -> DiskOperati
         start: 0,
         len: bytes.len().next_multiple_of(BLOCK),
         durable,
+        aside: false,
     }
 }
 

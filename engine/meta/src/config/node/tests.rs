@@ -83,8 +83,8 @@ fn wrong_values_name_key_value_and_range() {
     }
     let error = load(&[], &[set("no_such_key", "0")]).expect_err("refused");
     assert!(error.to_string().contains("no_such_key"), "{error}");
-    let error = load(&[], &[set("topic.cleanup.policy", "compact")]);
-    assert!(error.expect_err("refused").to_string().contains("compact"));
+    let error = load(&[], &[set("topic.cleanup.policy", "squeeze")]);
+    assert!(error.expect_err("refused").to_string().contains("squeeze"));
 }
 
 #[test]

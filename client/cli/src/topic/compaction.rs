@@ -1,0 +1,278 @@
+//! `highwater topic compact`, and what `topic describe` says of compaction.
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, stderr};
+use std::time::Duration;
+
+use clap::Args;
+use highwater_client::calls::{
+    Compact, CompactionState, DescribeCompaction, DescribeLogDirs, Target,
+};
+use highwater_client::driver::on_tokio::Client;
+use highwater_client::{ClientError, ErrorCode, ErrorKind};
+use serde_json::{Value, json};
+
+use super::Topics;
+use crate::CommandError;
+use crate::arguments::Common;
+use crate::offsets::chosen_partitions;
+use crate::output::{age, line, print_either, size};
+use crate::progress::Progress;
+
+const POLL_MAX: Duration = Duration::from_millis(200);
+/// So long a partition may be without a leader.
+const ELECTION_MS_MAX: u64 = 30_000;
+/// So often a pass is requested again that has ended early, because a leader may have forgotten it.
+const REQUESTS_MAX: u32 = 3;
+
+#[derive(Debug, Args)]
+pub struct CompactArguments {
+    #[command(flatten)]
+    topics: Topics,
+    /// Only these partitions, like 0,2.
+    #[arg(short, long = "partition", alias = "partitions", value_name = "P", value_delimiter = ',',
+          value_parser = clap::value_parser!(i32).range(0..))]
+    partitions: Vec<i32>,
+    /// Drop records that are corrupt on all replicas, so that the partition accepts records again. Their
+    /// keys are lost, or return to an earlier value.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Request the passes and return at once.
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// A partition whose pass was requested.
+#[derive(Debug)]
+struct Requested {
+    upto: i64,
+    requests: u32,
+    state: CompactionState,
+    is_done: bool,
+}
+
+/// The state of each partition at its leader. Those of brokers that do not respond are left out.
+pub(super) async fn states(client: &Client, topic: &str) -> BTreeMap<i32, CompactionState> {
+    let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
+    let metadata = client.with_metadata(|metadata| metadata.topic(topic).cloned());
+    for partition in metadata.iter().flat_map(|it| &it.partitions) {
+        partition
+            .leader
+            .into_iter()
+            .for_each(|leader| by_leader.entry(leader).or_default().push(partition.index));
+    }
+    let mut found = BTreeMap::new();
+    for (leader, partitions) in by_leader {
+        let call = DescribeCompaction(DescribeLogDirs {
+            topic: topic.to_owned(),
+            partitions,
+        });
+        found.extend(
+            client
+                .call(Target::Broker(leader), &call)
+                .await
+                .unwrap_or_default(),
+        );
+    }
+    found
+}
+
+pub(super) fn document(state: &CompactionState) -> Value {
+    json!({
+        "compacted_below": state.compacted_below,
+        "compacted_bytes": state.compacted_bytes,
+        "dirty_bytes": state.dirty_bytes,
+        "last_pass_ms": state.last_pass_ms,
+        "percent": state.percent,
+        "blocked": state.blocked,
+        "purge_waits_for": state.purge_waits_for,
+    })
+}
+
+/// A summary, and a line for each partition that has something to say; nothing for other topics.
+pub(super) fn text(states: &BTreeMap<i32, CompactionState>, now_ms: i64) -> String {
+    if states.is_empty() {
+        return String::new();
+    }
+    let compacted = size(states.values().map(|it| it.compacted_bytes).sum());
+    let dirty = size(states.values().map(|it| it.dirty_bytes).sum());
+    let last = states.values().filter_map(|it| it.last_pass_ms).max();
+    let last = last.map_or("no pass yet".to_owned(), |at_ms| {
+        format!("last pass {} ago", age(now_ms - at_ms))
+    });
+    let mut text = format!("Compaction: {compacted} compacted, {dirty} dirty, {last}\n");
+    for (partition, state) in states {
+        let notes = [
+            state
+                .percent
+                .map(|percent| format!("a pass is {percent}% done")),
+            state
+                .blocked
+                .as_ref()
+                .map(|reason| format!("compaction is blocked: {reason}")),
+            state
+                .purge_waits_for
+                .map(|node| format!("the purge of tombstones waits for node {node}")),
+        ];
+        text.extend(
+            notes
+                .iter()
+                .flatten()
+                .map(|note| line(&format!("  partition {partition}: {note}"))),
+        );
+    }
+    text
+}
+
+pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError> {
+    let client = arguments.common.connect.connect().await?;
+    let mut blocked = Vec::new();
+    for topic in arguments.topics.names()?.topics(&client).await? {
+        let mut passes = BTreeMap::new();
+        for partition in chosen_partitions(&client, &topic, &arguments.partitions).await? {
+            let upto = request(&client, arguments, &topic, partition).await?;
+            passes.insert(
+                partition,
+                Requested {
+                    upto,
+                    requests: 1,
+                    state: CompactionState::default(),
+                    is_done: false,
+                },
+            );
+        }
+        if !arguments.no_wait {
+            wait(&client, arguments, &topic, &mut passes).await?;
+        }
+        let (mut text, mut rows) = (String::new(), Vec::new());
+        for (partition, pass) in &passes {
+            text += &line(&format!("{topic}-{partition}: {}", pass.outcome()));
+            let state = pass.is_done.then(|| document(&pass.state));
+            rows.push(
+                json!({"partition": partition, "requested_below": pass.upto, "compaction": state}),
+            );
+            blocked.extend(
+                pass.state
+                    .blocked
+                    .as_ref()
+                    .map(|_| format!("{topic}-{partition}")),
+            );
+        }
+        print_either(
+            arguments.common.json,
+            &json!({"topic": topic, "partitions": rows}),
+            &text,
+        )?;
+    }
+    match blocked.is_empty() {
+        true => Ok(()),
+        false => Err(CommandError::Failed(format!(
+            "compaction is blocked in {}",
+            blocked.join(", ")
+        ))),
+    }
+}
+
+async fn request(
+    client: &Client,
+    arguments: &CompactArguments,
+    topic: &str,
+    partition: i32,
+) -> Result<i64, CommandError> {
+    let call = Compact {
+        topic: topic.to_owned(),
+        partition,
+        accepts_loss: arguments.accept_loss,
+    };
+    let until_ns = client.now().plus_ms(ELECTION_MS_MAX);
+    let mut result = client.call_leader(topic, partition, &call).await;
+    while result
+        .as_ref()
+        .is_err_and(|it| it.kind() == ErrorKind::Retriable)
+        && !client.now().reached(until_ns)
+    {
+        tokio::time::sleep(POLL_MAX).await;
+        result = client.call_leader(topic, partition, &call).await;
+    }
+    result.map_err(|error: ClientError| match error.code() {
+        Some(ErrorCode::PolicyViolation) if topic.starts_with("__") => {
+            CommandError::Failed(format!("topic {topic} is not compacted on request"))
+        }
+        Some(ErrorCode::PolicyViolation) => CommandError::Failed(format!(
+            "topic {topic} is not compacted; `highwater config set {topic} cleanup.policy=compact` \
+             changes that"
+        )),
+        Some(ErrorCode::OffsetOutOfRange) => CommandError::Failed(format!(
+            "the leader of {topic}-{partition} cannot compact on request"
+        )),
+        _ => error.into(),
+    })
+}
+
+async fn wait(
+    client: &Client,
+    arguments: &CompactArguments,
+    topic: &str,
+    passes: &mut BTreeMap<i32, Requested>,
+) -> Result<(), CommandError> {
+    let progress = stderr()
+        .is_terminal()
+        .then(|| Progress::start(client.now()));
+    let mut pause = Duration::from_millis(5);
+    while passes.values().any(|it| !it.is_done) {
+        tokio::time::sleep(pause).await;
+        pause = POLL_MAX.min(pause * 3 / 2);
+        let mut states = states(client, topic).await;
+        for (partition, pass) in passes.iter_mut().filter(|it| !it.1.is_done) {
+            let state = states.remove(partition);
+            let is_short =
+                |it: &CompactionState| it.blocked.is_none() && it.compacted_below < Some(pass.upto);
+            // Without a response the leader is gone, or the topic is not compacted any more.
+            if state
+                .as_ref()
+                .is_none_or(|it| !it.is_requested && is_short(it) && pass.requests < REQUESTS_MAX)
+            {
+                request(client, arguments, topic, *partition).await?;
+                pass.requests += u32::from(state.is_some());
+            } else if let Some(state) = state {
+                (pass.is_done, pass.state) = (!state.is_requested, state);
+            }
+        }
+        let done = passes.values().filter(|it| it.is_done).count();
+        let percents = passes.values().map(|it| {
+            if it.is_done {
+                100
+            } else {
+                it.state.percent.map_or(0, usize::from)
+            }
+        });
+        let percent = percents.sum::<usize>() / passes.len();
+        progress.iter().for_each(|it| {
+            it.draw(&format!(
+                "{topic}: {percent}%, {done} of {} partitions",
+                passes.len()
+            ))
+        });
+    }
+    Ok(())
+}
+
+impl Requested {
+    fn outcome(&self) -> String {
+        let Requested { upto, state, .. } = self;
+        let (compacted, dirty) = (size(state.compacted_bytes), size(state.dirty_bytes));
+        match (&state.blocked, state.compacted_below) {
+            _ if !self.is_done => format!("requested a pass up to offset {upto}"),
+            (Some(reason), _) => format!("blocked: {reason}"),
+            (None, Some(below)) if below >= *upto => {
+                format!("{compacted} remain below offset {below}")
+            }
+            (None, _) if state.dirty_bytes == 0 => "no records".to_owned(),
+            (None, _) => {
+                format!("{dirty} stay dirty; min.compaction.lag.ms protects the youngest records")
+            }
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Hosts the core's cleaner: gives it the settings of topics and what the replicator knows, and steps it.
+//!
+//! A step runs in a turn of its own, after a message to this same core, so that it never delays the writes
+//! of the turn that caused it.
+
+use highwater_base::{NodeId, Now, Offset};
+use highwater_compaction::{
+    Cleaner, CleanerConfig, Host, Obstacle, Report, Request, Settings, Status,
+};
+use highwater_membership::Cluster;
+use highwater_membership::version::COMPACTION;
+use highwater_meta::config::{NodeConfig, TopicConfig};
+use highwater_meta::{Image, MetadataRecord};
+use highwater_ops::figures::compaction::{CleanerFigures, CompactionFigures};
+use highwater_port::Outbox;
+use highwater_replication::Replicator;
+use highwater_store::{LogId, Store};
+
+use crate::log_map::LogMap;
+use crate::message::Message;
+use crate::shard::core::{Core, Leadership, LogFacts};
+use crate::shard::shutdown::Stop;
+
+/// Passes leave this share of the volume to producers, but no more than these bytes.
+const HEADROOM_PERCENT: u64 = 5;
+const HEADROOM_BYTES_MAX: u64 = 1 << 30;
+
+/// See the module.
+#[derive(Debug)]
+pub struct Compaction {
+    pub cleaner: Cleaner,
+    /// A [`Message::Compact`] is on its way.
+    is_woken: bool,
+    /// The last tick, which is recent enough for figures.
+    now: Now,
+    /// The logs whose generations are announced as interim.
+    interim: Vec<LogId>,
+    /// This process has seen to it that earlier releases reject the data directory.
+    pub is_format_raised: bool,
+}
+
+impl Compaction {
+    pub fn new(config: &NodeConfig, seed: u64) -> Compaction {
+        let (map_bytes, check_interval_ms) = (
+            config.compaction_map_bytes,
+            config.log_cleaner_backoff_ms as u64,
+        );
+        Compaction {
+            cleaner: Cleaner::new(CleanerConfig {
+                map_bytes,
+                check_interval_ms,
+                seed,
+            }),
+            is_woken: false,
+            now: Now::default(),
+            interim: Vec::new(),
+            is_format_raised: false,
+        }
+    }
+}
+
+/// Whether a record may make a topic compacted.
+pub fn is_enabled_by(record: &MetadataRecord, image: &Image) -> bool {
+    let config = if let MetadataRecord::Topic { name, config, .. } = record {
+        (!highwater_meta::image::is_internal(name)).then_some(config)
+    } else if let MetadataRecord::TopicConfig { topic_id, config } = record {
+        let topic = image.topic(highwater_base::TopicId(*topic_id));
+        topic
+            .is_none_or(|it| !highwater_meta::image::is_internal(&it.name))
+            .then_some(config)
+    } else if let MetadataRecord::BrokerConfig { config, .. } = record {
+        Some(config)
+    } else {
+        None
+    };
+    let mut values = config.into_iter().flatten().map(|(_, value)| value);
+    values.any(|value| {
+        value
+            .split(|it: char| !it.is_alphanumeric())
+            .any(|word| word == "compact")
+    })
+}
+
+/// Whether a topic is compacted, or a new one would be.
+pub fn is_enabled_in(image: &Image) -> bool {
+    image.defaults().compacts || image.topics_by_name().any(|topic| topic.config.compacts)
+}
+
+struct Replicas<'a> {
+    now: Now,
+    logs: &'a LogMap<LogFacts>,
+    replicator: Option<&'a Replicator>,
+    cluster: &'a Cluster,
+}
+
+impl Host for Replicas<'_> {
+    fn cleans(&self, log: LogId) -> bool {
+        self.logs[log].leadership == Leadership::Leads
+            && (self.replicator.is_none() || self.cluster.version() >= COMPACTION)
+    }
+
+    fn is_being_copied(&self, log: LogId) -> bool {
+        self.replicator
+            .is_some_and(|it| it.is_copying(self.now, log))
+    }
+
+    fn aged_elsewhere(&self, log: LogId) -> Option<(Offset, NodeId)> {
+        self.replicator?.aged_elsewhere(self.cluster, log)
+    }
+
+    fn is_replicated(&self, log: LogId, upto: Offset) -> bool {
+        let ends = self.replicator.map(|it| it.replicas().follower_ends(log));
+        ends.into_iter()
+            .flatten()
+            .all(|(_, end)| end.is_none_or(|end| end >= upto))
+    }
+}
+
+impl Core {
+    /// Applies a topic's settings to one of its logs.
+    pub(crate) fn configure_compaction(&mut self, log: LogId, config: &TopicConfig) {
+        let delete_retention_ms = || config.number("delete.retention.ms");
+        let settings = config.compacts.then(|| Settings {
+            delete_retention_ms: delete_retention_ms(),
+            min_dirty_ratio: config.number("min.cleanable.dirty.ratio"),
+            min_lag_ms: config.number("min.compaction.lag.ms"),
+            max_lag_ms: config.number("max.compaction.lag.ms"),
+            segment_bytes: config.segment_bytes,
+            segment_ms: config.segment_ms,
+        });
+        self.compaction
+            .cleaner
+            .configure(&mut self.store, log, settings);
+        if let Some(replicator) = &mut self.replicator
+            && (config.compacts || self.store.generation_id(log).is_some())
+        {
+            replicator.set_delete_retention_ms(log, delete_retention_ms());
+        }
+    }
+
+    /// Asks for a pass over everything that is committed. False if the log is not compacted.
+    pub(crate) fn request_compaction(&mut self, log: LogId, request: Request) -> bool {
+        let upto = self.store.committed_end(log);
+        self.compaction
+            .cleaner
+            .request(log, Request { upto, ..request })
+    }
+
+    /// The cleaner may be able to go on.
+    pub(crate) fn wake_cleaner(&mut self, out: &mut Outbox<Message>) {
+        if !std::mem::replace(&mut self.compaction.is_woken, true) {
+            out.mail(self.id, Message::Compact);
+        }
+    }
+
+    /// When [`Core::tick_cleaner`] has something to do.
+    pub(crate) fn cleaner_deadline_ns(&self) -> Option<u64> {
+        let is_idle = self.stop == Stop::Serving && !self.compaction.is_woken;
+        self.compaction.cleaner.deadline_ns().filter(|_| is_idle)
+    }
+
+    pub(crate) fn tick_cleaner(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.compaction.now = now;
+        if let Some(space) = self.node.volume.read() {
+            let headroom = (space.total_bytes / 100 * HEADROOM_PERCENT).min(HEADROOM_BYTES_MAX);
+            self.store
+                .set_spare_bytes(space.usable_bytes.saturating_sub(headroom));
+        }
+        if self
+            .cleaner_deadline_ns()
+            .is_some_and(|at_ns| now.reached(at_ns))
+        {
+            self.wake_cleaner(out);
+        }
+    }
+
+    /// [`Message::Compact`] has arrived.
+    pub(crate) fn step_cleaner(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.compaction.is_woken = false;
+        if self.stop != Stop::Serving {
+            return;
+        }
+        let Core {
+            logs,
+            replicator,
+            image,
+            store,
+            compaction,
+            ..
+        } = self;
+        let host = Replicas {
+            now,
+            logs,
+            replicator: replicator.as_ref(),
+            cluster: &image.cluster,
+        };
+        let progress = compaction.cleaner.step(now, store, &host, out.disk());
+        if let Some(replicator) = replicator {
+            let cleaner = &compaction.cleaner;
+            compaction.interim.extend(
+                cleaner
+                    .current()
+                    .filter(|log| !compaction.interim.contains(log)),
+            );
+            compaction.interim.retain(|log| {
+                let is_interim = cleaner.has_backlog(*log);
+                replicator.set_interim(*log, is_interim);
+                is_interim
+            });
+        }
+        if let Some((log, report)) = progress.report {
+            self.report_pass(log, &report);
+        }
+        if progress.goes_on {
+            self.wake_cleaner(out);
+        }
+    }
+
+    fn report_pass(&self, log: LogId, report: &Report) {
+        let (topic, partition) = self.name_of(log);
+        match report {
+            Report::Passed {
+                base,
+                read_bytes,
+                written_bytes,
+                took_ms,
+            } => {
+                tracing::debug!(topic, partition, %base, read_bytes, written_bytes, took_ms, "compacted");
+            }
+            Report::Blocked(reason @ Obstacle::NoSpace(_)) => {
+                tracing::warn!(topic, partition, %reason, "compaction waits for free disk space");
+            }
+            Report::Blocked(reason) => tracing::error!(topic, partition, %reason,
+                "compaction has failed and changed nothing; it is retried (docs/runbooks.md)"),
+        }
+    }
+
+    /// `None` for a log that is not compacted.
+    pub(crate) fn compaction_figures(&self, log: LogId) -> Option<CompactionFigures> {
+        let now = self.compaction.now;
+        let host = Replicas {
+            now,
+            logs: &self.logs,
+            replicator: self.replicator.as_ref(),
+            cluster: &self.image.cluster,
+        };
+        let store: &Store = &self.store;
+        let Status {
+            percent,
+            is_requested,
+            obstacle,
+            purge_waits_for,
+        } = self.compaction.cleaner.status(now, (store, &host), log)?;
+        let generation = store.generation(log);
+        Some(CompactionFigures {
+            compacted_below: generation.map(|it| it.id.base.0),
+            compacted_bytes: generation.map_or(0, |it| it.data_bytes),
+            dirty_bytes: store.dirty_bytes(log),
+            last_pass_ms: generation.map(|it| it.reached_ms),
+            percent,
+            requested: is_requested,
+            blocked: obstacle.map(|it| it.0.to_string()),
+            purge_waits_for: purge_waits_for.map(|node| node.0),
+        })
+    }
+
+    /// What this core has compacted and copied.
+    pub(crate) fn cleaner_figures(&self) -> CleanerFigures {
+        let totals = self.compaction.cleaner.totals();
+        CleanerFigures {
+            passes: totals.passes,
+            read_bytes: totals.read_bytes,
+            written_bytes: totals.written_bytes,
+            copied_bytes: self.replicator.as_ref().map_or(0, Replicator::copied_bytes),
+        }
+    }
+}

@@ -1,0 +1,482 @@
+//! The cleaner of one core: looks at its compacted logs in turn, and runs one pass at a time.
+//!
+//! While the core takes records, passes get a tenth of its time. Otherwise they run between its other
+//! inputs, as fast as the disk allows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+
+use highwater_base::disk::{DiskError, DiskRequest};
+use highwater_base::mutants::mutant;
+use highwater_base::prng::Prng;
+use highwater_base::{BufferSlice, NodeId, Now, Offset, Timestamp};
+use highwater_store::{LogId, Store};
+
+use crate::Budget;
+use crate::key_map::KeyMap;
+use crate::pass::{Obstacle, PAGE_COST, Pass, Plan, Step};
+use crate::policy::{Facts, Request, Settings};
+
+/// The work of one slice, while the core takes records and otherwise.
+const BUSY_SLICE: i64 = 30_000;
+const IDLE_SLICE: i64 = 300_000;
+const BUSY_SHARE_PERCENT: u64 = 10;
+/// Work that may be saved up: timers fire only every millisecond or two.
+const CREDIT_MAX: i64 = 250_000;
+/// A core counts as taking records for so long after the last one.
+const BUSY_MS: u64 = 50;
+const LOGS_PER_LOOK: usize = 256;
+/// How often a pass that waits looks again, if no event comes.
+const POLL_MS: u64 = 5;
+/// After an obstacle a log rests for so many check intervals.
+const BACKOFF_INTERVALS: u64 = 10;
+
+/// The node's settings.
+#[derive(Clone, Copy, Debug)]
+pub struct CleanerConfig {
+    pub map_bytes: usize,
+    /// The pause after a look at all logs.
+    pub check_interval_ms: u64,
+    /// Fresh randomness.
+    pub seed: u64,
+}
+
+/// What the cleaner has to know of a log's other replicas.
+pub trait Host {
+    /// Whether this replica is the one that cleans.
+    fn cleans(&self, log: LogId) -> bool;
+    /// Whether a replica is copying the generation. The next one would make it start over.
+    fn is_being_copied(&self, log: LogId) -> bool;
+    /// The lowest base that another replica has had for `delete.retention.ms`, and that replica.
+    fn aged_elsewhere(&self, log: LogId) -> Option<(Offset, NodeId)>;
+    /// Whether the followers that can be reached have the log up to there.
+    fn is_replicated(&self, log: LogId, upto: Offset) -> bool;
+}
+
+/// What has happened to a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Report {
+    /// A pass has made a generation.
+    Passed {
+        base: Offset,
+        read_bytes: u64,
+        written_bytes: u64,
+        took_ms: u64,
+    },
+    /// Passes fail, for another reason than before.
+    Blocked(Obstacle),
+}
+
+/// What the cleaner knows of a log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// How far the current pass is.
+    pub percent: Option<u8>,
+    /// A requested pass has not ended yet.
+    pub is_requested: bool,
+    /// Why the last pass failed, and since when passes fail.
+    pub obstacle: Option<(Obstacle, Timestamp)>,
+    /// Tombstones have expired here, but not on this replica.
+    pub purge_waits_for: Option<NodeId>,
+}
+
+/// Since the process began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    pub passes: u64,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+}
+
+/// What [`Cleaner::step`] has done.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// It can go on in the next turn.
+    pub goes_on: bool,
+    pub report: Option<(LogId, Report)>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    settings: Settings,
+    request: Option<Request>,
+    /// The last pass has ended before its range did.
+    has_backlog: bool,
+    obstacle: Option<(Obstacle, Timestamp)>,
+    rests_until_ns: u64,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Cleaner {
+    config: CleanerConfig,
+    prng: Prng,
+    logs: BTreeMap<LogId, Entry>,
+    /// Logs with a new request, which are looked at first.
+    requested: BTreeSet<LogId>,
+    next_log: LogId,
+    look_at_ns: u64,
+    /// With the time at which it began.
+    pass: Option<(Box<Pass>, u64)>,
+    /// The map of the last pass, while it is being freed.
+    spent: Option<KeyMap>,
+    is_reading: bool,
+    busy_until_ns: u64,
+    credit: (i64, u64),
+    step_at_ns: u64,
+    totals: Totals,
+}
+
+impl Cleaner {
+    /// A cleaner without logs.
+    #[must_use]
+    pub fn new(config: CleanerConfig) -> Cleaner {
+        Cleaner {
+            config,
+            prng: Prng::new(config.seed),
+            logs: BTreeMap::new(),
+            requested: BTreeSet::new(),
+            next_log: LogId(0),
+            look_at_ns: 0,
+            pass: None,
+            spent: None,
+            is_reading: false,
+            busy_until_ns: 0,
+            credit: (0, 0),
+            step_at_ns: 0,
+            totals: Totals::default(),
+        }
+    }
+
+    /// A log is compacted with these settings. `None` when it is not, or is about to be dropped.
+    pub fn configure(&mut self, store: &mut Store, log: LogId, settings: Option<Settings>) {
+        let former = self.logs.get(&log).map(|it| it.settings);
+        if former != settings && self.running().is_some_and(|it| it.plan.log == log) {
+            self.end_pass(store);
+        }
+        let Some(settings) = settings else {
+            self.logs.remove(&log);
+            return;
+        };
+        let entry = Entry {
+            settings,
+            request: None,
+            has_backlog: false,
+            obstacle: None,
+            rests_until_ns: 0,
+        };
+        self.logs.entry(log).or_insert(entry).settings = settings;
+    }
+
+    /// Asks for a pass. False if the log is not compacted.
+    pub fn request(&mut self, log: LogId, request: Request) -> bool {
+        let Some(entry) = self.logs.get_mut(&log) else {
+            return false;
+        };
+        (entry.request, entry.obstacle, entry.rests_until_ns) = (Some(request), None, 0);
+        self.requested.insert(log);
+        self.look_at_ns = 0;
+        true
+    }
+
+    /// The core has taken records.
+    #[inline]
+    pub fn note_busy(&mut self, now: Now) {
+        self.busy_until_ns = now.monotonic_ns + BUSY_MS * 1_000_000;
+    }
+
+    /// The read with [`crate::READ_TICKET`] has ended. Call [`Cleaner::step`] soon.
+    pub fn take_read(&mut self, result: Result<BufferSlice, DiskError>) {
+        self.is_reading = false;
+        if let Some((pass, _)) = &mut self.pass {
+            pass.take_read(result);
+        }
+    }
+
+    fn running(&self) -> Option<&Pass> {
+        self.pass.as_ref().map(|it| &*it.0)
+    }
+
+    /// The log whose pass is under way.
+    #[must_use]
+    pub fn current(&self) -> Option<LogId> {
+        self.running().map(|pass| pass.plan.log)
+    }
+
+    /// Whether the log's generation is, or is about to be, one that the next pass replaces at once.
+    #[must_use]
+    pub fn has_backlog(&self, log: LogId) -> bool {
+        self.running()
+            .is_some_and(|it| it.plan.log == log && it.has_more)
+            || self.logs.get(&log).is_some_and(|it| it.has_backlog)
+    }
+
+    /// When [`Cleaner::step`] has something to do, at the latest.
+    #[must_use]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        match self.pass.is_some() || self.spent.is_some() {
+            true => Some(self.step_at_ns),
+            false => (!self.logs.is_empty() && !self.is_reading).then_some(self.look_at_ns),
+        }
+    }
+
+    /// What it has done.
+    #[must_use]
+    pub fn totals(&self) -> Totals {
+        self.totals
+    }
+
+    /// The settings of a log, if it is compacted.
+    #[must_use]
+    pub fn settings(&self, log: LogId) -> Option<Settings> {
+        self.logs.get(&log).map(|it| it.settings)
+    }
+
+    /// `None` for a log that is not compacted.
+    #[must_use]
+    pub fn status(
+        &self,
+        now: Now,
+        (store, host): (&Store, &dyn Host),
+        log: LogId,
+    ) -> Option<Status> {
+        let entry = self.logs.get(&log)?;
+        let aged = store.aged_base(now, log, entry.settings.delete_retention_ms);
+        let has_tombstones = store.generation(log).is_some_and(|it| it.has_tombstones);
+        let slowest = host
+            .aged_elsewhere(log)
+            .filter(|it| has_tombstones && it.0 < aged);
+        Some(match host.cleans(log) {
+            true => Status {
+                percent: self
+                    .running()
+                    .filter(|it| it.plan.log == log)
+                    .map(Pass::percent),
+                is_requested: entry.request.is_some(),
+                obstacle: entry.obstacle.clone(),
+                purge_waits_for: slowest.map(|it| it.1),
+            },
+            false => Status::default(),
+        })
+    }
+
+    /// Does one slice of work.
+    pub fn step(
+        &mut self,
+        now: Now,
+        store: &mut Store,
+        host: &dyn Host,
+        disk: &mut Vec<DiskRequest>,
+    ) -> Progress {
+        let allowed = self.budget(now);
+        let mut budget = allowed;
+        while let Some(map) = self.spent.as_mut().filter(|_| budget.lasts()) {
+            budget.spend(PAGE_COST);
+            if !map.shrink() {
+                self.spent = None;
+            }
+        }
+        if self.pass.is_none()
+            && self.spent.is_none()
+            && !self.is_reading
+            && now.reached(self.look_at_ns)
+        {
+            self.look(now, store, host);
+        }
+        let mut progress = Progress {
+            goes_on: self.spent.is_some(),
+            report: None,
+        };
+        if let Some((pass, _)) = &mut self.pass {
+            let log = pass.plan.log;
+            let may_clean = host.cleans(log)
+                || self.logs[&log]
+                    .request
+                    .is_some_and(|it| it.outdoes.is_some());
+            let stepped = match may_clean || pass.is_swapping() {
+                true => pass.step(now, (store, host), self.is_reading, &mut budget),
+                false => Err(Obstacle::Outdated),
+            };
+            progress = match stepped {
+                Ok(Step::Done) => self.conclude(now, store, Ok(())),
+                Err(obstacle) => self.conclude(now, store, Err(obstacle)),
+                Ok(step) => {
+                    let had_input = pass.has_input();
+                    self.is_reading = self.is_reading || pass.fetch(store, disk);
+                    Progress {
+                        goes_on: step == Step::GoesOn || pass.has_input() && !had_input,
+                        report: None,
+                    }
+                }
+            };
+        }
+        self.credit.0 -= allowed.0 - budget.0;
+        self.step_at_ns = now.plus_ms(if progress.goes_on { 1 } else { POLL_MS });
+        progress.goes_on &= self.budget(now).lasts();
+        progress
+    }
+
+    fn budget(&mut self, now: Now) -> Budget {
+        let (credit, since_ns) = self.credit;
+        let earned = now.monotonic_ns.saturating_sub(since_ns) / 100 * BUSY_SHARE_PERCENT;
+        let is_busy = !now.reached(self.busy_until_ns);
+        let credit = if is_busy {
+            (credit + earned as i64).min(CREDIT_MAX)
+        } else {
+            CREDIT_MAX
+        };
+        self.credit = (credit, now.monotonic_ns);
+        Budget(if is_busy {
+            credit.min(BUSY_SLICE)
+        } else {
+            IDLE_SLICE
+        })
+    }
+
+    /// Begins a pass over the next log that is due.
+    fn look(&mut self, now: Now, store: &Store, host: &dyn Host) {
+        for _ in 0..LOGS_PER_LOOK {
+            let Some(log) = self.requested.pop_first().or_else(|| {
+                let (&log, _) = self.logs.range(self.next_log..).next()?;
+                self.next_log = LogId(log.0 + 1);
+                Some(log)
+            }) else {
+                (self.next_log, self.look_at_ns) =
+                    (LogId(0), now.plus_ms(self.config.check_interval_ms));
+                return;
+            };
+            if let Some(plan) = self.plan(now, store, host, log) {
+                self.pass = Some((Box::new(Pass::new(store, plan)), now.monotonic_ns));
+                return;
+            }
+        }
+    }
+
+    fn plan(&mut self, now: Now, store: &Store, host: &dyn Host, log: LogId) -> Option<Plan> {
+        let entry = self.logs.get_mut(&log)?;
+        let outdoes = entry.request.and_then(|it| it.outdoes);
+        if !host.cleans(log) && outdoes.is_none() {
+            (entry.request, entry.obstacle, entry.has_backlog) = (None, None, false);
+            return None;
+        } else if !now.reached(entry.rests_until_ns)
+            || store.has_draft(log)
+            || host.is_being_copied(log)
+        {
+            return None;
+        }
+        let (settings, generation) = (entry.settings, store.generation(log));
+        let dirty = Vec::from_iter(store.dirty_segments(log));
+        let (live_start, committed) = (store.live_start(log), store.committed_durable_end(log));
+        let aged = store.aged_base(now, log, settings.delete_retention_ms);
+        let elsewhere = host.aged_elsewhere(log).filter(|_| !mutant("K03"));
+        let purge_below = elsewhere.map_or(aged, |it| it.0.min(aged));
+        let accepts_loss =
+            entry.request.is_some_and(|it| it.accepts_loss) && !store.awaits_repair(log);
+        // Corruption outside of all batches, in padding for example, goes with the next generation.
+        let is_mendable = store.generation_holes(log).is_empty() || accepts_loss;
+        let purges = |below| generation.is_some_and(|it| it.has_tombstones && purge_below >= below);
+        let rewrites = outdoes.is_some()
+            || purges(if entry.request.is_some() {
+                Offset(1)
+            } else {
+                live_start
+            })
+            || generation.is_some_and(|it| it.is_corrupt && is_mendable);
+        let due = settings.due_upto(
+            now,
+            &Facts {
+                generation,
+                dirty: &dirty,
+                committed,
+            },
+        );
+        let upto = entry
+            .request
+            .map(|it| it.upto)
+            .or(due)
+            .or(rewrites.then_some(live_start))?;
+        if upto > committed {
+            return None;
+        }
+        Some(Plan {
+            log,
+            upto,
+            youngest_ms: if outdoes.is_some() {
+                Timestamp::MAX
+            } else {
+                settings.youngest_ms(now)
+            },
+            purge_below,
+            accepts_loss,
+            rewrites,
+            counter: generation
+                .map(|it| it.id.counter)
+                .max(outdoes)
+                .map_or(1, |it| it.saturating_add(1)),
+            keys_max: KeyMap::keys_in(self.config.map_bytes),
+            random: [(); 3].map(|()| self.prng.next_u64()),
+        })
+    }
+
+    fn end_pass(&mut self, store: &mut Store) {
+        if let Some((pass, _)) = self.pass.take() {
+            pass.id
+                .into_iter()
+                .for_each(|id| store.discard_draft(pass.plan.log, id));
+            (self.spent, self.step_at_ns) = (Some(pass.map), 0);
+        }
+    }
+
+    fn conclude(&mut self, now: Now, store: &mut Store, result: Result<(), Obstacle>) -> Progress {
+        let (pass, began_ns) = self.pass.as_ref().expect("a pass has ended");
+        let (plan, read_bytes, written_bytes) = (pass.plan, pass.read_bytes, pass.written_bytes);
+        let entry = self
+            .logs
+            .get_mut(&plan.log)
+            .expect("a pass ends with its log's settings");
+        let is_for_request = |it: &mut Request| it.upto <= plan.upto;
+        entry.has_backlog = result.is_ok() && pass.has_more;
+        let report = match result {
+            Ok(()) => {
+                entry.obstacle = None;
+                if pass.has_more {
+                    entry.request.get_or_insert(Request {
+                        upto: plan.upto,
+                        ..Request::default()
+                    });
+                    self.requested.insert(plan.log);
+                    self.look_at_ns = 0;
+                } else {
+                    entry.request.take_if(is_for_request);
+                }
+                self.totals.passes += u64::from(pass.id.is_some());
+                self.totals.read_bytes += read_bytes;
+                self.totals.written_bytes += written_bytes;
+                let took_ms = (now.monotonic_ns - began_ns) / 1_000_000;
+                pass.id.map(|id| Report::Passed {
+                    base: id.base,
+                    read_bytes,
+                    written_bytes,
+                    took_ms,
+                })
+            }
+            Err(Obstacle::Outdated) => None,
+            Err(obstacle) => {
+                entry.request.take_if(is_for_request);
+                entry.rests_until_ns =
+                    now.plus_ms(self.config.check_interval_ms * BACKOFF_INTERVALS);
+                let former = entry.obstacle.take();
+                let is_new = former
+                    .as_ref()
+                    .is_none_or(|it| discriminant(&it.0) != discriminant(&obstacle));
+                entry.obstacle = Some((obstacle.clone(), former.map_or(now.wall_ms, |it| it.1)));
+                is_new.then_some(Report::Blocked(obstacle))
+            }
+        };
+        self.end_pass(store);
+        Progress {
+            goes_on: true,
+            report: report.map(|it| (plan.log, it)),
+        }
+    }
+}
