@@ -4,8 +4,8 @@
 #![no_main]
 
 use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
-use highwater_consensus::{Lead, Message};
 use highwater_peer::{Entry, Frame, HEADER_BYTES, Lane};
+use highwater_consensus::{Lead, Message};
 use libfuzzer_sys::fuzz_target;
 
 fn lead() -> Vec<u8> {
