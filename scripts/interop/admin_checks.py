@@ -142,13 +142,6 @@ def checks(broker):
         broker.produce(topic, numbered(3, prefix="new"))
         verify(broker.read(topic), numbered(3, prefix="new"))
 
-    def refuse_compact():
-        code = broker.error_code(lambda: broker.create("refuse-compact", cleanup_policy="compact"))
-        equal(code, INVALID_CONFIG, "create")
-        topic = broker.create("refuse-compact-later")
-        set_compact = lambda: broker.alter(topic, "cleanup.policy", "compact")
-        equal(broker.error_code(set_compact), INVALID_CONFIG, "alter")
-
     return {
         "unknown-topic": unknown_topic,
         "invalid-topic": invalid_topic,
@@ -161,5 +154,4 @@ def checks(broker):
         "list-offsets": list_offsets,
         "delete-records": delete_records,
         "delete-topic": delete_topic,
-        "refuse-compact": refuse_compact,
     }

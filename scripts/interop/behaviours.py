@@ -22,6 +22,8 @@ ADMIN = tuple(client for client in CLIENTS if client != "kcat")
 
 # The one behaviour that no client's program reports: log_verify.py does, once the broker has ended.
 LOG_VERIFY = "log-verify"
+# All clients read one topic, which compacted.py writes.
+COMPACTED = "compacted"
 
 # name, what it proves, the clients that owe it
 BEHAVIOURS = (
@@ -43,6 +45,7 @@ BEHAVIOURS = (
     ("from-end", "from the end: only what came after", CLIENTS),
     ("from-timestamp", "from a timestamp, also inside a batch", CLIENTS),
     ("from-timestamp-gzip", "from a timestamp inside a compressed batch", ADMIN),
+    (COMPACTED, "a compacted topic of all codecs, from kept and removed offsets", CLIENTS),
     ("offset-out-of-range", "an offset beyond the end is refused", CLIENTS),
     ("unknown-topic", "error for a topic that does not exist", CLIENTS),
     ("invalid-topic", "error for a topic name that is not allowed", CLIENTS),
@@ -55,7 +58,6 @@ BEHAVIOURS = (
     ("list-offsets", "earliest, latest, by timestamp, max timestamp", ADMIN),
     ("delete-records", "the beginning moves, the rest stays", ADMIN),
     ("delete-topic", "gone, and empty when created again", ADMIN),
-    ("refuse-compact", "cleanup.policy=compact is refused (not with --peer kafka)", ADMIN),
     # Groups. A check uses topics and groups of its own; `crash` means: gone without leaving.
     (
         "group-two-rebalances",
@@ -102,6 +104,7 @@ QUICK = (
     "content",
     "from-start",
     "from-timestamp",
+    COMPACTED,
     "list-offsets",
     "group-two-rebalances",
     "commit-sync",
@@ -114,13 +117,10 @@ QUICK = (
 NAMES = tuple(name for name, _, _ in BEHAVIOURS)
 
 
-def owed_by(client, peer):
-    """Names of the behaviours that client's program must report against that peer, in order."""
+def owed_by(client):
+    """Names of the behaviours that client's program must report, in order."""
     return [
         name
         for name, _, clients in BEHAVIOURS
-        if client in clients
-        and (client, name) not in LIMITS
-        and name != LOG_VERIFY
-        and not (peer == "kafka" and name == "refuse-compact")
+        if client in clients and (client, name) not in LIMITS and name != LOG_VERIFY
     ]

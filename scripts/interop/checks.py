@@ -151,6 +151,17 @@ def verify(read, expected, first_offset=0):
                 equal(actual.timestamp, wanted.timestamp, f"{at}: timestamp")
 
 
+def verify_compacted(read_from):
+    """`read_from(topic, offset)` returns the records of the topic that compacted.py has written."""
+    kept, starts = (
+        [int(number) for number in os.environ[name].split(",")]
+        for name in ("COMPACTED_OFFSETS", "COMPACTED_STARTS")
+    )
+    for start in starts:
+        read = [(it.offset, it.value) for it in read_from(os.environ["COMPACTED_TOPIC"], start)]
+        equal(read, [(it, b"value %d" % it) for it in kept if it >= start], f"from offset {start}")
+
+
 def compressible(size):
     """Text of exactly that size, which every codec shrinks at least fivefold."""
     line = b"the high-water mark is the offset below which all is committed\n"

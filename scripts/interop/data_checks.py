@@ -8,7 +8,7 @@ import contextlib
 import time
 
 from checks import END, LARGE_RECORD_BYTES, NO_LZ4, START, TIMEOUT_S, Record, Skip, compressible
-from checks import equal, expect, incompressible, numbered, verify
+from checks import equal, expect, incompressible, numbered, verify, verify_compacted
 from kit.protocol import Api
 
 KIB = 1024
@@ -166,5 +166,6 @@ def checks(broker, served):
         "from-end": from_end,
         "from-timestamp": from_timestamp(),
         "from-timestamp-gzip": from_timestamp("gzip"),
+        "compacted": lambda: verify_compacted(lambda topic, at: broker.read(topic, offset=at)),
         "offset-out-of-range": offset_out_of_range,
     }

@@ -16,7 +16,7 @@ import api_versions
 import kcat_groups
 from checks import LARGE_RECORD_BYTES, NO_LZ4, TIMEOUT_S, Read, Record, Skip, arguments
 from checks import compressible, delete_own_topics, equal, expect, incompressible, numbered
-from checks import run_all, verify
+from checks import run_all, verify, verify_compacted
 from confluent_groups import GroupBroker
 from kit.protocol import Api
 
@@ -306,6 +306,9 @@ def checks(kcat, broker, served, scratch):
         "from-start": from_start,
         "from-end": from_end,
         "from-timestamp": from_timestamp,
+        "compacted": lambda: verify_compacted(
+            lambda topic, at: kcat.read(topic, partition=0, offset=at)
+        ),
         "offset-out-of-range": offset_out_of_range,
         "unknown-topic": unknown_topic,
         "invalid-topic": invalid_topic,

@@ -22,7 +22,8 @@ from pathlib import Path
 import api_versions
 import install
 import log_verify
-from behaviours import BEHAVIOURS, CLIENTS, LIMITS, LOG_VERIFY, NAMES, QUICK, QUIET, owed_by
+from behaviours import BEHAVIOURS, CLIENTS, COMPACTED, LIMITS, LOG_VERIFY, NAMES, QUICK, QUIET
+from behaviours import owed_by
 from broker import Broker
 from checks import LARGE_RECORD_BYTES
 from disturbances import Changes, Killings
@@ -68,7 +69,7 @@ def options():
     subset = parser.add_mutually_exclusive_group()
     subset.add_argument("--only", metavar="CHECK,CHECK", help="run these checks alone")
     subset.add_argument("--quick", action="store_true", help="the subset for CI")
-    parser.add_argument("--peer", default="highwater", choices=("highwater", "kafka"))
+    parser.add_argument("--peer", choices=("highwater", "kafka"), help="has no effect")
     parser.add_argument("--json", action="store_true", help="one JSON document on stdout")
     chosen = parser.parse_args()
     if chosen.disturbance and not chosen.cluster or chosen.cluster and not chosen.start:
@@ -354,8 +355,11 @@ def test(bootstrap, chosen, prefix, report):
         report.add("broker", "answer", "fail", 0, str(error))
         return
     report.say(f"broker at {bootstrap} serves {len(served)} requests")
+    if COMPACTED in chosen.only:
+        writer = [CONFLUENT.python, install.HERE / "compacted.py", bootstrap, f"{prefix}-compacted"]
+        os.environ.update(json.loads(subprocess.check_output(writer)))
     for number, client in enumerate(chosen.clients, 1):
-        checks = [name for name in owed_by(client, chosen.peer) if name in chosen.only]
+        checks = [name for name in owed_by(client) if name in chosen.only]
         report.say(f"client {number} of {len(chosen.clients)}: {client}, {len(checks)} checks")
         if checks:
             run = run_again_until_passed if chosen.disturbance else run_client
@@ -366,7 +370,7 @@ def main():
     # A terminated run unwinds like an interrupted one, and so leaves no process behind.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     chosen = options()
-    install.install(chosen.clients)
+    install.install([*chosen.clients, *(["confluent"] if COMPACTED in chosen.only else [])])
     report = Report(chosen.json)
     report.versions = versions(chosen.clients)
     for client, version in report.versions.items():

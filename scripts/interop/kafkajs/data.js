@@ -22,6 +22,7 @@ module.exports = broker => {
     'many-records': () => manyRecords(broker),
     'large-record': () => largeRecord(broker),
     'from-start': () => fromStart(broker),
+    compacted: () => compacted(broker),
     'from-end': () => fromEnd(broker),
     'from-timestamp': () => fromTimestamp(broker, 'none'),
     'from-timestamp-gzip': () => fromTimestamp(broker, 'gzip'),
@@ -137,6 +138,17 @@ async function fromStart(broker) {
   verify(await broker.read(topic, 20), records)
   verify(await broker.read(topic, 7, 13), records.slice(13), 13)
   return 'by a group of its own: kafkajs cannot be assigned partitions'
+}
+
+// Reads the topic that compacted.py has written.
+async function compacted(broker) {
+  const numbersIn = variable => process.env[variable].split(',').map(Number)
+  await Promise.all(numbersIn('COMPACTED_STARTS').map(async start => {
+    const kept = numbersIn('COMPACTED_OFFSETS').filter(offset => offset >= start)
+    const read = await broker.read(process.env.COMPACTED_TOPIC, kept.length, start)
+    const found = read.map(record => `${record.offset}: ${record.value}`)
+    equal(found.join(), kept.map(offset => `${offset}: value ${offset}`).join(), `from ${start}`)
+  }))
 }
 
 async function fromEnd(broker) {

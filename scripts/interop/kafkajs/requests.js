@@ -21,7 +21,6 @@ module.exports = broker => ({
   'list-offsets': () => listOffsets(broker),
   'delete-records': () => deleteRecords(broker),
   'delete-topic': () => deleteTopic(broker),
-  'refuse-compact': () => refuseCompact(broker),
 })
 
 async function unknownTopic(broker) {
@@ -170,12 +169,4 @@ async function deleteTopic(broker) {
   equal((await broker.admin.fetchTopicOffsets(topic))[0].high, '0', 'end of the new topic')
   await broker.produce(topic, numbered(3, 0, 'new'))
   verify(await broker.read(topic, 3), numbered(3, 0, 'new'))
-}
-
-async function refuseCompact(broker) {
-  const compact = { 'cleanup.policy': 'compact' }
-  const created = () => broker.create('refuse-compact', 1, compact)
-  await fails(created, 'INVALID_CONFIG', 'create')
-  const topic = await broker.create('refuse-compact-later')
-  await fails(() => replaceConfigs(broker, topic, compact), 'INVALID_CONFIG', 'alter')
 }

@@ -12,7 +12,6 @@ KEYS = ByDesign(
     "two keys are our own",
     r"^ (flush\.(ms|messages)|preallocate|record\.validation|verify\.on\.fetch)=",
 )
-COMPACT = ByDesign("compaction does not exist: cleanup.policy=compact is refused", "")
 OWN_FILE = ByDesign("Highwater has a configuration file of its own, with its own keys", r"^ [a-z]")
 UNKNOWN_KEY = ByDesign("a key that nothing reads is refused, as a topic's is", "")
 NO_LOGGERS = ByDesign("there are no loggers to set one by one", "")
@@ -68,9 +67,7 @@ TOPICS = (
     configs("topic, from a file", f"--alter {TOPIC} --add-config-file {{dir}}/topic.properties"),
     configs("topic, from a file, described", f"--describe {TOPIC}"),
     configs("topic, seen by topics", "--describe --topic cfg-one"),
-    configs(
-        "topic, compact", f"--alter {TOPIC} --add-config cleanup.policy=compact", by_design=COMPACT
-    ),
+    configs("topic, compact", f"--alter {TOPIC} --add-config cleanup.policy=compact"),
 )
 
 BROKER = "--entity-type brokers --entity-name 1"

@@ -20,7 +20,6 @@ func (run *Run) addAdmin(checks map[string]func() string) {
 	checks["list-offsets"] = run.listOffsets
 	checks["delete-records"] = run.deleteRecords
 	checks["delete-topic"] = run.deleteTopic
-	checks["refuse-compact"] = run.refuseCompact
 }
 
 func (run *Run) unknownTopic() string {
@@ -191,15 +190,5 @@ func (run *Run) deleteTopic() string {
 	})
 	run.produce(topic, numbered(3, 0, "new"))
 	verify(run.read(topic, 1, 0, 3), numbered(3, 0, "new"), 0)
-	return ""
-}
-
-func (run *Run) refuseCompact() string {
-	compact := "compact"
-	err := run.client.CreateTopic(
-		run.name("refuse-compact"), 1, map[string]string{"cleanup.policy": compact})
-	run.code(err, InvalidConfig, "create")
-	topic := run.create("refuse-compact-later", 1)
-	run.code(run.client.AlterConfig(topic, "cleanup.policy", &compact), InvalidConfig, "alter")
 	return ""
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -24,6 +25,7 @@ func (run *Run) addData(checks map[string]func() string) {
 	checks["many-records"] = run.manyRecords
 	checks["large-record"] = run.largeRecord
 	checks["from-start"] = run.fromStart
+	checks["compacted"] = run.compacted
 	checks["from-end"] = run.fromEnd
 	checks["from-timestamp"] = func() string { return run.fromTimestamp("none") }
 	checks["from-timestamp-gzip"] = func() string { return run.fromTimestamp("gzip") }
@@ -176,6 +178,28 @@ func (run *Run) fromStart() string {
 	run.produce(topic, records[10:])
 	verify(run.read(topic, 1, Earliest, 20), records, 0)
 	verify(run.read(topic, 1, 13, 7), records[13:], 13)
+	return ""
+}
+
+func numbersIn(variable string) (numbers []int64) {
+	for _, text := range strings.Split(os.Getenv(variable), ",") {
+		numbers = append(numbers, need(strconv.ParseInt(text, 10, 64)))
+	}
+	return numbers
+}
+
+// compacted reads the topic that compacted.py has written.
+func (run *Run) compacted() string {
+	kept := numbersIn("COMPACTED_OFFSETS")
+	for _, start := range numbersIn("COMPACTED_STARTS") {
+		first, _ := slices.BinarySearch(kept, start)
+		read := run.read(os.Getenv("COMPACTED_TOPIC"), 1, start, len(kept)-first)
+		equal(len(read), len(kept)-first, "records read")
+		for index, offset := range kept[first:] {
+			equal(read[index].Offset, offset, fmt.Sprintf("offset, from %d", start))
+			equal(string(read[index].Value), fmt.Sprintf("value %d", offset), "value")
+		}
+	}
 	return ""
 }
 

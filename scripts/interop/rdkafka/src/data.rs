@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::{Message, Offset, TopicPartitionList};
 
 use crate::broker::{
     compressible, incompressible, now_ms, numbered, poll, verify, Broker, Record, LIMIT,
@@ -30,6 +30,7 @@ pub fn check(broker: &Broker, name: &str) -> Option<Outcome> {
         "many-records" => many_records(broker),
         "large-record" => large_record(broker),
         "from-start" => from_start(broker),
+        "compacted" => compacted(broker),
         "from-end" => from_end(broker),
         "from-timestamp" => from_timestamp(broker, "none"),
         "from-timestamp-gzip" => from_timestamp(broker, "gzip"),
@@ -181,6 +182,27 @@ fn large_record(broker: &Broker) {
         .expect("produced");
     let read = broker.read(&topic, 1, Offset::Beginning, 2).expect("read");
     verify(&read, &records, 0);
+}
+
+/// Reads the topic that compacted.py has written.
+fn compacted(broker: &Broker) {
+    let variable = |name| std::env::var(name).expect(name);
+    let numbers_in = |name| -> Vec<i64> {
+        let parse = |text: &str| text.parse().expect("a number");
+        variable(name).split(',').map(parse).collect()
+    };
+    for start in numbers_in("COMPACTED_STARTS") {
+        let mut kept = numbers_in("COMPACTED_OFFSETS");
+        kept.retain(|offset| *offset >= start);
+        let topic = variable("COMPACTED_TOPIC");
+        let read = broker.read(&topic, 1, Offset::Offset(start), kept.len());
+        let read = read.expect("read");
+        assert_eq!(read.len(), kept.len(), "records from {start}");
+        for (record, offset) in read.iter().zip(kept) {
+            assert_eq!(record.offset(), offset, "from {start}");
+            assert_eq!(record.payload(), Some(format!("value {offset}").as_bytes()));
+        }
+    }
 }
 
 fn from_start(broker: &Broker) {

@@ -29,7 +29,6 @@ pub fn check(broker: &Broker, name: &str) -> Option<Outcome> {
         "list-offsets" => return Some(list_offsets(broker)),
         "delete-records" => delete_records(broker),
         "delete-topic" => delete_topic(broker),
-        "refuse-compact" => refuse_compact(broker),
         _ => return None,
     }
     Some(Outcome::Shown)
@@ -316,21 +315,4 @@ fn delete_topic(broker: &Broker) {
     broker.send(&topic, &numbered(3, 0, "new"));
     let read = broker.read(&topic, 1, Offset::Beginning, 3).expect("read");
     verify(&read, &numbered(3, 0, "new"), 0);
-}
-
-fn refuse_compact(broker: &Broker) {
-    let invalid = RDKafkaErrorCode::InvalidConfig;
-    let compact = [("cleanup.policy", "compact")];
-    fails(
-        broker.try_create(&broker.name("refuse-compact"), 1, &compact),
-        invalid,
-        "create",
-    );
-    let topic = broker.create("refuse-compact-later", 1, &[]);
-    let _ = alter(broker, &topic, &compact);
-    assert_eq!(
-        value(&configs(broker, &topic), "cleanup.policy"),
-        "delete",
-        "altered"
-    );
 }

@@ -54,7 +54,6 @@ final class AdminChecks {
         checks.put("list-offsets", this::listOffsets);
         checks.put("delete-records", this::deleteRecords);
         checks.put("delete-topic", this::deleteTopic);
-        checks.put("refuse-compact", this::refuseCompact);
     }
 
     private TopicDescription describe(String topic) throws Exception {
@@ -268,15 +267,6 @@ final class AdminChecks {
         equal(offset(topic, 0, OffsetSpec.latest()).offset(), 0L, "end of the new topic");
         broker.produce(topic, numbered(3, 0, "new"));
         verify(broker.read(topic, 1, 3), numbered(3, 0, "new"));
-        return null;
-    }
-
-    private String refuseCompact() throws Exception {
-        var invalid = InvalidConfigurationException.class;
-        fails(invalid, "create",
-                () -> broker.create("refuse-compact", 1, Map.of("cleanup.policy", "compact")));
-        String topic = broker.create("refuse-compact-later");
-        fails(invalid, "alter", () -> alter(topic, "cleanup.policy", "compact", OpType.SET));
         return null;
     }
 }

@@ -12,6 +12,7 @@ import static highwater.interop.Item.verify;
 
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
@@ -44,6 +45,7 @@ final class DataChecks {
         checks.put("many-records", this::manyRecords);
         checks.put("large-record", this::largeRecord);
         checks.put("from-start", this::fromStart);
+        checks.put("compacted", this::compacted);
         checks.put("from-end", this::fromEnd);
         checks.put("from-timestamp", () -> fromTimestamp("none"));
         checks.put("from-timestamp-gzip", () -> fromTimestamp("gzip"));
@@ -169,6 +171,23 @@ final class DataChecks {
         broker.produce(topic, numbered(10, 0, "second"));
         verify(broker.read(topic, 1, 20), items);
         verify(broker.readFrom(topic, 13, 7), items.subList(13, 20), 13);
+        return null;
+    }
+
+    private static List<Long> numbersIn(String variable) {
+        return Arrays.stream(System.getenv(variable).split(",")).map(Long::valueOf).toList();
+    }
+
+    /** Reads the topic that compacted.py has written. */
+    private String compacted() throws Exception {
+        for (long start : numbersIn("COMPACTED_STARTS")) {
+            var kept = numbersIn("COMPACTED_OFFSETS").stream().filter(at -> at >= start).toList();
+            var read = broker.readFrom(System.getenv("COMPACTED_TOPIC"), start, kept.size());
+            equal(
+                    read.stream().map(it -> it.offset() + ": " + new String(it.value())).toList(),
+                    kept.stream().map(offset -> offset + ": value " + offset).toList(),
+                    "from offset " + start);
+        }
         return null;
     }
 
