@@ -14,6 +14,7 @@ import zlib
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from kit.records import crc32c
 from storage_document import Content, Difference, read_document
 
 BLOCK = 4096
@@ -26,6 +27,7 @@ CODEC_BITS = 7
 COMMIT_RECORDS = {1: ("offset key", "offset value"), 2: ("group key", "group value")}
 SNAPSHOT_ENDS = 1
 EPOCH, PROGRESS, TRUNCATED, LOG_START, CLEAN, DROPPED, UNVOUCHED, RESET = range(1, 9)
+BASE, RESET_TO_BASE = 9, 10
 
 
 @dataclass
@@ -270,6 +272,10 @@ class Directory:
         elif kind == RESET:
             marks[key] = Marks()
             marks[key].start = marks[key].end = first
+        elif kind == BASE:
+            known.start = max(known.start, mark["second"])
+        elif kind == RESET_TO_BASE:
+            marks[key] = Marks(end=first, start=max(known.start, mark["second"]))
         elif kind != UNVOUCHED:
             raise Difference(f"a mark of kind {kind}, which the document does not have")
 
@@ -327,6 +333,26 @@ class Directory:
 
     def read_superseded_segment(self, content, parts):
         self.read_segment(content, parts)
+
+    def read_compacted_segment(self, content, parts):
+        self.read_segment(content, parts)
+        del self.segments[content.name.rpartition("/")[0]]
+
+    def read_manifest(self, content, parts):
+        found = self.framed(content, "manifest")
+        name = "{base:020}-{counter}-{nonce:08x}".format(**found)
+        content.check(name == parts["generation"], 0, f"it is the manifest of {name}")
+        for file in found["files"]:
+            name = f"{file['base_offset']:020}-{found['epoch']}.log"
+            data = (self.root / content.name).with_name(name).read_bytes()
+            size = found["piece_bytes"]
+            pieces = [crc32c(data[at : at + size]) for at in range(0, len(data), size)]
+            content.check(pieces == [it["checksum"] for it in file["checksums"]], 0, name)
+
+    def read_compaction_times(self, content, _):
+        frame, at = content.read("frame", 0)
+        content.check(frame["magic"] == b"HWTIMES1", 0, f"magic is {frame['magic']}")
+        content.elements(frame["length"] // 16, "compaction time", at)
 
     def read_segment(self, content, parts):
         content.check(len(content.data) % BLOCK == 0, len(content.data), "not whole blocks")

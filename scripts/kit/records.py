@@ -38,16 +38,18 @@ def now_ms():
 
 
 def record_batch(
-    values=(b"value",), producer_id=-1, producer_epoch=-1, base_sequence=-1, timestamp=None
+    values=(b"value",), producer_id=-1, producer_epoch=-1, base_sequence=-1, timestamp=None,
+    keys=None,
 ):
-    """A batch of records that have a value and nothing else; of now unless a timestamp is given.
+    """A batch of records without headers; of now unless a timestamp is given.
 
     Retention deletes what is older than a week.
     """
     timestamp = now_ms() if timestamp is None else timestamp
     records = bytearray()
     for delta, value in enumerate(values):
-        body = b"\0" + varint(0) + varint(delta) + varint(-1) + varint(len(value)) + value
+        key = varint(len(keys[delta])) + keys[delta] if keys else varint(-1)
+        body = b"\0" + varint(0) + varint(delta) + key + varint(len(value)) + value
         body += varint(0)
         records += varint(len(body)) + body
     covered = struct.pack(
@@ -99,16 +101,19 @@ def batches(data):
         yield base, values_of(batch)
 
 
-def values_of(batch):
-    """The values of the records in a batch that is not compressed; an absent one is empty."""
-    records, values = Reader(batch, HEADER_BYTES), []
+def records_of(batch):
+    """Yields (offset delta, key, value) of an uncompressed batch; what is absent is empty."""
+    records = Reader(batch, HEADER_BYTES)
     for _ in range(record_count(batch)):
         size = records.varint()
         end = records.at + size
         records.take(1)
         records.varint()
-        records.varint()
-        records.take(records.varint())
-        values.append(bytes(records.take(records.varint())))
+        delta = records.varint()
+        key = bytes(records.take(records.varint()))
+        yield delta, key, bytes(records.take(records.varint()))
         records.at = end
-    return values
+
+
+def values_of(batch):
+    return [value for _, _, value in records_of(batch)]

@@ -110,6 +110,8 @@ def of_one_node(is_full: bool) -> list[Step]:
         _full("group-load", "100,000 groups, and a group of 2,000 members", _chaos("group_load")),
         _full("power-cuts", "power cuts in virtual machines and on a loop device",
               _chaos("power_cut", "--quick"), needs.ROOT_USER),
+        _full("power-cuts-compacting", "power cuts during passes of compaction",
+              _chaos("power_cut", "--system compacting --setup loop --cuts 150"), needs.ROOT_USER),
         _full("power-cuts-epoll", "power cuts without io_uring",
               _chaos("power_cut", "--quick --set io_driver=epoll"), needs.ROOT_USER),
     ]
@@ -137,6 +139,8 @@ def of_clusters(is_full: bool) -> list[Step]:
         Step("shared-settings", "nodes with different defaults", _chaos("shared_settings")),
         _full("unclean-stops", "a corrupt tail beside a lagging node", _chaos("unclean_stops")),
         Step("cluster-of-one", "a standalone node becomes a cluster", _chaos("cluster_of_one")),
+        Step("compaction", "compacted topics with absent replicas and corruption",
+             _chaos("compaction")),
         Step("self-healing", "full disks, bad replicas, large batches", _chaos("self_healing")),
         Step("cluster-protocol", "connection limits and Kafka's responses",
              _chaos("cluster_protocol")),

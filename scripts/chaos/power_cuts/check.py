@@ -20,7 +20,7 @@ EMPTY_WAIT_MS = 5000
 @dataclasses.dataclass
 class Outcome:
     """Sums over cuts. `ledgers` counts cuts after which the marks ledger alone was called
-    damaged."""
+    damaged, and `in_passes` those that interrupted a pass of compaction."""
 
     cuts: int = 0
     acknowledged: int = 0
@@ -34,6 +34,7 @@ class Outcome:
     not_resumed: int = 0
     cuts_with_loss: int = 0
     ledgers: int = 0
+    in_passes: int = 0
 
     def add(self, other):
         for field in dataclasses.fields(self):
@@ -165,13 +166,13 @@ class PartitionCheck:
             self.outcome.not_resumed += 1
 
 
-def check(port, partitions, by_identity, place, resume):
+def check(port, partitions, by_identity, place, resume, kind=PartitionCheck):
     """What the broker at `port` has after a cut at `place`; (outcome, sentences about failures).
     `resume` has idempotent producers go on."""
     connection = Connection("127.0.0.1", port)
     total, told = Outcome(), []
     for partition in partitions:
-        one = PartitionCheck(connection, partition, place)
+        one = kind(connection, partition, place)
         outcome = one.run(by_identity, resume)
         if outcome.bad():
             told.append(f"{partition.name()}: " + ", ".join(

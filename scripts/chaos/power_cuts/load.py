@@ -39,8 +39,8 @@ def identity(batch_bytes):
 
 
 class Partition:
-    def __init__(self, topic, index, producer):
-        self.topic, self.index, self.producer = topic, index, producer
+    def __init__(self, topic, index, producer, keys=0):
+        self.topic, self.index, self.producer, self.keys = topic, index, producer, keys
         self.batches = []  # every one sent, in order
         self.records = 0
         self.in_flight = []
@@ -64,7 +64,8 @@ class Partition:
         idempotent = self.index % 2 == 0
         producer_id, epoch = self.producer if idempotent else (-1, -1)
         sequence = self.records if idempotent else -1
-        data = record_batch(values, producer_id, epoch, sequence)
+        keys = [b"%d" % rng.randrange(self.keys) for _ in values if self.keys]
+        data = record_batch(values, producer_id, epoch, sequence, keys=keys)
         batch = Batch(number, self.records, count, data)
         self.batches.append(batch)
         self.records += count
@@ -74,8 +75,8 @@ class Partition:
 class Load:
     """All partitions of all topics; `position` returns the place in the drive's log."""
 
-    def __init__(self, port, position, seed):
-        self.position, self.rng = position, random.Random(seed)
+    def __init__(self, port, position, seed, keys=0):
+        self.position, self.rng, self.keys = position, random.Random(seed), keys
         self.widths = list(TOPIC_WIDTHS)
         self.connections = [Connection("127.0.0.1", port) for _ in range(CONNECTIONS)]
         self.waiting = {connection.socket: [] for connection in self.connections}
@@ -95,7 +96,7 @@ class Load:
                 lambda index=index: kafka.fetch(connection, name, index, 0)[0] == 0,
                 f"{name}-{index} comes up", TOPIC_SECONDS_MAX,
             )
-            self.partitions.append(Partition(name, index, self.producer))
+            self.partitions.append(Partition(name, index, self.producer, self.keys))
         connection.close()
 
     def run(self, seconds):

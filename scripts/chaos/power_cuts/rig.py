@@ -14,7 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from power_cuts import check, disks, kernel
+from power_cuts import check, compacted, disks, kernel
 from power_cuts.load import Load, identity
 from power_cuts.machine import BootError, DriveProcess, Machine
 from power_cuts.replay import Replay, copy_sparse, places
@@ -135,7 +135,7 @@ class Run:
                     broker.kill()
 
     def _load(self, port, drive, base, facts):
-        load = Load(port, drive.position, self.seed)
+        load = Load(port, drive.position, self.seed, self.system.keys)
         load.create_topic()
         begin = drive.position()
         if self.beside is None:
@@ -182,11 +182,14 @@ class Run:
         try:
             with disks.crash_image(self.setup, image, self.mount_point) as directory:
                 damages, ledgers = self.system.examine(directory)
+                is_in_pass = compacted.has_unfinished_pass(directory)
                 broker = self.system.start(directory)
+                kind = compacted.TableCheck if self.system.keys else check.PartitionCheck
                 try:
                     outcome, told = check.check(
-                        broker.port, started, by_identity, place, self.system.resumes
+                        broker.port, started, by_identity, place, self.system.resumes, kind
                     )
+                    outcome.in_passes = int(is_in_pass)
                 finally:
                     broker.kill()
         except (RuntimeError, OSError, AssertionError) as error:

@@ -19,6 +19,8 @@ class Highwater:
     name = "Highwater"
     # An idempotent producer that goes on after a cut finds its last five batches known.
     resumes = True
+    # Of each partition; records have none unless the topics are compacted.
+    keys = 0
 
     def __init__(self, binary, cores=2, more_settings=()):
         self.binary, self.cores, self.sets = str(binary), cores, (*SETTINGS, *more_settings)
@@ -65,6 +67,7 @@ class Kafka:
 
     # After a start from a snapshot it knows a producer's last batch only: no part of this.
     resumes = False
+    keys = 0
 
     def __init__(self, name, properties=""):
         self.name, self.properties = name, properties
