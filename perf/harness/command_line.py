@@ -10,7 +10,7 @@ from pathlib import Path
 from kit.binary import existing, target_dir
 
 from . import (
-    builds, cluster_command, consume, durable, footprint, isolation, many_partitions,
+    builds, cluster_command, compaction, consume, durable, footprint, isolation, many_partitions,
     omission, peers_command, report,
 )
 from .bench import Bench
@@ -116,6 +116,12 @@ def parse(arguments):
     )
     omission.add_options(omitting)
     add_against(commands)
+    add_common(commands.add_parser(
+        "compaction",
+        help="passes of log compaction, beside Apache Kafka",
+        description=compaction.HELP,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    ))
     for command in (floor, beside_kafka, omitting):
         add_common(command)
     add_common(isolated, rounds=5)
@@ -216,6 +222,9 @@ def judge(bench, options):
     elif options.command == "against":
         lines, failures = builds.measure(bench, Path(options.other)), []
         keys, head = tuple(builds.FIGURES), builds.HEAD
+    elif options.command == "compaction":
+        lines, failures = compaction.measure(bench, options), []
+        keys, head = compaction.KEYS, compaction.HEAD
     elif options.command == "cluster":
         lines, failures = cluster_command.measure(bench, options)
         keys, head = cluster_command.KEYS, cluster_command.HEAD
