@@ -33,7 +33,7 @@ const ANNOUNCE_MS: u64 = 500;
 /// So many logs are announced at a time, and then there is a pause.
 const ANNOUNCED_MAX: usize = 256;
 const PAUSE_MS: u64 = 50;
-/// Copies under way on a core. Further logs wait in line.
+/// Copies under way on a core. Further logs are queued.
 const COPIES_MAX: usize = 4;
 
 /// What a core knows of a log's generations.
