@@ -67,6 +67,8 @@ pub struct SimDisk {
     pub full: bool,
     /// Essential files can be created nevertheless.
     pub has_reserve: bool,
+    /// Not even a small file fits.
+    pub is_exhausted: bool,
     /// Blocks the device cannot read.
     pub unreadable: BTreeSet<(String, u64)>,
     /// Changing boot operations so far.

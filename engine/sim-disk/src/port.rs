@@ -197,6 +197,7 @@ impl SimDisk {
                 self.media.sync(inode, self.media.moment());
                 self.change_names([Change::Cut(inode, *size_bytes as usize)]);
             }
+            DiskOperation::WriteWhole { .. } if self.is_exhausted => return Err(DiskError::Full),
             DiskOperation::WriteWhole { path, bytes } => self.replace(path, bytes),
             DiskOperation::Rename { from, to } => {
                 self.find_tree(from)?;

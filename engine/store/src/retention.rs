@@ -118,6 +118,14 @@ impl Store {
         }
         let refuses = state.holes.refuse_appends(state.ends.quorum());
         let is_left_alone = refuses || state.truncation.is_some();
+        let lacks_snapshot = state
+            .producers
+            .as_ref()
+            .is_some_and(|it| it.saved.has_failed());
+        if state.segments.is_empty() && lacks_snapshot && !is_left_alone {
+            self.snapshot_producers(log);
+        }
+        let state = &self.logs[log];
         if state.segments.is_empty() && state.compacted.is_none() || is_left_alone {
             return;
         }
@@ -183,22 +191,50 @@ impl Store {
         self.remove_below(log, offset);
     }
 
-    /// A snapshot of producers was written: segments may have waited for it. Where the disk had no room
-    /// for it they go as well, to make some; a crash before the next snapshot forgets the producers then.
-    pub(crate) fn producers_saved(&mut self, log: LogId) {
-        if self.operation_done(log) {
-            let state = &mut self.logs[log];
-            let producers = state.producers.as_mut();
-            let producers = producers.expect("a table stays while it is written");
-            producers.saved.end();
-            let start = state.ends.start();
-            self.remove_below(log, start);
+    /// The write of a producer snapshot has ended, and segments may have waited for it. If the disk had no
+    /// room for it, deleted segments are removed anyway to make some; a crash before housekeeping has
+    /// repeated the write then forgets the producers. Compacted segments wait.
+    pub(crate) fn producers_saved(&mut self, log: LogId, is_durable: bool) {
+        if !self.operation_done(log) {
+            return;
+        }
+        let state = &mut self.logs[log];
+        let producers = state.producers.as_mut();
+        let saved = &mut producers.expect("a table stays while it is written").saved;
+        saved.end(is_durable);
+        if state.compacted.is_none() || mutant("K20") {
+            saved.release();
+        }
+        let start = state.ends.start();
+        self.remove_saved_below(log, start);
+        if is_durable {
+            self.snapshot_if_last_is_below(log, start);
         }
     }
 
     /// Removes the segments that end at `start` or in front of it, once what they tell of producers is
     /// saved elsewhere. Those of a log that is being cut go in the next round over all logs.
     pub(crate) fn remove_below(&mut self, log: LogId, start: Offset) {
+        self.remove_saved_below(log, start);
+        self.snapshot_if_last_is_below(log, start);
+    }
+
+    /// The last segment can only be removed once there is a snapshot at its end.
+    fn snapshot_if_last_is_below(&mut self, log: LogId, start: Offset) {
+        let state = &self.logs[log];
+        // The disk may reorder two operations on one name.
+        let is_busy = state
+            .producers
+            .as_ref()
+            .is_some_and(|it| it.saved.is_being_written());
+        let may_go = !is_busy && state.truncation.is_none() && state.only_copy_at_start().is_none();
+        let last = state.segments.last().filter(|_| may_go);
+        if last.is_some_and(|last| last.is_finished() && last.next_offset <= start) {
+            self.snapshot_producers(log);
+        }
+    }
+
+    fn remove_saved_below(&mut self, log: LogId, start: Offset) {
         let state = &mut self.logs[log];
         if state.truncation.is_some() {
             return;
@@ -209,20 +245,13 @@ impl Store {
             true => start,
             false => start.min(saved),
         };
-        let kept = state.only_copy_at_start();
-        if let Some(base) = kept {
+        if let Some(base) = state.only_copy_at_start() {
             upto = upto.min(base.plus(-1));
         }
         let removed = state.segments.remove_below(upto);
-        let last = state.segments.last().filter(|_| kept.is_none());
-        if last.is_some_and(|last| last.is_finished() && last.next_offset <= start) {
-            // It is the last one, and its snapshot goes with it.
-            self.snapshot_producers(log);
-        }
         if removed.is_empty() {
             return;
         }
-        let state = &mut self.logs[log];
         let directory = state.directory();
         state.epochs.forget_below(start);
         for segment in removed {

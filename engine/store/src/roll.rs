@@ -259,11 +259,23 @@ impl Store {
             saved_upto = Some(last.unwrap_or(base));
             self.request_in_background(log, DiskOperation::Remove { path: index });
             if last.is_some() {
-                self.request_in_background(log, DiskOperation::Remove { path: producers });
+                self.remove_snapshot(log, producers);
             }
         }
         if let (Some(upto), Some(producers)) = (saved_upto, &mut self.logs[log].producers) {
             producers.saved.cut(upto);
+        }
+    }
+
+    /// The segment before may need a snapshot of the same name, which has to wait for this removal.
+    fn remove_snapshot(&mut self, log: LogId, path: String) {
+        let remove = DiskOperation::Remove { path };
+        match self.logs[log].producers.as_mut().filter(|_| !mutant("K22")) {
+            Some(producers) => {
+                producers.saved.begin_removal();
+                self.request_beside(TokenKind::Producers, log, remove);
+            }
+            None => self.request_in_background(log, remove),
         }
     }
 

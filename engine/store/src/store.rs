@@ -384,7 +384,7 @@ impl Store {
             }
             TokenKind::Producers => {
                 self.outbox.background_done();
-                self.producers_saved(LogId(id));
+                self.producers_saved(LogId(id), result.is_ok());
             }
             TokenKind::HostFile => {
                 self.outbox.background_done();

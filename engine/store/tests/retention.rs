@@ -313,8 +313,64 @@ fn retention_makes_room_on_a_full_disk() {
     let batch = Batch::of(1, 9_000).by_producer(7, 0, 0);
     world.append(log, &batch).expect("room");
     world.settle();
-    world.disk.full = true;
+    (world.disk.full, world.disk.is_exhausted) = (true, true);
     world.pass_ms(2 * INTERVAL_MS);
     world.settle();
     assert_eq!(world.store.segments(log).count(), 0);
+}
+
+#[test]
+fn a_snapshot_that_found_no_room_is_written_later() {
+    let (mut world, log) = world_with(retained_for(1000));
+    let batch = Batch::of(1, 9_000).by_producer(7, 0, 0);
+    world.append(log, &batch).expect("room");
+    world.settle();
+    for is_full in [true, false] {
+        world.disk.is_exhausted = is_full;
+        world.pass_ms(2 * INTERVAL_MS);
+        world.settle();
+        let paths = world.disk.paths("topics/");
+        assert_eq!(paths.iter().any(|it| it.ends_with(".producers")), !is_full);
+    }
+    let image = world.crash_now(test_config(), Keep::Nothing, 0);
+    assert!(is_known_after(
+        &mut world,
+        &image,
+        retained_for(1000),
+        &batch
+    ));
+}
+
+/// The snapshot beside a segment that found no room is removed, and the segment before needs the same name.
+#[test]
+fn a_snapshot_is_not_written_while_its_name_is_being_removed() {
+    let config = || LogConfig {
+        segment_ms: 10,
+        ..retained_for(-1)
+    };
+    for seed in 0..2_000 {
+        let mut prng = Prng::new(seed);
+        let (mut world, log) = world_with(config());
+        let old = Batch::of(1, 100).by_producer(7, 0, 0);
+        world.append(log, &old).expect("room");
+        world.settle();
+        world.pass_ms(100);
+        world.disk.full = true;
+        world
+            .store
+            .delete_records(log, Offset(1))
+            .expect("it is committed");
+        let _ = world.append(log, &Batch::of(1, 100).at(old.timestamp + 100));
+        world.end_turn();
+        while !world.pending.is_empty() {
+            world.execute_some(&mut prng, 3);
+            world.pass_ms(INTERVAL_MS * prng.below(2));
+            world.end_turn();
+        }
+        let image = world.crash_now(test_config(), Keep::Nothing, seed);
+        assert!(
+            is_known_after(&mut world, &image, config(), &old),
+            "seed {seed}"
+        );
+    }
 }

@@ -10,8 +10,10 @@ pub(crate) struct Saved {
     upto: Offset,
     /// The newest snapshot that was begun: where the log ended then, and in which epoch.
     newest: Option<(Offset, Epoch)>,
-    /// Snapshots being written.
+    /// Snapshots being written or removed.
     writing: u32,
+    /// A write has failed, so the newest snapshot may not be on disk.
+    has_failed: bool,
 }
 
 impl Saved {
@@ -20,7 +22,7 @@ impl Saved {
         self.upto
     }
 
-    /// Whether a snapshot is on its way.
+    /// Whether a snapshot is being written or removed.
     pub fn is_being_written(&self) -> bool {
         self.writing > 0
     }
@@ -32,18 +34,37 @@ impl Saved {
 
     /// A snapshot of a log that ends at `end` is wanted. False when there is one, or soon will be.
     pub fn begin(&mut self, end: Offset, epoch: Epoch) -> bool {
-        let is_new = self.newest != Some((end, epoch));
+        let is_new = self.newest != Some((end, epoch)) || self.has_failed && self.writing == 0;
         if is_new {
+            self.has_failed &= self.writing > 0;
             self.newest = Some((end, epoch));
             self.writing += 1;
         }
         is_new
     }
 
-    /// A snapshot was written.
-    pub fn end(&mut self) {
+    /// A snapshot is being removed.
+    pub fn begin_removal(&mut self) {
+        self.writing += 1;
+    }
+
+    /// The write or the removal of a snapshot has ended.
+    pub fn end(&mut self, is_durable: bool) {
         self.writing -= 1;
-        // They may end in any order.
+        self.has_failed |= !is_durable;
+        if !self.has_failed {
+            self.release();
+        }
+    }
+
+    /// Whether the newest snapshot has to be written again.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Releases the segments that the newest snapshot covers, whether it is on disk or not.
+    pub fn release(&mut self) {
+        // Writes may end in any order.
         if let Some((end, _)) = self.newest.filter(|_| self.writing == 0) {
             self.note(end);
         }

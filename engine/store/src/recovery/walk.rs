@@ -159,7 +159,7 @@ impl Walk<'_> {
         self.log.ends = Ends::recovered(self.log_start, end);
         self.refuse_taken_names()?;
         self.remove_leftovers()?;
-        self.remove_later_snapshots()?;
+        self.remove_stale_snapshots()?;
         if let Some(last) = self.log.segments.last_mut()
             && self.log.holes.is_empty()
         {
@@ -196,10 +196,18 @@ impl Walk<'_> {
     }
 
     /// A snapshot after the end of the log tells of batches that a crash has taken. Other batches will get
-    /// their offsets.
-    fn remove_later_snapshots(&mut self) -> Result<(), RecoverError> {
+    /// their offsets. One before both the first segment and the chosen snapshot is obsolete.
+    fn remove_stale_snapshots(&mut self) -> Result<(), RecoverError> {
         let (end, is_whole) = (self.log.ends.end(), self.log.holes.is_empty());
-        for (base, epoch) in self.snapshots.drain(..).filter(|it| is_whole && it.0 > end) {
+        let first = self
+            .log
+            .segments
+            .iter()
+            .next()
+            .map_or(end, |it| it.base_offset);
+        let needed = self.snapshot.map_or(Offset::ZERO, |it| it.0.min(first));
+        let is_stale = |it: &(Offset, Epoch)| is_whole && (it.0 > end || it.0 < needed);
+        for (base, epoch) in self.snapshots.drain(..).filter(is_stale) {
             let path = segment_path(&self.directory, base, epoch, "producers");
             self.boot.remove(&path).map_err(at(&path))?;
         }
@@ -320,6 +328,7 @@ impl Walk<'_> {
         self.boot.remove(&index).map_err(at(&index))?;
         if self.snapshot != Some((base, epoch)) || mutant("S46") {
             self.boot.remove(&producers).map_err(at(&producers))?;
+            self.snapshots.retain(|it| *it != (base, epoch));
         }
         Ok(())
     }
