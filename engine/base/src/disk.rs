@@ -166,7 +166,7 @@ pub trait BootDisk {
     fn create_zeroed(&mut self, path: &str, size_bytes: u64) -> Result<(), DiskError>;
     /// Replaces a small file as a whole, durably (temporary file, fsync, rename).
     fn write_whole(&mut self, path: &str, bytes: &[u8]) -> Result<(), DiskError>;
-    /// Cuts an existing file, durably. It consists of whole blocks afterwards: what was in the last one
+    /// Cuts an existing file and syncs it. It consists of whole blocks afterwards: what was in the last one
     /// behind the cut is zeros.
     fn truncate(&mut self, path: &str, size_bytes: u64) -> Result<(), DiskError>;
     /// Moves a file or directory, durably; parents of `to` are created. `Exists` where that name is

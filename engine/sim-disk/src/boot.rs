@@ -187,7 +187,9 @@ impl BootDisk for SimDisk {
     fn truncate(&mut self, path: &str, size_bytes: u64) -> Result<(), DiskError> {
         let inode = self.names.find(path).ok_or(DiskError::NotFound)?;
         self.check_cut(Some(inode), size_bytes as usize);
-        self.change_or_crash(vec![Change::Cut(inode, size_bytes as usize)])
+        self.change_or_crash(vec![Change::Cut(inode, size_bytes as usize)])?;
+        self.media.sync(inode, self.media.moment());
+        Ok(())
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {

@@ -192,6 +192,12 @@ fn load(
     if !rebuilt.is_valid() {
         return Ok(None);
     }
+    // A process that was killed may have written the last file without syncing it.
+    if let Some(file) = rebuilt.files.last().filter(|_| !mutant("K21")) {
+        let (base, epoch) = (Offset(file.base_offset), Epoch(rebuilt.epoch));
+        let path = segment_path(&directory, base, epoch, "log");
+        boot.truncate(&path, file.size_bytes()).map_err(at(&path))?;
+    }
     // On a full disk the next startup rebuilds it again.
     let _ = boot.write_whole(&path, &rebuilt.encode());
     Ok(Some(rebuilt))
