@@ -130,7 +130,8 @@ impl Buffers {
         self.borrowed.bytes + capacity <= self.borrowed_bytes_max(reader)
     }
 
-    fn reclaim_detached(&mut self) -> bool {
+    /// Returns to the pool what readers no longer hold.
+    pub fn reclaim_detached(&mut self) -> bool {
         let mut freed = false;
         let mut at = 0;
         while at < self.borrowed.detached.len() {

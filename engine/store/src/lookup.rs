@@ -189,6 +189,8 @@ impl Store {
         let Some(slot) = self.lookups.under_way.free() else {
             return Lookup::Busy;
         };
+        // Otherwise a scan of a log would get new memory for each read, until the cache is full.
+        self.buffers.reclaim_detached();
         let Some(buffer) = self.take_buffer(range.len()) else {
             return Lookup::Busy;
         };
