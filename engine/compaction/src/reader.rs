@@ -7,7 +7,7 @@ use highwater_base::{BatchHeader, BufferSlice, Offset};
 use highwater_store::{Hole, LogId, Lookup, Store};
 
 /// Of the cleaner's reads in [`highwater_store::StoreEvent::LookupRead`]. It has one at a time.
-pub const READ_TICKET: u64 = u64::MAX;
+pub const READ_TICKET: u64 = highwater_store::BACKGROUND_LOOKUP;
 const CHUNKS_MAX: usize = 2;
 
 /// What comes next.

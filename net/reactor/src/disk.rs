@@ -2,7 +2,7 @@
 //!
 //! A fixed set of worker tasks takes requests from a queue, so that no task is made per write.
 //! Zeroing has a worker of its own, one chunk at a time, so that it never starves appends, and so
-//! have requests that nobody waits for: one at a time, in the gaps between writes ([`DurableWrites`]).
+//! have requests that nobody waits for: one slice at a time, in the gaps between writes ([`DurableWrites`]).
 //! Large reads for consumers and followers use the same gaps while the core writes.
 //!
 //! [`DurableWrites`]: crate::durable_writes::DurableWrites
@@ -12,6 +12,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
@@ -33,6 +34,8 @@ use crate::stable_write::{Piece, PrivateCopy};
 const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 /// A larger read makes way for durable writes.
 const HOT_READ_BYTES_MAX: usize = 64 * 1024;
+/// While the core writes, a request that nobody waits for transfers this much in one gap.
+const ASIDE_SLICE_BYTES: usize = 64 * 1024;
 /// Large reads under way at once on a core that does not write.
 const BULK_READS_MAX: usize = 16;
 
@@ -186,21 +189,51 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>) {
     monoio::spawn(async move { zero_work(&zeroing).await });
     for _ in 0..BULK_READS_MAX {
         let core = Rc::clone(core);
-        monoio::spawn(async move { read_in_gaps(&core, &core.disk.bulk).await });
+        monoio::spawn(async move { read_in_gaps(&core).await });
     }
     let core = Rc::clone(core);
-    monoio::spawn(async move { read_in_gaps(&core, &core.disk.aside).await });
+    monoio::spawn(async move { work_aside(&core).await });
 }
 
-/// Serves a queue of reads in the gaps that cold file ranges wait for too.
-async fn read_in_gaps<S: Service>(core: &Rc<Core<S>>, queue: &Queue) {
+/// Serves large reads in the gaps that cold file ranges wait for too.
+async fn read_in_gaps<S: Service>(core: &Rc<Core<S>>) {
     let turn = Rc::new(Signal::default());
     let mut private = PrivateCopy::default();
     loop {
-        let request = queue.next().await;
+        let request = core.disk.bulk.next().await;
         let gap = core.durable_writes.gap(&turn).await;
         serve(core, request, &mut private).await;
         drop(gap);
+    }
+}
+
+async fn work_aside<S: Service>(core: &Rc<Core<S>>) {
+    let turn = Rc::new(Signal::default());
+    let mut private = PrivateCopy::default();
+    loop {
+        let DiskRequest { token, operation } = core.disk.aside.next().await;
+        let (DiskOperation::Write { file, len, .. } | DiskOperation::Read { file, len, .. }) =
+            operation
+        else {
+            unreachable!("{operation:?} does not go through the ring");
+        };
+        let (mut done, mut result) = (0, Ok(0));
+        while done < len {
+            let gap = core.durable_writes.gap(&turn).await;
+            let end = gap
+                .as_ref()
+                .map_or(len, |_| len.min(done + ASIDE_SLICE_BYTES));
+            result = perform(core, &operation, done..end, &mut private).await;
+            // A read ends early at the end of the file.
+            done = if result.as_ref().is_ok_and(|it| *it == end) {
+                end
+            } else {
+                len
+            };
+        }
+        core.files.borrow_mut().release(file);
+        drop(operation);
+        complete(core, token, result);
     }
 }
 
@@ -213,62 +246,69 @@ async fn work<S: Service>(core: &Rc<Core<S>>) {
 }
 
 async fn serve<S: Service>(core: &Rc<Core<S>>, request: DiskRequest, private: &mut PrivateCopy) {
-    let token = request.token;
-    let (file, durable) = match &request.operation {
-        DiskOperation::Write { file, durable, .. } => (*file, *durable),
-        DiskOperation::Read { file, .. } => (*file, false),
+    let DiskRequest { token, operation } = request;
+    let (file, len, durable) = match operation {
+        DiskOperation::Write {
+            file, len, durable, ..
+        } => (file, len, durable),
+        DiskOperation::Read { file, len, .. } => (file, len, false),
         other => unreachable!("{other:?} does not go through the ring"),
     };
-    let result = perform(core, request.operation, private)
-        .await
-        .map_err(|error| disk_error(&error));
+    let result = perform(core, &operation, 0..len, private).await;
+    // The service may reuse the buffer.
+    drop(operation);
     core.files.borrow_mut().release(file);
     if durable {
         core.durable_writes.ended();
     }
+    complete(core, token, result);
+}
+
+fn complete<S: Service>(core: &Rc<Core<S>>, token: DiskToken, result: io::Result<usize>) {
+    let result = result.map_err(|error| disk_error(&error));
     let completion = DiskCompletion { token, result };
     core.step(|service, now, out| service.on_disk(now, completion, out));
 }
 
+/// Transfers a part of an operation's bytes, and returns where the transfer has ended.
 async fn perform<S: Service>(
     core: &Rc<Core<S>>,
-    operation: DiskOperation,
+    operation: &DiskOperation,
+    part: Range<usize>,
     private: &mut PrivateCopy,
 ) -> io::Result<usize> {
-    match operation {
+    match *operation {
         DiskOperation::Write {
             file,
             offset,
-            buffer,
+            ref buffer,
             start,
-            len,
             durable,
-            aside: _,
+            ..
         } => {
             let file = core.files.borrow_mut().for_io(file, durable)?;
             assert!(
-                start + len <= buffer.capacity(),
+                start + part.end <= buffer.capacity(),
                 "a write stays within its buffer"
             );
             let (kept, copied) = private.pieces_of(Piece {
-                buffer,
-                start,
-                len,
-                offset,
+                buffer: Rc::clone(buffer),
+                start: start + part.start,
+                len: part.len(),
+                offset: offset + part.start as u64,
             });
-            write_pieces(&file, kept, copied).await.map(|()| len)
+            write_pieces(&file, kept, copied).await.map(|()| part.end)
         }
         DiskOperation::Read {
             file,
             offset,
-            len,
-            buffer,
-            aside: _,
+            ref buffer,
+            ..
         } => {
             let file = core.files.borrow_mut().for_io(file, false)?;
-            read_all(&file, &buffer, len, offset).await
+            read_all(&file, buffer, part, offset).await
         }
-        other => unreachable!("{other:?} does not go through the ring"),
+        ref other => unreachable!("{other:?} does not go through the ring"),
     }
 }
 
@@ -334,14 +374,14 @@ async fn write_all(file: &File, piece: &Piece) -> io::Result<()> {
 async fn read_all(
     file: &File,
     buffer: &Rc<AlignedBuffer>,
-    len: usize,
+    part: Range<usize>,
     offset: u64,
 ) -> io::Result<usize> {
+    let (mut done, len) = (part.start, part.end);
     assert!(
-        len <= buffer.capacity() && buffer.filled() == 0,
-        "a read fills an empty buffer"
+        len <= buffer.capacity() && buffer.filled() == done,
+        "a read fills its buffer from the front"
     );
-    let mut done = 0;
     while done < len {
         let slice = ReadSlice {
             buffer: Rc::clone(buffer),
@@ -370,11 +410,7 @@ async fn zero_work<S: Service>(core: &Rc<Core<S>>) {
         };
         let result = zero(core, &zeros, file, offset, len).await;
         core.files.borrow_mut().release(file);
-        let completion = DiskCompletion {
-            token,
-            result: result.map_err(|error| disk_error(&error)),
-        };
-        core.step(|service, now, out| service.on_disk(now, completion, out));
+        complete(core, token, result);
     }
 }
 
