@@ -40,6 +40,8 @@ MB = 1e6
 RECORD_BYTES = 100
 RATE_PER_S = 2000
 LIMIT_S = 600
+QUIET_WINDOWS = 5
+BUSY_WINDOWS_MAX = 15
 KAFKA_PROPERTIES = "log.cleaner.backoff.ms=100\n"
 SETTINGS = ("log_cleaner_backoff_ms=100",)
 
@@ -107,19 +109,24 @@ def latencies(bench: Bench, server: Any, keys: int) -> tuple[list[float], list[f
     bench.open_topic(server, "orders")
     generator = LoadGenerator(bench.broker, bench.cores.client)
     arguments = produce_arguments(RECORD_BYTES, 4, ["--rate", RATE_PER_S], 1)
-    found: dict[str, list[float]] = {"delete": [], "compact": []}
-    for policy in ["delete", *(["delete", "compact"] * bench.rounds * 2)]:
-        backlog.set_policy(policy)
-        time.sleep(0 if policy == "compact" else 1)
+
+    def window(what: str) -> float:
         run = (PRODUCE, server.address, "orders", *arguments)
-        report = generator.run(*run, seconds=bench.seconds, what=policy)
+        report = generator.run(*run, seconds=bench.seconds, what=what)
+        return float(series_of(report, PRODUCE)["latency"]["p99_us"])
+
+    quiet = [window("no pass") for _ in range(1 + QUIET_WINDOWS * bench.rounds)][1:]
+    backlog.set_policy("compact")
+    busy: list[float] = []
+    while len(busy) < BUSY_WINDOWS_MAX * bench.rounds:
+        p99_us = window("a pass")
         if backlog.is_compacted():
             break
-        found[policy].append(series_of(report, PRODUCE)["latency"]["p99_us"])
+        busy.append(p99_us)
     backlog.delete()
-    if not found["compact"]:
+    if not busy:
         raise CannotMeasure("the pass has ended before the first window did")
-    return found["delete"][1:], found["compact"]
+    return quiet, busy
 
 
 def own_pass(bench: Bench, keys: int) -> tuple[float, float, float]:

@@ -234,6 +234,9 @@ impl Produces {
         match appended {
             Ok(appended) => {
                 core.note_appended(place.log);
+                if place.config.compacts {
+                    core.compaction.cleaner.pace.note_input(records.len());
+                }
                 self.await_stored(core, place, &appended, records.len());
             }
             Err(refusal) => {

@@ -1,7 +1,4 @@
 //! The cleaner of one core: looks at its compacted logs in turn, and runs one pass at a time.
-//!
-//! While the core takes records, passes get a tenth of its time. Otherwise they run between its other
-//! inputs, as fast as the disk allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -12,19 +9,11 @@ use highwater_base::prng::Prng;
 use highwater_base::{BufferSlice, NodeId, Now, Offset, Timestamp};
 use highwater_store::{LogId, Store};
 
-use crate::Budget;
 use crate::key_map::KeyMap;
+use crate::pace::Pace;
 use crate::pass::{Obstacle, PAGE_COST, Pass, Plan, Step};
 use crate::policy::{Facts, Request, Settings};
 
-/// The work of one slice, while the core takes records and otherwise.
-const BUSY_SLICE: i64 = 30_000;
-const IDLE_SLICE: i64 = 300_000;
-const BUSY_SHARE_PERCENT: u64 = 10;
-/// Work that may be saved up: timers fire only every millisecond or two.
-const CREDIT_MAX: i64 = 250_000;
-/// A core counts as taking records for so long after the last one.
-const BUSY_MS: u64 = 50;
 const LOGS_PER_LOOK: usize = 256;
 /// How often a pass that waits looks again, if no event comes.
 const POLL_MS: u64 = 5;
@@ -121,8 +110,8 @@ pub struct Cleaner {
     /// The map of the last pass, while it is being freed.
     spent: Option<KeyMap>,
     is_reading: bool,
-    busy_until_ns: u64,
-    credit: (i64, u64),
+    /// The host tells it what the core receives.
+    pub pace: Pace,
     step_at_ns: u64,
     totals: Totals,
 }
@@ -141,8 +130,7 @@ impl Cleaner {
             pass: None,
             spent: None,
             is_reading: false,
-            busy_until_ns: 0,
-            credit: (0, 0),
+            pace: Pace::default(),
             step_at_ns: 0,
             totals: Totals::default(),
         }
@@ -177,12 +165,6 @@ impl Cleaner {
         self.requested.insert(log);
         self.look_at_ns = 0;
         true
-    }
-
-    /// The core has taken records.
-    #[inline]
-    pub fn note_busy(&mut self, now: Now) {
-        self.busy_until_ns = now.monotonic_ns + BUSY_MS * 1_000_000;
     }
 
     /// The read with [`crate::READ_TICKET`] has ended. Call [`Cleaner::step`] soon.
@@ -268,7 +250,7 @@ impl Cleaner {
         host: &dyn Host,
         disk: &mut Vec<DiskRequest>,
     ) -> Progress {
-        let allowed = self.budget(now);
+        let allowed = self.pace.budget(now);
         let mut budget = allowed;
         while let Some(map) = self.spent.as_mut().filter(|_| budget.lasts()) {
             budget.spend(PAGE_COST);
@@ -310,27 +292,10 @@ impl Cleaner {
                 }
             };
         }
-        self.credit.0 -= allowed.0 - budget.0;
+        self.pace.spend(allowed.0 - budget.0);
         self.step_at_ns = now.plus_ms(if progress.goes_on { 1 } else { POLL_MS });
-        progress.goes_on &= self.budget(now).lasts();
+        progress.goes_on &= self.pace.budget(now).lasts();
         progress
-    }
-
-    fn budget(&mut self, now: Now) -> Budget {
-        let (credit, since_ns) = self.credit;
-        let earned = now.monotonic_ns.saturating_sub(since_ns) / 100 * BUSY_SHARE_PERCENT;
-        let is_busy = !now.reached(self.busy_until_ns);
-        let credit = if is_busy {
-            (credit + earned as i64).min(CREDIT_MAX)
-        } else {
-            CREDIT_MAX
-        };
-        self.credit = (credit, now.monotonic_ns);
-        Budget(if is_busy {
-            credit.min(BUSY_SLICE)
-        } else {
-            IDLE_SLICE
-        })
     }
 
     /// Begins a pass over the next log that is due.

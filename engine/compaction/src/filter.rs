@@ -21,8 +21,10 @@ use crate::key_map::{KeyHash, KeyMap};
 const RECORD_COST: usize = 60;
 /// Keys whose cache misses overlap.
 const GROUP_RECORDS: usize = 32;
-/// A rewritten batch is split at this size, if it was smaller before: it may compress less well.
+/// A compressed batch is split at this size, if it was smaller before: it may compress less well.
 const BATCH_BYTES_ENOUGH: usize = 1 << 20;
+/// An uncompressed batch is split at this size, because copying and checksumming one cannot be divided.
+const PLAIN_BATCH_BYTES_ENOUGH: usize = 64 << 10;
 const SPAN_MAX: i64 = i32::MAX as i64;
 
 /// What is the same for all batches of a pass.
@@ -161,7 +163,11 @@ impl Filter {
                 continue;
             }
             let survivors = self.survives.iter().filter(|it| **it).count();
+            let is_split = matches!(codec_of(header), Ok(Codec::None))
+                && batch.len() > 2 * PLAIN_BATCH_BYTES_ENOUGH
+                && survivors > 1;
             let is_whole = survivors == header.record_count as usize
+                && !is_split
                 && (self.output.next.0, self.last_seen)
                     == (header.base_offset, header.last_offset());
             self.stage = Stage::BetweenBatches;
@@ -331,7 +337,11 @@ impl Output {
         epoch: Epoch,
         sink: Sink<'_>,
     ) -> Result<(), StreamError> {
-        let is_full = self.batch.len() >= BATCH_BYTES_ENOUGH.max(source.total_bytes());
+        let is_full = self.batch.len()
+            >= match codec {
+                Codec::None => PLAIN_BATCH_BYTES_ENOUGH,
+                _ => BATCH_BYTES_ENOUGH.max(source.total_bytes()),
+            };
         if is_full || record.offset.0 - self.next.0 >= SPAN_MAX {
             self.close(sink)?;
         }

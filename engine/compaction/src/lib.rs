@@ -13,11 +13,13 @@
 mod cleaner;
 pub mod filter;
 pub mod key_map;
+mod pace;
 mod pass;
 mod policy;
 mod reader;
 
 pub use cleaner::{Cleaner, CleanerConfig, Host, Progress, Report, Status, Totals};
+pub use pace::Pace;
 pub use pass::Obstacle;
 pub use policy::{Request, Settings};
 pub use reader::READ_TICKET;

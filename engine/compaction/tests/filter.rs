@@ -160,6 +160,20 @@ fn the_last_record_of_each_key_survives_unchanged() {
 }
 
 #[test]
+fn a_large_uncompressed_batch_is_split() {
+    let mut builder = RecordBatchBuilder::new();
+    for key in 0..300_u32 {
+        builder.append(0, Some(&key.to_be_bytes()), Some(&[7; 1_000]), &[]);
+    }
+    let dirty = [builder
+        .into_batch(Codec::None)
+        .expect("it is not compressed")];
+    let output = pass(&[], &dirty, 0, &mut Prng::new(1)).expect("it is valid");
+    assert_eq!(output.len(), 5);
+    assert!(rows(&output) == rows(&dirty));
+}
+
+#[test]
 fn a_gap_that_no_offset_delta_can_span_gets_empty_batches() {
     let prng = &mut Prng::new(1);
     let dirty = [random_batch(5 << 30, 1_000_000, prng)];

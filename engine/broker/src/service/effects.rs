@@ -202,7 +202,7 @@ fn handle_compaction_event(cx: &mut Context<'_>, event: StoreEvent) {
 /// More of a partition is durable or committed.
 fn advanced(cx: &mut Context<'_>, log: LogId, stored: Stored) {
     leadership::confirm(cx, log);
-    cx.core.compaction.cleaner.note_busy(cx.now);
+    cx.core.compaction.cleaner.pace.note_busy(cx.now);
     cx.core.delete_unkept(log);
     cx.produces.acknowledge(cx.core, log, stored, cx.out);
     let committed = if mutant("B17") {
