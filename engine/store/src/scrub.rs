@@ -53,11 +53,18 @@ enum Phase {
     Active,
 }
 
+/// A part of a partition. A repair reopens the generation under another id, so a pass names it by its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    GenerationOf(LogId),
+    Live(LogId),
+}
+
 /// A pass under way.
 #[derive(Debug)]
 struct Pass {
     /// The logs there were when it began or was resumed, by key.
-    logs: Vec<(PartitionKey, LogId)>,
+    logs: Vec<(PartitionKey, Part)>,
     /// Which of them, and the first offset of it that was not read.
     at: usize,
     offset: Offset,
@@ -224,7 +231,10 @@ impl Store {
 
     fn begin_pass(&mut self, now: Now, resumed: Option<Image>) {
         let logs = self.logs.iter();
-        let mut logs: Vec<_> = logs.map(|(id, log)| (log.key, id)).collect();
+        let mut logs = Vec::from_iter(logs.map(|(id, log)| match &log.generation_of {
+            Some(of) => (log.key, Part::GenerationOf(of.0)),
+            None => (log.key, Part::Live(id)),
+        }));
         logs.sort_unstable();
         let mut pass = Pass {
             logs,
@@ -257,7 +267,7 @@ impl Store {
     fn next_stretch(&mut self) -> Next {
         for _ in 0..LOGS_PER_STEP_MAX {
             let pass = self.scrub.pass();
-            let Some(&(key, log)) = pass.logs.get(pass.at) else {
+            let Some(&(key, part)) = pass.logs.get(pass.at) else {
                 if pass.phase == Phase::Active {
                     return Next::Ended;
                 }
@@ -266,11 +276,12 @@ impl Store {
             };
             let (phase, offset) = (pass.phase, pass.offset);
             // It may have been dropped, and its id be another's.
-            let is_there = self.key(log) == Some(key);
-            let stretch = is_there
-                .then(|| self.scrub_stretch(log, offset, phase))
-                .flatten();
-            if let Some(stretch) = stretch {
+            let log = match part {
+                Part::GenerationOf(log) | Part::Live(log) if self.key(log) != Some(key) => None,
+                Part::GenerationOf(log) => self.sealed_log(log),
+                Part::Live(log) => Some(log),
+            };
+            if let Some(stretch) = log.and_then(|log| self.scrub_stretch(log, offset, phase)) {
                 return Next::Read(stretch);
             }
             let pass = self.scrub.pass();
@@ -342,6 +353,8 @@ impl Store {
     fn pass_over(&mut self, stretch: &Stretch) {
         match self.scrub.is_comparing {
             true => self.comparisons.end_read(),
+            // A generation was reopened during the read, which is repeated.
+            false if self.key(stretch.log).is_none() => {}
             false => self.scrub.pass().offset = stretch.to.1,
         }
     }
