@@ -403,3 +403,38 @@ impl Replicator {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piece_that_differs_from_the_manifest_is_rejected() {
+        let id = GenerationId {
+            base: Offset(1),
+            counter: 1,
+            nonce: 1,
+        };
+        let name = PieceName {
+            id,
+            range: Some((Offset::ZERO, 0, 5)),
+        };
+        let mut copy = Copy {
+            id,
+            me: NodeId(1),
+            is_repair: false,
+            manifest: None,
+            next: None,
+            window: VecDeque::from([Slot::new(name, crc32c(b"right"))]),
+            is_written: false,
+            has_requested_reset: false,
+            absent: Vec::new(),
+            gives_up_ns: 0,
+            look_at_ns: 0,
+        };
+        copy.take(Now::default(), NodeId(2), name, Ok(b"wrong"));
+        copy.take(Now::default(), NodeId(3), name, Ok(b"right"));
+        assert_eq!(copy.window[0].corrupt_at, [NodeId(2)]);
+        assert_eq!(copy.window[0].bytes.as_deref(), Some(&b"right"[..]));
+    }
+}

@@ -151,6 +151,10 @@ impl World {
                 .sightings
                 .current
                 .insert((place.machine, partition), (id, end));
+            let manifest = id.filter(|_| self.corrupted != Some(place.machine));
+            if let Some(id) = manifest.filter(|_| former.is_some() && store.has_draft(log)) {
+                self.check_manifest(place.machine, id);
+            }
             let Some(id) = id.filter(|_| former.is_none_or(|it| it.0 != id)) else {
                 continue;
             };
@@ -174,6 +178,13 @@ impl World {
                 self.check_generation((place.machine, partition), (id, start), is_new);
             }
         }
+    }
+
+    /// A generation keeps its manifest until the mark of the next one is durable.
+    fn check_manifest(&mut self, node: usize, id: GenerationId) {
+        let paths = self.machines.disk(node).paths(&format!("topics/{TOPIC}/"));
+        let is_manifest = |it: &String| it.ends_with("/manifest") && generation_of(it) == Some(id);
+        assert!(paths.iter().any(is_manifest), "{id:?} has no manifest");
     }
 
     fn check_generation(
