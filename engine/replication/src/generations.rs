@@ -15,9 +15,10 @@ mod copy;
 mod supply;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{GenerationId, NodeId, Now, Offset};
+use highwater_base::{Epoch, GenerationId, NodeId, Now, Offset};
 use highwater_consensus::Partition;
 use highwater_membership::Cluster;
 use highwater_membership::version::COMPACTION;
@@ -174,12 +175,9 @@ impl Local {
         }
         let epoch = self.replicas.epoch(log)?;
         let is_corrupt = store.intact_end(log) < store.durable_end(log);
+        let bases = store.log_start(log).plus(1)..=store.committed_durable_end(log);
         let offers = known.peers.values().filter(|(status, supplies)| {
-            *supplies
-                && (status.epoch == epoch || mutant("K04"))
-                && (!status.is_interim || is_corrupt)
-                && (store.log_start(log).plus(1)..=store.committed_durable_end(log))
-                    .contains(&status.id.base)
+            *supplies && may_copy(status, epoch, &bases) && (!status.is_interim || is_corrupt)
         });
         let greater = offers
             .map(|it| it.0.id)
@@ -198,6 +196,12 @@ impl Local {
             is_interim: known.is_interim,
         })
     }
+}
+
+/// Whether a peer's generation is of this replica's records. In another epoch the peer may have records that an
+/// unclean election has discarded.
+fn may_copy(status: &GenerationStatus, epoch: Epoch, bases: &RangeInclusive<Offset>) -> bool {
+    (status.epoch == epoch || mutant("K04")) && bases.contains(&status.id.base)
 }
 
 impl Replicator {
@@ -332,5 +336,30 @@ impl Replicator {
             self.continue_copy(step, log);
             from = LogId(log.0 + 1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_generation_of_this_epoch_and_of_committed_records_is_copied() {
+        let status = GenerationStatus {
+            id: GenerationId {
+                base: Offset(5),
+                counter: 1,
+                nonce: 1,
+            },
+            epoch: Epoch(2),
+            log_start: Offset::ZERO,
+            aged_base: Offset::ZERO,
+            is_interim: false,
+        };
+        let is_copied = |(epoch, end)| may_copy(&status, Epoch(epoch), &(Offset(1)..=Offset(end)));
+        assert_eq!(
+            [(2, 5), (2, 4), (1, 5), (3, 5)].map(is_copied),
+            [true, false, false, false]
+        );
     }
 }

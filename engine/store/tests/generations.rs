@@ -238,16 +238,16 @@ fn compacted_segments_wait_for_room_for_their_producer_snapshot() {
 /// After a restart the log continues in a segment whose end had a snapshot, and the base moves past that.
 #[test]
 fn a_producer_is_known_from_a_snapshot_inside_the_first_segment() {
-    let (mut world, log) = world_with(spec(0, config()), 1);
-    compact(&mut world, log, 1);
-    world.pass_ms(2_000);
-    world.settle();
+    let (mut world, log) = world_with(spec(0, config()), 3);
+    compact(&mut world, log, 2);
+    world.outlast_removals();
+    compact(&mut world, log, 3);
     let log = restart(&mut world, Keep::All);
     world.append(log, &Batch::of(1, 100)).expect("room");
     world.settle();
-    draft(&mut world, log, 2);
-    while world.store.generation_id(log) != Some(id(2)) {
-        step(&mut world, log, 2, &mut Prng::new(1));
+    draft(&mut world, log, 4);
+    while world.store.generation_id(log) != Some(id(4)) {
+        step(&mut world, log, 4, &mut Prng::new(1));
     }
     let log = restart(&mut world, Keep::Nothing);
     assert!(
