@@ -339,7 +339,15 @@ fn is_produce(frame: &Frame<'_>) -> bool {
 impl Shard {
     /// Handles the queued effects, and then the committed metadata. Handlers only add to the queue, so none
     /// is entered twice, and each metadata record sees all the effects of the one before it.
+    #[inline]
     pub(crate) fn drain(&mut self, now: Now, out: &mut Outbox<Message>) {
+        let is_idle = self.events.is_empty() && self.core.effects.is_empty();
+        if !is_idle || self.owners.metadata.has_unapplied() {
+            self.drain_pending(now, out);
+        }
+    }
+
+    fn drain_pending(&mut self, now: Now, out: &mut Outbox<Message>) {
         if !self.events.is_empty() {
             let events = self.events.drain(..);
             self.core.effects.extend(events.map(Effect::Store));

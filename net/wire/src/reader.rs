@@ -22,6 +22,7 @@ impl Tags {
     ///
     /// # Errors
     /// Truncated or oversized fields.
+    #[inline]
     pub fn next<'a>(
         &mut self,
         reader: &mut Reader<'a>,
@@ -100,7 +101,16 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// More than five bytes, or more than 32 bits.
+    #[inline]
     pub fn unsigned_varint(&mut self, field: &'static str) -> Result<u32, DecodeError> {
+        if let [byte @ ..0x80, ref rest @ ..] = *self.bytes {
+            self.bytes = rest;
+            return Ok(byte.into());
+        }
+        self.long_unsigned_varint(field)
+    }
+
+    fn long_unsigned_varint(&mut self, field: &'static str) -> Result<u32, DecodeError> {
         let mut value = 0u64;
         for shift in (0..35).step_by(7) {
             let byte = self.take(1, field)?[0];
@@ -141,6 +151,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A length prefix: `None` for null.
+    #[inline]
     fn length(
         &mut self,
         short: bool,
@@ -357,6 +368,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// More tags than bytes left.
+    #[inline]
     pub fn tags(&mut self) -> Result<Tags, DecodeError> {
         let left = self.unsigned_varint("number of tagged fields")?;
         if left as usize > self.bytes.len() {
