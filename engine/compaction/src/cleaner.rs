@@ -6,7 +6,7 @@ use std::mem::discriminant;
 use highwater_base::disk::{DiskError, DiskRequest};
 use highwater_base::mutants::mutant;
 use highwater_base::prng::Prng;
-use highwater_base::{BufferSlice, NodeId, Now, Offset, Timestamp};
+use highwater_base::{BufferSlice, GenerationId, NodeId, Now, Offset, Timestamp};
 use highwater_store::{LogId, Store};
 
 use crate::key_map::KeyMap;
@@ -85,9 +85,10 @@ pub struct Progress {
     pub report: Option<(LogId, Report)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Entry {
-    settings: Settings,
+    /// `None` while a log that is no longer compacted replaces a corrupt generation.
+    settings: Option<Settings>,
     request: Option<Request>,
     /// The last pass has ended before its range did.
     has_backlog: bool,
@@ -138,33 +139,41 @@ impl Cleaner {
 
     /// A log is compacted with these settings. `None` when it is not, or is about to be dropped.
     pub fn configure(&mut self, store: &mut Store, log: LogId, settings: Option<Settings>) {
-        let former = self.logs.get(&log).map(|it| it.settings);
-        if former != settings && self.running().is_some_and(|it| it.plan.log == log) {
+        let is_kept = settings.is_some() && self.settings(log) == settings;
+        if !is_kept && self.current() == Some(log) {
             self.end_pass(store);
         }
-        let Some(settings) = settings else {
-            self.logs.remove(&log);
-            return;
-        };
-        let entry = Entry {
-            settings,
-            request: None,
-            has_backlog: false,
-            obstacle: None,
-            rests_until_ns: 0,
-        };
-        self.logs.entry(log).or_insert(entry).settings = settings;
+        match settings {
+            Some(_) => self.logs.entry(log).or_default().settings = settings,
+            None => drop(self.logs.remove(&log)),
+        }
     }
 
     /// Asks for a pass. False if the log is not compacted.
     pub fn request(&mut self, log: LogId, request: Request) -> bool {
-        let Some(entry) = self.logs.get_mut(&log) else {
-            return false;
+        let is_compacted = self.settings(log).is_some();
+        if is_compacted {
+            self.enqueue(log, request);
+        }
+        is_compacted
+    }
+
+    /// Makes a greater generation than a corrupt one, also if the log is no longer compacted.
+    pub fn replace(&mut self, log: LogId, corrupt: GenerationId) {
+        let pending = self.logs.get(&log).and_then(|it| it.request);
+        let request = Request {
+            upto: pending.map_or(corrupt.base, |it| it.upto.max(corrupt.base)),
+            accepts_loss: false,
+            outdoes: Some(corrupt.counter),
         };
+        self.enqueue(log, request);
+    }
+
+    fn enqueue(&mut self, log: LogId, request: Request) {
+        let entry = self.logs.entry(log).or_default();
         (entry.request, entry.obstacle, entry.rests_until_ns) = (Some(request), None, 0);
         self.requested.insert(log);
         self.look_at_ns = 0;
-        true
     }
 
     /// The read with [`crate::READ_TICKET`] has ended. Call [`Cleaner::step`] soon.
@@ -211,7 +220,7 @@ impl Cleaner {
     /// The settings of a log, if it is compacted.
     #[must_use]
     pub fn settings(&self, log: LogId) -> Option<Settings> {
-        self.logs.get(&log).map(|it| it.settings)
+        self.logs.get(&log)?.settings
     }
 
     /// `None` for a log that is not compacted.
@@ -223,7 +232,7 @@ impl Cleaner {
         log: LogId,
     ) -> Option<Status> {
         let entry = self.logs.get(&log)?;
-        let aged = store.aged_base(now, log, entry.settings.delete_retention_ms);
+        let aged = store.aged_base(now, log, entry.settings?.delete_retention_ms);
         let has_tombstones = store.generation(log).is_some_and(|it| it.has_tombstones);
         let slowest = host
             .aged_elsewhere(log)
@@ -320,7 +329,10 @@ impl Cleaner {
     fn plan(&mut self, now: Now, store: &Store, host: &dyn Host, log: LogId) -> Option<Plan> {
         let entry = self.logs.get_mut(&log)?;
         let outdoes = entry.request.and_then(|it| it.outdoes);
-        if !host.cleans(log) && outdoes.is_none() {
+        if entry.settings.is_none() && outdoes.is_none() {
+            self.logs.remove(&log);
+            return None;
+        } else if !host.cleans(log) && outdoes.is_none() {
             (entry.request, entry.obstacle, entry.has_backlog) = (None, None, false);
             return None;
         } else if !now.reached(entry.rests_until_ns)
@@ -332,7 +344,9 @@ impl Cleaner {
         let (settings, generation) = (entry.settings, store.generation(log));
         let dirty = Vec::from_iter(store.dirty_segments(log));
         let (live_start, committed) = (store.live_start(log), store.committed_durable_end(log));
-        let aged = store.aged_base(now, log, settings.delete_retention_ms);
+        let aged = settings.map_or(Offset::ZERO, |it| {
+            store.aged_base(now, log, it.delete_retention_ms)
+        });
         let elsewhere = host.aged_elsewhere(log).filter(|_| !mutant("K03"));
         let purge_below = elsewhere.map_or(aged, |it| it.0.min(aged));
         let accepts_loss =
@@ -347,14 +361,12 @@ impl Cleaner {
                 live_start
             })
             || generation.is_some_and(|it| it.is_corrupt && is_mendable);
-        let due = settings.due_upto(
-            now,
-            &Facts {
-                generation,
-                dirty: &dirty,
-                committed,
-            },
-        );
+        let facts = Facts {
+            generation,
+            dirty: &dirty,
+            committed,
+        };
+        let due = settings.and_then(|it| it.due_upto(now, &facts));
         let upto = entry
             .request
             .map(|it| it.upto)
@@ -366,11 +378,9 @@ impl Cleaner {
         Some(Plan {
             log,
             upto,
-            youngest_ms: if outdoes.is_some() {
-                Timestamp::MAX
-            } else {
-                settings.youngest_ms(now)
-            },
+            youngest_ms: settings
+                .filter(|_| outdoes.is_none())
+                .map_or(Timestamp::MAX, |it| it.youngest_ms(now)),
             purge_below,
             accepts_loss,
             rewrites,

@@ -100,7 +100,9 @@ fn guarantees_hold_with_compaction() {
         ..Plan::of(seed)
     };
     let counts = counts_of(&Vec::from_iter(
-        (26..60).chain([11, 117, 348, 898, 2494, 3744]).map(plan),
+        (26..60)
+            .chain([11, 117, 348, 474, 898, 2494, 3744])
+            .map(plan),
     ));
     assert!(counts.resets_to_generations > 0 && counts.purging_generations > 0);
 }

@@ -4,7 +4,7 @@ use highwater_base::ErrorCode;
 use highwater_base::Offset;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
-use highwater_compaction::{READ_TICKET, Request};
+use highwater_compaction::READ_TICKET;
 use highwater_membership::Change;
 use highwater_meta::image;
 use highwater_replication::Effect;
@@ -63,16 +63,7 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
             reports::unrepairable(cx.core, log);
             cx.fetches.wake_waiters(log, cx.out);
         }
-        Effect::Recompact(log, corrupt) => {
-            let outdoes = Some(corrupt.counter);
-            cx.core.request_compaction(
-                log,
-                Request {
-                    outdoes,
-                    ..Request::default()
-                },
-            );
-        }
+        Effect::Recompact(log, corrupt) => cx.core.compaction.cleaner.replace(log, corrupt),
         Effect::NotCopied(log, error) => reports::not_copied(cx.core, log, error),
         Effect::Outvoted(log) => owners.member.rebuild(cx, log),
         Effect::Health(condition) => reports::health(condition),
