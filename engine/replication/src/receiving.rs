@@ -261,6 +261,9 @@ impl Local {
             return;
         };
         self.take_generation(step, (log, from.node), entry);
+        if let GenerationEntry::Status(status) = *entry {
+            self.commit_base(step, (log, from.node), &status);
+        }
         if let GenerationEntry::ProducersAtBase(status, state) = *entry {
             let base = status.id.base;
             if step.store.has_generation_at(log, base) || mutant("K07") {

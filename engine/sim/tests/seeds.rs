@@ -101,7 +101,7 @@ fn guarantees_hold_with_compaction() {
     };
     let counts = counts_of(&Vec::from_iter(
         (26..60)
-            .chain([11, 117, 348, 474, 898, 2494, 3744])
+            .chain([11, 117, 348, 474, 898, 2494, 3744, 4041])
             .map(plan),
     ));
     assert!(counts.resets_to_generations > 0 && counts.purging_generations > 0);
