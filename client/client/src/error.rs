@@ -149,6 +149,9 @@ impl ClientError {
             | ClientError::NoLeader { .. }
             | ClientError::BufferFull { .. } => ErrorKind::Retriable,
             ClientError::Broker { code, .. } if is_retriable(*code) => ErrorKind::Retriable,
+            ClientError::UnknownCode { code, .. } if KAFKA_RETRIABLE.contains(code) => {
+                ErrorKind::Retriable
+            }
             ClientError::Broker { .. }
             | ClientError::Protocol { .. }
             | ClientError::NoCommonVersion { .. }
@@ -174,7 +177,11 @@ impl ClientError {
     }
 }
 
-/// Codes after which the same request may succeed, as the protocol guide marks them.
+/// Retriable codes that only Apache Kafka sends: NOT_ENOUGH_REPLICAS_AFTER_APPEND and LISTENER_NOT_FOUND.
+const KAFKA_RETRIABLE: [i16; 2] = [20, 72];
+
+/// Codes after which the same request may succeed, as the protocol guide marks them. Left to the caller are
+/// the results of a requested election, and UNSTABLE_OFFSET_COMMIT, which may need an operator.
 #[must_use]
 pub fn is_retriable(code: ErrorCode) -> bool {
     needs_metadata(code)
@@ -182,7 +189,6 @@ pub fn is_retriable(code: ErrorCode) -> bool {
             code,
             ErrorCode::CorruptMessage
                 | ErrorCode::RequestTimedOut
-                | ErrorCode::NetworkException
                 | ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::NotCoordinator
@@ -192,6 +198,7 @@ pub fn is_retriable(code: ErrorCode) -> bool {
                 | ErrorCode::ThrottlingQuotaExceeded
                 | ErrorCode::FetchSessionIdNotFound
                 | ErrorCode::InvalidFetchSessionEpoch
+                | ErrorCode::FetchSessionTopicIdError
         )
 }
 
@@ -203,6 +210,8 @@ pub fn needs_metadata(code: ErrorCode) -> bool {
         ErrorCode::UnknownTopicOrPartition
             | ErrorCode::LeaderNotAvailable
             | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::ReplicaNotAvailable
+            | ErrorCode::NetworkException
             | ErrorCode::KafkaStorageError
             | ErrorCode::FencedLeaderEpoch
             | ErrorCode::UnknownLeaderEpoch
@@ -284,5 +293,16 @@ mod tests {
         assert!(busy.to_string().contains("; stop its members"), "{busy}");
         assert!(ClientError::from_code("a-0", 0, None).is_none());
         assert!(ClientError::from_code("a-0", 999, None).is_some());
+    }
+
+    #[test]
+    fn what_kafkas_client_retries_is_retriable() {
+        for code in [
+            2, 3, 5, 6, 7, 9, 13, 14, 15, 16, 19, 20, 41, 56, 70, 71, 72, 74, 75, 78, 89, 100, 103,
+            106,
+        ] {
+            let error = ClientError::from_code("a-0", code, None).expect("error");
+            assert_eq!(error.kind(), ErrorKind::Retriable, "{code}");
+        }
     }
 }

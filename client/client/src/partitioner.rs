@@ -2,7 +2,8 @@
 //!
 //! Keys hash exactly as other clients do it, so that records of one key meet in one partition
 //! whichever client wrote them; see [`Partitioner`]. Records without a key stay on one partition
-//! until a batch left it, which makes fewer, larger batches (KIP-480).
+//! until its batch is full or has left, which makes fewer, larger batches (KIP-480). They then pass over
+//! partitions that have no leader or a backlog (KIP-794).
 
 use std::str::FromStr;
 

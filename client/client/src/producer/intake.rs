@@ -7,11 +7,11 @@ use std::rc::Rc;
 use highwater_base::Now;
 
 use super::batch::{Batch, OpenBatch};
+use super::keyless::Keyless;
 use super::queue::Queue;
 use super::{Key, Producer, Topic};
 use crate::error::ClientError;
 use crate::metadata::MetadataCache;
-use crate::partitioner::StickyPartition;
 use crate::record::RecordToSend;
 
 fn existing(topic: &str, partition: i32, partitions: i32) -> Result<i32, ClientError> {
@@ -50,7 +50,9 @@ impl Producer {
                 let by_key = self.settings.partitioner;
                 by_key
                     .partition_of(record.key, partitions)
-                    .unwrap_or_else(|| self.topics[at].sticky.current(partitions))
+                    .unwrap_or_else(|| {
+                        self.keyless_partition(now, metadata, (at, partitions), bytes)
+                    })
             }
         };
         let key = self.key_of(at, partition);
@@ -81,10 +83,10 @@ impl Producer {
             return *at;
         }
         let name: Rc<str> = Rc::from(name);
-        let sticky = StickyPartition::starting_at(self.settings.sticky_start);
+        let keyless = Keyless::starting_at(self.settings.sticky_start);
         self.topics.push(Topic {
             name: Rc::clone(&name),
-            sticky,
+            keyless,
             queues: Vec::new(),
         });
         self.by_name.insert(name, self.topics.len() - 1);

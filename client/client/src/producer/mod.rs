@@ -19,6 +19,7 @@
 
 mod batch;
 mod intake;
+mod keyless;
 mod queue;
 mod response;
 mod settings;
@@ -40,7 +41,6 @@ use self::queue::Queue;
 use crate::calls::ProducerIdentity;
 use crate::error::{ClientError, ErrorKind};
 use crate::metadata::MetadataCache;
-use crate::partitioner::StickyPartition;
 
 /// Highest version of Produce that names topics instead of giving their ids.
 pub const PRODUCE_VERSION_MAX: i16 = 12;
@@ -54,7 +54,7 @@ type Key = (usize, usize);
 #[derive(Debug)]
 struct Topic {
     name: Rc<str>,
-    sticky: StickyPartition,
+    keyless: keyless::Keyless,
     queues: Vec<Queue>,
 }
 
@@ -282,7 +282,7 @@ impl Producer {
                 .partition_count(&self.topics[key.0].name)
                 .unwrap_or(0);
             self.topics[key.0]
-                .sticky
+                .keyless
                 .batch_left(key.1 as i32, partitions);
         }
         self.queue(key).waiting()

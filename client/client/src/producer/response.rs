@@ -104,9 +104,9 @@ impl Producer {
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.identity != Identity::Off => {
                 self.out_of_order(now, key, batch_id, error);
             }
-            Some(code) if error.kind() == ErrorKind::Retriable => {
+            code if error.kind() == ErrorKind::Retriable => {
                 // A broker that loses leadership times out the batches that it has appended.
-                if needs_metadata(code) || code == ErrorCode::RequestTimedOut {
+                if code.is_none_or(|it| needs_metadata(it) || it == ErrorCode::RequestTimedOut) {
                     let name = self.topics[key.0].name.clone();
                     self.metadata_wanted.insert(name);
                 }

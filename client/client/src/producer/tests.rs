@@ -451,6 +451,37 @@ fn partitions_of_one_leader_share_a_request_and_keyless_records_rotate() {
 }
 
 #[test]
+fn keyless_records_spread_while_no_batch_leaves_and_avoid_a_partition_without_a_leader() {
+    let settings = ProducerSettings {
+        batch_bytes_max: 1_000,
+        ..ProducerSettings::default()
+    };
+    let mut story = Story::new(settings, &[(1, 0); 4]);
+    let mut leaders = answer("t", &[(1, 0); 4]);
+    leaders.topics[0].partitions[2].leader = None;
+    story.metadata.update(leaders);
+    let keyless = RecordToSend {
+        value: Some(&[0; 100]),
+        ..Default::default()
+    };
+    let mut counts = [0; 4];
+    for _ in 0..900 {
+        counts[story.send(&keyless).expect("there is room") as usize] += 1;
+    }
+    assert!(
+        counts[2] == 0
+            && [0, 1, 3]
+                .iter()
+                .all(|at| (280..=320).contains(&counts[*at])),
+        "{counts:?}"
+    );
+    assert!(
+        story.producer.metadata_wanted.contains("t"),
+        "its leader is looked for"
+    );
+}
+
+#[test]
 fn without_acks_sending_is_all() {
     let settings = ProducerSettings {
         acks: Acks::None,
