@@ -31,6 +31,7 @@ mod raw;
 mod record_json;
 mod scrub;
 mod settings;
+pub mod text_file;
 mod top;
 mod topic;
 mod watch;

@@ -1,6 +1,10 @@
-//! Moments as an argument: milliseconds since 1970, a date and time in UTC, or how long ago.
+//! Moments as an argument: a Unix time, a date and time, or how long ago.
 
 use std::str::FromStr;
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{Span, SpanRelativeTo, Timestamp};
 
 /// A moment, absolute or counted back from the time of running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,7 +14,8 @@ pub(crate) enum Moment {
 }
 
 /// What the help and errors show.
-const EXAMPLES: &str = "1767225600000, 2026-01-01, 2026-01-01T12:30:00Z or 15m (ago; s, m, h, d)";
+const EXAMPLES: &str =
+    "a Unix time like 1767225600, 2026-01-01 (UTC), 2026-01-01T12:30:00+01:00 or 15m (ago)";
 
 impl Moment {
     /// Milliseconds since 1970; nothing lies before.
@@ -26,83 +31,65 @@ impl FromStr for Moment {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Moment, String> {
-        let whole = |digits: &str| -> Option<i64> {
-            let digits_only = digits.bytes().all(|byte| byte.is_ascii_digit());
-            digits_only.then(|| digits.parse().ok()).flatten()
+        let absolute = match is_number(text) {
+            true => unix_time_ms(text),
+            false => date_time_ms(text),
         };
-        let ago = || {
-            let (at, unit) = text.char_indices().next_back()?;
-            let unit_ms = match unit {
-                's' => 1_000,
-                'm' => 60_000,
-                'h' => 3_600_000,
-                'd' => 86_400_000,
-                _ => return None,
-            };
-            let ms = whole(text.get(..at)?)?.checked_mul(unit_ms)?;
-            Some(Moment::Ago { ms })
-        };
-        let absolute = whole(text).or_else(|| date_time_ms(text));
         absolute
             .map(|wall_ms| Moment::Absolute { wall_ms })
-            .or_else(ago)
+            .or_else(|| length_ms(text).map(|ms| Moment::Ago { ms }))
             .ok_or_else(|| format!("invalid time; write {EXAMPLES}"))
     }
 }
 
-/// `YYYY-MM-DD`, perhaps with `THH:MM`, `THH:MM:SS` or `THH:MM:SS.mmm` and `Z`: RFC 3339 in UTC.
+/// A moment for an option that asks for a duration, where a number would be read as a time in 1970.
+pub(crate) fn ago(text: &str) -> Result<Moment, String> {
+    match is_number(text) {
+        true => Err(format!(
+            "a duration needs a unit, as in {text}ms, {text}s, 2h or PT2H"
+        )),
+        false => text.parse(),
+    }
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// From 2001 to 2286, a Unix time has ten digits in seconds, and three more for each finer unit. Any other
+/// number is in milliseconds, Kafka's unit.
+fn unix_time_ms(digits: &str) -> Option<i64> {
+    let number: i64 = digits.parse().ok()?;
+    Some(match number.checked_ilog10().map(|log| log + 1) {
+        Some(10) => number * 1_000,
+        Some(16) => number / 1_000,
+        Some(19) => number / 1_000_000,
+        _ => number,
+    })
+}
+
+/// ISO 8601, in UTC unless it has an offset.
 fn date_time_ms(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once('T').unwrap_or((text, "00:00"));
-    let [year, month, day] = fields(date, '-', &[4, 2, 2])?[..] else {
-        return None;
+    // The parser would ignore the name of a zone.
+    let is_plain = !text.contains('[');
+    let in_utc = || {
+        TimeZone::UTC
+            .to_timestamp(text.parse::<DateTime>().ok()?)
+            .ok()
     };
-    let time = time.strip_suffix('Z').unwrap_or(time);
-    let (time, millisecond) = time.split_once('.').unwrap_or((time, "000"));
-    let millisecond = fields(millisecond, '.', &[3])?[0];
-    let time = fields(time, ':', &[2, 2, 2]).or_else(|| fields(time, ':', &[2, 2]))?;
-    let (hour, minute) = (time[0], time[1]);
-    let second = time.get(2).copied().unwrap_or(0);
-    let valid = year >= 1970
-        && (1..=12).contains(&month)
-        && (1..=days_of_month(year, month)).contains(&day)
-        && hour < 24
-        && minute < 60
-        && second < 60;
-    let seconds = days_since_1970(year, month, day) * 86_400 + hour * 3_600 + minute * 60 + second;
-    valid.then_some(seconds * 1_000 + millisecond)
+    let timestamp = text.parse::<Timestamp>().ok().or_else(in_utc)?;
+    Some(timestamp.as_millisecond()).filter(|ms| is_plain && *ms >= 0)
 }
 
-/// Numbers of exactly these widths with `separator` between.
-fn fields(text: &str, separator: char, widths: &[usize]) -> Option<Vec<i64>> {
-    let parts: Vec<&str> = text.split(separator).collect();
-    if parts.len() != widths.len() {
-        return None;
-    }
-    let number = |(part, width): (&&str, &usize)| {
-        let digits = part.len() == *width && part.bytes().all(|byte| byte.is_ascii_digit());
-        digits.then(|| part.parse().ok()).flatten()
-    };
-    parts.iter().zip(widths).map(number).collect()
-}
-
-fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-fn days_of_month(year: i64, month: i64) -> i64 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// For years from 1970 to 9999, which is what four digits can express.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    let years = (1970..year).map(|year| if is_leap(year) { 366 } else { 365 });
-    let months = (1..month).map(|month| days_of_month(year, month));
-    years.chain(months).sum::<i64>() + day - 1
+/// `90s`, `1h30m`, `1.5h` or `PT1H`. Months and years have no fixed length.
+fn length_ms(text: &str) -> Option<i64> {
+    // `01:30:00` could be a length or a time of day.
+    let span: Span = text
+        .parse()
+        .ok()
+        .filter(|_| !text.contains([':', '+', '-']))?;
+    let length = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    i64::try_from(length.abs().as_millis()).ok()
 }
 
 #[cfg(test)]
@@ -120,10 +107,23 @@ mod tests {
             ("2026-01-01T00:00:01.007Z", 1_767_225_601_007),
             ("2024-02-29T12:30", 1_709_209_800_000),
             ("2000-03-01", 951_868_800_000),
+            ("1767225601", 1_767_225_601_000),
+            ("1767225601007000", 1_767_225_601_007),
+            ("1767225601007000000", 1_767_225_601_007),
+            ("2026-01-01T01:00:01+01:00", 1_767_225_601_000),
+            ("2025-12-31 18:30:01.007123-0530", 1_767_225_601_007),
         ] {
             assert_eq!(text.parse(), Ok(Moment::Absolute { wall_ms }), "{text}");
         }
-        for (text, ms) in [("90s", 90_000), ("15m", 900_000), ("2d", 172_800_000)] {
+        for (text, ms) in [
+            ("90s", 90_000),
+            ("15m", 900_000),
+            ("2d", 172_800_000),
+            ("1h30m", 5_400_000),
+            ("1.5h", 5_400_000),
+            ("PT1H", 3_600_000),
+            ("P1D", 86_400_000),
+        ] {
             let moment: Moment = text.parse().expect(text);
             assert_eq!(moment, Moment::Ago { ms });
             assert_eq!(moment.wall_ms(1_000_000_000), 1_000_000_000 - ms);
@@ -139,7 +139,9 @@ mod tests {
             "-5m",
             "15",
             "yesterday",
-            "1.5h",
+            "1mo",
+            "12:30:00",
+            "2026-01-01T12:30[Europe/Paris]",
             "2026-13-01",
             "2026-02-29",
             "2026-1-1",
@@ -158,5 +160,15 @@ mod tests {
                 _ => assert!(parsed.expect_err(text).contains("write"), "{text}"),
             }
         }
+    }
+
+    #[test]
+    fn a_duration_needs_a_unit() {
+        assert!(
+            ago("7200000")
+                .expect_err("it has none")
+                .contains("7200000ms")
+        );
+        assert_eq!(ago("7200000ms"), Ok(Moment::Ago { ms: 7_200_000 }));
     }
 }

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::CommandError;
 use crate::output::{Lean, Table, print_either};
+use crate::text_file::{self, SETTINGS_BYTES_MAX};
 
 pub(crate) const HELP: &str = "Examples:
   highwater profile create staging -b 10.0.0.1:9092,10.0.0.2:9092
@@ -105,10 +106,18 @@ impl Profiles {
         let Some(path) = path().filter(|path| path.exists()) else {
             return Ok(Profiles::default());
         };
-        let text = fs::read_to_string(&path).map_err(|error| error.to_string());
-        let read =
-            text.and_then(|text| toml::from_str(&text).map_err(|it| it.message().to_owned()));
-        read.map_err(|why| format!("cannot read {}: {why}; fix or remove it", path.display()))
+        let text =
+            text_file::read(&path, SETTINGS_BYTES_MAX).map_err(|why| why + "; fix or remove it")?;
+        toml::from_str(&text).map_err(|error| {
+            let before = text
+                .get(..error.span().map_or(0, |it| it.start))
+                .unwrap_or_default();
+            let (line, why) = (before.matches('\n').count() + 1, error.message());
+            format!(
+                "cannot read {}: line {line}: {why}; fix or remove it",
+                path.display()
+            )
+        })
     }
 
     fn write(&self) -> Result<(), String> {

@@ -13,9 +13,11 @@ use highwater_client::driver::ClientSettings;
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::GroupSettings;
 use highwater_client::producer::{Acks, ProducerSettings};
+use java_properties::{LineContent, PropertiesIter};
 
 use crate::CommandError;
 use crate::arguments::{AcksArgument, Compression, Connect, client_settings, key_value};
+use crate::text_file::{self, SETTINGS_BYTES_MAX};
 
 #[derive(Debug, Args)]
 pub struct SettingArguments {
@@ -197,17 +199,14 @@ impl SettingArguments {
             group: GroupSettings::new(""),
             start: OffsetSpec::End,
         };
-        let file = self.config_file.as_ref().map(|path| {
-            let text = std::fs::read_to_string(path);
-            text.map_err(|error| {
-                CommandError::Usage(format!("cannot read {}: {error}", path.display()))
-            })
-        });
-        let file = file.transpose()?.unwrap_or_default();
-        let lines = file.lines().map(str::trim);
-        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        for pair in lines.chain(self.properties.iter().map(String::as_str)) {
-            settings.apply(pair).map_err(CommandError::Usage)?;
+        if let Some(path) = &self.config_file {
+            let text = text_file::read(path, SETTINGS_BYTES_MAX).map_err(CommandError::Usage)?;
+            let applied = settings.apply_properties(&text);
+            applied.map_err(|why| CommandError::Usage(format!("{}: {why}", path.display())))?;
+        }
+        for pair in &self.properties {
+            let applied = key_value(pair).and_then(|(key, value)| settings.apply(&key, &value));
+            applied.map_err(CommandError::Usage)?;
         }
         if self.connect.bootstrap_server.is_some() || self.connect.profile.is_some() {
             settings.connect = self.connect.clone();
@@ -217,9 +216,20 @@ impl SettingArguments {
 }
 
 impl Settings {
-    fn apply(&mut self, pair: &str) -> Result<(), String> {
-        let (key, value) = key_value(pair)?;
-        let known = KEYS.iter().find(|(names, _)| names.contains(&key.as_str()));
+    /// Applies a file in the syntax of Java properties.
+    fn apply_properties(&mut self, text: &str) -> Result<(), String> {
+        for line in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
+            let line = line.map_err(|error| error.to_string())?;
+            if let LineContent::KVPair(key, value) = line.content() {
+                let applied = self.apply(key, value);
+                applied.map_err(|why| format!("line {}: {why}", line.line_number()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, key: &str, value: &str) -> Result<(), String> {
+        let known = KEYS.iter().find(|(names, _)| names.contains(&key));
         let (_, apply) =
             known.ok_or_else(|| format!("there is no setting {key}; `-X list` lists them"))?;
         apply(self, value.trim()).map_err(|allowed| format!("{key} is {value:?}; {allowed}"))
@@ -261,5 +271,24 @@ mod tests {
             let error = read(&[pair]).expect_err(pair);
             assert!(error.contains(words), "{error}");
         }
+    }
+
+    #[test]
+    fn a_file_has_the_syntax_of_java_properties() {
+        let mut settings = read(&[]).expect("the defaults");
+        let text = "! für\n  # 🌊\nacks : 1\nlinger.ms \\\n   7\nclient.id=bär\\:1\n";
+        settings.apply_properties(text).expect("it is valid");
+        assert_eq!(
+            (settings.producer.acks, settings.producer.linger_ms),
+            (Acks::Leader, 7)
+        );
+        assert_eq!(settings.client.client_id, "bär:1");
+        let error = settings
+            .apply_properties("acks=1\n\nlingr.ms=1")
+            .expect_err("unknown");
+        assert!(
+            error.starts_with("line 3: there is no setting lingr.ms"),
+            "{error}"
+        );
     }
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 
+use highwater_cli::text_file::{self, SETTINGS_BYTES_MAX};
 use highwater_meta::config::node::{LISTEN_ALLOWED, OPS_LISTEN_ALLOWED};
 use highwater_meta::config::{ConfigError, ConfigFile, NodeConfig};
 
@@ -24,7 +25,7 @@ fn read(path: &Path) -> Result<ConfigFile, ConfigError> {
              {shown}`"
         )));
     }
-    let bytes = std::fs::read(path).map_err(|error| {
+    let bytes = text_file::read_bytes(path, SETTINGS_BYTES_MAX).map_err(|error| {
         ConfigError::new(format!(
             "configuration file {shown} cannot be read: {error}"
         ))

@@ -54,15 +54,31 @@ impl FromStr for Position {
 }
 
 impl Span {
-    /// The span with these two sides. Behind a time, a number is a time too.
+    /// The span with these two sides. After a time, a number is a time too. As in rpk, a duration without a
+    /// sign counts from a start that is a date, a Unix time or a duration with a minus.
     fn between(from: &str, to: &str) -> Option<Span> {
         let side = |text: &str| match text {
             "" => Some(None),
             text => text.parse().ok().map(Some),
         };
-        let bare_time = time(to).filter(|_| from.starts_with('@'));
+        let start = if from == "@" { None } else { side(from)? };
+        let bare_time = match (start, to.parse()) {
+            (Some(Position::Time(Moment::Absolute { wall_ms })), Ok(Moment::Ago { ms })) => {
+                let wall_ms = wall_ms.saturating_add(ms);
+                Some(Position::Time(Moment::Absolute { wall_ms }))
+            }
+            (Some(Position::Time(Moment::Ago { ms: before })), Ok(Moment::Ago { ms }))
+                if from.starts_with("@-") =>
+            {
+                Some(Position::Time(Moment::Ago { ms: before - ms }))
+            }
+            _ => time(to).filter(|_| from.starts_with('@')),
+        };
+        if from == "@" && bare_time.is_none() {
+            return None;
+        }
         Some(Span {
-            from: side(from)?,
+            from: start,
             to: bare_time.map(Some).or_else(|| side(to))?,
         })
     }
@@ -110,6 +126,12 @@ mod tests {
             ("@7:9", at(7), at(9)),
             ("7:@9", Some(Offset(7)), at(9)),
             ("@-1h:end", ago(3_600_000), Some(Last(0))),
+            ("@1970-01-01T00:01:2h", at(60_000), at(7_260_000)),
+            ("@1970-01-01T01:01:00+01:00:1s", at(60_000), at(61_000)),
+            ("@-3h:1h", ago(10_800_000), ago(7_200_000)),
+            ("@-3h:-1h", ago(10_800_000), ago(3_600_000)),
+            ("@3h:1h", ago(10_800_000), ago(3_600_000)),
+            ("@:-1h", None, ago(3_600_000)),
             ("@1970-01-01T00:01:30", at(90_000), None),
             ("@1970-01-01T00:01:30:@5m", at(90_000), ago(300_000)),
             (

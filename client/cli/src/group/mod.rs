@@ -4,6 +4,7 @@ mod accept_loss;
 mod describe;
 mod lag;
 mod list;
+mod offsets_file;
 mod reset;
 
 use clap::{Args, Subcommand};

@@ -15,11 +15,11 @@ use highwater_client::group::TopicPartition;
 use serde_json::json;
 
 use super::describe::ends_of;
-use super::{TopicPart, partitions_of, topic_part};
-use crate::CommandError;
+use super::{TopicPart, offsets_file, partitions_of, topic_part};
 use crate::arguments::Common;
-use crate::moment::Moment;
+use crate::moment::{self, Moment};
 use crate::output::{Lean, Table, print_either};
+use crate::{CommandError, text_file};
 
 #[derive(Debug, Args)]
 pub struct ResetArguments {
@@ -62,14 +62,14 @@ struct TargetArguments {
     /// To this offset.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
-    /// To the first record of this time or later, like 2026-01-01T12:30:00Z (UTC).
+    /// To the first record of this time or later, like 2026-01-01T12:30:00+01:00 (default: UTC).
     #[arg(long, value_name = "WHEN")]
     to_datetime: Option<Moment>,
     /// By this many records, backwards where negative.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// To the first record that is at most this old, like 15m (s, m, h, d).
-    #[arg(long, value_name = "DURATION")]
+    /// To the first record that is at most this old, like 15m, 2d or PT1H.
+    #[arg(long, value_name = "DURATION", value_parser = moment::ago)]
     by_duration: Option<Moment>,
     /// To the offsets in a file, with lines of TOPIC,PARTITION,OFFSET.
     #[arg(long, value_name = "CSV")]
@@ -81,10 +81,10 @@ type Offsets = BTreeMap<TopicPartition, i64>;
 pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
     let listed = match &arguments.target.from_file {
         Some(path) => {
-            let text = std::fs::read_to_string(path).map_err(|error| {
-                CommandError::Usage(format!("cannot read {}: {error}", path.display()))
-            })?;
-            Some(parse_lines(&text)?)
+            let text =
+                text_file::read(path, offsets_file::BYTES_MAX).map_err(CommandError::Usage)?;
+            let named = |why| CommandError::Usage(format!("{}: {why}", path.display()));
+            Some(offsets_file::parse(&text).map_err(named)?)
         }
         None => None,
     };
@@ -139,32 +139,6 @@ async fn refuse_with_members(client: &Client, group: &str) -> Result<(), Command
              Empty and try again"
         ))),
     }
-}
-
-fn parse_lines(text: &str) -> Result<Offsets, CommandError> {
-    let mut offsets = Offsets::new();
-    let lines = text.lines().enumerate();
-    for (at, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
-        let fields: Vec<&str> = line
-            .split(',')
-            .map(|field| field.trim().trim_matches('"'))
-            .collect();
-        let parsed = match fields[..] {
-            [topic, partition, offset] => partition.parse().ok().zip(offset.parse().ok()).map(
-                |(partition, offset): (i32, i64)| (TopicPartition::new(topic, partition), offset),
-            ),
-            _ => None,
-        };
-        let parsed = parsed.filter(|(at, offset)| at.partition >= 0 && *offset >= 0);
-        let Some((partition, offset)) = parsed else {
-            return Err(CommandError::Usage(format!(
-                "line {}: {line:?} is not TOPIC,PARTITION,OFFSET, for example orders,0,1000",
-                at + 1
-            )));
-        };
-        offsets.insert(partition, offset);
-    }
-    Ok(offsets)
 }
 
 fn parts_of(offsets: &Offsets) -> Vec<TopicPart> {
@@ -287,20 +261,6 @@ fn show(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn lines_of_a_file_are_read_and_wrong_ones_named() {
-        let read = parse_lines("\"a\",0,5\n\n b , 1 , 7 \n").expect("offsets");
-        let expected = [
-            (TopicPartition::new("a", 0), 5),
-            (TopicPartition::new("b", 1), 7),
-        ];
-        assert_eq!(read, Offsets::from(expected));
-        for wrong in ["a,0", "a,b,c", "a,-1,5", "a,0,-5", "a,0,5,metadata"] {
-            let error = parse_lines(&format!("a,0,1\n{wrong}")).expect_err(wrong);
-            assert!(error.to_string().starts_with("line 2: "), "{error}");
-        }
-    }
 
     #[test]
     fn parts_of_topics_are_read() {

@@ -131,12 +131,15 @@ impl<'a> Sender<'a> {
     ) -> Result<(), CommandError> {
         let unreadable = |error| CommandError::Failed(format!("cannot read {name}: {error}"));
         let mut input = source.and_then(Input::read_from).map_err(unreadable)?;
-        let mut rest = Vec::new();
+        let (mut rest, mut is_first) = (Vec::new(), true);
         // Going on after a failure would leave a hole in the middle of the input.
         while !self.has_enough() && !(self.is_stopped)() {
             let Some(piece) = input.next().await.map_err(unreadable)? else {
                 return self.send_last(&rest).await;
             };
+            if std::mem::take(&mut is_first) {
+                self.warn_of_windows_text(name, &piece);
+            }
             rest.extend_from_slice(&piece);
             let sent = self.send_whole_parts(&rest).await?;
             rest.drain(..sent);
@@ -148,6 +151,27 @@ impl<'a> Sender<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Lines are sent byte for byte, so these would end up in the records.
+    fn warn_of_windows_text(&self, name: &str, start: &[u8]) {
+        let input = &self.arguments.input;
+        let are_lines = matches!(self.division(), Division::Delimiter(b"\n"));
+        if !are_lines || input.json || input.delimiter.is_some() {
+            return;
+        }
+        if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = start {
+            warn(&format!(
+                "{name} starts with a byte order mark, which becomes part of the first record; save it \
+                 as UTF-8 without one"
+            ));
+        }
+        if memchr::memchr(b'\n', start).is_some_and(|at| start[..at].ends_with(b"\r")) {
+            warn(&format!(
+                "the lines of {name} end with CR, which becomes part of each record; to drop it, pass \
+                 --delimiter '\\r\\n'"
+            ));
+        }
     }
 
     /// Returns how many bytes they had.
