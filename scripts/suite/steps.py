@@ -144,6 +144,7 @@ def of_clusters(is_full: bool) -> list[Step]:
         Step("self-healing", "full disks, bad replicas, large batches", _chaos("self_healing")),
         Step("cluster-protocol", "connection limits and Kafka's responses",
              _chaos("cluster_protocol")),
+        Step("operator-commands", "overlapping and cancelled moves", _chaos("operator_commands")),
         Step("allocations", "a replicated produce allocates nothing", _chaos("allocations")),
         Step("recovery", "lost disks, recovery and backups", _chaos("cluster_recover")),
     ]

@@ -1,5 +1,6 @@
 //! `highwater cluster`, as far as it asks a broker.
 
+mod addresses;
 mod log_dirs;
 mod status;
 mod upgrade;
@@ -13,7 +14,7 @@ use crate::CommandError;
 use crate::arguments::{Common, Connect};
 use crate::confirmation::Confirmation;
 use crate::output::{Lean, Table, line, print_either};
-use crate::partition::{self, Patience, plan};
+use crate::partition::{self, Patience};
 use crate::watch::Watched;
 
 /// Closes the help of all commands about clusters.
@@ -107,13 +108,7 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
             fewer_replicas,
             patience,
             dry_run,
-        } => {
-            let client = common.connect.connect().await?;
-            let (places, racks) = partition::places(&client).await?;
-            let moves =
-                plan::drain(&places, &racks, node, fewer_replicas).map_err(CommandError::Failed)?;
-            partition::carry_out(&client, &common, moves, patience, dry_run).await
-        }
+        } => partition::drain(&common, (node, fewer_replicas), patience, dry_run).await,
     }
 }
 

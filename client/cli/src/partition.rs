@@ -1,32 +1,24 @@
 //! `highwater partition`: where partitions are, and moving them to other brokers while they are used.
 
-pub(crate) mod plan;
+mod layout;
+mod moving;
+mod plan;
 mod recover;
 mod throttle;
 
-use std::io::{IsTerminal, Write};
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
-use highwater_base::ErrorCode;
-use highwater_client::ClientError;
-use highwater_client::calls::{
-    DescribeCluster, ElectPreferredLeaders, FetchMetadata, ListReassignments, OngoingReassignment,
-    ReassignPartitions, Reassignment, Target,
-};
+use highwater_client::calls::{ElectPreferredLeaders, ListReassignments, Reassignment, Target};
 use highwater_client::driver::on_tokio::Client;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use self::plan::{Place, Racks};
-use self::throttle::Throttle;
+use self::layout::Layout;
+use self::moving::{carry_out, reassign};
+use self::plan::Place;
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, listed, print_either};
 use crate::watch::{Report, Watched};
-
-/// How often it is asked whether all have moved.
-const LOOK_AGAIN: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
@@ -106,8 +98,8 @@ pub struct Patience {
     /// Do not wait for the reassignments to finish; `highwater partition moves` lists them.
     #[arg(long)]
     no_wait: bool,
-    /// Throttle the reassignment traffic that each broker sends and receives. The command removes the
-    /// throttle when it finishes. Newly produced records count against the limit.
+    /// Throttle the reassignment traffic that each broker sends and receives. The command restores the
+    /// former throttle when it finishes. Newly produced records count against the limit.
     #[arg(long, value_name = "N", conflicts_with = "no_wait",
         value_parser = clap::value_parser!(u64).range(1..))]
     throttle_bytes_per_second: Option<u64>,
@@ -124,12 +116,13 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             dry_run,
         } => {
             let client = common.connect.connect().await?;
-            let moves = vec![Place {
+            let place = Place {
                 topic,
                 partition,
                 brokers: to,
-            }];
-            carry_out(&client, &common, moves, patience, dry_run).await
+            };
+            Layout::fetch(&client).await?.require_place(&place)?;
+            carry_out(&client, &common, (vec![place], None), patience, dry_run).await
         }
         PartitionCommand::Cancel {
             common,
@@ -148,7 +141,8 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             dry_run,
         } => {
             let client = common.connect.connect().await?;
-            let (mut places, racks) = places(&client).await?;
+            let layout = Layout::fetch(&client).await?;
+            let (mut places, racks) = (layout.places(), layout.racks());
             if !topics.is_empty() {
                 let topics = Names::parse(&topics, syntax)?.topics(&client).await?;
                 places.retain(|place| topics.binary_search(&place.topic).is_ok());
@@ -160,147 +154,31 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
                 None => places.clone(),
             };
             let moves = plan::moves(&places, plan::balance(&wanted, &racks));
-            carry_out(&client, &common, moves, patience, dry_run).await
+            carry_out(&client, &common, (moves, None), patience, dry_run).await
         }
     }
 }
 
-/// Where all partitions are, and the brokers that can be reached.
-pub(crate) async fn places(client: &Client) -> Result<(Vec<Place>, Racks), CommandError> {
-    let cluster = client.call(Target::Any, &DescribeCluster).await?;
-    let there = cluster.brokers.into_iter().filter(|broker| !broker.fenced);
-    let racks = there.map(|broker| (broker.id, broker.rack)).collect();
-    let metadata = client
-        .call(Target::Any, &FetchMetadata { topics: None })
-        .await?;
-    let mut places = Vec::new();
-    for topic in metadata.topics {
-        places.extend(topic.partitions.into_iter().map(|partition| Place {
-            topic: topic.name.clone(),
-            partition: partition.index,
-            brokers: partition.replicas,
-        }));
-    }
-    Ok((places, racks))
-}
-
-fn table_of(moves: &[Place]) -> (String, Vec<Value>) {
-    let mut table = Table::new(&[
-        ("TOPIC", Lean::Left),
-        ("PARTITION", Lean::Right),
-        ("TO BROKERS", Lean::Left),
-    ]);
-    let mut rows = Vec::new();
-    for wanted in moves {
-        table.row(vec![
-            wanted.topic.clone(),
-            wanted.partition.to_string(),
-            listed(&wanted.brokers),
-        ]);
-        rows.push(json!({
-            "topic": wanted.topic,
-            "partition": wanted.partition,
-            "brokers": wanted.brokers,
-        }));
-    }
-    (table.render(), rows)
-}
-
-/// Asks for moves, and waits for their end.
-pub(crate) async fn carry_out(
-    client: &Client,
+/// Moves all replicas off a node.
+pub(crate) async fn drain(
     common: &Common,
-    moves: Vec<Place>,
+    (node, fewer_replicas): (i32, bool),
     patience: Patience,
-    is_trial: bool,
+    dry_run: bool,
 ) -> Result<(), CommandError> {
-    let (table, rows) = table_of(&moves);
-    if moves.is_empty() {
-        let document = json!({ "moves": rows });
-        return Ok(print_either(
-            common.json,
-            &document,
-            "Nothing has to move.\n",
-        )?);
-    }
-    if is_trial {
-        let document = json!({ "moves": rows });
-        let text = format!(
-            "{table}\nThat would move these partitions. Run without --dry-run to \
-         reassign them.\n"
-        );
-        return Ok(print_either(common.json, &document, &text)?);
-    }
-    let throttle = match patience.throttle_bytes_per_second {
-        Some(rate) => Some(Throttle::begin(client, &moves, rate).await?),
-        None => None,
-    };
-    let moved = move_all(client, &moves, patience).await;
-    if let Some(throttle) = throttle {
-        throttle.end(client).await?;
-    }
-    moved?;
-    let said = match patience.no_wait {
-        true => "Reassignment started; `highwater partition moves` shows its progress.",
-        false => "Reassignment complete.",
-    };
-    let document = json!({ "moves": rows, "done": !patience.no_wait });
-    Ok(print_either(
-        common.json,
-        &document,
-        &format!("{table}\n{said}\n"),
-    )?)
-}
-
-async fn move_all(
-    client: &Client,
-    moves: &[Place],
-    patience: Patience,
-) -> Result<(), CommandError> {
-    let partitions = moves.iter().map(|wanted| Reassignment {
-        topic: wanted.topic.clone(),
-        partition: wanted.partition,
-        brokers: Some(wanted.brokers.clone()),
-    });
-    reassign(client, partitions.collect()).await?;
-    let mut left = moves.len();
-    while !patience.no_wait && left > 0 {
-        let moving = client.call(Target::Any, &ListReassignments).await?;
-        let is_mine = |it: &&OngoingReassignment| {
-            let mut moves = moves.iter();
-            moves.any(|wanted| wanted.topic == it.topic && wanted.partition == it.partition)
-        };
-        left = moving.iter().filter(is_mine).count();
-        show_progress(moves.len() - left, moves.len());
-        if left > 0 {
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-    }
-    Ok(())
-}
-
-async fn reassign(client: &Client, partitions: Vec<Reassignment>) -> Result<(), CommandError> {
-    let call = ReassignPartitions { partitions };
-    let results = client.call(Target::Controller, &call).await?;
-    // Of several partitions that were there when their moves were planned, some may be deleted since.
-    let is_planned = results.len() > 1;
-    let is_deleted = |error: &ClientError| {
-        is_planned && error.code() == Some(ErrorCode::UnknownTopicOrPartition)
-    };
-    let mut refusals = results.into_iter().filter_map(Result::err);
-    refusals
-        .find(|error| !is_deleted(error))
-        .map_or(Ok(()), |error| Err(error.into()))
-}
-
-/// On a terminal, a line that is written over.
-fn show_progress(done: usize, all: usize) {
-    let mut stderr = std::io::stderr();
-    if stderr.is_terminal() {
-        let end = if done == all { "\r\x1b[K" } else { "" };
-        let _ = write!(stderr, "\r{done} of {all} partitions have moved{end}");
-        let _ = stderr.flush();
-    }
+    let client = common.connect.connect().await?;
+    let layout = Layout::fetch(&client).await?;
+    layout.require_node(node)?;
+    let moves = plan::drain(&layout.places(), &layout.racks(), node, fewer_replicas);
+    let mut moves = moves.map_err(CommandError::Failed)?;
+    // Those that are leaving the node already are waited for as well.
+    moves.extend(
+        layout
+            .places_on(node)
+            .into_iter()
+            .filter(|it| !it.brokers.contains(&node)),
+    );
+    carry_out(&client, common, (moves, Some(node)), patience, dry_run).await
 }
 
 async fn cancel(common: Common, topic: String, partition: i32) -> Result<(), CommandError> {

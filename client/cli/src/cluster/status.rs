@@ -187,7 +187,8 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
     // Other brokers may not know the question.
     let moving = moving.unwrap_or_default();
     let health = Health::of(&metadata, &moving);
-    let findings = findings(&cluster, &health);
+    let mut findings = findings(&cluster, &health);
+    findings.extend(super::addresses::findings(client, &cluster).await);
     let (table, nodes) = nodes(&cluster, &health);
     let (doubts, elections) = describe_elections(&elections_in_doubt(client, &cluster).await);
     let document = json!({

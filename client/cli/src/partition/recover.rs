@@ -5,7 +5,7 @@ use highwater_client::calls::{ElectUncleanLeaders, FetchMetadata, Target};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
-use super::LOOK_AGAIN;
+use super::moving::LOOK_AGAIN;
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::output::{Lean, Table, listed, print_either};

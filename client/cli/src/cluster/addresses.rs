@@ -1,0 +1,58 @@
+//! Compares the nodes' addresses for `highwater cluster status`.
+
+use std::time::Duration;
+
+use highwater_client::calls::{ClusterDescription, DescribeVoters, DescribedBroker, Target};
+use highwater_client::driver::on_tokio::Client;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// For connecting to a node, and for the list of voters.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Faults that no single node notices, each with its remedy.
+pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> Vec<String> {
+    let up = Vec::from_iter(cluster.brokers.iter().filter(|it| !it.fenced).cloned());
+    let mut findings = Vec::new();
+    for (at, node) in up.iter().enumerate() {
+        let is_same = |it: &&DescribedBroker| (&it.host, it.port) == (&node.host, node.port);
+        findings.extend(up[..at].iter().find(is_same).map(|first| {
+            format!(
+                "Nodes {} and {} both advertise {}:{}, so clients cannot reach both. Give each its own \
+                 `listen` or `advertised`.",
+                first.id, node.id, node.host, node.port
+            )
+        }));
+    }
+    // Other brokers may not know the request.
+    let voters = timeout(TIMEOUT, client.call(Target::Any, &DescribeVoters)).await;
+    for (id, host, port) in voters.ok().and_then(Result::ok).unwrap_or_default() {
+        if !cluster.brokers.iter().any(|it| it.id == id) {
+            findings.push(format!(
+                "Node {id} ({host}:{port}) is a metadata voter but has never joined, so the cluster survives \
+                 one failure less. Start it; if it runs, its log says why it cannot join."
+            ));
+        }
+    }
+    let mut unreachable = JoinSet::from_iter(up.into_iter().map(probe))
+        .join_all()
+        .await;
+    unreachable.sort();
+    findings.extend(unreachable.into_iter().flatten());
+    findings
+}
+
+async fn probe(node: DescribedBroker) -> Option<String> {
+    let port = u16::try_from(node.port).unwrap_or(0);
+    let why = match timeout(TIMEOUT, TcpStream::connect((node.host.as_str(), port))).await {
+        Ok(Ok(_)) => return None,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no response".to_owned(),
+    };
+    Some(format!(
+        "Node {} advertises {}:{port}, which this host cannot reach ({why}). Check its `advertised` and the \
+         network in between.",
+        node.id, node.host
+    ))
+}

@@ -1,0 +1,162 @@
+//! Where partitions are, and where those that are being reassigned will be.
+
+use std::collections::BTreeMap;
+
+use highwater_client::calls::{
+    DescribeCluster, DescribedBroker, FetchMetadata, ListReassignments, OngoingReassignment, Target,
+};
+use highwater_client::driver::on_tokio::Client;
+use highwater_client::metadata::{PartitionMetadata, TopicMetadata};
+
+use super::plan::{Place, Racks};
+use crate::CommandError;
+use crate::output::listed;
+
+/// A topic's name and a partition's index.
+type Name = (String, i32);
+
+/// The cluster as one broker sees it.
+#[derive(Debug, Default)]
+pub(crate) struct Layout {
+    brokers: Vec<DescribedBroker>,
+    partitions: BTreeMap<Name, PartitionMetadata>,
+    moving: BTreeMap<Name, OngoingReassignment>,
+}
+
+fn name_of(place: &Place) -> Name {
+    (place.topic.clone(), place.partition)
+}
+
+impl Layout {
+    pub async fn fetch(client: &Client) -> Result<Layout, CommandError> {
+        let brokers = client.call(Target::Any, &DescribeCluster).await?.brokers;
+        // In this order, a reassignment that ends in between has its new replicas either way.
+        let moving = client.call(Target::Any, &ListReassignments).await?;
+        let metadata = client
+            .call(Target::Any, &FetchMetadata { topics: None })
+            .await?;
+        Ok(Layout::of(brokers, metadata.topics, moving))
+    }
+
+    fn of(
+        brokers: Vec<DescribedBroker>,
+        topics: Vec<TopicMetadata>,
+        moving: Vec<OngoingReassignment>,
+    ) -> Layout {
+        let mut partitions = BTreeMap::new();
+        for topic in topics {
+            partitions.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|it| ((topic.name.clone(), it.index), it)),
+            );
+        }
+        let moving = moving
+            .into_iter()
+            .map(|it| ((it.topic.clone(), it.partition), it));
+        Layout {
+            brokers,
+            partitions,
+            moving: moving.collect(),
+        }
+    }
+
+    /// Where all partitions are once their reassignments have ended.
+    pub fn places(&self) -> Vec<Place> {
+        let place = |(name, partition): (&Name, &PartitionMetadata)| {
+            let mut brokers = partition.replicas.clone();
+            brokers.retain(|it| {
+                self.moving
+                    .get(name)
+                    .is_none_or(|moving| !moving.removing.contains(it))
+            });
+            Place {
+                topic: name.0.clone(),
+                partition: name.1,
+                brokers,
+            }
+        };
+        self.partitions.iter().map(place).collect()
+    }
+
+    /// The brokers that may get replicas: they are up, and are not being drained.
+    pub fn racks(&self) -> Racks {
+        let places = self.places();
+        let is_drained = |id: &i32| {
+            self.moving.values().any(|it| it.removing.contains(id))
+                && !places.iter().any(|it| it.brokers.contains(id))
+        };
+        let usable = self
+            .brokers
+            .iter()
+            .filter(|it| !it.fenced && !is_drained(&it.id));
+        usable.map(|it| (it.id, it.rack.clone())).collect()
+    }
+
+    /// The replicas that a partition has now, or `None` if it does not exist.
+    pub fn replicas(&self, place: &Place) -> Option<&[i32]> {
+        self.partitions
+            .get(&name_of(place))
+            .map(|it| &it.replicas[..])
+    }
+
+    /// The final places of partitions that still have a replica on a node.
+    pub fn places_on(&self, node: i32) -> Vec<Place> {
+        let mut places = self.places();
+        places.retain(|it| self.replicas(it).is_some_and(|it| it.contains(&node)));
+        places
+    }
+
+    pub fn require_node(&self, node: i32) -> Result<(), CommandError> {
+        let ids = Vec::from_iter(self.brokers.iter().map(|it| it.id));
+        let has_replicas = || {
+            self.partitions
+                .values()
+                .any(|it| it.replicas.contains(&node))
+        };
+        match ids.contains(&node) || has_replicas() {
+            true => Ok(()),
+            false => Err(CommandError::Failed(format!(
+                "there is no node {node}; the cluster has {}",
+                listed(&ids)
+            ))),
+        }
+    }
+
+    pub fn require_place(&self, place: &Place) -> Result<(), CommandError> {
+        let Place {
+            topic, partition, ..
+        } = place;
+        let why = match self.partitions.keys().filter(|it| it.0 == *topic).count() {
+            _ if self.replicas(place).is_some() => {
+                return place
+                    .brokers
+                    .iter()
+                    .try_for_each(|it| self.require_node(*it));
+            }
+            0 => format!("there is no topic {topic:?}; `highwater topic list` shows what exists"),
+            count => format!(
+                "topic {topic:?} has no partition {partition}; the last is {}",
+                count - 1
+            ),
+        };
+        Err(CommandError::Failed(why))
+    }
+
+    /// Why the reassignment of a partition cannot continue.
+    pub fn obstacle(&self, place: &Place) -> Option<String> {
+        let name = name_of(place);
+        let (moving, partition) = (self.moving.get(&name)?, self.partitions.get(&name)?);
+        let is_down = |it: &&DescribedBroker| it.fenced && moving.adding.contains(&it.id);
+        match self.brokers.iter().find(is_down) {
+            Some(node) => Some(format!(
+                "node {} is down and cannot receive its replicas; start it, or run `highwater partition cancel`",
+                node.id
+            )),
+            None => partition.leader.is_none().then(|| {
+                "a partition has no leader to copy from; see `highwater cluster status`".to_owned()
+            }),
+        }
+    }
+}
