@@ -1,7 +1,7 @@
 //! `highwater cluster format`: makes a data directory one of a cluster, and that of a node alone the one of
 //! a cluster's only node. What is in its file `cluster.toml` changes only with `cluster recover`.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -123,6 +123,7 @@ fn check(voters: &[Voter], node_id: i32, address: Option<&str>) -> Result<(), St
     {
         return Err(format!("--voters names node {} twice", twice.1));
     }
+    check_addresses(voters.iter().map(|it| &it.address[..]).chain(address))?;
     let port = address.map(|it| it.rsplit_once(':').map(|(_, port)| port.parse::<u16>()));
     match (ids.contains(&node_id), port) {
         (true, None) | (false, Some(Some(Ok(_)))) => Ok(()),
@@ -136,6 +137,39 @@ fn check(voters: &[Voter], node_id: i32, address: Option<&str>) -> Result<(), St
         )),
         (false, Some(_)) => Err("--address is not an address; allowed is HOST:PORT".to_owned()),
     }
+}
+
+/// Other nodes connect to these addresses, so each must name one node.
+fn check_addresses<'a>(addresses: impl Iterator<Item = &'a str>) -> Result<(), String> {
+    let mut seen = Vec::new();
+    for address in addresses {
+        let Some((host, Ok(port))) = address
+            .rsplit_once(':')
+            .map(|it| (it.0, it.1.parse::<u16>()))
+        else {
+            continue;
+        };
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+        let canonical = (
+            ip.map_or_else(|| host.to_ascii_lowercase(), |it| it.to_string()),
+            port,
+        );
+        if host.is_empty() || host == "*" || ip.is_some_and(|it| it.is_unspecified()) {
+            return Err(format!(
+                "{address:?} names no host; give the address at which other nodes reach the node"
+            ));
+        } else if port == 0 {
+            return Err(format!(
+                "{address:?} has port 0; give the port at which other nodes reach the node"
+            ));
+        } else if seen.contains(&canonical) {
+            return Err(format!(
+                "two nodes have the address {address:?}; give each its own host or port"
+            ));
+        }
+        seen.push(canonical);
+    }
+    Ok(())
 }
 
 /// Formats a directory.
@@ -182,6 +216,8 @@ pub fn join(args: JoinArgs) -> Result<String, BootError> {
                 false => format!("{host}:{port}"),
             },
         });
+    // A node may take the address of a voter that it replaces.
+    check_addresses([&args.address[..]].into_iter()).map_err(BootError)?;
     write(&FormatArgs {
         data_dir: args.data_dir,
         node_id,
@@ -400,6 +436,20 @@ mod tests {
         assert!(refused(&three, 4, None).contains("--address HOST:PORT"));
         assert!(refused(&three, 4, Some("d")).contains("allowed is HOST:PORT"));
         assert!(refused(&three, 2, Some("b:1")).contains("its address in --voters"));
+        for (text, why) in [
+            ("1@a:1,2@A:1,3@b:1", "two nodes have"),
+            ("1@[::1]:1,2@[0::1]:1,3@b:1", "two nodes have"),
+            ("1@0.0.0.0:1", "names no host"),
+            ("1@[::]:1", "names no host"),
+            ("1@:1", "names no host"),
+            ("1@a:0", "port 0"),
+        ] {
+            assert!(
+                check(&voters(text), 1, None).expect_err(text).contains(why),
+                "{text}"
+            );
+        }
+        assert!(refused(&three, 4, Some("b:1")).contains("two nodes have"));
         assert!(refused(&three[..2], 1, None).contains("one, or three"));
         let twice = voters("1@a:1,2@b:1,1@c:1");
         assert!(refused(&twice, 1, None).contains("twice"));

@@ -112,7 +112,9 @@ pub(super) async fn run(arguments: &ListArguments) -> Result<(), CommandError> {
 async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, CommandError> {
     let mut names = Names::parse(&arguments.groups, arguments.syntax)?;
     names.resolve_groups(client).await?;
-    let (known, is_complete) = client.list_known_groups(&arguments.state).await?;
+    let mut silent = Vec::new();
+    let note = |node, error| silent.push(format!("the groups of node {node} are missing: {error}"));
+    let (known, is_complete) = client.list_reachable_groups(&arguments.state, note).await?;
     let (mut lags, mut groups) = (Lags::default(), Vec::new());
     for listed in known
         .into_values()
@@ -125,7 +127,9 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
     }
     groups.retain(|group| !arguments.lagging || group.lag > Some(0));
     let mut report = Report::new(json!(groups), Summary::table(&groups).render());
-    if groups.is_empty() {
+    if !silent.is_empty() {
+        report.failure = Some(CommandError::Failed(silent.join("; ")));
+    } else if groups.is_empty() {
         report.text.clear();
         match (arguments.lagging, arguments.groups.is_empty()) {
             (true, _) => report.failure = Some(CommandError::Nothing("no group lags".to_string())),

@@ -88,6 +88,22 @@ impl<R: Runtime> Client<R> {
         &self,
         states: &[String],
     ) -> Result<(BTreeMap<String, ListedGroup>, bool), ClientError> {
+        let mut first_error = None;
+        let keep_first = |_, error| first_error = first_error.take().or(Some(error));
+        let known = self.list_reachable_groups(states, keep_first).await?;
+        first_error.map_or(Ok(known), Err)
+    }
+
+    /// As [`Client::list_known_groups`], but a broker that does not respond is passed to `on_error` and
+    /// left out.
+    ///
+    /// # Errors
+    /// No broker responds to the request for the list of brokers.
+    pub async fn list_reachable_groups(
+        &self,
+        states: &[String],
+        mut on_error: impl FnMut(i32, ClientError),
+    ) -> Result<(BTreeMap<String, ListedGroup>, bool), ClientError> {
         self.refresh(Some(Vec::new())).await?;
         let brokers: Vec<i32> =
             self.with_metadata(|metadata| metadata.brokers().map(|broker| broker.id).collect());
@@ -96,7 +112,13 @@ impl<R: Runtime> Client<R> {
         };
         let (mut groups, mut is_complete) = (BTreeMap::new(), true);
         for broker in brokers {
-            let found = self.call(Target::Broker(broker), &call).await?;
+            let found = match self.call(Target::Broker(broker), &call).await {
+                Ok(found) => found,
+                Err(error) => {
+                    on_error(broker, error);
+                    continue;
+                }
+            };
             is_complete &= found.is_complete;
             for group in found.groups {
                 groups.insert(group.group.clone(), group);
