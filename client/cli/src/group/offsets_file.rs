@@ -61,7 +61,9 @@ fn row_of(
 ) -> Option<(TopicPartition, i64)> {
     let partition = fields.get(partition)?.parse().ok().filter(|it| *it >= 0)?;
     let offset = fields.get(offset)?.parse().ok().filter(|it| *it >= 0)?;
-    let topic = fields.get(topic).filter(|it| !it.is_empty())?;
+    // A pattern would select partitions for which the file has no offset.
+    let is_name = |it: &&&str| !it.is_empty() && !it.contains(['*', '?']);
+    let topic = fields.get(topic).filter(is_name)?;
     Some((TopicPartition::new(*topic, partition), offset))
 }
 
@@ -96,6 +98,7 @@ mod tests {
             "a,1,5,metadata",
             "a,1,1,000",
             "a,0,2",
+            "a*,1,2",
             "topic,offset,partition",
         ] {
             let error = parse(&format!("a,0,1\n{wrong}")).expect_err(wrong);
