@@ -68,6 +68,9 @@ STOPPED = """
 """
 
 CLUSTER = """
+0 cluster balancer --json
+0 cluster can-stop 3 --wait --allow-unreplicated --json
+0 cluster resume 3 --json
 0 cluster status --json
 0 cluster upgrade --dry-run --json
 0 cluster drain 3 --fewer-replicas --dry-run --json

@@ -1,6 +1,7 @@
 """Nodes of Highwater that form a cluster on this machine, by default each on a loopback address."""
 
 import contextlib
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
@@ -127,11 +128,20 @@ class Cluster(Nodes):
         """`racks` are where the nodes stand, one for each."""
         self.binary, self.cores, self.sets = binary, cores, [*SETTINGS, *sets]
         self.racks = racks
-        places = places or loopback_places(machine.free_ports())
+        self.places = places = places or loopback_places(machine.free_ports())
         directories = [directory / str(node) for node in range(1, NODES + 1)]
         self.cluster_id = new_cluster_id(binary)
         self.format_node = format_nodes(binary, directories, places, self.cluster_id)
         super().__init__(directory, places)
+
+    def replace_through_seeds(self, node: int) -> None:
+        """Restarts all nodes with seeds, and this one on an empty directory."""
+        self.stop()
+        shutil.rmtree(self[node].data_dir)
+        seeds = [place.peer_address for place in self.places]
+        for one, own in zip(self.nodes.values(), seeds, strict=True):
+            one.sets += ["cluster_name=test", f"seeds={','.join(seeds)}", f"peer_address={own}"]
+        self.start_again(list(self.nodes))
 
     def begin(self, node, place, data_dir, cores=None):
         rack = [f"rack={self.racks[node - 1]}"] if self.racks else []

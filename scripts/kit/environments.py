@@ -63,6 +63,8 @@ COMMAND_LINE = Environment(
 )
 # What holds the example for Kubernetes to its schemas; it brings a reader of YAML.
 KUBERNETES = Environment("kubernetes", "kubernetes", "kubernetes-validate==1.37.0")
+# The schema of Compose files.
+COMPOSE = Environment("compose", "compose", "check-jsonschema==0.40.0")
 # What draws the plots of perf/REPORT.md; 3.10 is the last that runs on Python 3.10.
 PLOTS = Environment("plots", "plots", "matplotlib==3.10.8")
 # What `scripts/python-checks` lints with.

@@ -1,8 +1,11 @@
 //! `highwater cluster`, as far as it asks a broker.
 
 mod addresses;
+pub(crate) mod balancer;
 mod log_dirs;
-mod status;
+mod maintenance;
+mod replace;
+pub(crate) mod status;
 mod upgrade;
 
 use clap::Subcommand;
@@ -19,10 +22,9 @@ use crate::watch::Watched;
 
 /// Closes the help of all commands about clusters.
 pub const HELP_CLUSTER: &str = "Examples:
+  highwater serve --cluster-name prod --seeds n1,n2,n3    on every node; forms or joins the cluster
   highwater cluster format --data-dir /var/lib/highwater --node-id 1 --cluster-id ID \\
-      --voters 1@10.0.0.1:9093,2@10.0.0.2:9093,3@10.0.0.3:9093
-  highwater cluster join -b 10.0.0.1:9092 --data-dir /var/lib/highwater --node-id 4 --address 10.0.0.4:9093
-  highwater serve --data-dir /var/lib/highwater --node-id 1 --cluster-id ID
+      --voters 1@10.0.0.1:9093,2@10.0.0.2:9093,3@10.0.0.3:9093     the same by hand
   highwater cluster status -b 10.0.0.1:9092            node and partition health
   highwater cluster drain 4                            reassign all replicas of node 4
   highwater cluster describe --json";
@@ -45,11 +47,12 @@ pub enum ClusterCommand {
   highwater cluster log-dirs
   highwater cluster log-dirs 'orders*'     also the size of these topics on each node")]
     LogDirs(log_dirs::LogDirsArguments),
-    /// Reassign all replicas of a node to the other nodes, so that it can be decommissioned.
+    /// Reassign all replicas of a node to the other nodes, so that it can be decommissioned. The balancer
+    /// gives it no new ones until `resume`.
     #[command(after_help = "Examples:
   highwater cluster drain 4 --dry-run              show the planned reassignments
   highwater cluster drain 4
-  highwater cluster drain 3 --fewer-replicas       one of three has lost its disk")]
+  highwater cluster drain 3 --fewer-replicas       shrink a cluster of three")]
     Drain {
         #[command(flatten)]
         common: Common,
@@ -65,6 +68,28 @@ pub enum ClusterCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Show what the automatic balancer does and how even the nodes are, or turn it on or off.
+    #[command(after_help = "Examples:
+  highwater cluster balancer --wait                after adding a node
+  highwater cluster balancer off")]
+    Balancer(balancer::BalancerArguments),
+    /// Check whether all partitions and the controller stay available without a node. Exit code 1 if not.
+    #[command(after_help = "Example:\n  highwater cluster can-stop 2 --wait")]
+    CanStop(maintenance::StopArguments),
+    /// Put a node in maintenance: check as can-stop does, and move its leaders to other nodes.
+    #[command(after_help = "Example:\n  highwater cluster maintain 2")]
+    Maintain(maintenance::StopArguments),
+    /// Return a node to service after maintain or drain, and wait until it is in sync.
+    #[command(after_help = "Example:\n  highwater cluster resume 2")]
+    Resume {
+        #[command(flatten)]
+        common: Common,
+        /// ID of the node.
+        node: i32,
+    },
+    /// Replace a node whose disk is lost: remove it, and refill the node that takes its place.
+    #[command(after_help = "Example:\n  highwater cluster replace 3")]
+    Replace(replace::ReplaceArguments),
     /// Finalize a rolling upgrade: enable the new release's features once every node runs it. Until then
     /// any node can be downgraded; afterwards none can.
     #[command(after_help = "Examples:
@@ -95,6 +120,11 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
     match command {
         ClusterCommand::Describe { common } => describe(common).await,
         ClusterCommand::Upgrade { common, dry_run } => upgrade::run(common, dry_run).await,
+        ClusterCommand::Balancer(arguments) => balancer::run(arguments).await,
+        ClusterCommand::CanStop(arguments) => maintenance::can_stop(arguments).await,
+        ClusterCommand::Maintain(arguments) => maintenance::maintain(arguments).await,
+        ClusterCommand::Resume { common, node } => maintenance::resume(common, node).await,
+        ClusterCommand::Replace(arguments) => replace::run(arguments).await,
         ClusterCommand::Status(watched) => watched.show(status::look).await,
         ClusterCommand::LogDirs(arguments) => log_dirs::run(&arguments).await,
         ClusterCommand::Remove {

@@ -15,6 +15,7 @@ pub mod completion;
 mod config;
 mod confirmation;
 mod consume;
+mod debug;
 mod escapes;
 mod group;
 mod interrupt;
@@ -98,6 +99,9 @@ pub enum ClientCommand {
     Consume(Box<consume::ConsumeArguments>),
     /// Monitor a node or a cluster: throughput, produce latency by stage, lag, clients.
     Top(top::TopArguments),
+    /// Collect diagnostics for a bug report.
+    #[command(subcommand, after_help = debug::HELP)]
+    Debug(debug::DebugCommand),
     /// Save cluster addresses as named profiles, and select the default one.
     #[command(subcommand, after_help = profile::HELP)]
     Profile(profile::ProfileCommand),
@@ -138,6 +142,7 @@ pub fn run(command: ClientCommand) -> ExitCode {
             ClientCommand::Produce(arguments) => produce::run(*arguments).await,
             ClientCommand::Consume(arguments) => consume::run(&arguments).await,
             ClientCommand::Top(arguments) => top::run(arguments).await,
+            ClientCommand::Debug(command) => debug::run(command).await,
             ClientCommand::Profile(command) => profile::run(command),
         }
     }))

@@ -1,7 +1,7 @@
 //! `highwater partition`: where partitions are, and moving them to other brokers while they are used.
 
-mod layout;
-mod moving;
+pub(crate) mod layout;
+pub(crate) mod moving;
 mod plan;
 mod recover;
 mod throttle;
@@ -12,10 +12,11 @@ use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
 use self::layout::Layout;
-use self::moving::{carry_out, reassign};
+use self::moving::{Purpose, carry_out, reassign};
 use self::plan::Place;
 use crate::CommandError;
 use crate::arguments::Common;
+use crate::cluster::balancer::set_mode;
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, listed, print_either};
 use crate::watch::{Report, Watched};
@@ -23,7 +24,7 @@ use crate::watch::{Report, Watched};
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
     /// Reassign a partition to other brokers, or change its replication factor. Clients only see a leader
-    /// change.
+    /// change. The balancer then leaves the partition alone, until `unpin`.
     #[command(after_help = "Examples:
   highwater partition move orders 0 --to 4,2,3     the first is the preferred leader
   highwater partition move orders 0 --to 1         reduce it to one replica")]
@@ -51,6 +52,16 @@ pub enum PartitionCommand {
         topic: String,
         partition: i32,
     },
+    /// Let the balancer move partitions again that were placed by hand.
+    #[command(after_help = "Example:\n  highwater partition unpin orders")]
+    Unpin {
+        #[command(flatten)]
+        common: Common,
+        #[arg(value_name = "TOPIC")]
+        topic: String,
+        /// Only this partition.
+        partition: Option<i32>,
+    },
     /// List the reassignments in progress.
     #[command(after_help = "Example:\n  highwater partition moves --json")]
     Moves(Watched),
@@ -66,8 +77,8 @@ pub enum PartitionCommand {
   highwater partition recover                      list leaderless partitions and the risks
   highwater partition recover orders 0 --execute")]
     Recover(recover::RecoverArguments),
-    /// Spread all replicas evenly over the brokers, for example after adding one. Reassigns as few as
-    /// possible.
+    /// Spread replicas, preferred leaders and bytes evenly over the brokers now, with the plan of the
+    /// automatic balancer.
     #[command(after_help = "Examples:
   highwater partition balance --dry-run            show the planned reassignments
   highwater partition balance
@@ -101,8 +112,15 @@ pub struct Patience {
     /// Throttle the reassignment traffic that each broker sends and receives. The command restores the
     /// former throttle when it finishes. Newly produced records count against the limit.
     #[arg(long, value_name = "N", conflicts_with = "no_wait",
-        value_parser = clap::value_parser!(u64).range(1..))]
+        value_parser = rate)]
     throttle_bytes_per_second: Option<u64>,
+}
+
+fn rate(text: &str) -> Result<u64, &'static str> {
+    parse_size::parse_size(text)
+        .ok()
+        .filter(|it| *it > 0)
+        .ok_or("allowed is 1 or more bytes, as in 20000000 or 20MB")
 }
 
 pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
@@ -122,13 +140,25 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
                 brokers: to,
             };
             Layout::fetch(&client).await?.require_place(&place)?;
-            carry_out(&client, &common, (vec![place], None), patience, dry_run).await
+            carry_out(
+                &client,
+                &common,
+                (vec![place], Purpose::Place),
+                patience,
+                dry_run,
+            )
+            .await
         }
         PartitionCommand::Cancel {
             common,
             topic,
             partition,
         } => cancel(common, topic, partition).await,
+        PartitionCommand::Unpin {
+            common,
+            topic,
+            partition,
+        } => unpin(common, topic, partition).await,
         PartitionCommand::Recover(arguments) => recover::run(arguments).await,
         PartitionCommand::Moves(watched) => watched.show(list).await,
         PartitionCommand::ElectLeaders { common } => elect_leaders(common).await,
@@ -141,20 +171,21 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             dry_run,
         } => {
             let client = common.connect.connect().await?;
-            let layout = Layout::fetch(&client).await?;
-            let (mut places, racks) = (layout.places(), layout.racks());
-            if !topics.is_empty() {
-                let topics = Names::parse(&topics, syntax)?.topics(&client).await?;
-                places.retain(|place| topics.binary_search(&place.topic).is_ok());
-            }
-            let wanted = match replication_factor {
-                Some(replicas) => {
-                    plan::resize(&places, &racks, replicas).map_err(CommandError::Failed)?
-                }
-                None => places.clone(),
+            let topics = match topics.is_empty() {
+                true => None,
+                false => Some(Names::parse(&topics, syntax)?.topics(&client).await?),
             };
-            let moves = plan::moves(&places, plan::balance(&wanted, &racks));
-            carry_out(&client, &common, (moves, None), patience, dry_run).await
+            let input = plan::input(&client).await?;
+            let moves = plan::balance(&input, topics.as_deref(), replication_factor)?;
+            input.resume_targets(&client, &moves, dry_run).await?;
+            carry_out(
+                &client,
+                &common,
+                (moves, Purpose::Balance),
+                patience,
+                dry_run,
+            )
+            .await
         }
     }
 }
@@ -167,10 +198,16 @@ pub(crate) async fn drain(
     dry_run: bool,
 ) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
+    Layout::fetch(&client).await?.require_node(node)?;
+    let input = plan::input(&client).await?;
+    let mut moves = plan::drain(&input, node, fewer_replicas)?;
+    if input.remembers && !dry_run {
+        // Until this is set, the balancer may start moves to the node.
+        set_mode(&client, node, Some("drained")).await?;
+        moves = plan::drain(&plan::input(&client).await?, node, fewer_replicas)?;
+    }
+    input.resume_targets(&client, &moves, dry_run).await?;
     let layout = Layout::fetch(&client).await?;
-    layout.require_node(node)?;
-    let moves = plan::drain(&layout.places(), &layout.racks(), node, fewer_replicas);
-    let mut moves = moves.map_err(CommandError::Failed)?;
     // Those that are leaving the node already are waited for as well.
     moves.extend(
         layout
@@ -178,7 +215,45 @@ pub(crate) async fn drain(
             .into_iter()
             .filter(|it| !it.brokers.contains(&node)),
     );
-    carry_out(&client, common, (moves, Some(node)), patience, dry_run).await
+    carry_out(
+        &client,
+        common,
+        (moves, Purpose::Drain(node)),
+        patience,
+        dry_run,
+    )
+    .await
+}
+
+async fn unpin(common: Common, topic: String, partition: Option<i32>) -> Result<(), CommandError> {
+    let client = common.connect.connect().await?;
+    let named = Place {
+        topic: topic.clone(),
+        partition: partition.unwrap_or(0),
+        brokers: Vec::new(),
+    };
+    Layout::fetch(&client).await?.require_place(&named)?;
+    let of_topic = plan::input(&client)
+        .await?
+        .layout
+        .topics
+        .into_iter()
+        .filter(|it| it.0 == topic)
+        .flat_map(|it| it.1);
+    let pinned =
+        of_topic.filter(|it| it.is_pinned && partition.is_none_or(|index| index == it.index));
+    let wanted = Vec::from_iter(pinned.map(|it| Reassignment {
+        topic: topic.clone(),
+        partition: it.index,
+        brokers: Some(it.replicas),
+    }));
+    let count = wanted.len();
+    reassign(&client, wanted, Purpose::Unpin).await?;
+    Ok(print_either(
+        common.json,
+        &json!({ "topic": topic, "unpinned": count }),
+        &format!("Unpinned partitions of {topic}: {count}\n"),
+    )?)
 }
 
 async fn cancel(common: Common, topic: String, partition: i32) -> Result<(), CommandError> {
@@ -190,7 +265,7 @@ async fn cancel(common: Common, topic: String, partition: i32) -> Result<(), Com
         partition,
         brokers: None,
     };
-    reassign(&client, vec![wanted]).await?;
+    reassign(&client, vec![wanted], Purpose::Place).await?;
     Ok(print_either(common.json, &document, &text)?)
 }
 

@@ -1,10 +1,11 @@
 //! A line on standard error that is drawn again in place: how many records, how fast, and what else counts.
 
-use std::io::{Write, stderr};
+use std::io::{IsTerminal, Write, stderr};
+use std::time::Duration;
 
 use highwater_base::Now;
 
-use crate::output::{counted, grouped};
+use crate::output::{counted, grouped, line};
 
 const EVERY_NS: u64 = 500_000_000;
 /// Back to the beginning of the line, which is erased.
@@ -47,5 +48,28 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         let _ = stderr().write_all(ERASE.as_bytes());
+    }
+}
+
+/// What a long operation waits for: one line on a terminal, and elsewhere a line every few seconds.
+#[derive(Debug, Default)]
+pub(crate) struct Waiting {
+    line: Option<Progress>,
+    last: String,
+    next_ns: u64,
+}
+
+impl Waiting {
+    /// Shows the text, and pauses until the next look.
+    pub async fn on(&mut self, now: Now, text: &str) {
+        if stderr().is_terminal() {
+            self.line
+                .get_or_insert_with(|| Progress::start(now))
+                .draw(text);
+        } else if text != self.last && now.reached(self.next_ns) {
+            let _ = stderr().write_all(line(text).as_bytes());
+            (self.last, self.next_ns) = (text.to_owned(), now.plus_ms(2_000));
+        }
+        tokio::time::sleep(Duration::from_millis(300)).await;
     }
 }

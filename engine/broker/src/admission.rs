@@ -55,6 +55,7 @@ impl Shard {
         if !connection.order.may_begin(read_by(api_key)) {
             return Ok(Admission::NotYet);
         }
+        connection.client.note_id(header.client_id);
         core.counters.requests += 1;
         core.meters.count_request(api_key);
         if let Some(deferred_ns) = connection.client.deferred_ns.take() {

@@ -258,6 +258,7 @@ pub fn recover_shard(
         table: recovered.table,
         replicas: recovered.replicas,
         metadata: node,
+        founders: Vec::from_iter(facts.cluster.iter().flat_map(|it| it.founders.clone())),
         group_id_seed: facts.seeds[1],
         compaction_seed: facts.seeds[2] ^ u64::from(core.0),
     }))

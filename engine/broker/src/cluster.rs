@@ -2,6 +2,7 @@
 //! registration. `start`, `recovery` and `vote_file` prepare a member at startup.
 
 pub mod copying;
+pub(crate) mod discovery;
 pub(crate) mod doubts;
 pub mod recovery;
 pub mod start;
@@ -33,6 +34,7 @@ pub struct Member {
     /// What core 0 reports once clients can connect. The node does not listen for them before.
     ready_line: Option<String>,
     votes: VoteWriter,
+    pub(crate) beacons: discovery::Beacons,
     copying: Option<Copying>,
     /// How many elections in doubt were logged.
     doubts_logged: u64,

@@ -71,6 +71,8 @@ struct Traffic {
 /// What is known of a client, and moments of its requests, for the operations endpoint.
 #[derive(Debug, Default)]
 pub struct ClientFacts {
+    /// The beginning of the `client.id` of its first request on this core.
+    pub id: Option<Box<[u8]>>,
     pub info: Option<ConnectionInfo>,
     pub software: Option<Arc<ClientSoftware>>,
     /// When the request at the front of its socket was first put off.
@@ -81,6 +83,22 @@ pub struct ClientFacts {
     pub fetch_answered_ns: Option<u64>,
     /// How many requests it had sent when it was first seen idle, and when that was.
     pub idle_since: Option<(u64, u64)>,
+}
+
+/// So much of a client id is kept for the operations endpoint.
+const CLIENT_ID_BYTES_MAX: usize = 128;
+
+impl ClientFacts {
+    #[inline]
+    pub(crate) fn note_id(&mut self, id: Option<&[u8]>) {
+        self.id.get_or_insert_with(|| {
+            id.into_iter()
+                .flatten()
+                .copied()
+                .take(CLIENT_ID_BYTES_MAX)
+                .collect()
+        });
+    }
 }
 
 /// State of one connection on the core that serves it.

@@ -24,6 +24,11 @@ impl<T: Default> LogMap<T> {
         self.0[index] = T::default();
     }
 
+    /// All ids are below this.
+    pub fn id_count(&self) -> usize {
+        self.0.len()
+    }
+
     /// The values of all logs there ever were.
     pub fn values(&self) -> impl Iterator<Item = &T> {
         self.0.iter()

@@ -334,6 +334,8 @@ impl Shard {
                     core: self.core.id.0,
                     peer: text(client.info.map(|info| info.peer)),
                     listener: text(client.info.map(|info| info.local)),
+                    client_id: String::from_utf8_lossy(client.id.as_deref().unwrap_or_default())
+                        .into_owned(),
                     software: client.software.as_deref().cloned(),
                     requests_in_flight: connection.requests_in_flight() as u64,
                     pending_fetches: connection.fetches.len() as u64,

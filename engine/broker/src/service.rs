@@ -15,6 +15,7 @@ use highwater_replication::{Effect, Replicator, Step};
 use highwater_wire::ApiKey;
 
 use crate::admission::Admission;
+use crate::cluster::discovery;
 use crate::connection::Connection;
 use crate::fetch::nearest::find_sources_for;
 use crate::message::Message;
@@ -27,6 +28,7 @@ impl Service for Shard {
     fn on_start(&mut self, now: Now, out: &mut Outbox<Message>) {
         self.core.store.take_attached(out.disk());
         self.core.announce_offline(out);
+        self.core.follow_nodes(now);
         let (owners, mut cx) = self.split(now, out);
         if let Some(node) = &mut owners.metadata.node {
             node.start(&mut cx);
@@ -115,17 +117,35 @@ impl Service for Shard {
         FrameVerdict::Continue
     }
 
-    fn on_datagram(
-        &mut self,
-        now: Now,
-        _from: SocketAddr,
-        bytes: &[u8],
-        out: &mut Outbox<Message>,
-    ) {
+    fn on_datagram(&mut self, now: Now, from: SocketAddr, bytes: &[u8], out: &mut Outbox<Message>) {
         self.core.meters.input(now);
+        if let Some(message) = highwater_gossip::discovery::Message::decode(bytes) {
+            let (owners, mut cx) = self.split(now, out);
+            return discovery::receive(
+                &mut cx,
+                owners.metadata.node().balancing.as_deref_mut(),
+                from,
+                message,
+            );
+        }
         self.replicate(now, out, |replicator, step| {
             replicator.receive_datagram(step, bytes)
         });
+    }
+
+    fn on_resolved(
+        &mut self,
+        now: Now,
+        name: &str,
+        addresses: &[SocketAddr],
+        out: &mut Outbox<Message>,
+    ) {
+        self.core
+            .replicator_mut()
+            .links()
+            .resolved(now, name, addresses);
+        let (owners, mut cx) = self.split(now, out);
+        owners.member.beacons.resolved(&mut cx, name, addresses);
     }
 
     fn on_partial_frame(&mut self, now: Now, connection: ConnectionId) {
@@ -248,6 +268,9 @@ impl Service for Shard {
         if let Some(view) = &mut self.core.cluster {
             view.tick(now);
             self.replicate(now, out, |replicator, step| replicator.tick(step));
+            let (owners, mut cx) = self.split(now, out);
+            owners.member.beacons.tick(&mut cx);
+            owners.metadata.changes.report_loads(&mut cx);
         }
         let (owners, mut cx) = self.split(now, out);
         if let Some(node) = &mut owners.metadata.node {
@@ -275,6 +298,7 @@ impl Service for Shard {
                 .node
                 .as_ref()
                 .and_then(|it| it.deadline_ns()),
+            owners.metadata.changes.loads.deadline_ns(),
             owners.replicas.deadline_ns(),
             owners.routing.deadline_ns(),
         ];

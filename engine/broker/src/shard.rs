@@ -17,6 +17,7 @@ pub mod shutdown;
 use std::collections::VecDeque;
 
 use highwater_base::{CoreId, NodeId, Now, Offset};
+use highwater_gossip::discovery::Voter;
 use highwater_meta::Image;
 use highwater_port::Outbox;
 use highwater_replication::Replicator;
@@ -82,6 +83,8 @@ pub struct ShardParts {
     pub metadata: Option<NodeMetadata>,
     /// Only in a cluster.
     pub cluster: Option<(Replicator, Member)>,
+    /// The voters that a member was formatted with.
+    pub founders: Vec<Voter>,
     /// Fresh randomness for the ids of group members.
     pub group_id_seed: u64,
     /// Fresh randomness that no client ever sees, for the secret of key maps.
@@ -111,6 +114,7 @@ impl Shard {
                 image: parts.image,
                 table: parts.table,
                 replicator,
+                founders: parts.founders,
                 effects: VecDeque::new(),
                 metadata_applied: Offset::ZERO,
                 stop: Stop::Serving,

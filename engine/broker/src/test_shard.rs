@@ -69,6 +69,7 @@ impl TestShard {
             replicas: Replicas::default(),
             metadata: None,
             cluster: None,
+            founders: Vec::new(),
             group_id_seed: 1,
             compaction_seed: 1,
         };

@@ -7,11 +7,15 @@
 //!
 //! All of it is a hint: every datagram may be lost or false. It can delay the replacement of a leader for a
 //! limited time, and never causes one. Sans-io: no socket, clock or random source.
+//!
+//! A node without data finds its cluster through the same socket: see [`discovery`] and [`seeker`].
 
 #![forbid(unsafe_code)]
 
 mod datagram;
+pub mod discovery;
 mod gossip;
+pub mod seeker;
 
 pub use datagram::Status;
 pub use gossip::{Gossip, Liveness, Rumour};

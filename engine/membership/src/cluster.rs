@@ -3,7 +3,7 @@
 //! Every node applies the same records in the same order, so all of them come to the same state. Whether a
 //! record has an effect depends on nothing else.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Epoch, NodeId};
@@ -55,6 +55,11 @@ pub struct Cluster {
     finalized: Option<u16>,
     /// Some partition has had an unclean election.
     had_unclean_election: bool,
+    balances_by_default: bool,
+    /// The partitions that the controller is moving.
+    automatic: BTreeSet<Partition>,
+    /// The number of partitions that lack the replica of a replaced node.
+    refills_left: usize,
 }
 
 /// Who leads a partition that others could lead as well.
@@ -109,6 +114,10 @@ impl Cluster {
                 }
                 self.change(*partition, |assignment| assignment.elect(*epoch, *leader));
                 Some(Change::Elected(*partition))
+            }
+            Record::BalanceByDefault => {
+                self.balances_by_default = true;
+                None
             }
             Record::Finalize { version } => (*version > self.version()).then(|| {
                 self.finalized = Some(*version);
@@ -177,6 +186,7 @@ impl Cluster {
             Record::ControllerElected { .. }
             | Record::Register { .. }
             | Record::Elect { .. }
+            | Record::BalanceByDefault
             | Record::Finalize { .. } => None,
         }
     }
@@ -186,8 +196,14 @@ impl Cluster {
             return;
         };
         let former = replaceable_leader(&placement.assignment);
+        self.refills_left -= usize::from(!placement.assignment.target.restores.is_empty());
         change(&mut placement.assignment);
+        self.refills_left += usize::from(!placement.assignment.target.restores.is_empty());
         let later = replaceable_leader(&placement.assignment);
+        match placement.assignment.is_automatic {
+            true => self.automatic.insert(partition),
+            false => self.automatic.remove(&partition),
+        };
         self.count_leader(former, later);
     }
 
@@ -217,6 +233,38 @@ impl Cluster {
     pub fn restore_unclean_epoch(&mut self, partition: Partition, epoch: Epoch) {
         self.had_unclean_election = true;
         self.change(partition, |it| it.unclean_epoch = Some(epoch));
+    }
+
+    /// Sets the fields of these names in a partition's [`Assignment`].
+    pub fn note_placement(
+        &mut self,
+        partition: Partition,
+        [is_pinned, is_automatic]: [bool; 2],
+        restores: Vec<NodeId>,
+    ) {
+        self.change(partition, |it| {
+            (it.is_pinned, it.is_automatic, it.target.restores) =
+                (is_pinned, is_automatic, restores)
+        });
+    }
+
+    /// The partitions that the controller is moving.
+    pub fn automatic_moves(&self) -> impl ExactSizeIterator<Item = (Partition, &Assignment)> {
+        self.automatic
+            .iter()
+            .map(|it| (*it, &self.partitions[it].assignment))
+    }
+
+    /// The number of partitions that lack the replica of a replaced node.
+    #[must_use]
+    pub fn refills_left(&self) -> usize {
+        self.refills_left
+    }
+
+    /// See [`Record::BalanceByDefault`].
+    #[must_use]
+    pub fn balances_by_default(&self) -> bool {
+        self.balances_by_default
     }
 
     /// Whether any partition has had an unclean election.
@@ -251,7 +299,9 @@ impl Cluster {
 
     /// A partition was deleted.
     pub fn remove(&mut self, partition: Partition) {
+        self.automatic.remove(&partition);
         if let Some(removed) = self.partitions.remove(&partition) {
+            self.refills_left -= usize::from(!removed.assignment.target.restores.is_empty());
             self.count_leader(replaceable_leader(&removed.assignment), None);
         }
     }

@@ -56,6 +56,8 @@ pub enum Record {
     },
     /// Every node knows this [`crate::version`].
     Finalize { version: u16 },
+    /// The cluster is new, so its balancer is on unless an operator turns it off.
+    BalanceByDefault,
     /// The leader of a partition has asked for other voters, or asks for nothing any more: then they are
     /// those that there are.
     ChangeVoters {

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | 2 | | |
 //! | 3 | digests of logs | unclean elections; a disk keeps which of its starts has joined last |
-//! | 4 | tails in doubt; producer state; corruption reports; the control lane | compaction |
+//! | 4 | tails in doubt; producer state; corruption reports; the control lane | compaction; balancing |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
@@ -34,3 +34,5 @@ pub const CORRUPTION_REPORTS: u16 = 4;
 pub const CONTROL_LANE: u16 = 4;
 /// From this one on, topics may be compacted, and replicas copy generations.
 pub const COMPACTION: u16 = 4;
+/// From this one on, the controller balances, admits and replaces nodes.
+pub const BALANCER: u16 = 4;

@@ -1,6 +1,7 @@
 //! Requests to the controller, and their outcomes. Nodes forward them as JSON, so the names of their
 //! variants and fields are part of the peer protocol.
 
+use highwater_balancer::{Cursor, Report};
 use highwater_base::{CoreId, ErrorCode, NodeId, TopicId};
 use highwater_wire::answer_text::shortened;
 use serde::{Deserialize, Serialize};
@@ -100,7 +101,28 @@ pub struct Reassignment {
     pub partition: i32,
     /// The preferred leader first; nothing to stay where it was.
     pub brokers: Option<Vec<i32>>,
+    #[serde(default, skip_serializing_if = "Pinning::is_default")]
+    pub pinning: Pinning,
 }
+
+/// Whether the balancer may move a partition after its reassignment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Pinning {
+    #[default]
+    Pin,
+    Keep,
+    Unpin,
+}
+
+impl Pinning {
+    fn is_default(&self) -> bool {
+        *self == Pinning::Pin
+    }
+}
+
+/// The size of a partition in bytes, and the bytes per second between its leader and clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Load(pub u64, pub u64);
 
 /// Broker ids per added partition.
 pub type Assignments = Vec<Vec<i32>>;
@@ -145,6 +167,15 @@ pub enum Change {
     },
     /// Nothing changes: who keeps the metadata log, which only the controller knows.
     DescribeQuorum,
+    /// Since version 4, and nothing changes: the balancer's state, with a page of partitions if one is
+    /// named.
+    DescribeBalancer {
+        page: Option<Cursor>,
+    },
+    /// Since version 4: the loads of partitions that a core leads. They are not logged.
+    ReportLoads {
+        loads: Vec<(Cursor, Load)>,
+    },
     /// A broker has left for good.
     Unregister {
         broker: i32,
@@ -173,6 +204,8 @@ impl Change {
             Change::ProducerIds
             | Change::CreateOffsetsTopic
             | Change::DescribeQuorum
+            | Change::DescribeBalancer { .. }
+            | Change::ReportLoads { .. }
             | Change::Finalize { .. }
             | Change::Unregister { .. } => 1,
         }
@@ -245,6 +278,7 @@ pub enum Changed {
         count: i64,
     },
     Quorum(MetadataQuorum),
+    Balancer(Box<Report>),
 }
 
 /// Why one entry of a change was refused.

@@ -186,8 +186,7 @@ impl Controller {
                 topics,
                 validate_only,
             } => {
-                let mut slot = image.next_core_slot();
-                let outcome = self.create_topics(topics, image, &mut slot, records);
+                let outcome = self.create_topics(topics, image, records);
                 if *validate_only {
                     records.clear();
                 }
@@ -237,9 +236,10 @@ impl Controller {
                 version,
                 validate_only,
             } => vec![finalize(*version, *validate_only, image, records)],
-            Change::DescribeQuorum | Change::ElectUncleanLeaders { .. } => {
-                unreachable!("the broker answers it")
-            }
+            Change::DescribeQuorum
+            | Change::DescribeBalancer { .. }
+            | Change::ReportLoads { .. }
+            | Change::ElectUncleanLeaders { .. } => unreachable!("the broker answers it"),
             Change::ProducerIds => vec![Ok(hand_out_producer_ids(image, records))],
         }
     }
@@ -248,12 +248,12 @@ impl Controller {
         &mut self,
         topics: &[NewTopic],
         image: &Image,
-        slot: &mut u32,
+
         records: &mut Vec<MetadataRecord>,
     ) -> ChangeOutcome {
         let repeated = repeated(topics.iter().map(|topic| topic.name.as_str()));
-        let mut added = 0usize;
-        let mut names = BTreeSet::new();
+        let (mut created, mut added) = (0, 0usize);
+        let (mut names, slot) = (BTreeSet::new(), &mut image.next_core_slot());
         topics
             .iter()
             .map(|topic| {
@@ -264,10 +264,10 @@ impl Controller {
                 {
                     return collides(&topic.name, "another one of the request");
                 }
-                self.check_room(image, records.len() + 1, added + partitions as usize)?;
+                self.check_room(image, created + 1, added + partitions as usize)?;
                 let overrides = new_overrides(topic, image)?;
                 names.extend(unified(&topic.name));
-                added += partitions as usize;
+                (created, added) = (created + 1, added + partitions as usize);
                 let topic_id = self.new_topic_id(image);
                 *slot = self.first_slot(topic, *slot);
                 let wanted = Wanted {

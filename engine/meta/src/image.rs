@@ -3,6 +3,7 @@
 //! `apply` is the only way to change it. It also returns what the core that holds the image has to
 //! do about the change: open partitions, drop them, hand a new configuration to the store.
 
+mod nodes;
 mod replicas;
 mod settings;
 mod snapshot;
@@ -112,6 +113,7 @@ pub struct Image {
     partitions: usize,
     next_core_slot: u32,
     next_producer_id: i64,
+    placement_version: u64,
     version: u64,
     /// A snapshot that repeats what is known is being read.
     is_in_snapshot: bool,
@@ -121,6 +123,8 @@ pub struct Image {
     written_at: Option<u64>,
     /// By partition, the first offset that clients have left when they deleted records.
     first_kept: BTreeMap<Partition, Offset>,
+    /// The disk and address for which a node id is reserved, until that node is removed.
+    admitted: BTreeMap<i32, ([u8; 16], String)>,
     /// Nodes, and who leads which partition. A node alone has none of that in its log.
     pub cluster: Cluster,
 }
@@ -145,11 +149,13 @@ impl Image {
             partitions: 0,
             next_core_slot: 0,
             next_producer_id: 1,
+            placement_version: 0,
             version: 0,
             is_in_snapshot: false,
             snapshot_end: 0,
             written_at: None,
             first_kept: BTreeMap::new(),
+            admitted: BTreeMap::new(),
             cluster: Cluster::default(),
         }
     }
@@ -206,19 +212,23 @@ impl Image {
                 let partition = (TopicId(*topic_id), PartitionIndex(*partition));
                 self.delete_records(partition, Offset(*before))
             }
+            _ => self.apply_to_cluster(offset, record),
+        }
+    }
+
+    fn apply_to_cluster(&mut self, offset: u64, record: &MetadataRecord) -> Effect {
+        self.placement_version += 1;
+        match record {
             MetadataRecord::Replicas { .. }
             | MetadataRecord::VotersAre(_)
+            | MetadataRecord::PlacementNoted { .. }
             | MetadataRecord::UncleanEpoch { .. } => self.place_all(record),
-            MetadataRecord::Coordinator { .. }
-            | MetadataRecord::NodeRegistered(_)
-            | MetadataRecord::LeaderElected { .. }
-            | MetadataRecord::LeaderElectedAmong(_)
-            | MetadataRecord::VotersChanged { .. }
-            | MetadataRecord::HandedOver { .. }
-            | MetadataRecord::NodeRemoved { .. }
-            | MetadataRecord::VersionFinalized { .. }
-            | MetadataRecord::LeaderElectedUncleanly(_)
-            | MetadataRecord::Reassigned { .. } => self.apply_of_cluster(offset, record),
+            MetadataRecord::NodeAdmitted {
+                node_id,
+                disk_id,
+                address,
+            } => self.admit(*node_id, *disk_id, address),
+            _ => self.apply_of_cluster(offset, record),
         }
     }
 
@@ -298,6 +308,7 @@ impl Image {
         let Some(topic) = self.topics.remove(&topic_id) else {
             return Effect::None;
         };
+        self.placement_version += 1;
         self.by_name.remove(&topic.name);
         self.lookup.remove(&topic.name);
         if let Some(name) = unified(&topic.name) {
@@ -446,6 +457,12 @@ impl Image {
     #[must_use]
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    /// Grows whenever nodes, replicas or leaders may have changed.
+    #[must_use]
+    pub fn placement_version(&self) -> u64 {
+        self.placement_version
     }
 
     /// Where the last snapshot ends in the metadata log; 0 when there is none.

@@ -123,6 +123,23 @@ pub enum MetadataRecord {
         partition: i32,
         epoch: u32,
     },
+    /// Since version 4: the balancer is on unless an operator turns it off.
+    BalancedByDefault,
+    /// Since version 4: the fields of these names in a partition's [`highwater_consensus::Assignment`]. It
+    /// precedes the reassignment that it describes.
+    PlacementNoted {
+        topic_id: [u8; 16],
+        partition: i32,
+        is_pinned: bool,
+        is_automatic: bool,
+        restores: Vec<i32>,
+    },
+    /// Since version 4: a node id is reserved for this empty disk at this `HOST:PORT`.
+    NodeAdmitted {
+        node_id: i32,
+        disk_id: [u8; 16],
+        address: String,
+    },
 }
 
 /// A reader looks for the record so far from the archive's end; see docs/internals/storage-format.md.

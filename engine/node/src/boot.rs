@@ -12,13 +12,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use highwater_base::{CoreId, NodeId};
+use highwater_base::CoreId;
 use highwater_broker::boot::{BootFacts, LoggedMetadata, Metadata, recover_shard};
-use highwater_broker::cluster::start::ClusterStart;
+use highwater_broker::cluster::start::{ClusterStart, founder_addresses};
 use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::metadata::snapshots::METADATA_RECORDS_MAX;
 use highwater_broker::shard::Shard;
+use highwater_gossip::discovery::Voter;
 use highwater_meta::config::{Advertise, IdlePolicy, IoDriverChoice, NodeConfig};
 use highwater_port::ConnectionClass;
 use highwater_reactor::{
@@ -101,7 +102,7 @@ pub struct ShardFactory {
 #[derive(Debug)]
 pub struct Membership {
     /// The nodes that the cluster was formatted with, and where they listen for other nodes.
-    pub founders: Vec<(NodeId, SocketAddr)>,
+    pub founders: Vec<Voter>,
     /// Where this node does.
     pub address: SocketAddr,
     /// What the node says once it has joined.
@@ -132,8 +133,12 @@ impl ShardFactory {
         ledgers.begin_run(run);
         let cluster = membership.map(|membership| {
             Ok(ClusterStart {
-                state: recover_state(boot, &mut superblock, &membership.founders)
-                    .map_err(BootError)?,
+                state: recover_state(
+                    boot,
+                    &mut superblock,
+                    &founder_addresses(&membership.founders),
+                )
+                .map_err(BootError)?,
                 founders: membership.founders,
                 address: membership.address,
                 ready_line: membership.ready_line,

@@ -1,24 +1,22 @@
 //! `highwater cluster format`: makes a data directory one of a cluster, and that of a node alone the one of
 //! a cluster's only node. What is in its file `cluster.toml` changes only with `cluster recover`.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::{ClusterId, NodeId};
 use highwater_cli::RunningCluster;
 use highwater_cli::arguments::Connect;
+use highwater_gossip::discovery::Voter;
 use highwater_reactor::OsBootDisk;
 use highwater_store::Superblock;
-use highwater_store::spare::{CONTENT_BYTES_MAX, Spare};
-use serde::Deserialize;
 
 use crate::boot::BootError;
+use crate::cluster_file::ClusterFile;
 use crate::formatting;
+use crate::own_address::client_address;
 
-/// The file in the data directory.
-pub(crate) const FILE: &str = "cluster.toml";
 /// With fewer the loss of one node would stop a cluster, with more each change waits for more disks.
 const VOTERS_ALLOWED: [usize; 2] = [1, 3];
 
@@ -43,7 +41,7 @@ pub struct FormatArgs {
         long,
         value_name = "ID@HOST:PORT",
         value_delimiter = ',',
-        required = true
+        value_parser = voter, required = true
     )]
     voters: Vec<Voter>,
 }
@@ -65,42 +63,22 @@ pub struct JoinArgs {
     address: String,
 }
 
-/// A node that keeps the cluster's metadata.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Voter {
-    pub node_id: i32,
-    /// Where it listens for other nodes.
-    pub address: String,
-}
-
-/// What `cluster.toml` holds.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct ClusterFile {
-    pub voters: Vec<Voter>,
-    /// Where this node listens for the others, if it is none of the voters.
-    #[serde(default)]
-    pub address: Option<String>,
-}
-
-impl std::str::FromStr for Voter {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Voter, String> {
-        let wrong =
-            || format!("{text:?} is not a voter; allowed is ID@HOST:PORT, as in 1@10.0.0.1:9093");
-        let (id, address) = text.split_once('@').ok_or_else(wrong)?;
-        let node_id: i32 = id.trim().parse().map_err(|_| wrong())?;
-        let port = address
-            .rsplit_once(':')
-            .and_then(|(_, port)| port.parse::<u16>().ok());
-        if !(0..NodeId::LIMIT).contains(&node_id) || port.is_none() {
-            return Err(wrong());
-        }
-        Ok(Voter {
-            node_id,
-            address: address.trim().to_owned(),
-        })
+fn voter(text: &str) -> Result<Voter, String> {
+    let wrong =
+        || format!("{text:?} is not a voter; allowed is ID@HOST:PORT, as in 1@10.0.0.1:9093");
+    let (id, address) = text.split_once('@').ok_or_else(wrong)?;
+    let node_id: i32 = id.trim().parse().map_err(|_| wrong())?;
+    let port = address
+        .rsplit_once(':')
+        .and_then(|(_, port)| port.parse::<u16>().ok());
+    if !(0..NodeId::LIMIT).contains(&node_id) || port.is_none() {
+        return Err(wrong());
     }
+    Ok(Voter {
+        node_id,
+        address: address.trim().to_owned(),
+        disk: None,
+    })
 }
 
 fn cluster_id(text: &str) -> Result<ClusterId, String> {
@@ -123,7 +101,8 @@ fn check(voters: &[Voter], node_id: i32, address: Option<&str>) -> Result<(), St
     {
         return Err(format!("--voters names node {} twice", twice.1));
     }
-    check_addresses(voters.iter().map(|it| &it.address[..]).chain(address))?;
+    let of_joiner = address.filter(|_| !ids.contains(&node_id));
+    check_addresses(voters.iter().map(|it| &it.address[..]).chain(of_joiner))?;
     let port = address.map(|it| it.rsplit_once(':').map(|(_, port)| port.parse::<u16>()));
     match (ids.contains(&node_id), port) {
         (true, None) | (false, Some(Some(Ok(_)))) => Ok(()),
@@ -197,7 +176,7 @@ pub fn join(args: JoinArgs) -> Result<String, BootError> {
     if running.nodes.contains(&node_id) {
         return Err(BootError(format!(
             "the cluster has a node {node_id}; choose another id, or if that node has lost its disk, \
-             `highwater cluster drain` and `highwater cluster remove` it first"
+             run `highwater cluster replace {node_id}` first"
         )));
     }
     if let Err(error) = args.address.to_socket_addrs() {
@@ -209,12 +188,15 @@ pub fn join(args: JoinArgs) -> Result<String, BootError> {
     let voters = running
         .voters
         .into_iter()
+        // A founder that has never joined may join as any other node does.
+        .filter(|it| it.0 != node_id)
         .map(|(node_id, host, port)| Voter {
             node_id,
             address: match host.contains(':') {
                 true => format!("[{host}]:{port}"),
                 false => format!("{host}:{port}"),
             },
+            disk: None,
         });
     // A node may take the address of a voter that it replaces.
     check_addresses([&args.address[..]].into_iter()).map_err(BootError)?;
@@ -236,11 +218,20 @@ fn write(args: &FormatArgs) -> Result<String, BootError> {
         formatting::require_empty(&disk, &args.data_dir)?;
     }
     // First: a directory with a superblock and without this file is that of a node alone.
-    let text = text_of(&args.voters, args.address.as_deref());
-    disk.write_whole(FILE, text.as_bytes())
-        .map_err(BootError::of)?;
+    let file = ClusterFile {
+        name: None,
+        voters: args.voters.clone(),
+        address: args.address.clone(),
+    };
+    file.write(&mut disk).map_err(BootError::of)?;
     if !was_alone {
-        formatting::format(&mut disk, &args.data_dir, args.cluster_id, args.node_id)?;
+        formatting::format(
+            &mut disk,
+            &args.data_dir,
+            args.cluster_id,
+            args.node_id,
+            None,
+        )?;
     }
     Ok(format!(
         "{} {} for node {} of cluster {}; start it with\n  {}\n\
@@ -249,21 +240,31 @@ fn write(args: &FormatArgs) -> Result<String, BootError> {
         args.data_dir.display(),
         args.node_id,
         args.cluster_id,
-        start_command(&args.data_dir, args.node_id, &args.cluster_id.to_string()),
+        start_command(
+            &args.data_dir,
+            args.node_id,
+            &args.cluster_id.to_string(),
+            file.own_address(args.node_id)?
+        ),
     ))
 }
 
-/// The command that starts a member of a cluster.
-pub(crate) fn start_command(data_dir: &Path, node_id: i32, cluster_id: &str) -> String {
-    let data_dir = data_dir.display();
-    format!("highwater serve --data-dir {data_dir} --node-id {node_id} --cluster-id {cluster_id}")
-}
-
-/// Replaces the file with that of a cluster whose only founder is this node.
-pub(crate) fn rewrite(disk: &mut dyn BootDisk, founder: Voter) -> Result<(), DiskError> {
-    // The spare overrides the file. The next startup writes a new one.
-    disk.remove(&Spare::path_of(FILE))?;
-    disk.write_whole(FILE, text_of(&[founder], None).as_bytes())
+/// The command that starts a member of a cluster. Clients reach it on the same host as other nodes do.
+pub(crate) fn start_command(
+    data_dir: &Path,
+    node_id: i32,
+    cluster_id: &str,
+    address: &str,
+) -> String {
+    let quoted = |text: &str| shlex::try_quote(text).map_or_else(|_| text.to_owned(), String::from);
+    let (data_dir, listen) = (
+        quoted(&data_dir.to_string_lossy()),
+        quoted(&client_address(address)),
+    );
+    format!(
+        "highwater serve --data-dir {data_dir} --node-id {node_id} --cluster-id {cluster_id} --listen \
+         {listen}"
+    )
 }
 
 /// Whether a directory is that of a node alone, which can begin a cluster.
@@ -287,107 +288,15 @@ fn is_alone(args: &FormatArgs, disk: &OsBootDisk) -> Result<bool, BootError> {
     )))
 }
 
-/// The text of the file.
-fn text_of(voters: &[Voter], address: Option<&str>) -> String {
-    let mut text = "# Written by `highwater cluster format`, and never changed.\n".to_owned();
-    if let Some(address) = address {
-        text.push_str(&format!(
-            "# Where this node listens for the others. It keeps none of the cluster's metadata.\n\
-             address = {address:?}\n"
-        ));
-    }
-    text.push_str("\n# The same on every node.\n");
-    for Voter { node_id, address } in voters {
-        text.push_str(&format!(
-            "\n[[voters]]\nnode_id = {node_id}\naddress = {address:?}\n"
-        ));
-    }
-    text
-}
-
 /// An id for a new cluster. It never begins with a hyphen: other tools would take it for an option.
 #[must_use]
-pub fn random_id() -> String {
+pub fn random_id() -> ClusterId {
     loop {
-        let id = ClusterId(highwater_reactor::random_bytes()).to_string();
-        if !id.starts_with('-') {
-            return format!("{id}\n");
+        let id = ClusterId(highwater_reactor::random_bytes());
+        if !id.to_string().starts_with('-') {
+            return id;
         }
     }
-}
-
-/// The bytes of the file.
-pub(crate) fn read_text(disk: &dyn BootDisk) -> Result<Vec<u8>, DiskError> {
-    let mut bytes = vec![0; CONTENT_BYTES_MAX];
-    let got = disk.read(FILE, 0, &mut bytes)?;
-    bytes.truncate(got);
-    Ok(bytes)
-}
-
-impl ClusterFile {
-    /// The file of a directory; `None` in that of a node alone.
-    ///
-    /// # Errors
-    /// It cannot be read, or is not what was written.
-    pub fn read(disk: &OsBootDisk, data_dir: &Path) -> Result<Option<ClusterFile>, BootError> {
-        let path = data_dir.join(FILE);
-        let unreadable = |why: String| {
-            BootError(format!(
-                "{} cannot be read: {why}; its voters are the same on every node of the cluster, \
-                 so copy it from another one (a node that is not a voter also has its own \
-                 `address` at the top)",
-                path.display()
-            ))
-        };
-        // Only the spare has a checksum.
-        let bytes = match Spare::read(disk, FILE)
-            .map_or_else(|| read_text(disk), |spare| Ok(spare.content))
-        {
-            Err(DiskError::NotFound) => return Ok(None),
-            got => got.map_err(|error| unreadable(error.to_string()))?,
-        };
-        let text = std::str::from_utf8(&bytes).map_err(|error| unreadable(error.to_string()))?;
-        let file = toml::from_str(text).map_err(|error| unreadable(error.message().to_owned()))?;
-        Ok(Some(file))
-    }
-
-    /// Where this node listens for others, and where the voters do.
-    ///
-    /// # Errors
-    /// A name that does not resolve, or none for this node.
-    pub fn places(
-        &self,
-        node_id: i32,
-    ) -> Result<(SocketAddr, Vec<(NodeId, SocketAddr)>), BootError> {
-        let own = resolve(self.own_address(node_id)?, node_id)?;
-        Ok((own, self.addresses()?))
-    }
-
-    fn addresses(&self) -> Result<Vec<(NodeId, SocketAddr)>, BootError> {
-        let voters = self.voters.iter();
-        let resolved = voters.map(|it| Ok((NodeId(it.node_id), resolve(&it.address, it.node_id)?)));
-        resolved.collect()
-    }
-
-    pub(crate) fn own_address(&self, node_id: i32) -> Result<&str, BootError> {
-        let voter = self.voters.iter().find(|voter| voter.node_id == node_id);
-        let address = voter.map(|voter| &voter.address).or(self.address.as_ref());
-        address.map(String::as_str).ok_or_else(|| {
-            BootError(format!(
-                "{FILE} belongs to another node: {node_id} is not a voter, and the file has no \
-                 `address` for it"
-            ))
-        })
-    }
-}
-
-pub(crate) fn resolve(address: &str, node_id: i32) -> Result<SocketAddr, BootError> {
-    let mut found = address.to_socket_addrs().ok().into_iter().flatten();
-    found.next().ok_or_else(|| {
-        BootError(format!(
-            "{FILE} has {address:?} as the address of node {node_id}, which does not resolve"
-        ))
-    })
 }
 
 #[cfg(test)]
@@ -397,7 +306,7 @@ mod tests {
     use super::*;
 
     fn voters(text: &str) -> Vec<Voter> {
-        let voters = text.split(',').map(str::parse);
+        let voters = text.split(',').map(voter);
         voters.collect::<Result<_, _>>().expect("voters")
     }
 
@@ -412,7 +321,7 @@ mod tests {
         let words = "format --data-dir d --node-id 1 --voters 1@a:1 --cluster-id".split(' ');
         let format = Format::try_parse_from(words.chain([id])).expect("it is an id");
         assert_eq!(format.args.cluster_id.to_string(), id);
-        assert!((0..1000).all(|_| !random_id().starts_with('-')));
+        assert!((0..1000).all(|_| !random_id().to_string().starts_with('-')));
     }
 
     #[test]
@@ -426,7 +335,7 @@ mod tests {
             "x@host:1",
             "1@host:70000",
         ] {
-            let error = wrong.parse::<Voter>().expect_err("refused");
+            let error = voter(wrong).expect_err("refused");
             assert!(error.contains("ID@HOST:PORT"), "{error}");
         }
         let three = voters("1@a:1,2@b:1,3@[::1]:1");
@@ -453,11 +362,5 @@ mod tests {
         assert!(refused(&three[..2], 1, None).contains("one, or three"));
         let twice = voters("1@a:1,2@b:1,1@c:1");
         assert!(refused(&twice, 1, None).contains("twice"));
-        for address in [None, Some("d:1".to_owned())] {
-            let voters = three.clone();
-            let file = ClusterFile { voters, address };
-            let text = text_of(&file.voters, file.address.as_deref());
-            assert_eq!(toml::from_str::<ClusterFile>(&text).expect("reads"), file);
-        }
     }
 }

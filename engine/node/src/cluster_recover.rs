@@ -9,6 +9,7 @@ use highwater_base::disk::BootDisk;
 use highwater_base::{DiskId, Epoch, NodeId, Offset};
 use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::cluster::recovery::{Survivor, make_only_voter, marked_end};
+use highwater_gossip::discovery::Voter;
 use highwater_meta::config::TopicConfig;
 use highwater_meta::record::decode_batch;
 use highwater_meta::{Image, METADATA_TOPIC};
@@ -20,7 +21,8 @@ use highwater_store::inspect::{
 use serde::Serialize;
 
 use crate::boot::BootError;
-use crate::cluster_format::{self, ClusterFile, Voter};
+use crate::cluster_file::{self, ClusterFile};
+use crate::cluster_format;
 use crate::spares;
 
 /// Closes the help of the command.
@@ -207,7 +209,7 @@ pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
         .address
         .as_deref()
         .map_or_else(|| file.own_address(node_id), Ok)?;
-    let resolved = cluster_format::resolve(address, node_id).map_err(|_| {
+    let resolved = cluster_file::resolve(address, node_id).map_err(|_| {
         BootError(format!(
             "the address {address:?} does not resolve; give --address HOST:PORT"
         ))
@@ -224,9 +226,17 @@ pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
             term: Epoch(report.metadata_term),
             new_disk: DiskId(highwater_reactor::random_bytes()),
         };
-        let address = address.to_owned();
-        let rewrite =
-            |disk: &mut dyn BootDisk| cluster_format::rewrite(disk, Voter { node_id, address });
+        let voters = vec![Voter {
+            node_id,
+            address: address.to_owned(),
+            disk: None,
+        }];
+        let alone = ClusterFile {
+            name: file.name.clone(),
+            address: None,
+            voters,
+        };
+        let rewrite = |disk: &mut dyn BootDisk| alone.write(disk);
         make_only_voter(&mut disk, survivor, rewrite).map_err(|error| {
             BootError(format!(
                 "{shown} cannot be changed: {error}; fix that and run the command again"
@@ -294,7 +304,7 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
             "Node {node_id} is the only voter now. Start it with\n  {}\n\
              Then add nodes with `highwater cluster join`, each on an empty directory, and restore\n\
              the replicas with `highwater partition balance --replication-factor 3`.",
-            cluster_format::start_command(&args.data_dir, *node_id, cluster_id)
+            cluster_format::start_command(&args.data_dir, *node_id, cluster_id, &report.address)
         ),
     };
     text

@@ -4,6 +4,8 @@
 //! It is the broker that `serve` runs. With `--memory` its directory is on a file system in memory, where a
 //! flush does nothing; no other code runs for that.
 
+mod cluster;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -43,6 +45,7 @@ const MEMORY_SETTINGS: [(&str, &str); 5] = [
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater dev
+  highwater dev --nodes 3                             a cluster, on ports 9092 to 9094
   highwater dev --port 0 --print-address --memory     for a test suite: read one line, SIGTERM at the end")]
 pub struct DevArgs {
     /// Address clients connect to.
@@ -57,6 +60,11 @@ pub struct DevArgs {
     /// Keep everything in memory (/dev/shm). An acknowledged record is then not on disk.
     #[arg(long)]
     memory: bool,
+    /// Run a cluster of so many nodes, each a process, on consecutive ports. Their addresses are printed
+    /// with commas in between.
+    #[arg(long, value_name = "N", default_value_t = 1,
+        value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: u16,
     /// CPU cores to use; 0 = all.
     #[arg(long, value_name = "N", default_value_t = 1)]
     cores: usize,
@@ -130,7 +138,7 @@ fn parent_of(args: &DevArgs) -> Result<PathBuf, String> {
     }
 }
 
-fn greeting(address: SocketAddr, data_dir: &Path) -> String {
+fn greeting(address: impl std::fmt::Display, data_dir: &Path) -> String {
     format!(
         "\nTry, in another terminal:\n\n  \
          highwater topic create greetings --partitions 2 --bootstrap-server {address}\n  \
@@ -160,6 +168,9 @@ pub fn run(args: &DevArgs) -> Result<(), String> {
     }
     if args.memory {
         output::complain(MEMORY_NOTICE);
+    }
+    if args.nodes > 1 {
+        return cluster::run(args, &config);
     }
     logging::install(&config.log_level, config.log_format)?;
     let ready = |address: SocketAddr, line: Option<&str>| match args.print_address {

@@ -42,7 +42,9 @@ pub fn open_superblock(
 /// What is in a directory before it is formatted, or when that was interrupted. The superblock is
 /// known to be blank by then.
 fn is_left_by_formatting(name: &str) -> bool {
-    matches!(name, "lock" | "lost+found" | "superblock" | "cluster.toml")
+    matches!(name, "lock" | "lost+found" | "superblock")
+        || name.starts_with(crate::cluster_file::FILE)
+        || name.starts_with(crate::discovery::DISK_ID_FILE)
         || name.starts_with(highwater_reactor::DIRECT_IO_PROBE_PREFIX)
 }
 
@@ -63,7 +65,7 @@ fn format_directory(
 ) -> Result<Superblock, BootError> {
     require_empty(boot, data_dir)?;
     let cluster_id = ClusterId(highwater_reactor::random_bytes());
-    format(boot, data_dir, cluster_id, node_id)
+    format(boot, data_dir, cluster_id, node_id, None)
 }
 
 /// Writes the superblock of an empty directory.
@@ -75,8 +77,9 @@ pub fn format(
     data_dir: &Path,
     cluster_id: ClusterId,
     node_id: i32,
+    disk_id: Option<DiskId>,
 ) -> Result<Superblock, BootError> {
-    let disk_id = DiskId(highwater_reactor::random_bytes());
+    let disk_id = disk_id.unwrap_or_else(|| DiskId(highwater_reactor::random_bytes()));
     Superblock::format(boot, cluster_id, NodeId(node_id), disk_id)
         .map_err(|error| BootError(format!("cannot format {}: {error}", data_dir.display())))
 }

@@ -27,7 +27,7 @@ static ALLOCATOR: highwater_reactor::CountingAllocator = highwater_reactor::Coun
 ///
 /// Producers append records to partitioned topics, and consumers read them back by offset. A record
 /// acknowledged with acks=all is on disk, in a cluster on a majority of its replicas. Kafka clients
-/// work unchanged unless they need transactions, compaction, TLS or SASL.
+/// work unchanged unless they need transactions, TLS or SASL.
 #[derive(Debug, Parser)]
 #[command(
     name = "highwater",
@@ -125,6 +125,15 @@ struct ServeArgs {
     /// The cluster that this node is a member of. The node then rejects an empty or foreign directory.
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
+    /// The name of the cluster to form or join through --seeds.
+    #[arg(long, value_name = "NAME")]
+    cluster_name: Option<String>,
+    /// Some nodes of the cluster, separated by commas, in the same order on all nodes.
+    #[arg(long, value_name = "HOST[:PORT]")]
+    seeds: Option<String>,
+    /// For `highwater dev`, whose nodes must not outlive it.
+    #[arg(long, hide = true)]
+    end_with_parent: bool,
     /// Any configuration key; `topic.KEY` sets a topic default. May be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_pair)]
     sets: Vec<(String, String)>,
@@ -156,12 +165,18 @@ impl ServeArgs {
         flag("listen", self.listen.clone());
         flag("cores", self.cores.map(|cores| cores.to_string()));
         flag("node_id", self.node_id.map(|id| id.to_string()));
+        flag("cluster_name", self.cluster_name.clone());
+        flag("seeds", self.seeds.clone());
         flag("cluster_id", self.cluster_id.clone());
         pairs
     }
 }
 
 fn run_serve(args: &ServeArgs) -> Result<(), String> {
+    if args.end_with_parent {
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
+            .map_err(|error| error.to_string())?;
+    }
     let config = configuration::load(args.config.as_deref(), &args.pairs())
         .map_err(|error| error.to_string())?;
     let watchdog = watchdog::start(&config);
@@ -256,7 +271,9 @@ fn main() -> ExitCode {
             Ok(done) => output::print(&done),
             Err(error) => report(Err(error.to_string())),
         },
-        Command::Cluster(ClusterCommand::RandomId) => output::print(&cluster_format::random_id()),
+        Command::Cluster(ClusterCommand::RandomId) => {
+            output::print(&format!("{}\n", cluster_format::random_id()))
+        }
         Command::Cluster(ClusterCommand::Client(command)) => highwater_cli::run_cluster(command),
         Command::Client(command) => highwater_cli::run(command),
         Command::Bench(command) => highwater_bench::run(command),

@@ -1,6 +1,7 @@
 //! `highwater serve`: one node, from its configuration to a clean stop.
 
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use highwater_base::CoreId;
@@ -9,6 +10,8 @@ use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::cluster::start::check_directory;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::memory_budget::{self, MemoryBudget};
+use highwater_gossip::discovery::Voter;
+use highwater_meta::config::cluster::peer_address;
 use highwater_meta::config::{Advertise, IoDriverChoice, NodeConfig};
 use highwater_ops::{Endpoint, MemoryPool, NodeFacts};
 use highwater_port::MemoryLimit;
@@ -16,11 +19,12 @@ use highwater_reactor::{DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig};
 use highwater_store::{Superblock, SuperblockError};
 
 use crate::boot::{self, BootError, Membership, ShardFactory};
-use crate::cluster_format::ClusterFile;
+use crate::cluster_file::{self, ClusterFile};
 use crate::ops::{Shards, process_figures};
+use crate::own_address::OwnAddress;
 use crate::quarantine_count::quarantine_source;
 use crate::systemd::Supervisor;
-use crate::{barrier, configuration, formatting, spares};
+use crate::{barrier, configuration, discovery, formatting, spares};
 
 /// Runs a node until a signal stops it. `pulse` is what its watchdog looks at, where it has one. `ready` is
 /// called once all cores run: clients can connect then, but not to a node that has yet to join its cluster.
@@ -36,10 +40,11 @@ pub fn serve(
     // The operations thread starts before the cores; signals are the reactor's all the same.
     highwater_reactor::hold_signals();
     let supervisor = &Supervisor::start().map_err(BootError::of)?;
-    let (config, cores) = fit_machine(&config)?;
+    let (mut config, cores) = fit_machine(&config)?;
     let _lock = highwater_reactor::lock_data_dir(&config.data_dir).map_err(BootError::of)?;
-    let file = cluster_file_of(&config)?;
-    let places = file.map(|file| file.places(config.node_id)).transpose()?;
+    let ControlFlow::Continue(places) = identify(&mut config, supervisor)? else {
+        return Ok(Ending::ForGood);
+    };
     let (is_cluster, for_nodes) = (places.is_some(), places.as_ref().map(|it| it.0));
     // Before anything is written: a taken port must not cost a clean stop.
     let (addresses, listen) = boot::hold_addresses(&config, cores, for_nodes)?;
@@ -123,10 +128,46 @@ fn mark_clean(disk: &mut OsBootDisk) -> Result<(), BootError> {
     superblock.mark_clean(disk).map_err(BootError::of)
 }
 
+/// Where a member listens for other nodes, and the voters that it was formatted with.
+type Places = (SocketAddr, Vec<Voter>);
+
+/// Completes the configuration with the node's id and address. Breaks if a signal stops the node meanwhile.
+fn identify(
+    config: &mut NodeConfig,
+    supervisor: &Supervisor,
+) -> Result<ControlFlow<(), Option<Places>>, BootError> {
+    let (mut disk, mut discovered) = (OsBootDisk::new(&config.data_dir, false), None);
+    spares::restore(&mut disk)?;
+    if !config.seeds.is_empty() {
+        discovered = discovery::run(config, supervisor)?;
+        if discovered.is_none() {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    if let (Ok(superblock), None) = (Superblock::open(&disk), config.origins.get("node_id")) {
+        config.node_id = superblock.node_id.0;
+    }
+    let Some(file) = cluster_file_of(config)? else {
+        return Ok(ControlFlow::Continue(None));
+    };
+    let own = match discovered {
+        Some(own) => own,
+        None => {
+            let name = peer_address(&config.peer_address)
+                .unwrap_or(file.own_address(config.node_id)?.to_owned());
+            OwnAddress {
+                bound: cluster_file::resolve(&name, config.node_id)?,
+                name,
+            }
+        }
+    };
+    own.apply_to(config);
+    Ok(ControlFlow::Continue(Some((own.bound, file.voters))))
+}
+
 /// What is known of the cluster this directory was formatted for; `None` for a node alone.
 fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError> {
-    let mut disk = OsBootDisk::new(&config.data_dir, false);
-    spares::restore(&mut disk)?;
+    let disk = OsBootDisk::new(&config.data_dir, false);
     let checked = check_directory(&disk, config.cluster_id());
     checked.map_err(|why| BootError(format!("{} {why}", config.data_dir.display())))?;
     let Some(file) = ClusterFile::read(&disk, &config.data_dir)? else {
@@ -139,11 +180,15 @@ fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError
                 config.data_dir.display()
             )));
         }
-        Ok(Superblock { cluster_id, .. }) if config.cluster_id().is_none() => tracing::warn!(
-            "cluster_id is not set: on an empty or unmounted volume this node would start as a standalone \
-             node, and acknowledge records that the cluster never gets. Set cluster_id = \
+        Ok(Superblock { cluster_id, .. })
+            if config.cluster_id().is_none() && config.seeds.is_empty() =>
+        {
+            tracing::warn!(
+                "cluster_id is not set: on an empty or unmounted volume this node would start as a \
+             standalone node, and acknowledge records that the cluster never gets. Set cluster_id = \
              \"{cluster_id}\" in the configuration file, or HIGHWATER_CLUSTER_ID, or pass --cluster-id"
-        ),
+            )
+        }
         Ok(_) | Err(_) => {}
     }
     if config.advertise == Advertise::Core {

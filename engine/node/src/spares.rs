@@ -6,7 +6,7 @@ use highwater_store::Superblock;
 use highwater_store::spare::Spare;
 
 use crate::boot::BootError;
-use crate::cluster_format::{FILE, read_text};
+use crate::cluster_file::{FILE, read_text};
 
 /// Restores what is damaged or gone and has a spare.
 pub(crate) fn restore(disk: &mut dyn BootDisk) -> Result<(), BootError> {

@@ -67,6 +67,11 @@ impl Supervisor {
         Ok(Supervisor(sender))
     }
 
+    /// The node waits for other nodes. An operator may start those only once this one has started.
+    pub fn waits(&self, status: &str) {
+        notify(&format!("READY=1\nSTATUS={status}\n"));
+    }
+
     /// The cores run.
     pub fn serves(&self, shards: Shards, status: &str) {
         // Without a watchdog nobody takes them.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use highwater_meta::config::NodeConfig;
 use highwater_reactor::{OsBootDisk, Pulse, Watchdog, start_watchdog};
 
-use crate::cluster_format::ClusterFile;
+use crate::cluster_file::ClusterFile;
 use crate::logging;
 
 /// Starts it where it is wanted and of any use. It is forked, so this comes before the process has other
@@ -23,7 +23,7 @@ pub fn start(config: &NodeConfig) -> io::Result<Option<Pulse>> {
     let file = ClusterFile::read(&disk, &config.data_dir).ok().flatten();
     // One that keeps the metadata alone is missed by all, and replaced by nobody.
     let has_others = |file: ClusterFile| file.voters.len() > 1 || file.address.is_some();
-    if !config.watchdog || !file.is_some_and(has_others) {
+    if !config.watchdog || config.seeds.is_empty() && !file.is_some_and(has_others) {
         return Ok(None);
     }
     start_watchdog(|watchdog| {

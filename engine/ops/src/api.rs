@@ -63,6 +63,7 @@ fn routes() -> Vec<(&'static str, Routed)> {
         ("/metrics", get(metrics)),
         ("/health", get(health)),
         ("/ready", get(ready)),
+        ("/in-sync", get(in_sync)),
         ("/v1/node", get(node)),
         ("/v1/cores", get(cores)),
         ("/v1/topics", get(topics)),
@@ -141,6 +142,11 @@ async fn health(State(node): State<Arc<Node>>) -> Answered {
         body["unknown_topics_in_quarantine"] = unknown.into();
     }
     Ok(Json(body).into_response())
+}
+
+async fn in_sync(State(node): State<Arc<Node>>) -> Answered {
+    crate::cluster::caught_up(&collect::core_figures(node.cores()?).await?)?;
+    Ok(Json(json!({"in_sync": true})).into_response())
 }
 
 async fn ready(State(node): State<Arc<Node>>) -> Answered {

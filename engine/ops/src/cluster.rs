@@ -36,6 +36,23 @@ pub(crate) fn readiness(cores: &[CoreFigures]) -> Result<(), NotReady> {
     }
 }
 
+/// Whether a rolling restart may go on to the next node.
+///
+/// # Errors
+/// Replicas are still being copied.
+pub(crate) fn caught_up(cores: &[CoreFigures]) -> Result<(), NotReady> {
+    readiness(cores)?;
+    match known(cores) {
+        Some(cluster) if !cluster.in_sync => {
+            Err(NotReady::because("replicas of this node are catching up"))
+        }
+        Some(cluster) if cluster.refills_left > 0 => {
+            Err(NotReady::because("a replaced node is being refilled"))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// What is refused because nodes are gone.
 pub(crate) fn refusals(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<Refusal> {
     let Some(cluster) = known(cores) else {
@@ -142,6 +159,8 @@ pub(crate) fn expose(
             cluster.differing_settings.len() as u64,
         ),
         (metric::NODE_UNFIT, cluster.ailment.is_some().into()),
+        (metric::BALANCER_MOVES, cluster.automatic_moves),
+        (metric::REFILLS, cluster.refills_left),
         (metric::DEADLOCKED, cluster.deadlocked),
         (metric::ELECTIONS_IN_DOUBT, cluster.elections_in_doubt),
         (metric::GOSSIP_SUSPECTED, cluster.suspected),

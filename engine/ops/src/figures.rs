@@ -320,6 +320,12 @@ pub struct CoreFigures {
 /// What a node knows of the other nodes of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ClusterFigures {
+    /// Reassignments that the controller has started and that have not ended.
+    pub automatic_moves: u64,
+    /// Partitions that lack the replica of a replaced node.
+    pub refills_left: u64,
+    /// All replicas of this node are in sync.
+    pub in_sync: bool,
     /// Before that it serves no client.
     pub joined: bool,
     /// The node that decides on changes, where it can be reached or is this one.
@@ -540,6 +546,7 @@ pub struct ConnectionFigures {
     pub core: u16,
     pub peer: String,
     pub listener: String,
+    pub client_id: String,
     pub software: Option<ClientSoftware>,
     pub requests_in_flight: u64,
     pub pending_fetches: u64,

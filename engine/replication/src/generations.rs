@@ -219,8 +219,8 @@ impl Local {
     }
 }
 
-/// Whether a peer's generation is of this replica's records. In another epoch the peer may have records that an
-/// unclean election has discarded.
+/// Whether a peer's generation is of this replica's records. In another epoch the peer may have
+/// records that an unclean election has discarded.
 fn may_copy(status: &GenerationStatus, epoch: Epoch, bases: &RangeInclusive<Offset>) -> bool {
     (status.epoch == epoch || mutant("K04")) && bases.contains(&status.id.base)
 }

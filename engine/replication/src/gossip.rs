@@ -70,8 +70,12 @@ impl Replicator {
             stalled_cores: self.health.stalled_cores(),
         };
         while let Some((node, bytes)) = gossip.take_datagram(status) {
-            if let Some(known) = step.cluster.node(node) {
-                step.out.send_datagram(known.registration.address, bytes);
+            let registered = step.cluster.node(node).map(|it| it.registration.address);
+            if let Some(address) = registered
+                .filter(|it| !it.ip().is_unspecified())
+                .or(self.links.address(node))
+            {
+                step.out.send_datagram(address, bytes);
             }
         }
         let said = gossip.rumours().filter(|it| it.liveness == Liveness::Down);

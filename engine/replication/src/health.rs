@@ -74,6 +74,7 @@ pub(crate) struct Health {
     others: Vec<(CoreHealth, u32)>,
     /// On core 0: that of the node.
     pub condition: Option<HealthCondition>,
+    is_in_maintenance: bool,
 }
 
 impl Health {
@@ -105,7 +106,9 @@ impl Health {
     }
 
     pub fn is_healthy(&self) -> bool {
-        self.condition.is_none() && !self.conditions().all(|it| it.is_leaving)
+        self.condition.is_none()
+            && !self.is_in_maintenance
+            && !self.conditions().all(|it| it.is_leaving)
     }
 
     pub fn deadline_ns(&self) -> u64 {
@@ -119,6 +122,11 @@ impl Replicator {
         if !std::mem::replace(&mut self.health.own.is_leaving, true) {
             self.health.look_at_ns = 0;
         }
+    }
+
+    /// In maintenance this node keeps its replicas up to date, and others lead where they can.
+    pub fn set_maintenance(&mut self, is_in_maintenance: bool) {
+        self.health.is_in_maintenance = is_in_maintenance;
     }
 
     /// Why this node had better not lead. Only core 0 knows.
@@ -175,7 +183,7 @@ impl Replicator {
         let patience_ns = BAD_LINK_TIMEOUTS * self.tuning.node_timeout_ns;
         let yield_ns = health.yield_ns.unwrap_or(now.monotonic_ns + patience_ns);
         health.yield_ns = is_outdone.then_some(yield_ns);
-        if condition.is_some() || is_outdone && now.reached(yield_ns) {
+        if condition.is_some() || health.is_in_maintenance || is_outdone && now.reached(yield_ns) {
             control.step_down(now, step.store, condition.is_none(), &mut self.local.out);
         }
         // A link counts as missing from the second look on.

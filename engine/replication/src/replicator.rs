@@ -95,6 +95,11 @@ impl Replicator {
         self.links.know_history(founders, disks);
     }
 
+    /// The links, for the host to look after the addresses of other nodes.
+    pub fn links(&mut self) -> &mut Links {
+        &mut self.links
+    }
+
     /// What this process is to its cluster. Only core 0 knows.
     #[must_use]
     pub fn state(&self) -> Option<MemberState> {

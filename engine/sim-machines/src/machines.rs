@@ -107,6 +107,8 @@ pub struct Machines<S: Service> {
     next: u64,
     /// What has arrived for guests.
     for_guests: Vec<Arrival>,
+    /// What has arrived for the machines that the host has entered here, which run no service yet.
+    pub inboxes: BTreeMap<usize, Vec<Arrival>>,
     /// The machines whose processes have stopped, and are to be started again.
     pub ended: Vec<usize>,
     /// The machines whose processes have exited after an I/O error, and the message.
@@ -151,6 +153,7 @@ impl<S: Service> Machines<S> {
             events: BTreeMap::new(),
             next: 0,
             for_guests: Vec::new(),
+            inboxes: BTreeMap::new(),
             ended: Vec::new(),
             exited: Vec::new(),
             may_be_rejected: Vec::new(),
@@ -345,6 +348,10 @@ impl<S: Service> Machines<S> {
                 self.for_guests.push(arrival);
                 return Some(None);
             }
+            if let Some(inbox) = self.inboxes.get_mut(&place.machine) {
+                inbox.push(arrival);
+                return Some(None);
+            }
             let input = self.input_of(arrival);
             self.arrive(place, input);
             return Some(None);
@@ -381,6 +388,7 @@ impl<S: Service> Machines<S> {
             Arrival::Dialled(ticket, dialled) => {
                 Input::Dialled(ticket, dialled.map(|id| (id, self.info(id))))
             }
+            Arrival::Resolved(name, addresses) => Input::Resolved(name, addresses),
             Arrival::Datagram(from, bytes) => Input::Datagram(from, bytes),
             Arrival::Bytes(id, bytes) => Input::Bytes(id, bytes),
             Arrival::Drained(id) => Input::Drained(id),
@@ -525,6 +533,7 @@ impl<S: Service> Machines<S> {
                 let adopted = Input::Adopted(id, self.info(id), unread, message);
                 self.arrive(Place { core, ..place }, adopted);
             }
+            Command::Resolve(name) => self.network.resolve(now_ns, place, name),
             Command::Connect(to, ticket) => self.network.connect(now_ns, place, to, ticket),
             Command::Mail(to, message) => {
                 let (shortest, longest) = MAIL_NS;

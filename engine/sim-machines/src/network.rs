@@ -33,6 +33,7 @@ pub enum Arrival {
     Drained(ConnectionId),
     Closed(ConnectionId),
     Datagram(SocketAddr, Vec<u8>),
+    Resolved(String, Vec<SocketAddr>),
 }
 
 impl Arrival {
@@ -44,7 +45,7 @@ impl Arrival {
             | Arrival::Bytes(id, _)
             | Arrival::Drained(id)
             | Arrival::Closed(id) => Some(*id),
-            Arrival::Dialled(_, Err(_)) | Arrival::Datagram(..) => None,
+            Arrival::Dialled(_, Err(_)) | Arrival::Datagram(..) | Arrival::Resolved(..) => None,
         }
     }
 }
@@ -155,6 +156,29 @@ impl Network {
 
     fn loses_packet(&mut self) -> bool {
         self.loss_percent > 0 && self.prng.chance(self.loss_percent, 100)
+    }
+
+    /// The host name and port of a machine.
+    #[must_use]
+    pub fn name(machine: usize) -> String {
+        format!(
+            "machine-{machine}.test:{}",
+            Network::address(machine).port()
+        )
+    }
+
+    /// Looks a name up, which is sometimes slow and sometimes fails.
+    pub fn resolve(&mut self, now_ns: u64, place: Place, name: String) {
+        let port = name.rsplit(':').next().and_then(|it| it.parse().ok());
+        let address = port
+            .filter(|_| self.prng.chance(3, 4))
+            .map(|port| (Ipv4Addr::LOCALHOST, port).into());
+        let took_ns = self.prng.below(400 * MS) >> self.prng.below(10);
+        self.push(
+            now_ns + took_ns,
+            place,
+            Arrival::Resolved(name, Vec::from_iter(address)),
+        );
     }
 
     /// A datagram leaves. Nobody sends it again.

@@ -130,7 +130,10 @@ impl Tasks {
     /// Something has arrived for a client.
     pub fn arrive(&self, arrival: Arrival) {
         let waker = with(|state| match arrival {
-            Arrival::Accepted(_) | Arrival::Datagram(..) | Arrival::Drained(_) => {
+            Arrival::Accepted(_)
+            | Arrival::Datagram(..)
+            | Arrival::Resolved(..)
+            | Arrival::Drained(_) => {
                 unreachable!("clients do not listen, and their bandwidth has no limit")
             }
             Arrival::Dialled(ticket, dialled) => {

@@ -21,6 +21,7 @@ use tracing_subscriber::fmt::format::Writer;
 
 /// In so many seeds of the profile `mixed` everything happens that can.
 const SEEDS_OF_ALL_KINDS: u64 = 1_000;
+const OF_FORMATION: [&str; 3] = ["admissions", "returned disks", "automatic moves"];
 /// Runs that have failed once, each with its cause.
 const KEPT_SEEDS: &str = include_str!("../kept-seeds.txt");
 
@@ -177,12 +178,12 @@ fn main() -> ExitCode {
     let (runs, seconds) = (plans.len(), started.elapsed().as_secs_f64());
     println!("{runs} runs in {seconds:.1} s: {counts}");
     let untried = match arguments.has_all_kinds() && failed.is_empty() {
-        // Only the profile `compaction` has generations.
+        // Only the profiles `compaction` and `formation` have these.
         true => Vec::from_iter(
             counts
                 .missing()
                 .into_iter()
-                .filter(|it| !it.contains("generations")),
+                .filter(|it| !it.contains("generations") && !OF_FORMATION.contains(it)),
         ),
         false => Vec::new(),
     };

@@ -3,17 +3,18 @@
 
 use std::cell::RefCell;
 use std::error::Error;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_broker::boot::{BootFacts, LoggedMetadata, Metadata, recover_shard};
-use highwater_broker::cluster::start::{ClusterStart, check_directory};
+use highwater_broker::cluster::start::{ClusterStart, check_directory, founder_addresses};
 use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::metadata::snapshots::METADATA_RECORDS_MAX;
 use highwater_broker::shard::Shard;
+use highwater_gossip::discovery::{Admission, Applicant, Voter};
+use highwater_gossip::seeker::{Seeker, Start};
 use highwater_meta::config::NodeConfig;
 use highwater_port::VolumeGauge;
 use highwater_sim_disk::fate::Fate;
@@ -35,6 +36,8 @@ pub struct Node {
     device: (Barrier, Device),
     /// The machines that it was formatted with as voters; none for a standalone node.
     pub founders: Vec<usize>,
+    /// With seeds: what its disk is formatted with, once it is.
+    pub admission: Option<Admission>,
     /// Disks that it has had.
     disks: u8,
     /// Whether each startup checks the disk against the marks. Replicas truncate and drop logs, so only a
@@ -77,6 +80,21 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
         ("scrub_mb_per_second", "1000"),
         ("replica_selector_class", "RackAwareReplicaSelector"),
     ];
+    let (seeds, name) = (
+        Vec::from_iter((0..shape.founders).map(Network::name)).join(","),
+        Network::name(machine),
+    );
+    match shape.has_seeds {
+        true => sets.extend([
+            ("cluster_name", "sim"),
+            ("seeds", &seeds),
+            ("peer_address", &name),
+            ("balancer_delay_ms", "300"),
+            ("balancer_bytes_per_second", "1MB"),
+        ]),
+        // The directed situations choose the leaders and replicas themselves.
+        false => sets.push(("balancer_mode", "off")),
+    }
     if shape.scrubs {
         sets.push(("scrub_interval_hours", "0"));
     }
@@ -123,6 +141,7 @@ impl Node {
             config: config(machine, shape),
             device: pick(prng, &devices),
             founders: founders.collect(),
+            admission: None,
             disks: 0,
             checks_durable_bytes: shape.is_standalone(),
             start_steps: 0,
@@ -130,15 +149,41 @@ impl Node {
         }
     }
 
-    /// A new disk, formatted for this node.
+    /// A new disk. It is formatted for this node, unless the node has seeds.
     pub fn format(&mut self) -> SimDisk {
-        self.disks += 1;
-        let node = id_of(self.machine);
-        let disk_id = DiskId([10 * self.disks + node.0 as u8; 16]);
+        (self.disks, self.admission) = (self.disks + 1, None);
         let mut disk = SimDisk::default();
         disk.media.device = self.device.1;
-        Superblock::format(&mut disk, CLUSTER, node, disk_id).expect("it is empty");
+        if self.config.seeds.is_empty() {
+            self.write_superblock(&mut disk, CLUSTER);
+        }
         disk
+    }
+
+    fn disk_id(&self) -> DiskId {
+        DiskId([10 * self.disks + id_of(self.machine).0 as u8; 16])
+    }
+
+    pub fn write_superblock(&self, disk: &mut SimDisk, cluster: ClusterId) {
+        Superblock::format(disk, cluster, id_of(self.machine), self.disk_id())
+            .expect("it is empty");
+    }
+
+    /// A process on an unformatted disk. Only a node that is no seed is told its id.
+    pub fn seeker(&self, prng: &mut Prng) -> Seeker {
+        let mut new_cluster = [0; 16];
+        prng.fill(&mut new_cluster);
+        Seeker::new(Start {
+            cluster_name: self.config.cluster_name.clone(),
+            cluster: None,
+            seeds: self.config.seed_addresses(),
+            me: Applicant {
+                disk: self.disk_id().0,
+                address: self.config.peer_address.clone(),
+                node: (!self.founders.contains(&self.machine)).then_some(self.config.node_id),
+            },
+            new_cluster,
+        })
     }
 
     /// A process starts, with any number of cores. Power may be lost at one of its changes to the disk,
@@ -180,7 +225,8 @@ impl Node {
     ) -> Result<Vec<Shard>, Box<dyn Error>> {
         disk.has_reserve = self.machine % 2 == 1;
         let cores = 1 + prng.below(if self.founders.is_empty() { 4 } else { 3 }) as usize;
-        check_directory(disk, (!self.founders.is_empty()).then_some(CLUSTER))?;
+        let is_configured = !self.founders.is_empty() && self.admission.is_none();
+        check_directory(disk, is_configured.then_some(CLUSTER))?;
         let mut superblock = Superblock::open(disk)?;
         let mut ledgers = LedgerImage::read_of(disk, superblock.runs())?;
         self.replayed_bytes += journal::replay(disk, &ledgers)?.bytes;
@@ -194,7 +240,7 @@ impl Node {
         let address = Network::address(self.machine);
         let facts = BootFacts {
             identity: NodeIdentity {
-                cluster_id: CLUSTER,
+                cluster_id: superblock.cluster_id,
                 config: Arc::new(with_any_write_path(self.config.clone(), prng)),
                 advertised: (address.ip().to_string(), address.port()),
                 cores,
@@ -234,14 +280,21 @@ impl Node {
         if self.founders.is_empty() {
             return Ok(None);
         }
-        let founder = |machine: &usize| (id_of(*machine), Network::address(*machine));
-        let founders: Vec<(NodeId, SocketAddr)> = self.founders.iter().map(founder).collect();
+        let founder = |machine: &usize| Voter {
+            node_id: id_of(*machine).0,
+            address: Network::address(*machine).to_string(),
+            disk: None,
+        };
+        let founders = self.admission.as_ref().map_or_else(
+            || self.founders.iter().map(founder).collect(),
+            |it| it.voters.clone(),
+        );
         Ok(Some(ClusterStart {
             address: Network::address(self.machine),
             rack: Some(rack_of(self.machine)),
             disk: superblock.disk_id,
             starts: superblock.sequence,
-            state: recover_state(disk, superblock, &founders)?,
+            state: recover_state(disk, superblock, &founder_addresses(&founders))?,
             founders,
             ready_line: String::new(),
             logs_per_turn: [1024, 2, 1][self.machine % 3],

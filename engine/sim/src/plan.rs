@@ -22,6 +22,8 @@ pub enum Profile {
     Clocks,
     /// Some of everything, with a compacted topic.
     Compaction,
+    /// Nodes on empty disks found a cluster, join it and replace each other, and the controller balances.
+    Formation,
 }
 
 /// Faults, situations and clients that a run can do without.

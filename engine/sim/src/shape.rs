@@ -122,6 +122,8 @@ pub struct Shape {
     pub disk_fate: DiskFate,
     pub situation: Option<Situation>,
     pub compacted: Option<Compacted>,
+    /// Whether the nodes start on unformatted disks with the founders as seeds, and balance.
+    pub has_seeds: bool,
 }
 
 /// One of the items, each as likely as any other.
@@ -145,6 +147,14 @@ impl Plan {
 impl Shape {
     pub fn draw(plan: &Plan, prng: &mut Prng) -> Shape {
         let mut shape = Shape::draw_common(plan, prng);
+        if plan.profile == Profile::Formation && shape.nodes > 1 {
+            (shape.has_seeds, shape.founders, shape.datagrams) = (true, 3, Datagrams::Arrive);
+            shape.replication_factor = shape.replication_factor.min(3);
+            (shape.partitions, shape.pace_ms) = (shape.partitions.min(8), 200);
+            if shape.disk_fate == DiskFate::Corrupted && prng.chance(2, 3) {
+                shape.disk_fate = DiskFate::Lost;
+            }
+        }
         if plan.profile == Profile::Compaction {
             let resets = shape.situation == Some(Situation::ResetReplica);
             shape.compacted = Some(Compacted::draw(
@@ -163,6 +173,7 @@ impl Shape {
         let profile = plan.profile;
         let nodes = match profile {
             Profile::Reconfiguration => pick(prng, &[3, 3, 3, 3, 3, 5]),
+            Profile::Formation => pick(prng, &[3, 3, 4, 4, 5]),
             _ => pick(prng, &[1, 1, 3, 3, 3, 3, 3, 3, 3, 5]),
         };
         let nodes = plan.nodes.unwrap_or(nodes);
@@ -174,7 +185,7 @@ impl Shape {
         };
         let movers = match (profile, prng.below(3)) {
             (Profile::Reconfiguration, _) => 2,
-            (Profile::Mixed | Profile::Clocks | Profile::Compaction, 0) if situation.is_none() => 1,
+            (_, 0) if situation.is_none() && profile != Profile::Disks => 1,
             _ => 0,
         };
         let movers = if nodes > 1 { movers } else { 0 };
@@ -218,6 +229,7 @@ impl Shape {
             disk_fate,
             situation: situation.filter(|_| plan.has(Kind::Situation)),
             compacted: None,
+            has_seeds: false,
         }
     }
 
@@ -286,6 +298,7 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 CorruptLeader,
             ],
         ),
+        Profile::Formation => return None,
         Profile::Reconfiguration | Profile::Clocks => (15, &[PausedFollowers, ResetReplica]),
     };
     Some(pick(prng, situations)).filter(|_| prng.chance(percent, 100))

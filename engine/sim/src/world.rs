@@ -8,6 +8,7 @@
 //! | `disks` | corrupted and lost disks |
 //! | `situations` | directed sequences of faults |
 //! | `backups` | such sequences with backups and `cluster recover` |
+//! | `formation` | nodes with seeds: founding, joining, replacement, and the balance in the end |
 //! | `generations` | checks of a compacted topic's files |
 //! | `ending` | the final checks |
 
@@ -16,6 +17,7 @@ mod cast;
 mod disks;
 mod ending;
 mod faults;
+mod formation;
 mod generations;
 #[cfg(test)]
 mod scenarios;
@@ -107,6 +109,7 @@ struct World {
     /// The node that an operator is stopping: the service manager does not start it again.
     kept_down: Option<usize>,
     sightings: generations::Sightings,
+    formation: formation::Formation,
     turns: u64,
     trace_hash: u64,
 }
@@ -126,6 +129,7 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     let mut world = World::new(plan, shape, &mut prng);
     world.note(|| format!("{:?}", world.shape));
     world.invite(&mut prng);
+    world.hold_back_last_node();
     (0..world.shape.nodes).for_each(|node| world.start_or_lose_power(node));
     let (faults_ms, mut detail) = (world.shape.faults_ms, Prng::new(prng.next_u64()));
     // The other runs have faults while the cluster is founded and the topic is created.
@@ -133,11 +137,14 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
         world.heal();
         world.settle("a record is acknowledged", |it| it.acknowledged() > 0);
     }
+    world.fail_until_founded();
     world.fail_for(faults_ms / 2);
     if let Some(situation) = world.shape.situation {
         world.play(situation, &mut detail);
     }
-    if world.shape.disk_fate == DiskFate::Lost && plan.has(Kind::LostDisks) {
+    if world.shape.has_seeds {
+        world.change_nodes(&mut detail);
+    } else if world.shape.disk_fate == DiskFate::Lost && plan.has(Kind::LostDisks) {
         world.lose_disk(&mut detail);
     }
     world.fail_for(faults_ms / 2);
@@ -179,6 +186,7 @@ impl World {
             replaced: None,
             kept_down: None,
             sightings: generations::Sightings::default(),
+            formation: formation::Formation::default(),
             turns: 0,
             trace_hash: 0xcbf2_9ce4_8422_2325,
         }
@@ -240,6 +248,9 @@ impl World {
     fn start_until(&mut self, node: usize, power_loss: Option<(usize, Fate)>) {
         if self.machines.is_running(node) || self.replaced == Some((node, true)) {
             return;
+        }
+        if self.shape.has_seeds && self.nodes[node].admission.is_none() {
+            return self.start_seeking(node);
         }
         self.disturb(0);
         let now = self.machines.now_on(node);
@@ -322,9 +333,12 @@ impl World {
         let (until_ns, mut events) = (self.now_ns() + ns, 0);
         loop {
             self.supervise();
+            let round_ns = self.run_seekers();
             self.run_clients();
             let recovery_ns = self.recoveries.keys().next().map(|key| key.0);
-            let timers = [self.tasks.next_ns(), recovery_ns].into_iter().flatten();
+            let timers = [self.tasks.next_ns(), recovery_ns, round_ns]
+                .into_iter()
+                .flatten();
             events += 1;
             match self.machines.next(timers.fold(until_ns, u64::min)) {
                 Some(Some(place)) => self.after_turn(place),

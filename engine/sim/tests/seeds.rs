@@ -44,6 +44,10 @@ fn guarantees_hold_in_every_profile() {
         let plays = |plan: &Plan| plan.situation() == Some(*situation);
         plans.extend((26..).map(Plan::of).filter(plays).take(2));
     }
+    plans.extend((26..60).map(|seed| Plan {
+        profile: Profile::Formation,
+        ..Plan::of(seed)
+    }));
     plans.push(Plan {
         profile: Profile::Disks,
         ..Plan::of(279)

@@ -1,7 +1,9 @@
 //! See the crate.
 
+mod addresses;
 mod greeting;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use highwater_base::prng::Prng;
@@ -186,10 +188,12 @@ pub struct Links {
     me: Identity,
     /// A few; they are searched.
     known: Vec<Known>,
+    hosts: BTreeMap<NodeId, addresses::Host>,
     greetings: Vec<Greeting>,
     admission: Admission,
-    /// The last rejection that was reported for a node, until that node is linked.
-    reported: Vec<(NodeId, String)>,
+    /// The last rejection that was reported for a node, until that node is linked, and whether it has
+    /// recurred since [`Links::take_rejections`].
+    reported: Vec<(NodeId, String, bool)>,
     timeout_ns: u64,
     versions: (u16, u16),
     /// Nodes whose control lane is down.
@@ -204,6 +208,7 @@ impl Links {
             admission: Admission::new(me.node, me.disk),
             me,
             known: Vec::new(),
+            hosts: BTreeMap::new(),
             greetings: Vec::new(),
             reported: Vec::new(),
             timeout_ns: TIMEOUT_NS,
@@ -221,43 +226,6 @@ impl Links {
 
     fn known(&mut self, target: Target) -> Option<&mut Known> {
         self.known.iter_mut().find(|known| known.target == target)
-    }
-
-    /// Another node listens here, with so many cores. Those that have partitions in common with this core
-    /// are dialled until they are linked.
-    pub fn know(&mut self, now: Now, node: NodeId, address: SocketAddr, cores: u16) {
-        assert!(node != self.me.node, "a node has no link to itself");
-        let (core, common) = (self.me.core.0, common_divisor(self.me.cores, cores));
-        let is_wanted = |other: u16| other < cores && other % common == core % common;
-        for known in &mut self.known {
-            if known.target.peer.node == node && !is_wanted(known.target.peer.core.0) {
-                known.address = None;
-            }
-        }
-        let control = (core == 0).then(|| Target::control(node));
-        let wanted = (0..cores).filter(|other| is_wanted(*other)).map(CoreId);
-        for target in control
-            .into_iter()
-            .chain(wanted.map(|core| Target::data(Peer { node, core })))
-        {
-            let known = self.known_or_new(target);
-            if known.address != Some(address) {
-                known.address = Some(address);
-                if known.link.is_none() {
-                    known.redial = Redial::now(now);
-                }
-            }
-        }
-    }
-
-    /// A node has left for good: it is dialled no more, and may come back with another disk.
-    pub fn forget(&mut self, node: NodeId) {
-        self.admission.forget(node);
-        let known = self
-            .known
-            .iter_mut()
-            .filter(|known| known.target.peer.node == node);
-        known.for_each(|known| known.address = None);
     }
 
     /// A node has joined with this disk. With another one it lacks what it has acknowledged: nobody may
@@ -428,7 +396,15 @@ impl Links {
             let is_due = known.dial_at_ns().is_some_and(|at_ns| now.reached(at_ns));
             if let Some(address) = known.address.filter(|_| is_due) {
                 known.redial.due_ns = None;
-                out.connect(address, known.target.ticket());
+                if address.ip().is_unspecified() {
+                    known.redial.fail(now, &mut self.prng);
+                    self.hosts
+                        .entry(known.target.peer.node)
+                        .or_default()
+                        .is_in_doubt = true;
+                } else {
+                    out.connect(address, known.target.ticket());
+                }
             }
             if let Some(link) = &mut known.link {
                 link.tick(now, out);
@@ -438,6 +414,7 @@ impl Links {
                 }
             }
         }
+        self.look_up_names(now, out);
         while let Some(late) = self.take_greeting(|it| now.reached(it.until_ns)) {
             let reason = format!("it has not identified itself within {GREETING_MS} ms");
             out.close(late.connection, CloseReason::new(reason));
@@ -465,6 +442,7 @@ impl Links {
             return None;
         }
         known.redial.fail(now, &mut self.prng);
+        self.hosts.entry(target.peer.node).or_default().is_in_doubt = true;
         Some(known)
     }
 
@@ -576,16 +554,6 @@ impl Links {
             self.known_or_new(Target::data(peer)).is_held = true;
         }
     }
-}
-
-/// The largest one of two numbers of cores. A partition's core on a node is its slot modulo their count,
-/// so two cores have partitions in common when this divides the difference of their numbers.
-fn common_divisor(one: u16, other: u16) -> u16 {
-    let (mut larger, mut smaller) = (one.max(1), other.max(1));
-    while smaller > 0 {
-        (larger, smaller) = (smaller, larger % smaller);
-    }
-    larger
 }
 
 /// Nothing that is on its way on the connection is waited for.

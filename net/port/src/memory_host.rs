@@ -24,6 +24,7 @@ pub enum Input<M> {
     /// A connection that the service has asked for, with the ticket.
     Dialled(u64, Result<(ConnectionId, ConnectionInfo), ConnectError>),
     Bytes(ConnectionId, Vec<u8>),
+    Resolved(String, Vec<std::net::SocketAddr>),
     Datagram(std::net::SocketAddr, Vec<u8>),
     /// Everything sent so far is with the kernel.
     Drained(ConnectionId),
@@ -131,6 +132,7 @@ impl<S: Service> MemoryHost<S> {
         let (service, out) = (&mut self.service, &mut self.out);
         match input {
             Input::Disk(completion) => service.on_disk(now, completion, out),
+            Input::Resolved(name, addresses) => service.on_resolved(now, &name, &addresses, out),
             Input::Datagram(from, bytes) => service.on_datagram(now, from, &bytes, out),
             Input::Mail(from, message) => service.on_message(now, from, message, out),
             Input::Connected(id, info) => {

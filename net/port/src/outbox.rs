@@ -96,6 +96,8 @@ pub enum Command<M> {
     HandOver(ConnectionId, CoreId, M),
     /// Connect to an address; the number is the service's ticket.
     Connect(SocketAddr, u64),
+    /// Look up `HOST:PORT`.
+    Resolve(String),
     Datagram(SocketAddr, Vec<u8>),
     Mail(CoreId, M),
     Listen,
@@ -187,6 +189,11 @@ impl<M> Outbox<M> {
     /// turn has ended. Only a core that stops first leaves it at that.
     pub fn connect(&mut self, address: SocketAddr, ticket: u64) {
         self.commands.push(Command::Connect(address, ticket));
+    }
+
+    /// Looks up `HOST:PORT` away from the core. `Service::on_resolved` follows, however long that takes.
+    pub fn resolve(&mut self, name: String) {
+        self.commands.push(Command::Resolve(name));
     }
 
     /// Sends a datagram from the node's datagram address, which core 0 has. It may be lost, be

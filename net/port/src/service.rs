@@ -50,6 +50,19 @@ pub trait Service: Sized + 'static {
         unreachable!("this service does not connect, and ticket {ticket} came back: {connected:?}");
     }
 
+    /// A lookup has ended. There are no addresses if it has failed.
+    ///
+    /// A service that resolves no names need not implement it.
+    fn on_resolved(
+        &mut self,
+        _now: Now,
+        name: &str,
+        _addresses: &[SocketAddr],
+        _out: &mut Outbox<Self::Message>,
+    ) {
+        unreachable!("this service resolves no names, and {name} came back");
+    }
+
     /// A datagram has arrived at the node's datagram address; core 0 gets them all. Any may be
     /// late, out of order or there twice, and those that came while the node recovered are
     /// delivered first.

@@ -39,6 +39,7 @@ pub(crate) struct Core<S: Service> {
     next_connection: Cell<u64>,
     pub classes: Classes,
     pub connects_under_way: Cell<usize>,
+    pub lookups_under_way: Cell<usize>,
     /// Addresses on which the service does not want anybody yet.
     pub waiting_listeners: RefCell<Vec<Bound>>,
     /// The node's datagram socket, on the core that has it.
@@ -95,6 +96,7 @@ impl<S: Service> Core<S> {
             next_connection: Cell::new(0),
             classes,
             connects_under_way: Cell::new(0),
+            lookups_under_way: Cell::new(0),
             waiting_listeners: RefCell::default(),
             datagrams,
             post: RefCell::new(post),

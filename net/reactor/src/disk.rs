@@ -2,8 +2,8 @@
 //!
 //! A fixed set of worker tasks takes requests from a queue, so that no task is made per write.
 //! Zeroing has a worker of its own, one chunk at a time, so that it never starves appends, and so
-//! have requests that nobody waits for: one slice at a time, in the gaps between writes ([`DurableWrites`]).
-//! Large reads for consumers and followers use the same gaps while the core writes.
+//! have requests that nobody waits for: one slice at a time, in the gaps between writes
+//! ([`DurableWrites`]). Large reads for consumers and followers use the same gaps while the core writes.
 //!
 //! [`DurableWrites`]: crate::durable_writes::DurableWrites
 

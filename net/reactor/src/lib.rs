@@ -77,6 +77,7 @@ mod readiness;
 mod receive_budget;
 mod receive_buffer;
 mod reserve;
+mod resolver;
 mod runtime;
 mod send_file;
 mod signal;
@@ -104,6 +105,6 @@ pub use probe::{
     check_io_uring, probe_disk,
 };
 pub use process::{ProcessUse, process_use};
-pub use runtime::{Ending, ReactorError, hold_signals, run};
+pub use runtime::{Ending, ReactorError, hold_signals, run, wait_for_stop};
 pub use volume::watch_volume;
 pub use watchdog::{Pulse, Watchdog, start_watchdog};

@@ -394,6 +394,19 @@ pub fn hold_signals() {
     }
 }
 
+/// Between [`hold_signals`] and [`run`]: waits up to `timeout`, and returns whether a signal has asked the
+/// process to stop.
+#[must_use]
+pub fn wait_for_stop(timeout: std::time::Duration) -> bool {
+    let timeout = libc::timespec {
+        tv_sec: timeout.as_secs() as _,
+        tv_nsec: timeout.subsec_nanos().into(),
+    };
+    // SAFETY: the set and the timeout live for the call.
+    let signal = unsafe { libc::sigtimedwait(&obeyed_signals(), std::ptr::null_mut(), &timeout) };
+    signal > 0 && signal != libc::SIGUSR1
+}
+
 /// Has all cores stop, with [`Ending::ToStartAgain`]. The main thread hears of it as of every other stop.
 pub(crate) fn start_again() {
     // SAFETY: no memory is involved.

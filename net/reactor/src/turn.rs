@@ -102,6 +102,7 @@ fn carry_out<S: Service>(
             connection.reader.set();
         }),
         Command::Connect(address, ticket) => dial::start(core, address, ticket),
+        Command::Resolve(name) => crate::resolver::start(core, name),
         Command::Datagram(to, bytes) => {
             let socket = core.datagrams.as_ref();
             let socket = socket.expect("core 0 of a node with a datagram address sends datagrams");

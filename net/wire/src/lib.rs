@@ -64,3 +64,8 @@ pub const SCRUB_REQUESTED: &str = "log.scrub.requested.ms";
 pub const OPS_LISTENER: &str = "ops.listener";
 /// How the documentation of a configuration key begins that is accepted and ignored. The reason follows.
 pub const NO_EFFECT: &str = "No effect: ";
+
+/// The broker key that turns Highwater's balancer on or off.
+pub const BALANCER_MODE: &str = "balancer.mode";
+/// The broker key that takes one Highwater node out of service.
+pub const NODE_MODE: &str = "node.mode";

@@ -115,6 +115,7 @@ impl Node {
             replicas: Replicas::default(),
             metadata: None,
             cluster: None,
+            founders: Vec::new(),
             group_id_seed: 1,
             compaction_seed: 1,
         };

@@ -18,6 +18,10 @@ produce a --report -m {\"value\":1} -m '{"key_base64":"/w==","value":null}' -H h
 consume a -o :end
 topic describe a b
 topic offsets a
+topic create c -p 1 -c cleanup.policy=compact
+produce c --report -m '{"key":"k","value":"v"}'
+topic compact c
+topic describe c
 topic delete-records a --all --dry-run
 config set a retention.ms=100000
 config set --all-brokers log.retention.ms=100000
@@ -41,6 +45,12 @@ cluster drain 3 --fewer-replicas --dry-run
 cluster remove 3 --dry-run
 partition balance --replication-factor 3 --dry-run
 partition move b 0 --to 1
+partition unpin b
+cluster balancer
+cluster can-stop 3 --wait --allow-unreplicated
+cluster maintain 3 --wait --allow-unreplicated
+cluster resume 3
+debug bundle
 partition elect-leaders
 partition recover
 log scrub
@@ -75,7 +85,8 @@ def documents_in(text):
 def json_is_what_its_schema_says(args):
     schema = closed(json.loads((ROOT / "docs" / "cli.schema.json").read_text(encoding="utf-8")))
     jsonschema.Draft202012Validator.check_schema(schema)
-    untried = set(schema["$defs"])
+    # The exception is a part of other definitions, and no command.
+    untried = set(schema["$defs"]) - {"compaction"}
 
     def validate(line):
         words = line.split()
@@ -106,6 +117,8 @@ def json_is_what_its_schema_says(args):
         validate("partition move read 0 --to 2 --no-wait")
         validate("partition moves")
         validate("partition cancel read 0")
+        cluster[3].stop()
+        validate("cluster replace 3 --dry-run")
     assert not untried, f"never printed: {sorted(untried)}"
 
 

@@ -21,12 +21,14 @@ pub const FUNCTION_LINES_MAX: usize = 70;
 /// What each crate may depend on among ours.
 pub const EDGES: &[(&str, &[&str])] = &[
     ("highwater-base", &[]),
+    ("highwater-balancer", &[]),
     ("highwater-store", &["highwater-base"]),
     ("highwater-wire", &["highwater-base"]),
     ("highwater-groups", &["highwater-base", "highwater-wire"]),
     (
         "highwater-meta",
         &[
+            "highwater-balancer",
             "highwater-base",
             "highwater-membership",
             "highwater-groups",
@@ -78,7 +80,12 @@ pub const EDGES: &[(&str, &[&str])] = &[
     ("highwater-client", &["highwater-base", "highwater-wire"]),
     (
         "highwater-cli",
-        &["highwater-base", "highwater-client", "highwater-wire"],
+        &[
+            "highwater-balancer",
+            "highwater-base",
+            "highwater-client",
+            "highwater-wire",
+        ],
     ),
     (
         "highwater-compaction",
@@ -87,6 +94,8 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-broker",
         &[
+            "highwater-balancer",
+            "highwater-gossip",
             "highwater-base",
             "highwater-compaction",
             "highwater-membership",
@@ -104,6 +113,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-node",
         &[
+            "highwater-gossip",
             "highwater-base",
             "highwater-bench",
             "highwater-broker",
@@ -128,6 +138,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-sim",
         &[
+            "highwater-gossip",
             "highwater-base",
             "highwater-broker",
             "highwater-client",
@@ -169,6 +180,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
 
 /// Directories of crates that are state machines only.
 pub const SANS_IO: &[&str] = &[
+    "engine/balancer/src",
     "engine/base/src",
     "engine/broker/src",
     "engine/membership/src",
@@ -392,7 +404,9 @@ pub fn check_source(file: &str, text: &str) -> Vec<Finding> {
         if !may_be_unsafe && (code.contains("unsafe {") || code.contains("unsafe fn")) {
             find(
                 at + 1,
-                "unsafe outside the reactor, the buffer type, the yardsticks and the clock of the load".to_string(),
+                "unsafe outside the reactor, the buffer type, the yardsticks and the clock of the \
+                 load"
+                    .to_string(),
             );
         }
     }

@@ -30,8 +30,8 @@ pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> V
     for (id, host, port) in voters.ok().and_then(Result::ok).unwrap_or_default() {
         if !cluster.brokers.iter().any(|it| it.id == id) {
             findings.push(format!(
-                "Node {id} ({host}:{port}) is a metadata voter but has never joined, so the cluster survives \
-                 one failure less. Start it; if it runs, its log says why it cannot join."
+                "Node {id} ({host}:{port}) is a metadata voter but has never joined, so the cluster \
+                 survives one failure less. Start it; if it runs, its log says why it cannot join."
             ));
         }
     }
@@ -51,8 +51,8 @@ async fn probe(node: DescribedBroker) -> Option<String> {
         Err(_) => "no response".to_owned(),
     };
     Some(format!(
-        "Node {} advertises {}:{port}, which this host cannot reach ({why}). Check its `advertised` and the \
-         network in between.",
+        "Node {} advertises {}:{port}, which this host cannot reach ({why}). Check its `advertised` and \
+         the network in between.",
         node.id, node.host
     ))
 }

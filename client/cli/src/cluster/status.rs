@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
+use highwater_balancer::{INTERNAL_REPLICAS, NodeState};
 use highwater_client::calls::{
     ClusterDescription, DescribeCluster, ElectionInDoubt, FetchMetadata, ListElectionsInDoubt,
     ListReassignments, OngoingReassignment, Target,
@@ -178,7 +179,78 @@ fn findings(cluster: &ClusterDescription, health: &Health) -> Vec<String> {
     findings
 }
 
-pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
+/// The balancer's report, if the controller sends one in time.
+async fn balancer(
+    client: &Client,
+    cluster: &ClusterDescription,
+) -> Option<highwater_balancer::Report> {
+    cluster.controller_id?;
+    tokio::time::timeout(CONTROLLER_TIMEOUT, super::balancer::report(client))
+        .await
+        .ok()?
+        .ok()?
+}
+
+/// Rejected nodes, and replicas that no list of a partition shows as missing.
+fn absences(
+    cluster: &ClusterDescription,
+    metadata: &MetadataAnswer,
+    report: &highwater_balancer::Report,
+) -> Vec<String> {
+    let mut findings = Vec::from_iter(
+        report
+            .rejections
+            .iter()
+            .map(|why| format!("The controller rejects a node: {why}.")),
+    );
+    if report.refills_left > 0 {
+        findings.push(format!(
+            "Partitions that lack the replica of a replaced node: {}. They are refilled once its \
+             replacement runs.",
+            report.refills_left
+        ));
+        return findings;
+    }
+    let nodes = cluster
+        .brokers
+        .iter()
+        .filter(|it| report.layout.state_of(it.id) != Some(NodeState::Drained));
+    let are_enough = nodes.count() >= INTERNAL_REPLICAS;
+    for topic in metadata
+        .topics
+        .iter()
+        .filter(|it| it.name == "__consumer_offsets" && are_enough)
+    {
+        let least = topic.partitions.iter().map(|it| it.replicas.len()).min();
+        findings.extend(least.filter(|it| *it < INTERNAL_REPLICAS).map(|least| format!(
+            "{0} has only {least} of {INTERNAL_REPLICAS} replicas. The balancer adds the others; or run \
+             `highwater partition balance {0} --replication-factor {INTERNAL_REPLICAS}`.", topic.name
+        )));
+    }
+    findings
+}
+
+/// What operators have switched, which does not change the exit code.
+fn notes(report: &highwater_balancer::Report) -> String {
+    let resting = report
+        .layout
+        .nodes
+        .iter()
+        .filter(|it| matches!(it.state, NodeState::Maintenance | NodeState::Drained));
+    let resting = resting.map(|it| {
+        format!(
+            "Node {0} is {1} until `highwater cluster resume {0}`.",
+            it.id,
+            it.state.words()
+        )
+    });
+    resting
+        .chain([super::balancer::summary(report).0])
+        .map(|it| line(&it))
+        .collect()
+}
+
+pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
     let cluster = client.call(Target::Any, &DescribeCluster).await?;
     let metadata = client
         .call(Target::Any, &FetchMetadata { topics: None })
@@ -189,6 +261,13 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
     let health = Health::of(&metadata, &moving);
     let mut findings = findings(&cluster, &health);
     findings.extend(super::addresses::findings(client, &cluster).await);
+    let balancer = balancer(client, &cluster).await;
+    findings.extend(
+        balancer
+            .iter()
+            .flat_map(|it| absences(&cluster, &metadata, it)),
+    );
+    let notes = balancer.as_ref().map(notes).unwrap_or_default();
     let (table, nodes) = nodes(&cluster, &health);
     let (doubts, elections) = describe_elections(&elections_in_doubt(client, &cluster).await);
     let document = json!({
@@ -200,6 +279,7 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
         "under_replicated": health.under_replicated,
         "moving": moving.len(),
         "findings": findings,
+        "balancer": balancer.map(|it| super::balancer::summary(&it).1),
         "elections_in_doubt": elections,
     });
     let said = match findings.is_empty() {
@@ -217,7 +297,7 @@ pub(super) async fn look(client: &Client) -> Result<Report, CommandError> {
         ),
     };
     let text = format!(
-        "Cluster {}\n{}\n{said}{doubts}",
+        "Cluster {}\n{}\n{said}{notes}{doubts}",
         line(&cluster.cluster_id),
         table.render()
     );

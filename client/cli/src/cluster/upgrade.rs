@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::output::print_either;
+use crate::output::{line, print_either};
 
 const FEATURE: &str = "cluster.version";
 
@@ -32,7 +32,7 @@ pub(super) async fn run(common: Common, dry_run: bool) -> Result<(), CommandErro
         validate_only: dry_run,
     };
     client.call(Target::Controller, &upgrade).await?;
-    let text = match dry_run {
+    let mut text = match dry_run {
         _ if from == to => {
             format!("The cluster has version {to}, the newest that its nodes know.\n")
         }
@@ -42,6 +42,11 @@ pub(super) async fn run(common: Common, dry_run: bool) -> Result<(), CommandErro
         ),
         false => format!("Upgraded the cluster from version {from} to {to}.\n"),
     };
+    if let Ok(Some(report)) = super::balancer::report(&client).await
+        && report.is_undecided
+    {
+        text += &line(&super::balancer::summary(&report).0);
+    }
     let document = json!({ "from": from, "to": to, "dry_run": dry_run });
     Ok(print_either(common.json, &document, &text)?)
 }

@@ -64,7 +64,7 @@ fn row_of(
     // A pattern would select partitions for which the file has no offset.
     let is_name = |it: &&&str| !it.is_empty() && !it.contains(['*', '?']);
     let topic = fields.get(topic).filter(is_name)?;
-    Some((TopicPartition::new(*topic, partition), offset))
+    Some((TopicPartition::new(topic, partition), offset))
 }
 
 #[cfg(test)]

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use highwater_balancer::{Node, NodeState, Partition};
 use highwater_client::calls::{
     DescribeCluster, DescribedBroker, FetchMetadata, ListReassignments, OngoingReassignment, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{PartitionMetadata, TopicMetadata};
 
-use super::plan::{Place, Racks};
+use super::plan::Place;
 use crate::CommandError;
 use crate::output::listed;
 
@@ -80,18 +81,67 @@ impl Layout {
         self.partitions.iter().map(place).collect()
     }
 
-    /// The brokers that may get replicas: they are up, and are not being drained.
-    pub fn racks(&self) -> Racks {
-        let places = self.places();
-        let is_drained = |id: &i32| {
-            self.moving.values().any(|it| it.removing.contains(id))
-                && !places.iter().any(|it| it.brokers.contains(id))
+    /// Whether all replicas of a node are leaving it.
+    pub fn is_being_drained(&self, node: i32) -> bool {
+        self.moving.values().any(|it| it.removing.contains(&node))
+            && !self.places().iter().any(|it| it.brokers.contains(&node))
+    }
+
+    /// The input of a plan for a broker that reports no sizes, cores or pins.
+    pub fn for_plans(&self) -> highwater_balancer::Layout {
+        let nodes = self.brokers.iter().map(|it| Node {
+            id: it.id,
+            rack: it.rack.clone(),
+            cores: 1,
+            state: if it.fenced || self.is_being_drained(it.id) {
+                NodeState::Down
+            } else {
+                NodeState::Active
+            },
+        });
+        let mut layout = highwater_balancer::Layout {
+            nodes: nodes.collect(),
+            topics: Vec::new(),
         };
-        let usable = self
-            .brokers
-            .iter()
-            .filter(|it| !it.fenced && !is_drained(&it.id));
-        usable.map(|it| (it.id, it.rack.clone())).collect()
+        for Place {
+            topic,
+            partition,
+            brokers,
+        } in self.places()
+        {
+            layout.push(
+                &topic,
+                Partition {
+                    index: partition,
+                    factor: brokers.len(),
+                    replicas: brokers,
+                    ..Partition::default()
+                },
+            );
+        }
+        layout
+    }
+
+    pub fn is_up(&self, node: i32) -> bool {
+        self.brokers.iter().any(|it| it.id == node && !it.fenced)
+    }
+
+    /// The partitions in which a node votes, by topic, without the replicas that a reassignment adds.
+    pub fn served_by(&self, node: i32) -> impl Iterator<Item = (&str, PartitionMetadata)> {
+        self.partitions.iter().filter_map(move |(name, partition)| {
+            let mut partition = partition.clone();
+            for nodes in [&mut partition.replicas, &mut partition.in_sync] {
+                nodes.retain(|it| {
+                    self.moving
+                        .get(name)
+                        .is_none_or(|moving| !moving.adding.contains(it))
+                });
+            }
+            partition
+                .replicas
+                .contains(&node)
+                .then_some((&name.0[..], partition))
+        })
     }
 
     /// The replicas that a partition has now, or `None` if it does not exist.
@@ -151,7 +201,8 @@ impl Layout {
         let is_down = |it: &&DescribedBroker| it.fenced && moving.adding.contains(&it.id);
         match self.brokers.iter().find(is_down) {
             Some(node) => Some(format!(
-                "node {} is down and cannot receive its replicas; start it, or run `highwater partition cancel`",
+                "node {} is down and cannot receive its replicas; start it, or run `highwater partition \
+                 cancel`",
                 node.id
             )),
             None => partition.leader.is_none().then(|| {

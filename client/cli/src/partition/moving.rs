@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use highwater_base::ErrorCode;
 use highwater_client::ClientError;
-use highwater_client::calls::{ListReassignments, ReassignPartitions, Reassignment, Target};
+use highwater_client::calls::{
+    ListReassignments, ReassignPartitions, Reassignment, RebalancePartitions, Target,
+};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::{Value, json};
 
@@ -21,8 +23,20 @@ use crate::output::{Lean, Table, listed, print_either, warn};
 
 /// How often the progress is requested.
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(300);
-/// Bad news counts after so many looks: a broker's metadata may lag, and a leader may be about to be elected.
+/// Bad news counts after so many looks: a broker's metadata may lag, and a leader may be about to be
+/// elected.
 const DOUBTFUL_LOOKS: u32 = 10;
+
+/// Why partitions are reassigned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The operator has chosen the nodes, which pins the partitions.
+    Place,
+    Balance,
+    /// To empty this node.
+    Drain(i32),
+    Unpin,
+}
 
 fn table_of(moves: &[Place]) -> (String, Vec<Value>) {
     let mut table = Table::new(&[
@@ -46,11 +60,11 @@ fn table_of(moves: &[Place]) -> (String, Vec<Value>) {
     (table.render(), rows)
 }
 
-/// Requests moves, and waits for their end. `drained` is the node that they are to empty.
+/// Requests moves, and waits for their end.
 pub(super) async fn carry_out(
     client: &Client,
     common: &Common,
-    (moves, drained): (Vec<Place>, Option<i32>),
+    (moves, purpose): (Vec<Place>, Purpose),
     patience: Patience,
     is_trial: bool,
 ) -> Result<(), CommandError> {
@@ -75,7 +89,7 @@ pub(super) async fn carry_out(
         Some(rate) => Some(Throttle::begin(client, &moves, rate).await?),
         None => None,
     };
-    let moved = move_all(client, (&moves, drained), patience).await;
+    let moved = move_all(client, (&moves, purpose), patience).await;
     let restored = match throttle {
         Some(throttle) => throttle.end(client).await,
         None => Ok(()),
@@ -95,7 +109,7 @@ pub(super) async fn carry_out(
 
 async fn move_all(
     client: &Client,
-    (moves, drained): (&[Place], Option<i32>),
+    (moves, purpose): (&[Place], Purpose),
     patience: Patience,
 ) -> Result<(), CommandError> {
     let partitions = moves.iter().map(|wanted| Reassignment {
@@ -103,14 +117,14 @@ async fn move_all(
         partition: wanted.partition,
         brokers: Some(wanted.brokers.clone()),
     });
-    reassign(client, partitions.collect()).await?;
+    reassign(client, partitions.collect(), purpose).await?;
     if patience.no_wait {
         return Ok(());
     }
     let (mut why, mut looks) = (None, 0);
     while looks < DOUBTFUL_LOOKS {
         wait(client, moves).await?;
-        why = shortfall(&Layout::fetch(client).await?, moves, drained);
+        why = shortfall(&Layout::fetch(client).await?, moves, purpose);
         if why.is_none() {
             break;
         }
@@ -149,9 +163,9 @@ async fn wait(client: &Client, moves: &[Place]) -> Result<(), CommandError> {
 }
 
 /// How the result differs from the purpose. Another command may change a drain's targets without harm.
-fn shortfall(layout: &Layout, moves: &[Place], drained: Option<i32>) -> Option<String> {
+fn shortfall(layout: &Layout, moves: &[Place], purpose: Purpose) -> Option<String> {
     let name = |it: &Place| format!("{}-{}", it.topic, it.partition);
-    if let Some(node) = drained {
+    if let Purpose::Drain(node) = purpose {
         let names = Vec::from_iter(layout.places_on(node).iter().map(name));
         return (!names.is_empty()).then(|| {
             format!(
@@ -169,18 +183,27 @@ fn shortfall(layout: &Layout, moves: &[Place], drained: Option<i32>) -> Option<S
     let names = Vec::from_iter(moves.iter().filter(differs).map(name));
     (!names.is_empty()).then(|| {
         format!(
-            "the reassignment of {} was cancelled or replaced; `highwater topic describe` shows the replicas",
+            "the reassignment of {} was cancelled or replaced; `highwater topic describe` shows the \
+             replicas",
             some_of(&names)
         )
     })
 }
 
-pub(super) async fn reassign(
+pub(crate) async fn reassign(
     client: &Client,
     partitions: Vec<Reassignment>,
+    purpose: Purpose,
 ) -> Result<(), CommandError> {
-    let call = ReassignPartitions { partitions };
-    let results = client.call(Target::Controller, &call).await?;
+    let (moves, unpins) = (ReassignPartitions { partitions }, purpose == Purpose::Unpin);
+    let results = match purpose {
+        Purpose::Place => client.call(Target::Controller, &moves).await?,
+        Purpose::Balance | Purpose::Drain(_) | Purpose::Unpin => {
+            client
+                .call(Target::Controller, &RebalancePartitions { moves, unpins })
+                .await?
+        }
+    };
     // Of several partitions that were there when their moves were planned, some may be deleted since.
     let is_planned = results.len() > 1;
     let is_deleted = |error: &ClientError| {

@@ -20,11 +20,50 @@ pub(super) struct Sample {
     pub at_ns: u64,
     pub bucket_ends_ns: Vec<u64>,
     pub cores: Vec<Core>,
+    #[serde(skip)]
+    pub topics: Topics,
+    #[serde(skip)]
+    pub connections: Connections,
+}
+
+/// The first page, in name order.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Topics {
+    pub topics: Vec<Topic>,
+    pub next: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Node {
+pub(super) struct Topic {
+    pub name: String,
+    pub log_bytes: u64,
+    pub records_in: u64,
+    pub bytes_in: u64,
+    pub records_out: u64,
+    pub bytes_out: u64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Connections {
+    pub total: usize,
+    pub connections: Vec<Connection>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Connection {
+    pub client_id: String,
+    pub peer: String,
+    pub requests_in_flight: u64,
+    pub send_queue_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Node {
     #[serde(rename = "node")]
     pub facts: Facts,
     pub process: Process,
@@ -32,7 +71,7 @@ pub(super) struct Node {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Facts {
+pub(crate) struct Facts {
     pub node_id: i32,
     pub cluster_id: String,
     pub started_ms: i64,
@@ -40,7 +79,7 @@ pub(super) struct Facts {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Process {
+pub(crate) struct Process {
     pub cpu_seconds: f64,
     pub resident_bytes: u64,
 }
@@ -99,12 +138,16 @@ pub(super) struct Software {
 }
 
 /// Talks to nodes directly, as the Kafka client does, whatever proxy the environment names.
-pub(super) fn agent() -> Agent {
+pub(crate) fn agent() -> Agent {
     let config = Agent::config_builder().proxy(None);
     config.timeout_global(Some(ANSWER_WITHIN)).build().into()
 }
 
-fn get<T: DeserializeOwned>(agent: &Agent, address: &str, path: &str) -> Result<T, String> {
+pub(crate) fn get<T: DeserializeOwned>(
+    agent: &Agent,
+    address: &str,
+    path: &str,
+) -> Result<T, String> {
     let answer = agent.get(format!("http://{address}{path}")).call();
     let body = answer.and_then(|mut answer| answer.body_mut().read_to_vec());
     let body = body.map_err(|error| format!("{address}: {error}"))?;
@@ -118,12 +161,14 @@ pub(super) fn sample(agent: &Agent, address: &str, at_ns: u64) -> Result<Sample,
     Ok(Sample {
         node,
         at_ns,
+        topics: get(agent, address, "/v1/topics")?,
+        connections: get(agent, address, "/v1/connections")?,
         ..cores
     })
 }
 
 /// Where an endpoint that listens on `listener` is reached, of a broker that clients reach at `host`.
-pub(super) fn address_of(listener: &str, host: &str) -> Option<String> {
+pub(crate) fn address_of(listener: &str, host: &str) -> Option<String> {
     Some(match listener.rsplit_once(':')? {
         ("0.0.0.0" | "[::]", port) if host.contains(':') => format!("[{host}]:{port}"),
         ("0.0.0.0" | "[::]", port) => format!("{host}:{port}"),

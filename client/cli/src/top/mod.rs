@@ -3,7 +3,9 @@
 //! The `sampler` asks, `view` works out the figures, `panels` makes tables of them and `screen` draws
 //! those. Keys are taken while answers are awaited, so a node that hangs does not hold the screen.
 
-mod endpoint;
+mod breakdown;
+pub(crate) mod endpoint;
+mod graphs;
 mod panels;
 mod sampler;
 mod screen;

@@ -1,8 +1,9 @@
-//! The tables of `top`, as lines. Each fits 80 columns; the last two also fit side by side.
+//! The tables of `top`, as lines. Each fits 80 columns; those of slow partitions and clients fit
+//! side by side.
 
 use super::view::{CoreView, View};
 use crate::group::Summary;
-use crate::output::{Lean, Table, grouped, or_dash, plain, size};
+use crate::output::{Lean, Table, grouped, listed, or_dash, plain, size};
 
 /// Longer names lose their middle, so that the figures behind them stay on the screen.
 const NAME_CHARS_MAX: usize = 22;
@@ -15,16 +16,22 @@ pub(super) enum Panel {
     Groups,
     Slowest,
     Clients,
+    Topics,
+    Replicas,
+    Peers,
 }
 
 impl Panel {
-    pub const ALL: [Panel; 6] = [
+    pub const ALL: [Panel; 9] = [
         Panel::Nodes,
         Panel::Cores,
         Panel::Produce,
         Panel::Groups,
         Panel::Slowest,
         Panel::Clients,
+        Panel::Topics,
+        Panel::Replicas,
+        Panel::Peers,
     ];
 
     pub fn title(self) -> &'static str {
@@ -35,6 +42,9 @@ impl Panel {
             Panel::Groups => "Groups",
             Panel::Slowest => "Slowest partitions, last 10 s",
             Panel::Clients => "Clients",
+            Panel::Topics => "Topics",
+            Panel::Replicas => "Under-replicated partitions",
+            Panel::Peers => "Clients by id and address",
         }
     }
 
@@ -47,12 +57,15 @@ impl Panel {
             Panel::Groups => Summary::table(&view.groups),
             Panel::Slowest => slowest(view),
             Panel::Clients => clients(view),
+            Panel::Topics => topics(view),
+            Panel::Replicas => replicas(view),
+            Panel::Peers => peers(view),
         };
         plain(&table.render()).lines().map(String::from).collect()
     }
 }
 
-fn time(ns: Option<u64>) -> String {
+pub(super) fn time(ns: Option<u64>) -> String {
     or_dash(ns.map(|ns| match ns {
         0..999_500 => format!("{} us", (ns + 500) / 1000),
         999_500..999_950_000 => format!("{:.1} ms", ns as f64 / 1e6),
@@ -175,6 +188,50 @@ fn clients(view: &View) -> Table {
             false => format!("{} {}", client.software, client.version),
         };
         table.row(vec![shortened(&name), grouped(client.connections)]);
+    }
+    table
+}
+
+fn topics(view: &View) -> Table {
+    let mut table = table(&["TOPIC", "IN/s", "BYTES", "OUT/s", "BYTES", "ON DISKS"], 1);
+    for it in &view.topics {
+        table.row(vec![
+            shortened(&it.topic),
+            grouped(it.records_in_per_second),
+            size(it.bytes_in_per_second),
+            grouped(it.records_out_per_second),
+            size(it.bytes_out_per_second),
+            size(it.size_bytes),
+        ]);
+    }
+    table
+}
+
+fn replicas(view: &View) -> Table {
+    let mut table = table(&["PARTITION", "LEADER", "NOT IN SYNC"], 3);
+    for it in &view.under_replicated {
+        table.row(vec![
+            shortened(&format!("{}-{}", it.topic, it.partition)),
+            or_dash(it.leader),
+            listed(&it.missing),
+        ]);
+    }
+    table
+}
+
+fn peers(view: &View) -> Table {
+    let mut table = table(
+        &["CLIENT ID", "ADDRESS", "CONNECTIONS", "WAITING", "UNSENT"],
+        2,
+    );
+    for it in &view.peers {
+        table.row(vec![
+            shortened(&it.client_id),
+            shortened(&it.address),
+            grouped(it.connections),
+            grouped(it.requests_in_flight),
+            size(it.send_queue_bytes),
+        ]);
     }
     table
 }

@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_client::calls::{
-    ClusterDescription, ConfigResource, DescribeCluster, DescribeConfigs, DescribedBroker, Target,
+    ClusterDescription, ConfigResource, DescribeCluster, DescribeConfigs, DescribedBroker,
+    FetchMetadata, ListReassignments, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_wire::OPS_LISTENER;
 use ureq::Agent;
 
+use super::breakdown::{self, ReplicasView};
 use super::endpoint::{self, Sample};
 use super::view::{History, NodeView, View};
 use crate::CommandError;
@@ -34,6 +36,8 @@ pub(super) struct Sampler {
     endpoints: BTreeMap<i32, String>,
     histories: BTreeMap<i32, History>,
     lags: Lags,
+    under_replicated: Vec<ReplicasView>,
+    replicas_at_ns: u64,
 }
 
 async fn in_time<T>(asked: impl Future<Output = Result<T, CommandError>>) -> Result<T, String> {
@@ -54,6 +58,8 @@ impl Sampler {
             endpoints: BTreeMap::new(),
             histories: BTreeMap::new(),
             lags: Lags::default(),
+            under_replicated: Vec::new(),
+            replicas_at_ns: 0,
         })
     }
 
@@ -68,6 +74,9 @@ impl Sampler {
         }
         if is_reached {
             let _ = in_time(self.find_endpoints()).await;
+            let replicas = in_time(self.check_replicas()).await;
+            view.problems
+                .extend(replicas.err().map(|why| format!("replicas: {why}")));
             let groups = in_time(self.groups(&mut view)).await;
             view.problems
                 .extend(groups.err().map(|why| format!("groups: {why}")));
@@ -89,6 +98,8 @@ impl Sampler {
         view.cluster_id.clone_from(&self.cluster.cluster_id);
         view.timestamp = client.now().wall_ms;
         view.add_up(&self.histories);
+        view.break_down(&self.histories);
+        view.under_replicated.clone_from(&self.under_replicated);
         view
     }
 
@@ -146,6 +157,25 @@ impl Sampler {
                 listener.and_then(|entry| endpoint::address_of(&entry.value?, &broker.host));
             self.endpoints
                 .extend(address.map(|address| (broker.id, address)));
+        }
+        Ok(())
+    }
+
+    /// Listing all partitions costs the broker time, so a large cluster is asked less often.
+    async fn check_replicas(&mut self) -> Result<(), CommandError> {
+        if self.client.now().reached(self.replicas_at_ns) {
+            let metadata = self
+                .client
+                .call(Target::Any, &FetchMetadata { topics: None })
+                .await?;
+            let moving = self
+                .client
+                .call(Target::Any, &ListReassignments)
+                .await
+                .unwrap_or_default();
+            self.under_replicated = breakdown::under_replicated(&metadata, &moving);
+            let partitions: usize = metadata.topics.iter().map(|it| it.partitions.len()).sum();
+            self.replicas_at_ns = self.client.now().plus_ms(partitions as u64 / 2);
         }
         Ok(())
     }

@@ -10,20 +10,92 @@ use ratatui::layout::{Layout, Rect};
 use ratatui::style::Stylize;
 use ratatui::text::{Line, Span, Text};
 
+use super::graphs::Graphs;
 use super::panels::Panel;
 use super::view::View;
 use crate::output::time_of_day;
 use crate::printable;
 
-/// Pages by the digit of their key, from 1 on; `None` is the overview.
-const PAGES: [(&str, Option<Panel>); 6] = [
-    ("all", None),
-    ("nodes", Some(Panel::Nodes)),
-    ("cores", Some(Panel::Cores)),
-    ("groups", Some(Panel::Groups)),
-    ("slow", Some(Panel::Slowest)),
-    ("clients", Some(Panel::Clients)),
+#[derive(Clone, Copy)]
+enum Page {
+    Overview,
+    Table(Panel),
+    Graphs,
+    Help,
+}
+
+/// Each with its key, its name and its line in the help.
+const PAGES: [(char, &str, Page, &str); 11] = [
+    (
+        '1',
+        "all",
+        Page::Overview,
+        "nodes, produce latency by stage, groups, slow partitions",
+    ),
+    (
+        '2',
+        "nodes",
+        Page::Table(Panel::Nodes),
+        "records and bytes per second, CPU, memory, free disk",
+    ),
+    (
+        '3',
+        "cores",
+        Page::Table(Panel::Cores),
+        "the same rates and the produce p99 of each core",
+    ),
+    (
+        '4',
+        "groups",
+        Page::Table(Panel::Groups),
+        "consumer lag in records and in time",
+    ),
+    (
+        '5',
+        "slow",
+        Page::Table(Panel::Slowest),
+        "the partitions with the slowest writes",
+    ),
+    (
+        '6',
+        "clients",
+        Page::Table(Panel::Clients),
+        "connections by client library",
+    ),
+    (
+        '7',
+        "topics",
+        Page::Table(Panel::Topics),
+        "rates by topic, and the size of all its replicas",
+    ),
+    (
+        '8',
+        "replicas",
+        Page::Table(Panel::Replicas),
+        "partitions without a leader or with replicas out of sync",
+    ),
+    (
+        '9',
+        "ids",
+        Page::Table(Panel::Peers),
+        "clients by id and address, with their waiting requests",
+    ),
+    (
+        '0',
+        "graphs",
+        Page::Graphs,
+        "throughput and p99, one column per refresh",
+    ),
+    ('?', "help", Page::Help, "this page"),
 ];
+const OTHER_KEYS: &str = "
+Tab, arrows  next or previous page       j, k  scroll
+p, space     pause                       q     quit
+
+A produce waits in queue until it is appended, for the leader's disk, for
+replication to other nodes, and for its reply to reach the kernel.";
+/// The names of so many pages fit the last line.
+const PAGES_NAMED: usize = 6;
 const PROBLEM_LINES_MAX: usize = 2;
 /// A table's title and its headings.
 const HEAD_LINES: u16 = 2;
@@ -31,6 +103,7 @@ const HEAD_LINES: u16 = 2;
 #[derive(Debug, Default)]
 pub(super) struct Screen {
     view: View,
+    graphs: Graphs,
     page: usize,
     /// Rows that are scrolled away.
     scrolled: usize,
@@ -42,6 +115,7 @@ pub(super) struct Screen {
 impl Screen {
     pub fn update(&mut self, view: View) {
         if !self.is_paused {
+            self.graphs.push(&view);
             self.view = view;
         }
     }
@@ -54,11 +128,14 @@ impl Screen {
                 self.is_closed = true
             }
             KeyCode::Char('p' | ' ') => self.is_paused = !self.is_paused,
-            KeyCode::Char(digit @ '1'..='6') => self.page = usize::from(digit as u8 - b'1'),
+            KeyCode::Char('h') | KeyCode::F(1) => self.page = PAGES.len() - 1,
             KeyCode::Tab | KeyCode::Right => self.page = (page + 1) % PAGES.len(),
             KeyCode::BackTab | KeyCode::Left => self.page = (page + PAGES.len() - 1) % PAGES.len(),
             KeyCode::Char('j') | KeyCode::Down => self.scrolled += 1,
             KeyCode::Char('k') | KeyCode::Up => self.scrolled = self.scrolled.saturating_sub(1),
+            KeyCode::Char(key) => {
+                self.page = PAGES.iter().position(|it| it.0 == key).unwrap_or(page)
+            }
             _ => {}
         }
         if self.page != page {
@@ -67,10 +144,13 @@ impl Screen {
     }
 
     pub fn draw(&mut self, frame: &mut Frame<'_>) {
+        let short = self.view.under_replicated.len();
+        let short = (short > 0).then(|| format!("under-replicated partitions: {short}; press 8"));
         let problems = self
             .view
             .problems
             .iter()
+            .chain(&short)
             .take(PROBLEM_LINES_MAX)
             .map(|problem| {
                 let line = Line::from(printable::line(problem)).bold();
@@ -95,23 +175,33 @@ impl Screen {
         );
         frame.render_widget(problems, below);
         frame.render_widget(self.keys(), keys);
-        match PAGES[self.page].1 {
-            Some(panel) => self.scrolled = self.draw_panel(frame, panel, body, self.scrolled),
-            None => self.draw_overview(frame, body),
+        match PAGES[self.page].2 {
+            Page::Table(panel) => {
+                self.scrolled = self.draw_panel(frame, panel, body, self.scrolled)
+            }
+            Page::Overview => self.draw_overview(frame, body),
+            Page::Graphs => self.graphs.draw(frame, body),
+            Page::Help => {
+                let pages = PAGES.map(|(key, name, _, help)| format!("{key} {name:<10} {help}\n"));
+                frame.render_widget(Text::from(pages.concat() + OTHER_KEYS), body);
+            }
         }
     }
 
     fn keys(&self) -> Line<'static> {
-        let pages = PAGES.iter().enumerate().flat_map(|(at, (name, _))| {
-            let key = Span::from(format!("{} {name}", at + 1));
+        let named = PAGES[..PAGES.len() - 1]
+            .iter()
+            .enumerate()
+            .skip(self.page / PAGES_NAMED * PAGES_NAMED)
+            .take(PAGES_NAMED);
+        let pages = named.flat_map(|(at, (key, name, ..))| {
+            let key = Span::from(format!("{key} {name}"));
             [
                 if at == self.page { key.reversed() } else { key },
                 " ".into(),
             ]
         });
-        pages
-            .chain([" j/k scroll  p pause  q quit".into()])
-            .collect()
+        pages.chain([" Tab more  ? help  q quit".into()]).collect()
     }
 
     fn draw_overview(&self, frame: &mut Frame<'_>, area: Rect) {
@@ -189,8 +279,12 @@ mod tests {
         });
         assert!(drawn(&mut screen, 80, 24).contains("q quit"));
         for (width, height) in [(0, 0), (1, 1), (20, 5), (300, 100)] {
-            drawn(&mut screen, width, height);
+            for (key, ..) in PAGES {
+                screen.press(KeyCode::Char(key).into());
+                drawn(&mut screen, width, height);
+            }
         }
+        assert!(drawn(&mut screen, 80, 24).contains("0 graphs     throughput"));
         screen.press(KeyCode::Char('6').into());
         (0..100).for_each(|_| screen.press(KeyCode::Down.into()));
         let text = drawn(&mut screen, 80, 24);

@@ -8,9 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::Serialize;
 
+use super::breakdown::{self, PeerView, ReplicasView, TopicView};
 use super::endpoint::{Core, Distribution, Sample, Times};
 use crate::group::Summary;
 
+/// The limit of the endpoint's lists.
+const LISTED_MAX: usize = 1000;
 const WINDOW_NS: u64 = 10_000_000_000;
 
 type Stage = (&'static str, fn(&Times) -> &Distribution);
@@ -33,6 +36,9 @@ pub(super) struct View {
     pub slowest: Vec<SlowView>,
     pub groups: Vec<Summary>,
     pub clients: Vec<ClientView>,
+    pub topics: Vec<TopicView>,
+    pub peers: Vec<PeerView>,
+    pub under_replicated: Vec<ReplicasView>,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -168,6 +174,24 @@ impl Distribution {
 }
 
 impl View {
+    /// Fills in the topics and the clients by id.
+    pub fn break_down(&mut self, histories: &BTreeMap<i32, History>) {
+        let steps = histories
+            .values()
+            .filter_map(|it| it.0.iter().rev().take(2).next_back().zip(it.0.back()));
+        self.topics = breakdown::topics(steps.clone());
+        self.peers = breakdown::peers(steps.clone().map(|it| it.1));
+        let is_cut = |it: &Sample| {
+            it.topics.next.is_some()
+                || it.connections.total > it.connections.connections.len().max(LISTED_MAX)
+        };
+        if steps.map(|it| it.1).any(is_cut) {
+            self.problems.push(format!(
+                "a node lists only its first {LISTED_MAX} topics and connections"
+            ));
+        }
+    }
+
     /// Fills in what all nodes have together.
     pub fn add_up(&mut self, histories: &BTreeMap<i32, History>) {
         let newest = || histories.values().filter_map(|history| history.0.back());

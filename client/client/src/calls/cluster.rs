@@ -89,6 +89,7 @@ impl Call for DescribeVoters {
         }];
         DescribeQuorumRequest {
             topics: Array::from(&topics),
+            ..Default::default()
         }
         .encode(version, out)
     }
@@ -145,6 +146,36 @@ impl Call for ListElectionsInDoubt {
                 absent: it.absent_voters.iter().collect(),
             });
         Ok(elections.collect())
+    }
+}
+
+/// Requests the state of Highwater's balancer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DescribeBalancer {
+    /// Also a page of partitions, from this topic id and index on.
+    pub page: Option<([u8; 16], i32)>,
+}
+
+impl Call for DescribeBalancer {
+    const API: ApiKey = ApiKey::DescribeQuorum;
+    /// JSON; empty if the broker has no balancer.
+    type Answer = Vec<u8>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let query = self
+            .page
+            .map(|(topic, index)| format!("[{topic:?},{index}]"));
+        DescribeQuorumRequest {
+            balancer_query: query.as_deref().unwrap_or("null"),
+            ..Default::default()
+        }
+        .encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Vec<u8>, AnswerError> {
+        let response = DescribeQuorumResponse::parse(version, body)?;
+        ClientError::check("the balancer", response.error_code, response.error_message)?;
+        Ok(response.balancer_report.to_vec())
     }
 }
 

@@ -23,8 +23,8 @@ mod versions;
 
 pub use attempts::{AfterFailure, Attempts};
 pub use cluster::{
-    ClusterDescription, DescribeCluster, DescribeVoters, DescribedBroker, ElectionInDoubt,
-    ListElectionsInDoubt, UnregisterBroker,
+    ClusterDescription, DescribeBalancer, DescribeCluster, DescribeVoters, DescribedBroker,
+    ElectionInDoubt, ListElectionsInDoubt, UnregisterBroker,
 };
 pub use compaction::{Compact, CompactionState, DescribeCompaction};
 pub use configs::{
@@ -49,7 +49,7 @@ pub use offsets::{DeleteRecords, ListOffsets, OffsetAt, OffsetSpec};
 pub use producer_id::{InitProducerId, ProducerIdentity};
 pub use reassignments::{
     ElectPreferredLeaders, ElectUncleanLeaders, ListReassignments, OngoingReassignment,
-    ReassignPartitions, Reassignment,
+    ReassignPartitions, Reassignment, RebalancePartitions,
 };
 pub use record_time::{FetchRecordTime, RecordTime};
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};

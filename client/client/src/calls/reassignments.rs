@@ -32,11 +32,35 @@ pub struct ReassignPartitions {
     pub partitions: Vec<Reassignment>,
 }
 
-impl Call for ReassignPartitions {
+/// The same without pinning the partitions, so that Highwater's balancer may move them again.
+#[derive(Clone, Debug, Default)]
+pub struct RebalancePartitions {
+    pub moves: ReassignPartitions,
+    /// Also removes the pins that they have.
+    pub unpins: bool,
+}
+
+/// Values of Highwater's tagged field `pinning`.
+const PIN: i8 = 0;
+const KEEP: i8 = 1;
+const UNPIN: i8 = 2;
+
+impl Call for RebalancePartitions {
     const API: ApiKey = ApiKey::AlterPartitionReassignments;
     type Answer = Vec<Result<(), ClientError>>;
 
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.moves
+            .encode_with(if self.unpins { UNPIN } else { KEEP }, version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
+        self.moves.decode(version, body)
+    }
+}
+
+impl ReassignPartitions {
+    fn encode_with(&self, pinning: i8, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         let wanted = self.partitions.iter().map(|wanted| {
             [ReassignablePartition {
                 partition_index: wanted.partition,
@@ -51,11 +75,21 @@ impl Call for ReassignPartitions {
         });
         let topics: Vec<ReassignableTopic<'_>> = topics.collect();
         AlterPartitionReassignmentsRequest {
+            pinning,
             timeout_ms: CHANGE_TIMEOUT_MS,
             allow_replication_factor_change: true,
             topics: Array::from(&topics),
         }
         .encode(version, out)
+    }
+}
+
+impl Call for ReassignPartitions {
+    const API: ApiKey = ApiKey::AlterPartitionReassignments;
+    type Answer = Vec<Result<(), ClientError>>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.encode_with(PIN, version, out)
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {

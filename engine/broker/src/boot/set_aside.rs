@@ -58,6 +58,9 @@ impl Tombstones {
             | MetadataRecord::VersionFinalized { .. }
             | MetadataRecord::LeaderElectedUncleanly(_)
             | MetadataRecord::UncleanEpoch { .. }
+            | MetadataRecord::BalancedByDefault
+            | MetadataRecord::PlacementNoted { .. }
+            | MetadataRecord::NodeAdmitted { .. }
             | MetadataRecord::Reassigned { .. }
             | MetadataRecord::VotersAre(_) => {}
         }

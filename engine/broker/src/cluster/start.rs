@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use highwater_base::disk::BootDisk;
 use highwater_base::mutants::mutant;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
-use highwater_consensus::QuorumState;
+use highwater_consensus::{QuorumState, VoterSet};
+use highwater_gossip::discovery::Voter;
 use highwater_links::Identity;
 use highwater_membership::Registration;
 use highwater_meta::{Image, METADATA_PARTITION, METADATA_TOPIC_ID};
@@ -49,9 +50,9 @@ pub fn check_directory(boot: &dyn BootDisk, configured: Option<ClusterId>) -> Re
 /// See the module.
 #[derive(Clone, Debug)]
 pub struct ClusterStart {
-    /// The nodes that the cluster was formatted with, and where each listens for other nodes by now.
-    pub founders: Vec<(NodeId, SocketAddr)>,
-    /// Where this node does.
+    /// The nodes that the cluster was formatted with.
+    pub founders: Vec<Voter>,
+    /// Where this node listens for other nodes.
     pub address: SocketAddr,
     pub rack: Option<String>,
     pub disk: DiskId,
@@ -65,6 +66,16 @@ pub struct ClusterStart {
     pub logs_per_turn: usize,
 }
 
+/// The address of each founder. That of a host name is unspecified: the links look it up later.
+#[must_use]
+pub fn founder_addresses(founders: &[Voter]) -> Vec<(NodeId, SocketAddr)> {
+    let unknown = SocketAddr::from(([0; 4], 0));
+    founders
+        .iter()
+        .map(|it| (NodeId(it.node_id), it.address.parse().unwrap_or(unknown)))
+        .collect()
+}
+
 /// How core 0 has found the metadata log.
 #[derive(Clone, Copy, Debug)]
 pub struct MetadataStart {
@@ -76,6 +87,22 @@ pub struct MetadataStart {
 }
 
 impl ClusterStart {
+    /// Without seeds, an operator gives the founders other IP addresses by editing their list.
+    fn voters_to_dial(&self, node: &NodeIdentity) -> VoterSet {
+        let mut voters = self.state.voters.clone();
+        for voter in voters
+            .voters
+            .iter_mut()
+            .filter(|_| node.config.seeds.is_empty())
+        {
+            let founder = self.founders.iter().find(|it| it.node_id == voter.node.0);
+            voter.address = founder
+                .and_then(|it| it.address.parse().ok())
+                .unwrap_or(voter.address);
+        }
+        voters
+    }
+
     /// The replicator of a core. `image` has the committed metadata; core 0 has `metadata`.
     pub fn replicator(
         &self,
@@ -134,14 +161,8 @@ impl ClusterStart {
             seed,
         });
         if core == CoreId(0) {
-            let mut voters = self.state.voters.clone();
-            for voter in &mut voters.voters {
-                // The name of a host may stand for another address by now.
-                let founder = self.founders.iter().find(|it| it.0 == voter.node);
-                voter.address = founder.map_or(voter.address, |founder| founder.1);
-            }
-            replicator.know_voters(now, &voters);
-            let founders = self.founders.iter().map(|founder| founder.0);
+            replicator.know_voters(now, &self.voters_to_dial(node));
+            let founders = self.founders.iter().map(|founder| NodeId(founder.node_id));
             replicator.know_history(founders, &image.cluster);
         }
         replicator

@@ -1,7 +1,9 @@
 //! DescribeQuorum (key 55): who keeps the metadata log, and how far each node has it (KIP-595, KIP-836,
-//! KIP-853). Only the coordinator knows.
+//! KIP-853). Only the controller knows. With a tagged field of Highwater's, it reports its balancer
+//! instead.
 
 use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_membership::version::BALANCER;
 use highwater_meta::METADATA_TOPIC;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, MetadataQuorum, QuorumMember};
 use highwater_port::Outbox;
@@ -42,11 +44,20 @@ pub(super) fn handle(
         });
         return Ok(());
     }
+    // A controller of an earlier release could not decode the query, and so no report is sent.
+    let has_balancer =
+        shard.core.cluster.is_some() && shard.core.image.cluster.version() >= BALANCER;
+    let page = serde_json::from_str(decoded.balancer_query)
+        .ok()
+        .filter(|_| has_balancer);
+    let change = page.map_or(Change::DescribeQuorum, |page| Change::DescribeBalancer {
+        page,
+    });
     shard
         .owners
         .metadata
         .changes
-        .request(arrived, encode, Change::DescribeQuorum, out);
+        .request(arrived, encode, change, out);
     Ok(())
 }
 
@@ -73,6 +84,14 @@ fn encode(
     let version = held.request.version;
     match outcome.first() {
         Some(Ok(Changed::Quorum(quorum))) => encode_quorum(quorum, version, bytes),
+        Some(Ok(Changed::Balancer(report))) => {
+            let balancer_report = &serde_json::to_vec(report).expect("a report is data");
+            DescribeQuorumResponse {
+                balancer_report,
+                ..Default::default()
+            }
+            .encode(version, bytes)
+        }
         Some(Err(error)) => refuse(error.code, &error.message, version, bytes),
         Some(Ok(_)) | None => refuse(
             ErrorCode::UnknownServerError,

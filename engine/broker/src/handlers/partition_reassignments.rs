@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use highwater_base::Now;
-use highwater_meta::change::{Change, ChangeOutcome, Reassignment};
+use highwater_meta::change::{Change, ChangeOutcome, Pinning, Reassignment};
 use highwater_port::Outbox;
 use highwater_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -38,12 +38,18 @@ pub(super) fn handle_alter(
             .map(|it| it.replicas.map_or(0, |it| it.len()));
         topic.partitions.len() + brokers.sum::<usize>()
     }))?;
+    let pinning = match decoded.pinning {
+        1 => Pinning::Keep,
+        2 => Pinning::Unpin,
+        _ => Pinning::Pin,
+    };
     let mut partitions = Vec::new();
     for topic in decoded.topics.iter() {
         partitions.extend(topic.partitions.iter().map(|wanted| Reassignment {
             topic: topic.name.to_owned(),
             partition: wanted.partition_index,
             brokers: wanted.replicas.map(|brokers| brokers.iter().collect()),
+            pinning,
         }));
     }
     let change = Change::Reassign {

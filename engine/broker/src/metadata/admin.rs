@@ -1,8 +1,10 @@
 //! The parts of administrative changes that need the control plane, and not only the image.
 
-use highwater_base::{ErrorCode, Offset};
-use highwater_membership::{Node, Recovery};
+use highwater_base::{ErrorCode, NodeId, Offset};
+use highwater_membership::Recovery;
 use highwater_meta::change::{ChangeError, Changed, MetadataQuorum, QuorumMember};
+use highwater_meta::config::balancer::NodeMode;
+use highwater_meta::config::cluster::host_and_port;
 use highwater_meta::controller::known_partition;
 use highwater_store::LogId;
 
@@ -25,18 +27,31 @@ pub(super) fn describe_quorum(cx: &Context<'_>, log: LogId) -> MetadataQuorum {
         Some(control) => {
             let (voters, mut ends) = (control.voters(), control.follower_ends());
             ends.push((cx.core.node_id(), Some(log_end)));
-            let member = |node: &Node| {
-                let (id, known) = (node.incarnation.node, &node.registration);
-                let end = ends.iter().find(|end| end.0 == id);
-                QuorumMember {
-                    node: id.0,
-                    disk: known.disk.0,
-                    votes: voters.voter(id).is_some(),
-                    log_end: end.and_then(|end| end.1).unwrap_or(Offset(-1)).0,
-                    address: Some((known.address.ip().to_string(), known.address.port())),
-                }
+            let cluster = &cx.core.image.cluster;
+            let member = |id: NodeId| QuorumMember {
+                node: id.0,
+                disk: cluster
+                    .node(id)
+                    .map_or([0; 16], |it| it.registration.disk.0),
+                votes: voters.voter(id).is_some(),
+                log_end: ends
+                    .iter()
+                    .find(|end| end.0 == id)
+                    .and_then(|end| end.1)
+                    .unwrap_or(Offset(-1))
+                    .0,
+                address: cx.core.peer_address(id).and_then(|it| host_and_port(&it)),
             };
-            cx.core.image.cluster.nodes().map(member).collect()
+            let never_joined = voters
+                .nodes()
+                .into_iter()
+                .filter(|it| cluster.node(*it).is_none());
+            cluster
+                .nodes()
+                .map(|it| it.incarnation.node)
+                .chain(never_joined)
+                .map(member)
+                .collect()
         }
     };
     MetadataQuorum {
@@ -68,12 +83,14 @@ pub(super) fn check_version(core: &mut Core, version: u16) -> Result<(), ChangeE
     Ok(())
 }
 
-/// The nodes that get no new partitions, because they are down or unhealthy.
+/// The nodes that get no new partitions, because they are down, unhealthy or out of service.
 pub(super) fn unhealthy_nodes(cx: &Context<'_>) -> Vec<i32> {
     let controller = cx.core.control().and_then(|it| it.controller());
     let nodes = cx.core.image.cluster.nodes().map(|it| it.incarnation.node);
-    let unhealthy = nodes
-        .filter(|node| controller.is_some_and(|it| !it.is_healthy(*node, cx.now.monotonic_ns)));
+    let unhealthy = nodes.filter(|node| {
+        cx.core.image.mode_of(*node) != NodeMode::Active
+            || controller.is_some_and(|it| !it.is_healthy(*node, cx.now.monotonic_ns))
+    });
     unhealthy.map(|node| node.0).collect()
 }
 

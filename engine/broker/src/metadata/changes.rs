@@ -7,6 +7,7 @@ use highwater_port::Outbox;
 
 use super::producer_ids::{ProducerIds, Responder};
 use super::shared_settings::Publication;
+use crate::balancing::loads::LoadReports;
 use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::request::{Arrived, HeldRequest, Request};
@@ -22,6 +23,7 @@ enum Pending {
     ProducerIds,
     /// This node's shared settings.
     Publication,
+    Loads,
     /// DeleteRecords requests for partitions of this core.
     Deletions(Vec<Deletion>),
 }
@@ -32,6 +34,7 @@ pub struct Changes {
     pending: Slab<Pending>,
     producer_ids: ProducerIds,
     publication: Publication,
+    pub(crate) loads: LoadReports,
 }
 
 impl Changes {
@@ -75,6 +78,13 @@ impl Changes {
         }
     }
 
+    /// In a cluster: reports loads to the controller, if that is due.
+    pub(crate) fn report_loads(&mut self, cx: &mut Context<'_>) {
+        if let Some(change) = self.loads.tick(cx) {
+            self.send(Pending::Loads, change, cx.out);
+        }
+    }
+
     /// Records this turn's deletions in the metadata, so that every later leader knows them.
     #[inline]
     pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
@@ -106,6 +116,7 @@ impl Changes {
                     }
                 }
             }
+            Pending::Loads => self.loads.is_in_flight = false,
             Pending::Publication => {
                 if self.publication.complete(cx, outcome) {
                     self.publish_settings(cx);

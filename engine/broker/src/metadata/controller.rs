@@ -18,6 +18,7 @@ use super::admin;
 use super::forwarding::{self, Forwarding, OUTCOME_UNKNOWN, respond};
 use super::log::{MetadataLog, RETRY_MS};
 use super::snapshots::Snapshots;
+use crate::balancing::{self, Balancing};
 use crate::quarantine::Entry;
 use crate::shard::context::Context;
 use crate::shard::core::{Core, Tenant};
@@ -34,6 +35,8 @@ pub struct NodeMetadata {
     pub(crate) log: MetadataLog,
     pub(crate) forwarding: Forwarding,
     snapshots: Snapshots,
+    /// Only on the active controller of a cluster.
+    pub(crate) balancing: Option<Box<Balancing>>,
     /// The end of the change in flight in the log, and when its response stops waiting for other nodes.
     in_flight: Option<(Offset, Option<u64>)>,
     /// Records that no client waits for: registrations, elections and restored topics.
@@ -64,6 +67,7 @@ impl NodeMetadata {
             log,
             forwarding: Forwarding::of_run(run),
             snapshots: Snapshots::new(records_max),
+            balancing: None,
             in_flight: None,
             queued: VecDeque::new(),
             retry_at_ns: None,
@@ -97,6 +101,19 @@ impl NodeMetadata {
         if change == Change::DescribeQuorum {
             let quorum = admin::describe_quorum(cx, self.log.id);
             return self.respond(cx, origin, vec![Ok(Changed::Quorum(quorum))]);
+        }
+        if let Change::DescribeBalancer { page } = change {
+            let report = self
+                .balancing
+                .get_or_insert_default()
+                .report(cx.core, cx.now, page);
+            return self.respond(cx, origin, vec![Ok(Changed::Balancer(Box::new(report)))]);
+        }
+        if let Change::ReportLoads { loads } = &change {
+            self.balancing
+                .get_or_insert_default()
+                .note_loads(cx.core, loads);
+            return self.respond(cx, origin, vec![Ok(Changed::Done)]);
         }
         if let Change::ElectUncleanLeaders { partitions } = change {
             let outcome = partitions
@@ -155,6 +172,7 @@ impl NodeMetadata {
             self.retry_at_ns,
             self.in_flight.and_then(|(_, at_ns)| at_ns),
             self.log.deadline_ns(),
+            self.balancing.as_ref().map(|it| it.step_at_ns),
             self.forwarding.deadline_ns(),
         ];
         deadlines.into_iter().flatten().min()
@@ -199,6 +217,28 @@ impl NodeMetadata {
         }
         if cx.core.stop.is_active() && cx.core.may_append(self.log.id) {
             self.snapshots.end_turn(cx, &self.log);
+        }
+        match balancing::is_active(cx.core) {
+            true => self.balance(cx),
+            false => self.balancing = None,
+        }
+    }
+
+    fn balance(&mut self, cx: &mut Context<'_>) {
+        let balancing = self.balancing.get_or_insert_default();
+        if !cx.now.reached(balancing.step_at_ns) {
+            return;
+        }
+        balancing.step_at_ns = cx.now.plus_ms(RETRY_MS);
+        let is_applied =
+            self.queued.is_empty() && self.log.applied_here() == cx.core.store.log_end(self.log.id);
+        if is_applied && cx.core.may_append(self.log.id) {
+            let records = balancing.step(cx);
+            if !records.is_empty()
+                && let Err(error) = self.log.append(cx, &records)
+            {
+                tracing::debug!(%error, "a step of the balancer is left to its next survey");
+            }
         }
     }
 
@@ -245,7 +285,7 @@ impl NodeMetadata {
 
     /// A node that is not the active controller passes on the changes that it has not decided.
     fn resign(&mut self, cx: &mut Context<'_>) {
-        (self.in_flight, self.snapshots.pending) = (None, None);
+        (self.in_flight, self.snapshots.pending, self.balancing) = (None, None, None);
         let Undecided { begun, queued } = self.controller.leave_office(OUTCOME_UNKNOWN);
         if let Some((origin, outcome)) = begun {
             self.respond(cx, origin, outcome);

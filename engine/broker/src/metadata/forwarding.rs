@@ -207,6 +207,8 @@ fn is_idempotent(change: &Change) -> bool {
     match change {
         Change::ProducerIds
         | Change::DescribeQuorum
+        | Change::DescribeBalancer { .. }
+        | Change::ReportLoads { .. }
         | Change::CreateOffsetsTopic
         | Change::DeleteRecords { .. }
         | Change::ElectPreferredLeaders { .. }

@@ -32,6 +32,9 @@ impl Core {
         Some(ClusterFigures {
             differing_settings: differences.iter().map(ToString::to_string).collect(),
             version: self.image.cluster.version(),
+            automatic_moves: self.image.cluster.automatic_moves().len() as u64,
+            refills_left: self.image.cluster.refills_left() as u64,
+            in_sync: self.cluster.as_ref()?.has_caught_up(),
             version_known: version::NEWEST,
             ailment: replicator.condition().map(HealthCondition::words),
             deadlocked: in_office.map_or(0, |it| it.deadlocked(self.meters.now_ns).count() as u64),
@@ -65,7 +68,9 @@ impl Core {
             let in_sync = replicas.in_sync.len();
             let is_missing =
                 |node: &i32| !replicas.in_sync.contains(node) && !placed.is_arriving(NodeId(*node));
-            figures.under_replicated += u64::from(replicas.nodes.iter().any(is_missing));
+            figures.under_replicated += u64::from(
+                replicas.nodes.iter().any(is_missing) || !placed.target.restores.is_empty(),
+            );
             figures.under_min_isr += u64::from(in_sync < placed.voters_needed());
         }
         figures

@@ -4,6 +4,9 @@
 //! `leader.replication.throttled.replicas` lists, `follower.replication.throttled.rate` what a node gets
 //! for those that the other list has. Leaders keep to both, so a rate is divided among the cores that send:
 //! all of them find the same shares in the metadata.
+//!
+//! The controller's own moves count as listed on both sides. Where no rate is set they get
+//! `balancer.bytes.per.second`, plus the rate of their producers, so that they always catch up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,15 +63,43 @@ struct Arriving {
 
 impl Core {
     fn arriving(&self) -> Vec<Arriving> {
-        let mut arriving = Vec::new();
-        for topic in self.image.topics_by_name() {
+        let (mut arriving, has_rates) = (Vec::new(), self.image.dynamic().has_throttles());
+        for (partition, placed) in self.image.cluster.automatic_moves() {
+            let Some(leader) = placed.leader.map(|it| it.node) else {
+                continue;
+            };
+            let from = (
+                leader,
+                self.image
+                    .cluster
+                    .core_of(partition, leader)
+                    .unwrap_or(CoreId(0)),
+            );
+            let bounds = ThrottledBy {
+                of_leader: true,
+                of_follower: true,
+            };
+            let new = placed.replicas().filter(|it| placed.is_arriving(*it));
+            arriving.extend(new.map(|to| Arriving {
+                partition,
+                from,
+                to,
+                bounds,
+            }));
+        }
+        for topic in self.image.topics_by_name().take_while(|_| has_rates) {
             let (leaders, followers) = (Listed::of(topic, LEADERS), Listed::of(topic, FOLLOWERS));
             if leaders.is_empty() && followers.is_empty() {
                 continue;
             }
             for number in 0..topic.partitions {
                 let partition = topic.partition(number);
-                let Some(placed) = self.image.cluster.partition(partition) else {
+                let Some(placed) = self
+                    .image
+                    .cluster
+                    .partition(partition)
+                    .filter(|it| !it.is_automatic)
+                else {
                     continue;
                 };
                 let Some(leader) = placed.leader.map(|leader| leader.node) else {
@@ -99,29 +130,42 @@ impl Core {
     fn replication_limits(&self) -> Limits {
         let dynamic = self.image.dynamic();
         let rate = |throttle, node: NodeId| dynamic.throttled_rate(throttle, node.0);
-        if !dynamic.has_throttles() {
+        let is_balancing = self.image.cluster.automatic_moves().len() > 0;
+        if !dynamic.has_throttles() && !is_balancing {
             return Limits::default();
         }
         let arriving = self.arriving();
         let me = (NodeId(self.node.config.node_id), self.id);
+        let log_of = |it: &Arriving| match self.owner_of(it.partition.0, it.partition.1.0)? {
+            Owner::Here(log) => Some(log),
+            Owner::Offline | Owner::Elsewhere(_) | Owner::OtherNode => None,
+        };
         let share = |rate: Option<u64>, counts: &dyn Fn(&Arriving) -> bool| {
             let senders = arriving.iter().filter(|it| counts(it)).map(|it| it.from);
             let senders = senders.collect::<BTreeSet<_>>().len() as u64;
+            let of_balancer = || {
+                let mine = arriving.iter().filter(|it| it.from == me && counts(it));
+                let produced = mine
+                    .filter_map(log_of)
+                    .map(|log| self.logs[log].reading.rate_in)
+                    .sum();
+                (dynamic.balancer_rate(&self.node.config) / senders.max(1)).saturating_add(produced)
+            };
             rate.map(|rate| rate / senders.max(1))
+                .or_else(|| is_balancing.then(of_balancer))
         };
         let mine = || arriving.iter().filter(|it| it.from == me);
-        let replicas = mine().filter_map(|it| {
-            let owner = self.owner_of(it.partition.0, it.partition.1.0)?;
-            match owner {
-                Owner::Here(log) => Some(((log, it.to), it.bounds)),
-                Owner::Offline | Owner::Elsewhere(_) | Owner::OtherNode => None,
-            }
-        });
-        let sent_to = mine().filter_map(|it| {
-            let rate = rate(Throttle::Follower, it.to);
-            let share = share(rate, &|other| other.to == it.to && other.bounds.of_follower)?;
-            Some((it.to, share))
-        });
+        let replicas = mine().filter_map(|it| Some(((log_of(it)?, it.to), it.bounds)));
+        let sent_to = BTreeSet::from_iter(mine().map(|it| it.to))
+            .into_iter()
+            .filter_map(|to| {
+                Some((
+                    to,
+                    share(rate(Throttle::Follower, to), &|other| {
+                        other.to == to && other.bounds.of_follower
+                    })?,
+                ))
+            });
         Limits {
             replicas: replicas.collect(),
             sent: share(rate(Throttle::Leader, me.0), &|other| {

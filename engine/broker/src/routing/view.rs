@@ -69,7 +69,7 @@ impl ClusterView {
     }
 
     /// Whether a node's replica belongs to the ISR of a partition, provided that the node is up.
-    pub(super) fn is_in_sync(
+    pub(crate) fn is_in_sync(
         &self,
         node: NodeId,
         partition: Partition,
@@ -83,6 +83,13 @@ impl ClusterView {
                 .is_some_and(|it| it.has(partition, is_voter))
         };
         (is_voter || placed.is_arriving(node)) && (leads || has_caught_up())
+    }
+
+    /// Whether all replicas of this node are in sync.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.in_sync
+            .get(&self.me)
+            .is_some_and(|it| it.behind.is_empty())
     }
 
     /// Time has passed.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Epoch, ErrorCode, NodeId, Now, Offset, TopicId};
+use highwater_gossip::discovery::Voter;
 use highwater_meta::Image;
 use highwater_port::{CloseReason, Outbox, SendPiece};
 use highwater_replication::{ControlPlane, Effect, Replicator, Step};
@@ -11,6 +12,7 @@ use highwater_store::{LogId, Store};
 use highwater_wire::EncodeError;
 
 use super::shutdown::Stop;
+use crate::balancing::loads::Reading;
 use crate::compaction::Compaction;
 use crate::connection::Answer;
 use crate::connections::Connections;
@@ -65,6 +67,7 @@ pub struct LogFacts {
     pub tenant: Tenant,
     pub leadership: Leadership,
     pub meter: PartitionMeter,
+    pub reading: Reading,
     /// Its marks were lost: how far it was durable is not known.
     pub is_unverified: bool,
     /// Clients have deleted the records before this offset. The store may not know yet.
@@ -83,6 +86,8 @@ pub struct Core {
     pub cluster: Option<ClusterView>,
     /// Only in a cluster.
     pub replicator: Option<Replicator>,
+    /// In a cluster: the voters that this node was formatted with.
+    pub founders: Vec<Voter>,
     /// Store events and effects of the replicator. Only `service` takes from this queue, and it empties the
     /// queue before the next input.
     pub effects: VecDeque<Effect>,

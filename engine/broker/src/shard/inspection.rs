@@ -7,6 +7,13 @@ use highwater_store::{LogId, Store};
 use super::Shard;
 
 impl Shard {
+    /// On the active controller: the state of the balancer, with the first page of partitions.
+    #[must_use]
+    pub fn balancer_report(&self, now: highwater_base::Now) -> Option<highwater_balancer::Report> {
+        let balancing = self.owners.metadata.node.as_ref()?.balancing.as_ref()?;
+        Some(balancing.report(&self.core, now, Some(Default::default())))
+    }
+
     /// The number of partitions that have a log on this core.
     #[must_use]
     pub fn partition_count(&self) -> u64 {

@@ -112,6 +112,7 @@ impl TestCore {
             replicas,
             metadata,
             cluster: None,
+            founders: Vec::new(),
             group_id_seed: 1,
             compaction_seed: 1,
         };

@@ -1,5 +1,6 @@
 //! What the metadata says of a partition: who leads it, who votes in it, and who is to have it.
 
+use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId};
 
 use crate::partition::message::Incarnation;
@@ -14,9 +15,22 @@ pub struct Target {
     pub min_insync: usize,
     /// Kafka's `unclean.leader.election.enable`.
     pub allows_unclean: bool,
+    /// While a lost replica is being replaced: the nodes before the loss. Their number still decides how
+    /// many copies an acknowledgement needs.
+    pub restores: Vec<NodeId>,
 }
 
 impl Target {
+    /// The replication factor, which counts replicas that are being replaced.
+    #[must_use]
+    pub fn factor(&self) -> usize {
+        self.nodes.len().max(if mutant("P53") {
+            0
+        } else {
+            self.restores.len()
+        })
+    }
+
     /// What the voters are when nothing is missing.
     #[must_use]
     pub fn quorum(&self) -> Quorum {
@@ -27,7 +41,7 @@ impl Target {
     /// the replicas at least, and never on fewer than `min.insync.replicas`.
     #[must_use]
     pub fn voters_min(&self) -> usize {
-        self.nodes.len().div_ceil(2).max(self.min_insync)
+        self.factor().div_ceil(2).max(self.min_insync)
     }
 }
 
@@ -44,6 +58,10 @@ pub struct Assignment {
     pub former: Vec<NodeId>,
     /// The last epoch whose leader was elected though it may have lacked committed records.
     pub unclean_epoch: Option<Epoch>,
+    /// An operator has placed it, so the balancer leaves it alone.
+    pub is_pinned: bool,
+    /// The controller has started its reassignment, and throttles it.
+    pub is_automatic: bool,
 }
 
 impl Assignment {
@@ -57,11 +75,14 @@ impl Assignment {
                 nodes: quorum.voters().to_vec(),
                 min_insync: quorum.commit_size(),
                 allows_unclean: false,
+                restores: Vec::new(),
             },
             quorum,
             version: 0,
             former: Vec::new(),
             unclean_epoch: None,
+            is_pinned: false,
+            is_automatic: false,
         }
     }
 
@@ -91,6 +112,7 @@ impl Assignment {
     /// A replica leads it that may lack committed records. It is the only voter until others have its log.
     pub fn elect_uncleanly(&mut self, epoch: Epoch, leader: Incarnation) {
         self.unclean_epoch = Some(epoch);
+        self.target.restores.clear();
         self.elect(epoch, leader);
         self.change_voters(&Quorum::new(vec![leader.node], 1));
     }
@@ -103,12 +125,13 @@ impl Assignment {
     }
 
     /// How many voters have to be there for `acks=all`. The quorum may lag behind `min.insync.replicas`:
-    /// when that was raised while a voter was gone, and after an unclean election.
+    /// when that was raised while a voter was gone, after an unclean election, and during a replacement.
     #[must_use]
     pub fn voters_needed(&self) -> usize {
-        let wanted = self.target.min_insync.min(self.target.nodes.len());
+        let wanted = self.target.min_insync.min(self.target.factor());
         let possible = match self.unclean_epoch {
             Some(_) => wanted,
+            None if !self.target.restores.is_empty() => wanted,
             None => wanted.min(self.quorum.voters().len()),
         };
         possible.max(self.quorum.commit_size())
@@ -123,6 +146,10 @@ impl Assignment {
         // In the same order: the first one is to lead.
         if nodes == self.quorum.voters() && has_left || self.former == *nodes {
             self.former.clear();
+            self.is_automatic = false;
+            if nodes.len().min(self.quorum.voters().len()) >= self.target.restores.len() {
+                self.target.restores.clear();
+            }
         }
     }
 
@@ -148,5 +175,32 @@ impl Assignment {
     pub fn has_replica(&self, node: NodeId) -> bool {
         let leads = self.leader.is_some_and(|leader| leader.node == node);
         leads || self.target.nodes.contains(&node) || self.quorum.voters().contains(&node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_weakens_no_acknowledgement() {
+        let all = [1, 2, 3].map(NodeId);
+        for (min_insync, needed) in [(1, 2), (3, 3)] {
+            let mut it = Assignment::new(Epoch(1), None, Quorum::new(all.to_vec(), min_insync));
+            (it.target.min_insync, it.target.restores) = (min_insync, all.to_vec());
+            for nodes in [&all[..2], &all] {
+                it.reassign(nodes);
+                assert_eq!(
+                    (it.target.voters_min(), it.voters_needed()),
+                    (needed, needed)
+                );
+                it.change_voters(&it.target.quorum());
+                assert_eq!(
+                    (it.target.voters_min(), it.voters_needed()),
+                    (needed, needed)
+                );
+                assert_eq!(it.target.restores.is_empty(), nodes == all);
+            }
+        }
     }
 }

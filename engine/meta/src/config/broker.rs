@@ -6,15 +6,16 @@
 //! read. Everything else comes from the configuration file. A layer holds texts that were checked before
 //! they were logged; a broker's own layer wins over that of the whole cluster, and both over the file.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use highwater_wire::{OPS_LISTENER, SCRUB_REQUESTED};
 
+pub use super::dynamic::{DynamicConfig, Layer, Pairs};
 use super::node::{NodeConfig, REPLICATION_FACTOR_ALLOWED};
 use super::replica_selector::{self, ReplicaSelector};
 use super::throttle::{FOLLOWER_RATE, LEADER_RATE};
 use super::topic::{self, ConfigKey, ConfigType, TopicConfig, TopicConfigError};
+use super::{balancer, units};
 
 /// What a broker key stands for.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +32,10 @@ pub enum Setting {
     ReplicaSelector,
     /// When a scrub of everything was last requested.
     ScrubRequested,
+    /// One of some words, with the value at startup.
+    Choice(&'static [&'static str], fn(&NodeConfig) -> String),
+    /// A positive number, with the value at startup.
+    Positive(fn(&NodeConfig) -> String),
     /// Something of the configuration file.
     Fixed(fn(&NodeConfig) -> String),
     /// The address that clients connect to, which is known only when the node listens.
@@ -97,7 +102,7 @@ pub(super) const COARSER: [(&str, &str); 4] = [
 
 pub(super) const REPLICATION_FACTOR: &str = "default.replication.factor";
 pub(super) const PRODUCER_ID_EXPIRATION: &str = "producer.id.expiration.ms";
-const REPLICA_SELECTOR: &str = "replica.selector.class";
+pub(super) const REPLICA_SELECTOR: &str = "replica.selector.class";
 
 /// A key of the configuration file, with Kafka's name, type and meaning.
 type FixedRow = (
@@ -328,6 +333,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
         },
     ];
     let mut keys: Vec<BrokerKey> = defaults.chain(unclean).chain(fixed).chain(others).collect();
+    keys.extend(balancer::KEYS);
     keys.sort_by_key(|key| key.name);
     keys
 });
@@ -379,6 +385,8 @@ impl BrokerKey {
             | Setting::ReplicationFactor
             | Setting::Throttle
             | Setting::ReplicaSelector
+            | Setting::Choice(..)
+            | Setting::Positive(_)
             | Setting::ScrubRequested => true,
             Setting::Fixed(_) | Setting::AdvertisedListeners => false,
         }
@@ -390,46 +398,45 @@ impl BrokerKey {
     /// The key's name, the value and what is allowed.
     pub fn parse(&self, value: &str) -> Result<String, BrokerConfigError> {
         let value = value.trim();
-        match self.setting {
-            Setting::TopicDefault(of) => match topic::find(of) {
-                Some(of) => of.parse(self.name, value).map_err(BrokerConfigError::Value),
-                None => Err(BrokerConfigError::Unknown(self.name.to_string())),
-            },
-            Setting::ProducerIdExpiration => match value.parse::<i32>() {
-                Ok(1..) => Ok(value.to_string()),
-                _ => Err(BrokerConfigError::Value(TopicConfigError(format!(
-                    "{} is {value:?}; allowed is 1 to {}",
-                    self.name,
-                    i32::MAX
-                )))),
-            },
-            Setting::ReplicationFactor => match value.parse::<i16>() {
-                Ok(factor @ 0..) => Ok(factor.to_string()),
-                _ => Err(BrokerConfigError::Value(TopicConfigError(format!(
-                    "{} is {value:?}; allowed is {REPLICATION_FACTOR_ALLOWED}",
-                    self.name
-                )))),
-            },
-            Setting::ReplicaSelector => match ReplicaSelector::parse(value) {
-                Some(_) => Ok(value.to_string()),
-                None => Err(BrokerConfigError::Value(TopicConfigError(format!(
-                    "{} is {value:?}; allowed is {}",
-                    self.name,
-                    replica_selector::ALLOWED
-                )))),
-            },
-            Setting::Throttle | Setting::ScrubRequested => match value.parse::<i64>() {
-                Ok(0..) => Ok(value.to_string()),
-                _ => Err(BrokerConfigError::Value(TopicConfigError(format!(
-                    "{} is {value:?}; allowed is 0 to {}",
-                    self.name,
-                    i64::MAX
-                )))),
-            },
-            Setting::Fixed(_) | Setting::AdvertisedListeners => {
-                Err(BrokerConfigError::Fixed(self.name))
+        let within = |low, high| {
+            units::number(self.name, value)
+                .filter(|it| (low..=high).contains(it))
+                .map(|it| it.to_string())
+        };
+        let range = |low: i64, high: i64| {
+            (
+                within(low, high),
+                format!("{low} to {high}{}", units::hint(self.name, value)),
+            )
+        };
+        let (parsed, allowed) = match self.setting {
+            Setting::TopicDefault(of) => {
+                let of = topic::find(of)
+                    .ok_or_else(|| BrokerConfigError::Unknown(self.name.to_string()))?;
+                return of.parse(self.name, value).map_err(BrokerConfigError::Value);
             }
-        }
+            Setting::ProducerIdExpiration => range(1, i32::MAX.into()),
+            Setting::ReplicationFactor => (
+                within(0, i16::MAX.into()),
+                REPLICATION_FACTOR_ALLOWED.to_owned(),
+            ),
+            Setting::ReplicaSelector => (
+                ReplicaSelector::parse(value).map(|_| value.to_owned()),
+                replica_selector::ALLOWED.to_owned(),
+            ),
+            Setting::Throttle | Setting::ScrubRequested => range(0, i64::MAX),
+            Setting::Positive(_) => range(1, i64::MAX),
+            Setting::Choice(words, _) => (
+                words.contains(&value).then(|| value.to_owned()),
+                format!("one of {}", words.join(", ")),
+            ),
+            Setting::Fixed(_) | Setting::AdvertisedListeners => {
+                return Err(BrokerConfigError::Fixed(self.name));
+            }
+        };
+        let error =
+            || TopicConfigError(format!("{} is {value:?}; allowed is {allowed}", self.name));
+        parsed.ok_or_else(|| BrokerConfigError::Value(error()))
     }
 
     /// What the node started with: the file's value, and the built-in one.
@@ -454,7 +461,9 @@ impl BrokerKey {
                 BUILT_IN.replica_selector_class.clone(),
             ),
             Setting::ScrubRequested => ("0".to_string(), "0".to_string()),
-            Setting::Fixed(read) => (read(node), read(&BUILT_IN)),
+            Setting::Choice(_, read) | Setting::Positive(read) | Setting::Fixed(read) => {
+                (read(node), read(&BUILT_IN))
+            }
             Setting::AdvertisedListeners => (node.advertised.clone(), BUILT_IN.advertised.clone()),
         }
     }
@@ -472,103 +481,6 @@ pub fn find_dynamic(name: &str) -> Result<&'static BrokerKey, BrokerConfigError>
     match key.is_dynamic() {
         true => Ok(key),
         false => Err(BrokerConfigError::Fixed(key.name)),
-    }
-}
-
-/// Whose brokers a layer is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Layer {
-    /// All brokers of the cluster.
-    Cluster,
-    /// One, by its node id.
-    Node(i32),
-}
-
-/// Key and value pairs, in key order.
-pub type Pairs = Vec<(String, String)>;
-
-/// Everything that was changed at run time.
-#[derive(Clone, Debug, Default)]
-pub struct DynamicConfig {
-    layers: BTreeMap<Layer, Pairs>,
-}
-
-impl DynamicConfig {
-    /// Replaces a layer.
-    pub fn put(&mut self, layer: Layer, pairs: &[(String, String)]) {
-        if pairs.is_empty() {
-            self.layers.remove(&layer);
-        } else {
-            self.layers.insert(layer, pairs.to_vec());
-        }
-    }
-
-    /// What a layer holds.
-    #[must_use]
-    pub fn layer(&self, layer: Layer) -> &[(String, String)] {
-        self.layers.get(&layer).map_or(&[], |pairs| pairs)
-    }
-
-    /// All layers that hold something.
-    pub fn layers(&self) -> impl Iterator<Item = (Layer, &[(String, String)])> {
-        self.layers
-            .iter()
-            .map(|(layer, pairs)| (*layer, &pairs[..]))
-    }
-
-    /// A layer's value of a key.
-    #[must_use]
-    pub fn value(&self, layer: Layer, name: &str) -> Option<&str> {
-        let mut pairs = self.layer(layer).iter();
-        pairs
-            .find(|(key, _)| key == name)
-            .map(|(_, value)| &**value)
-    }
-
-    /// Topic defaults of a node: the file's with the layers over them. A key that a later version
-    /// no longer knows, or narrows, falls back rather than keeping the node down.
-    #[must_use]
-    pub fn topic_defaults(&self, file_defaults: &TopicConfig, node_id: i32) -> TopicConfig {
-        let mut config = file_defaults.clone();
-        for layer in [Layer::Cluster, Layer::Node(node_id)] {
-            for (name, value) in self.layer(layer) {
-                let Some(Setting::TopicDefault(of)) = find(name).map(|key| key.setting) else {
-                    continue;
-                };
-                if let Err(error) = config.set(of, value) {
-                    tracing::warn!(%error, "broker configuration change ignored");
-                }
-            }
-        }
-        config
-    }
-
-    /// `producer.id.expiration.ms`, where it was changed.
-    #[must_use]
-    pub fn producer_id_expiration_ms(&self, node_id: i32) -> Option<i64> {
-        self.in_force(node_id, PRODUCER_ID_EXPIRATION)?.parse().ok()
-    }
-
-    /// `replica.selector.class`, where it was changed.
-    #[must_use]
-    pub fn replica_selector(&self, node_id: i32) -> Option<ReplicaSelector> {
-        ReplicaSelector::parse(self.in_force(node_id, REPLICA_SELECTOR)?)
-    }
-
-    /// The value of a key for a node, where it was changed.
-    pub(super) fn in_force(&self, node_id: i32, name: &str) -> Option<&str> {
-        let own = self.value(Layer::Node(node_id), name);
-        own.or_else(|| self.value(Layer::Cluster, name))
-    }
-
-    /// When a scrub of this node or of all was last requested; 0 when none was.
-    #[must_use]
-    pub fn scrub_requested_ms(&self, node_id: i32) -> i64 {
-        let layers = [Layer::Cluster, Layer::Node(node_id)];
-        let texts = layers.map(|layer| self.value(layer, SCRUB_REQUESTED));
-        let times = texts.into_iter().flatten();
-        let times = times.filter_map(|text| text.parse().ok());
-        times.max().unwrap_or(0)
     }
 }
 

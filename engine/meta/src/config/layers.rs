@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 use serde_json::Value;
 
 use super::node::{ConfigError, ConfigFile, DEFAULTS_TOML, NodeConfig};
-use super::{broker, file, kafka_names, topic};
+use super::{broker, file, kafka_names, topic, units};
 
 /// Variables that the command line tools read.
 const CLIENT_VARIABLES: [&str; 2] = ["HIGHWATER_BOOTSTRAP_SERVER", "HIGHWATER_PROFILE"];
@@ -267,11 +267,12 @@ impl Layers {
     /// Takes the value of a key that [`key_of`] returned.
     fn put(&mut self, key: &str, value: Value, origin: &Origin) -> Result<(), ConfigError> {
         if let Some(default) = node_default(key) {
-            let value = by_type(default, value);
+            let value = by_type(key, default, value);
             let mut alone = DEFAULTS.clone();
             alone.insert(key.to_owned(), value.clone());
             if let Err(error) = serde_json::from_value::<NodeConfig>(Value::Object(alone)) {
-                let allowed = allowed(default, &error.to_string());
+                let allowed =
+                    allowed(default, &error.to_string()) + units::hint(key, &text_of(&value));
                 return Err(ConfigError::of(key, &value, &allowed).from(Some(origin)));
             }
             self.values.insert(key.to_owned(), value);
@@ -317,13 +318,19 @@ fn text_of(value: &Value) -> String {
 }
 
 /// A text as a value of the type of its key's default, where it is one.
-fn by_type(default: &Value, value: Value) -> Value {
+fn by_type(key: &str, default: &Value, value: Value) -> Value {
     let Value::String(text) = &value else {
         return value;
     };
     let trimmed = text.trim();
     let parsed = match default {
-        Value::Number(_) => trimmed.parse::<i64>().ok().map(Value::from),
+        Value::Number(_) => units::number(key, trimmed).map(Value::from),
+        Value::Array(_) => Some(
+            trimmed
+                .split([',', ' ', '\n'])
+                .filter(|it| !it.is_empty())
+                .collect(),
+        ),
         Value::Bool(_) => trimmed.parse::<bool>().ok().map(Value::from),
         _ => None,
     };
@@ -334,6 +341,7 @@ fn by_type(default: &Value, value: Value) -> Value {
 fn allowed(default: &Value, error: &str) -> String {
     match default {
         Value::Bool(_) => "true or false".to_owned(),
+        Value::Array(_) => "a list of texts".to_owned(),
         Value::Number(_) if error.contains("expected u") => {
             "a number of 0 or more, in digits".to_owned()
         }

@@ -1,7 +1,10 @@
 //! Configuration of a node, of a topic, and of a running broker.
 
 mod advertised;
+pub mod balancer;
 pub mod broker;
+pub mod cluster;
+mod dynamic;
 mod file;
 mod kafka_names;
 pub mod layers;
@@ -11,6 +14,7 @@ pub mod replica_selector;
 pub mod shared;
 pub mod throttle;
 pub mod topic;
+mod units;
 
 pub use layers::Origin;
 pub use node::{

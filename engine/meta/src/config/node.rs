@@ -71,6 +71,9 @@ pub struct NodeConfig {
     pub node_id: i32,
     /// As written; [`NodeConfig::cluster_id`] returns the parsed id.
     pub cluster_id: String,
+    pub cluster_name: String,
+    pub seeds: Vec<String>,
+    pub peer_address: String,
     pub data_dir: PathBuf,
     pub listen: String,
     pub ops_listen: String,
@@ -83,6 +86,9 @@ pub struct NodeConfig {
     pub node_timeout_ms: usize,
     pub controller_election_timeout_ms: usize,
     pub replication_window_mb: usize,
+    pub balancer_mode: String,
+    pub balancer_bytes_per_second: u64,
+    pub balancer_delay_ms: u64,
     pub direct_cores_max: usize,
     pub steering: bool,
     pub cores: usize,
@@ -217,7 +223,7 @@ pub struct ConfigFile {
     pub text: String,
 }
 
-fn wrong(key: &str, value: impl Into<Value>, allowed: &str) -> Result<(), ConfigError> {
+pub(super) fn wrong(key: &str, value: impl Into<Value>, allowed: &str) -> Result<(), ConfigError> {
     Err(ConfigError::of(key, &value.into(), allowed))
 }
 
@@ -322,28 +328,6 @@ impl NodeConfig {
         }
         if !self.ops_listen.is_empty() && !has_port(&self.ops_listen) {
             return wrong("ops_listen", self.ops_listen.as_str(), OPS_LISTEN_ALLOWED);
-        }
-        Ok(())
-    }
-
-    fn check_cluster(&self) -> Result<(), ConfigError> {
-        let (timeout_ms, election_ms) = (self.node_timeout_ms, self.controller_election_timeout_ms);
-        if !(400..=60_000).contains(&timeout_ms) {
-            return wrong("node_timeout_ms", timeout_ms, "400 to 60000");
-        }
-        if !(150..=30_000).contains(&election_ms) {
-            return wrong(
-                "controller_election_timeout_ms",
-                election_ms,
-                "150 to 30000",
-            );
-        }
-        if !(1..=1024).contains(&self.replication_window_mb) {
-            return wrong(
-                "replication_window_mb",
-                self.replication_window_mb,
-                "1 to 1024",
-            );
         }
         Ok(())
     }

@@ -28,6 +28,8 @@ pub const PUBLISHED_BYTES_MAX: usize = 4096;
 const ALL_PUBLISH_VERSION: u16 = 4;
 /// Published beside the settings, because only core 0 knows the metadata voters.
 const METADATA_VOTERS: &str = "metadata.voters";
+/// Published too, because a registration has room only for an IP address.
+pub(crate) const PEER_ADDRESS: &str = "peer.address";
 const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 const INT_MAX: &str = "2147483647";
 
@@ -124,7 +126,11 @@ fn values_at_start(node: &NodeConfig, topic_defaults: &TopicConfig) -> Values {
 }
 
 /// What a node has published for a key.
-fn published<'a>(dynamic: &'a DynamicConfig, node: NodeId, name: &str) -> Option<&'a str> {
+pub(crate) fn published<'a>(
+    dynamic: &'a DynamicConfig,
+    node: NodeId,
+    name: &str,
+) -> Option<&'a str> {
     let pairs = dynamic.value(Layer::Node(node.0), PUBLISHED)?.split(';');
     let mut pairs = pairs.filter_map(|pair| pair.split_once('='));
     pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
@@ -145,6 +151,9 @@ impl SharedSettings {
     /// This process started with these values.
     pub(crate) fn configure(&mut self, node: &NodeConfig, topic_defaults: &TopicConfig) {
         self.own = values_at_start(node, topic_defaults);
+        if !node.peer_address.is_empty() {
+            self.own.insert(PEER_ADDRESS, node.peer_address.clone());
+        }
     }
 
     /// Computes the values in force. Returns whether one of them changed.

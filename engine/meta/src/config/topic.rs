@@ -304,13 +304,13 @@ impl ConfigKey {
         }
         let value = value.trim();
         self.parsed(value).ok_or_else(|| {
-            let allowed = self.rule.allowed();
+            let allowed = self.rule.allowed() + super::units::hint(self.name, value);
             TopicConfigError(format!("{called} is {value:?}; allowed is {allowed}"))
         })
     }
 
     fn parsed(&self, value: &str) -> Option<String> {
-        let number = || value.parse::<i64>().ok();
+        let number = || super::units::number(self.name, value);
         let within = |low, high| number().filter(|number| (low..=high).contains(number));
         match self.rule {
             Rule::Range(low, high) => within(low, high).map(|number| number.to_string()),

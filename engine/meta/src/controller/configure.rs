@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, NodeId};
-use highwater_membership::version::COMPACTION;
+use highwater_membership::version::{BALANCER, COMPACTION};
+use highwater_wire::{BALANCER_MODE, NODE_MODE};
 
 use super::{
     ChangeError, ChangeOutcome, Changed, ConfigChange, ConfigOperation, ConfigTarget,
@@ -59,19 +60,20 @@ fn check_changed_configs(
     Ok(overrides)
 }
 
-/// Every node of a cluster must know compaction before a topic may ask for it.
+/// Every node of a cluster must know a feature before a setting may ask for it.
 fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeError> {
     let (is_cluster, version) = (
         image.cluster.nodes().next().is_some(),
         image.cluster.version(),
     );
-    if is_cluster
-        && version < COMPACTION
-        && name.ends_with("cleanup.policy")
-        && value.contains("compact")
-    {
+    let needed = match name {
+        BALANCER_MODE | NODE_MODE => BALANCER,
+        _ if name.ends_with("cleanup.policy") && value.contains("compact") => COMPACTION,
+        _ => 0,
+    };
+    if is_cluster && version < needed {
         let message = format!(
-            "{name} is {value:?}, which needs cluster version {COMPACTION}, but this cluster has \
+            "{name} is {value:?}, which needs cluster version {needed}, but this cluster has \
              {version}; update all nodes and run `highwater cluster upgrade`"
         );
         return refuse(ErrorCode::InvalidConfig, message);
@@ -219,7 +221,7 @@ fn configure_broker(
         let value = if is_kept {
             value
         } else {
-            check_broker_value(&name, &value, image)?
+            check_broker_value(layer, &name, &value, image)?
         };
         config.push((name, value));
     }
@@ -236,7 +238,23 @@ fn configure_broker(
     })
 }
 
-fn check_broker_value(name: &str, value: &str, image: &Image) -> Result<String, ChangeError> {
+fn check_broker_value(
+    layer: Layer,
+    name: &str,
+    value: &str,
+    image: &Image,
+) -> Result<String, ChangeError> {
+    let scope = match layer {
+        Layer::Cluster if name == NODE_MODE => Some("one broker"),
+        Layer::Node(_) if name.starts_with("balancer.") => Some("all brokers together"),
+        Layer::Cluster | Layer::Node(_) => None,
+    };
+    if let Some(scope) = scope {
+        return refuse(
+            ErrorCode::InvalidRequest,
+            format!("{name} can only be set for {scope}"),
+        );
+    }
     match broker::find_dynamic(name).and_then(|key| key.parse(value)) {
         Ok(value) => check_version(name, &value, image).map(|()| value),
         // Kafka's own code for a broker's value; for a topic's it is INVALID_CONFIG.

@@ -4,8 +4,9 @@
 use std::ops::Range;
 
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
-use highwater_base::{ErrorCode, NodeId, TopicId};
+use highwater_base::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use highwater_membership::place;
+use highwater_membership::version::BALANCER;
 
 use super::{ChangeError, Controller, NewTopic, refuse};
 use crate::config::shared::automatic_replication_factor;
@@ -236,6 +237,12 @@ impl Controller {
             min_insync: min_insync(wanted.overrides, image),
             partitions,
         });
+        if image.cluster.version() >= BALANCER {
+            let by_hand = wanted.partitions.clone().take(wanted.assignments.len());
+            let by_hand = by_hand.map(|it| (wanted.topic_id, PartitionIndex(it as i32)));
+            records
+                .extend(by_hand.map(|it| MetadataRecord::placement_note(it, [true, false], &[])));
+        }
         Ok(factor as u16)
     }
 }
@@ -243,7 +250,7 @@ impl Controller {
 /// How many replicas the partitions of a topic are to have.
 pub(super) fn replicas_of(topic: &Topic, image: &Image) -> usize {
     let first = image.cluster.partition(topic.partition(0));
-    first.map_or(1, |it| it.target.nodes.len())
+    first.map_or(1, |it| it.target.factor())
 }
 
 /// `min.insync.replicas` of a topic with these overrides.

@@ -3,9 +3,11 @@
 //! leader.
 
 use highwater_base::{ErrorCode, NodeId};
+use highwater_consensus::{Assignment, Partition};
+use highwater_membership::version::BALANCER;
 
 use super::{ChangeError, Changed, Controller, ControllerConfig, Deletion, known_topic, refuse};
-use crate::change::Reassignment;
+use crate::change::{Pinning, Reassignment};
 use crate::image::{Image, Topic};
 use crate::record::MetadataRecord;
 
@@ -54,6 +56,9 @@ impl Controller {
                 ),
             );
         }
+        if image.cluster.version() >= BALANCER {
+            records.extend(take_over(topic.partition(number), assignment, wanted));
+        }
         if !brokers
             .iter()
             .copied()
@@ -68,6 +73,22 @@ impl Controller {
         }
         Ok(Changed::Done)
     }
+}
+
+/// An operator's reassignment replaces that of the controller. Only a pin ends the wait for a lost replica.
+fn take_over(
+    partition: Partition,
+    known: &Assignment,
+    wanted: &Reassignment,
+) -> Option<MetadataRecord> {
+    let (is_pinned, restores) = match wanted.pinning {
+        Pinning::Pin => (true, &[][..]),
+        Pinning::Keep => (known.is_pinned, &known.target.restores[..]),
+        Pinning::Unpin => (false, &known.target.restores[..]),
+    };
+    let differs =
+        known.is_automatic || is_pinned != known.is_pinned || restores != known.target.restores;
+    differs.then(|| MetadataRecord::placement_note(partition, [is_pinned, false], restores))
 }
 
 /// The preferred replica of a partition is to lead it (KIP-460).
@@ -145,10 +166,7 @@ pub(super) fn unregister(
         );
         return refuse(ErrorCode::RequestTimedOut, message);
     }
-    records.push(MetadataRecord::NodeRemoved {
-        node_id: broker,
-        registration: incarnation.registration,
-    });
+    records.extend(image.removal(incarnation));
     Ok(Changed::Done)
 }
 

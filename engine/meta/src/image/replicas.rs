@@ -32,6 +32,18 @@ impl Image {
                 let partition = (TopicId(*topic_id), PartitionIndex(*partition));
                 self.cluster.restore_unclean_epoch(partition, Epoch(*epoch));
             }
+            MetadataRecord::PlacementNoted {
+                topic_id,
+                partition,
+                is_pinned,
+                is_automatic,
+                restores,
+            } => {
+                let partition = (TopicId(*topic_id), PartitionIndex(*partition));
+                let restores = restores.iter().copied().map(NodeId).collect();
+                self.cluster
+                    .note_placement(partition, [*is_pinned, *is_automatic], restores);
+            }
             _ => unreachable!("no other record places a partition"),
         }
         Effect::None
@@ -67,6 +79,9 @@ impl Image {
             && was_alone
         {
             self.give_topics(node);
+        }
+        if let Some(Change::Removed(node)) = change {
+            self.admitted.remove(&node.0);
         }
         if let Some(Change::Registered(_) | Change::Removed(_) | Change::Finalized) = change {
             self.resolve_shared_settings();

@@ -44,6 +44,7 @@ impl Image {
         records.push(MetadataRecord::ProducerIds {
             next: self.next_producer_id,
         });
+        records.extend(self.balancing());
         records.extend(self.nodes());
         records.push(MetadataRecord::SnapshotEnd);
         records
@@ -149,6 +150,32 @@ impl Image {
             })
     }
 
+    fn balancing(&self) -> impl Iterator<Item = MetadataRecord> {
+        let noted = self
+            .cluster
+            .partitions()
+            .filter(|(_, it)| it.is_pinned || it.is_automatic || !it.target.restores.is_empty());
+        let notes = noted.map(|(partition, it)| {
+            MetadataRecord::placement_note(
+                partition,
+                [it.is_pinned, it.is_automatic],
+                &it.target.restores,
+            )
+        });
+        let admitted =
+            self.admitted()
+                .map(|(node_id, disk_id, address)| MetadataRecord::NodeAdmitted {
+                    node_id,
+                    disk_id,
+                    address: address.to_owned(),
+                });
+        notes.chain(admitted).chain(
+            self.cluster
+                .balances_by_default()
+                .then_some(MetadataRecord::BalancedByDefault),
+        )
+    }
+
     fn nodes(&self) -> impl Iterator<Item = MetadataRecord> {
         let registered = self.cluster.nodes().flat_map(|node| {
             let register = Record::Register {
@@ -235,6 +262,17 @@ mod tests {
                 partition: 2,
                 nodes: vec![1, 2],
             },
+            MetadataRecord::placement_note(
+                (TopicId([1; 16]), PartitionIndex(2)),
+                [true, true],
+                &[3, 1, 2].map(NodeId),
+            ),
+            MetadataRecord::BalancedByDefault,
+            MetadataRecord::NodeAdmitted {
+                node_id: 3,
+                disk_id: [3; 16],
+                address: "n3:9093".to_owned(),
+            },
             // What it led is still led by the process that has ended.
             register(1, Some(0)),
             (&Record::ControllerElected {
@@ -260,6 +298,7 @@ mod tests {
         assert_eq!(copy.snapshot(), image.snapshot());
         let of = |image: &Image| format!("{:?}", image.cluster);
         assert_eq!(of(&copy), of(&image));
+        assert_eq!(copy.peer_name(NodeId(3)), Some("n3:9093"));
         let led = image
             .cluster
             .partition((TopicId([1; 16]), PartitionIndex(1)));

@@ -1,7 +1,7 @@
 //! What the coordinator writes about nodes and leaders, as metadata records have it.
 
 use highwater_base::{DiskId, Epoch, NodeId, Offset, PartitionIndex, TopicId};
-use highwater_consensus::{Incarnation, Quorum};
+use highwater_consensus::{Incarnation, Partition, Quorum};
 use highwater_membership::{Record, Registration};
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -144,6 +144,7 @@ impl From<&Record> for MetadataRecord {
             | Record::TransferLeadership { .. }
             | Record::ElectUncleanly { .. }
             | Record::Finalize { .. }
+            | Record::BalanceByDefault
             | Record::Remove(_) => rearranged(record),
         }
     }
@@ -164,6 +165,7 @@ fn rearranged(record: &Record) -> MetadataRecord {
             voters: quorum.voters().iter().map(|node| node.0).collect(),
             commit_size: quorum.commit_size() as u32,
         },
+        Record::BalanceByDefault => MetadataRecord::BalancedByDefault,
         Record::Finalize { version } => MetadataRecord::VersionFinalized { version: *version },
         Record::ElectUncleanly {
             partition: (topic_id, partition),
@@ -228,6 +230,23 @@ pub(crate) fn quorum_of(voters: &[i32], commit_size: u32) -> Quorum {
 }
 
 impl MetadataRecord {
+    /// A [`MetadataRecord::PlacementNoted`].
+    #[must_use]
+    pub fn placement_note(
+        partition: Partition,
+        [is_pinned, is_automatic]: [bool; 2],
+        restores: &[NodeId],
+    ) -> MetadataRecord {
+        let restores = restores.iter().map(|it| it.0).collect();
+        MetadataRecord::PlacementNoted {
+            topic_id: partition.0.0,
+            partition: partition.1.0,
+            is_pinned,
+            is_automatic,
+            restores,
+        }
+    }
+
     /// The record as the cluster reads it, if it is about nodes or leaders. One whose address cannot be
     /// read is none: no node has written it.
     #[must_use]
@@ -278,10 +297,13 @@ impl MetadataRecord {
             | MetadataRecord::HandedOver { .. }
             | MetadataRecord::NodeRemoved { .. }
             | MetadataRecord::VersionFinalized { .. }
+            | MetadataRecord::BalancedByDefault
             | MetadataRecord::LeaderElectedUncleanly(_)
             | MetadataRecord::Reassigned { .. } => self.of_voters(),
             MetadataRecord::VotersAre(_)
             | MetadataRecord::UncleanEpoch { .. }
+            | MetadataRecord::PlacementNoted { .. }
+            | MetadataRecord::NodeAdmitted { .. }
             | MetadataRecord::Topic { .. }
             | MetadataRecord::Partitions { .. }
             | MetadataRecord::TopicDeleted { .. }
@@ -345,6 +367,7 @@ impl MetadataRecord {
                 partition: (TopicId(*topic_id), PartitionIndex(*partition)),
                 nodes: nodes.iter().copied().map(NodeId).collect(),
             }),
+            MetadataRecord::BalancedByDefault => Some(Record::BalanceByDefault),
             MetadataRecord::VersionFinalized { version } => {
                 Some(Record::Finalize { version: *version })
             }

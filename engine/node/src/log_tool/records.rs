@@ -255,6 +255,9 @@ fn metadata_record(record: &MetadataRecord) -> Value {
         | MetadataRecord::VersionFinalized { .. }
         | MetadataRecord::LeaderElectedUncleanly(_)
         | MetadataRecord::UncleanEpoch { .. }
+        | MetadataRecord::BalancedByDefault
+        | MetadataRecord::PlacementNoted { .. }
+        | MetadataRecord::NodeAdmitted { .. }
         | MetadataRecord::Reassigned { .. }
         | MetadataRecord::VotersAre(_)
         | MetadataRecord::RecordsDeleted { .. } => cluster_record(record),
@@ -421,6 +424,34 @@ fn version_3_record(record: &MetadataRecord) -> Value {
             "topic_id": id(topic_id),
             "partition": partition,
             "epoch": epoch,
+        }),
+        _ => balancing_record(record),
+    }
+}
+
+fn balancing_record(record: &MetadataRecord) -> Value {
+    match record {
+        MetadataRecord::BalancedByDefault => json!({ "kind": "balanced_by_default" }),
+        MetadataRecord::PlacementNoted {
+            topic_id,
+            partition,
+            is_pinned,
+            is_automatic,
+            restores,
+        } => json!({
+            "kind": "placement_noted",
+            "topic_id": id(topic_id),
+            "partition": partition,
+            "is_pinned": is_pinned,
+            "is_automatic": is_automatic,
+            "restores": restores,
+        }),
+        MetadataRecord::NodeAdmitted {
+            node_id,
+            disk_id,
+            address,
+        } => json!({
+            "kind": "node_admitted", "node_id": node_id, "disk_id": id(disk_id), "address": address,
         }),
         _ => Value::Null,
     }

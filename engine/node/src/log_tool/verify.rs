@@ -110,6 +110,9 @@ impl Topics {
             | MetadataRecord::VersionFinalized { .. }
             | MetadataRecord::LeaderElectedUncleanly(_)
             | MetadataRecord::UncleanEpoch { .. }
+            | MetadataRecord::BalancedByDefault
+            | MetadataRecord::PlacementNoted { .. }
+            | MetadataRecord::NodeAdmitted { .. }
             | MetadataRecord::Reassigned { .. }
             | MetadataRecord::VotersAre(_) => {}
         }

@@ -27,8 +27,9 @@ impl ControlPlane {
         if cluster.nodes().next().is_none() {
             // A new cluster has no release to go back to.
             let version = version::NEWEST;
-            out.effects
-                .push(Effect::Write(Record::Finalize { version }));
+            out.effects.extend(
+                [Record::Finalize { version }, Record::BalanceByDefault].map(Effect::Write),
+            );
         }
     }
 

@@ -20,6 +20,10 @@ impl World {
     pub(super) fn corrupt_somehow(&mut self, kind: Kind, node: usize, ns: u64, detail: &mut Prng) {
         let reaches_log_ends = !self.shape.has_wrong_rates;
         if self.shape.disk_fate != DiskFate::Corrupted
+            || self.shape.has_seeds
+                && self.nodes[self.corrupted.unwrap_or(node)]
+                    .admission
+                    .is_none()
             || (kind == Kind::CorruptTails && !reaches_log_ends)
         {
             return;

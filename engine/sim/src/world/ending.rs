@@ -35,6 +35,7 @@ impl World {
         self.settle("all clients are done", World::are_clients_done);
         self.scene.borrow_mut().dismiss_clients();
         self.replace_again_if_rejected();
+        self.settle_balance();
         if self.shape.retention_ms.is_some() {
             self.pass(RETENTION_LAG_MS * MS);
         }

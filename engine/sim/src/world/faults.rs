@@ -55,7 +55,7 @@ impl World {
         let detail = &mut Prng::new(self.faults.next_u64());
         let column = match self.plan.profile {
             Profile::Compaction => pick(detail, &[0, 0, 1]),
-            Profile::Mixed | Profile::Reconfiguration => 0,
+            Profile::Mixed | Profile::Reconfiguration | Profile::Formation => 0,
             Profile::Disks => 1,
             Profile::Clocks => 2,
         };
@@ -87,7 +87,9 @@ impl World {
 
     /// A process ends, and another one starts after `ns`.
     fn stop(&mut self, kind: Kind, node: usize, ns: u64, detail: &mut Prng) {
-        if !self.machines.is_running(node) {
+        if self.stop_seeking(node) {
+            return self.recover_in(ns, node, Recovery::Start);
+        } else if !self.machines.is_running(node) {
             return;
         }
         self.disturb(ns);

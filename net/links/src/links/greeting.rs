@@ -56,15 +56,28 @@ impl Links {
         why: String,
         events: &mut Vec<Event>,
     ) -> CloseReason {
-        if !self.reported.iter().any(|it| it.0 == node && it.1 == why) {
+        if let Some(same) = self
+            .reported
+            .iter_mut()
+            .find(|it| it.0 == node && it.1 == why)
+        {
+            same.2 = true;
+        } else {
             self.reported.retain(|it| it.0 != node);
             if self.reported.len() == REPORTED_MAX {
                 self.reported.remove(0);
             }
-            self.reported.push((node, why.clone()));
+            self.reported.push((node, why.clone(), true));
             events.push(Event::Stranger(why.clone()));
         }
         CloseReason::new(why)
+    }
+
+    /// Why nodes were rejected since the last call.
+    pub fn take_rejections(&mut self) -> impl Iterator<Item = &str> {
+        self.reported
+            .iter_mut()
+            .filter_map(|it| std::mem::take(&mut it.2).then_some(&it.1[..]))
     }
 
     /// Checks the disk and the history of a node that has the right cluster id.

@@ -2,7 +2,10 @@ use super::*;
 
 #[test]
 fn every_table_row_became_a_key_and_every_default_passes_its_rule() {
-    assert_eq!(KEYS.len(), TOPIC_DEFAULTS.len() + FIXED.len() + 9);
+    assert_eq!(
+        KEYS.len(),
+        TOPIC_DEFAULTS.len() + FIXED.len() + balancer::KEYS.len() + 9
+    );
     for key in KEYS.iter().filter(|key| key.is_dynamic()) {
         let (_, built_in) = key.at_start(&BUILT_IN, &TopicConfig::default());
         if key.is_optional() {

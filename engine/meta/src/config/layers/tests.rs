@@ -58,7 +58,11 @@ fn each_key_of_a_broker_knows_where_its_value_was_written() {
     ] {
         assert_eq!(origin_word(&config.origins, name), word, "{name}");
     }
-    let without = ["delete.topic.enable", highwater_wire::SCRUB_REQUESTED];
+    let without = [
+        "delete.topic.enable",
+        highwater_wire::NODE_MODE,
+        highwater_wire::SCRUB_REQUESTED,
+    ];
     for key in broker::KEYS.iter() {
         if without.contains(&key.name) || matches!(key.setting, broker::Setting::Throttle) {
             continue;

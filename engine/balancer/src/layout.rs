@@ -1,0 +1,87 @@
+//! The input of a plan.
+
+use serde::{Deserialize, Serialize};
+
+/// Only an active node gains or loses anything in a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeState {
+    Active,
+    Down,
+    Unhealthy,
+    Maintenance,
+    Drained,
+    /// Its disk is lost, and the controller is removing it.
+    Replacing,
+}
+
+impl NodeState {
+    /// Completes the sentence "node 1 is ...".
+    #[must_use]
+    pub fn words(self) -> &'static str {
+        match self {
+            NodeState::Active => "up",
+            NodeState::Down => "down",
+            NodeState::Unhealthy => "unhealthy or stopping",
+            NodeState::Maintenance => "in maintenance",
+            NodeState::Drained => "drained",
+            NodeState::Replacing => "being replaced",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    pub id: i32,
+    /// A node without a rack counts as a rack of its own.
+    pub rack: Option<String>,
+    pub cores: u16,
+    pub state: NodeState,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Partition {
+    pub index: i32,
+    /// The preferred leader first. During a reassignment, its target.
+    pub replicas: Vec<i32>,
+    /// How many replicas it should have.
+    pub factor: usize,
+    /// On each of its nodes it belongs to the core with this number, modulo their count.
+    pub core_slot: u32,
+    pub bytes: u64,
+    /// Bytes per second between its leader and clients.
+    pub traffic: u64,
+    /// It counts, but stays where it is.
+    pub is_pinned: bool,
+}
+
+/// The nodes, and the partitions of each topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    pub nodes: Vec<Node>,
+    pub topics: Vec<(String, Vec<Partition>)>,
+}
+
+impl Layout {
+    /// Adds a partition. Those of one topic must be added in a row.
+    pub fn push(&mut self, topic: &str, partition: Partition) {
+        match self.topics.last_mut().filter(|it| it.0 == topic) {
+            Some((_, partitions)) => partitions.push(partition),
+            None => self.topics.push((topic.to_owned(), vec![partition])),
+        }
+    }
+
+    /// The nodes that may receive replicas.
+    pub fn active_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|it| it.state == NodeState::Active)
+    }
+
+    /// `None` for a node that the cluster does not have.
+    #[must_use]
+    pub fn state_of(&self, node: i32) -> Option<NodeState> {
+        self.nodes
+            .iter()
+            .find(|it| it.id == node)
+            .map(|it| it.state)
+    }
+}

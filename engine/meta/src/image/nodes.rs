@@ -1,0 +1,63 @@
+//! What the metadata says of a node beside its registration: its host name, its mode, and reserved ids.
+
+use highwater_base::NodeId;
+use highwater_consensus::Incarnation;
+use highwater_membership::Record;
+use highwater_wire::NODE_MODE;
+
+use super::{Effect, Image};
+use crate::config::balancer::NodeMode;
+use crate::config::broker::Layer;
+use crate::config::shared::{PEER_ADDRESS, published};
+use crate::record::MetadataRecord;
+
+impl Image {
+    pub(super) fn admit(&mut self, node: i32, disk: [u8; 16], address: &str) -> Effect {
+        self.admitted.insert(node, (disk, address.to_owned()));
+        Effect::None
+    }
+
+    /// The reserved ids, each with its disk and address.
+    pub fn admitted(&self) -> impl Iterator<Item = (i32, [u8; 16], &str)> {
+        self.admitted
+            .iter()
+            .map(|(node, (disk, address))| (*node, *disk, &address[..]))
+    }
+
+    /// The `HOST:PORT` that a node was configured with for other nodes. Earlier releases publish none.
+    #[must_use]
+    pub fn peer_name(&self, node: NodeId) -> Option<&str> {
+        let published = self
+            .cluster
+            .node(node)
+            .and(published(&self.dynamic, node, PEER_ADDRESS));
+        published.or_else(|| Some(&self.admitted.get(&node.0)?.1))
+    }
+
+    #[must_use]
+    pub fn mode_of(&self, node: NodeId) -> NodeMode {
+        NodeMode::of(self.dynamic.value(Layer::Node(node.0), NODE_MODE))
+    }
+
+    /// The record that makes a node active, unless it is.
+    #[must_use]
+    pub fn activation(&self, node: NodeId) -> Option<MetadataRecord> {
+        self.dynamic.value(Layer::Node(node.0), NODE_MODE)?;
+        let config = self
+            .dynamic
+            .layer(Layer::Node(node.0))
+            .iter()
+            .filter(|it| it.0 != NODE_MODE);
+        Some(MetadataRecord::BrokerConfig {
+            node_id: Some(node.0),
+            config: config.cloned().collect(),
+        })
+    }
+
+    /// The records that remove a node. The next node with its id does not inherit its mode.
+    pub fn removal(&self, node: Incarnation) -> impl Iterator<Item = MetadataRecord> {
+        [(&Record::Remove(node)).into()]
+            .into_iter()
+            .chain(self.activation(node.node))
+    }
+}

@@ -1,0 +1,62 @@
+"""Hosts with names whose addresses change: network namespaces inside a private one. Needs root.
+
+No packet and no lookup leaves it, and nothing outlives the program.
+"""
+
+import itertools
+import os
+import sys
+from pathlib import Path
+
+from kit.machine import run
+
+SUBNET = "10.77.0"
+MARKER = "IN_PRIVATE_NETWORK"
+
+
+def enter_private_network() -> None:
+    """Starts the running program again with a network and mounts of its own."""
+    if MARKER not in os.environ:
+        words = ["unshare", "--net", "--mount", sys.executable, *sys.argv]
+        os.execvpe("unshare", words, os.environ | {MARKER: "1"})
+
+
+class Hosts:
+    """One for each program. A host's names resolve only while it has an address."""
+
+    def __init__(self) -> None:
+        assert MARKER in os.environ, "this changes /etc/hosts"
+        self.numbers = itertools.count(2)
+        self.lines: dict[str, str] = {}
+        run("mount", "-t", "tmpfs", "none", "/run")
+        for name, text in (("hosts", ""), ("nsswitch.conf", "hosts: files\n")):
+            Path("/run", name).write_text(text)
+            run("mount", "--bind", f"/run/{name}", f"/etc/{name}")
+        run("ip", "link", "set", "lo", "up")
+        # A bridge would otherwise change its hardware address with its ports.
+        run("ip", "link", "add", "lan", "address", "02:00:00:00:00:01", "up", "type", "bridge")
+        run("ip", "address", "add", f"{SUBNET}.1/24", "dev", "lan")
+
+    def boot(self, name: str, *aliases: str) -> list[str]:
+        """Gives a host a new address. Returns the words that run a command on it."""
+        self.halt(name)
+        number = next(self.numbers)
+        run("ip", "netns", "add", name)
+        run("ip", "link", "add", f"cable{number}", "up", "master", "lan", "type", "veth",
+            "peer", "name", "eth0", "netns", name)
+        run("ip", "-n", name, "address", "add", f"{SUBNET}.{number}/24", "dev", "eth0")
+        for device in ("lo", "eth0"):
+            run("ip", "-n", name, "link", "set", device, "up")
+        self.lines[name] = " ".join((f"{SUBNET}.{number}", name, *aliases))
+        self._publish()
+        return ["nsenter", f"--net=/run/netns/{name}"]
+
+    def halt(self, name: str) -> None:
+        if self.lines.pop(name, None):
+            run("ip", "netns", "del", name)
+            self._publish()
+
+    def _publish(self) -> None:
+        # In place and of a fixed length, so that no reader finds it empty.
+        with open("/run/hosts", "r+") as file:
+            file.write("\n".join(("127.0.0.1 localhost", *self.lines.values())).ljust(4000, "\n"))
