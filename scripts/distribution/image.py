@@ -46,6 +46,7 @@ def pack(built, work, output):
     settings = [
         ("user", f"{USER}:{USER}"), ("entrypoint", "/usr/bin/highwater"), ("cmd", "serve"),
         ("volume", DATA_DIR), ("exposedports", "9092/tcp"), ("exposedports", "9644/tcp"),
+        ("exposedports", "9093/tcp"), ("exposedports", "9093/udp"),
         ("label", f"org.opencontainers.image.version={VERSION}"),
         ("label", "org.opencontainers.image.licenses=Apache-2.0"),
         *(("env", f"{name}={value}") for name, value in ENVIRONMENT.items()),

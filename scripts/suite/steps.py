@@ -145,6 +145,12 @@ def of_clusters(is_full: bool) -> list[Step]:
         Step("cluster-protocol", "connection limits and Kafka's responses",
              _chaos("cluster_protocol")),
         Step("operator-commands", "overlapping and cancelled moves", _chaos("operator_commands")),
+        Step("formation", "nodes with seeds form, replace and balance", _chaos("formation")),
+        _full("growing", "the cluster guide on hosts whose addresses change",
+              _chaos("growing_cluster", "--mebibytes 400 --quiet-seconds 2 --rest-seconds 40"),
+              needs.ROOT_USER, *needs.CONFLUENT, *needs.JAVA),
+        _full("containers", "the Compose file and the Kubernetes cluster",
+              "scripts/containers --binary $HIGHWATER", needs.ROOT_USER, Package("runc", "runc")),
         Step("allocations", "a replicated produce allocates nothing", _chaos("allocations")),
         Step("recovery", "lost disks, recovery and backups", _chaos("cluster_recover")),
     ]

@@ -1,4 +1,4 @@
-# One node of Highwater; docs/install.md says what it needs of the machine, and why there is only one.
+# One node of Highwater; kubernetes-cluster.yaml has three. See docs/install.md.
 # Clients connect to highwater-0.highwater:9092.
 apiVersion: v1
 kind: Service
@@ -33,8 +33,8 @@ spec:
         runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        # The runtimes' default profiles refuse io_uring, so the node uses epoll. For io_uring, name a
-        # Localhost profile that also allows io_uring_setup, io_uring_enter and io_uring_register.
+        # The runtimes' default profiles refuse io_uring, so the node uses epoll. For io_uring, put
+        # seccomp.json on every machine, and name it: {type: Localhost, localhostProfile: ...}.
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: highwater
