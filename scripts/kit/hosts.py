@@ -49,7 +49,11 @@ class Hosts:
             run("ip", "-n", name, "link", "set", device, "up")
         self.lines[name] = " ".join((f"{SUBNET}.{number}", name, *aliases))
         self._publish()
-        return ["nsenter", f"--net=/run/netns/{name}"]
+        return self.enter(name)
+
+    def enter(self, name: str) -> list[str]:
+        """Like `boot`, but a running host keeps its address."""
+        return ["nsenter", f"--net=/run/netns/{name}"] if name in self.lines else self.boot(name)
 
     def halt(self, name: str) -> None:
         if self.lines.pop(name, None):

@@ -10,6 +10,7 @@
 //! state here may be lost: the next controller starts with a survey.
 
 mod applicants;
+mod holds;
 pub(crate) mod loads;
 mod moves;
 mod survey;
@@ -26,6 +27,7 @@ use highwater_meta::change::Load;
 use highwater_meta::config::balancer::NodeMode;
 
 use self::applicants::Applicants;
+use self::holds::Holds;
 use self::moves::Moves;
 use self::survey::{Findings, Survey};
 use crate::shard::context::Context;
@@ -36,8 +38,8 @@ const STEP_MS: u64 = 200;
 const SLICE_MS: u64 = 1;
 /// The least time between two surveys. Many partitions lengthen it, most of all while nothing changes.
 const SURVEY_MS: u64 = 1_000;
-/// In multiples of `balancer_delay_ms`: how long uneven load must last, and a node must be missing before
-/// the controller gives up on it.
+/// In multiples of `balancer_delay_ms`: how long uneven load must last, a node must be missing before
+/// the controller gives up on it, and a node with a new address waits for its leaders.
 const PATIENCE: u64 = 6;
 /// In the same unit: the least time between two plans for load, and the most between two attempts to
 /// restore the preferred leaders.
@@ -70,6 +72,7 @@ pub(crate) struct Balancing {
     /// Of the last survey.
     findings: Findings,
     moves: Moves,
+    holds: Holds,
     is_balanced: bool,
     /// When the present imbalance of load is acted on, and the earliest time for the next one.
     act_at_ns: Option<u64>,
@@ -228,6 +231,10 @@ impl Balancing {
                 self.findings.is_current,
             ) = (0, (0, 0), false);
             self.moves.forget_queued();
+            for it in core.image.cluster.nodes().map(|it| &it.registration) {
+                self.holds
+                    .note_address(it.node, it.address.ip(), after(core, now, PATIENCE));
+            }
         }
     }
 
@@ -252,6 +259,7 @@ impl Balancing {
                 vacates: self.findings.is_current && self.findings.blockers.is_empty(),
                 transfers: is_steady && now.reached(self.transfer_pause.1),
                 gives_up: now.reached(after(core, self.changed_at, PATIENCE)),
+                held: self.holds.nodes(&core.image, now),
                 ..Survey::default()
             }));
         }
@@ -320,7 +328,7 @@ impl Balancing {
     }
 
     fn adopt(&mut self, core: &Core, now: Now, plan: Plan) {
-        self.is_balanced = plan.moves.is_empty() && self.findings.misled == 0;
+        self.is_balanced = plan.moves.is_empty() && self.findings.misled + self.findings.held == 0;
         let act_at_ns = self
             .act_at_ns
             .take()
@@ -356,6 +364,7 @@ impl Balancing {
             }
             None if self.findings.short > 0 => "waiting for a node that replaces a lost one",
             None if self.findings.moving > 0 => "waiting for reassignments to end",
+            None if self.findings.held > 0 => "waiting for clients to learn a new address",
             None if self.act_at_ns.is_some() => "waiting to see whether the uneven load lasts",
             None if self.is_balanced && self.surveyed == core.image.placement_version() => {
                 "balanced"

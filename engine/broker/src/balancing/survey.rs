@@ -27,6 +27,8 @@ pub(super) struct Findings {
     pub moving: usize,
     /// Led by another replica than the preferred one, which is in sync.
     pub misled: usize,
+    /// The same, but the preferred one is on a node in `Survey::held`.
+    pub held: usize,
     /// With a replica on a node that is being replaced.
     pub lost_replicas: usize,
     /// Those of them that cannot elect a leader without that node.
@@ -47,6 +49,8 @@ pub(super) struct Survey {
     pub vacates: bool,
     /// Whether leadership goes back to the preferred replicas.
     pub transfers: bool,
+    /// The nodes that it does not go back to yet.
+    pub held: BTreeSet<NodeId>,
     /// Whether absent nodes have been waited for long enough.
     pub gives_up: bool,
     pub next: Option<Partition>,
@@ -260,6 +264,10 @@ impl Survey {
                 .as_ref()
                 .is_some_and(|it| it.is_in_sync(preferred, partition, known))
         {
+            if self.held.contains(&preferred) {
+                self.findings.held += 1;
+                return;
+            }
             self.findings.misled += 1;
             let transfer = Record::TransferLeadership {
                 partition,
