@@ -28,7 +28,7 @@ use highwater_store::{LogId, Store, StoreEvent};
 use self::copy::Copy;
 use self::supply::Supply;
 use crate::local::Local;
-use crate::{Effect, Replicator, Step};
+use crate::{Replicator, Step};
 
 const ANNOUNCE_MS: u64 = 500;
 /// So many logs are announced at a time, and then there is a pause.
@@ -157,27 +157,6 @@ impl Local {
             }
             StoreEvent::PieceRead { ticket, ref bytes } => self.piece_read(step.now, ticket, bytes),
             _ => {}
-        }
-    }
-
-    /// A follower's base was committed, which a new leader may not know. If the leader has a hole below it,
-    /// it can neither commit anything nor copy that generation until it learns this.
-    pub fn commit_base<M>(
-        &mut self,
-        step: &mut Step<'_, M>,
-        (log, node): (LogId, NodeId),
-        status: &GenerationStatus,
-    ) {
-        let base = status.id.base;
-        if self.replicas.leads(log) != Some(status.epoch) || base <= step.store.committed_end(log) {
-            return;
-        }
-        let mut ends = self.replicas.follower_ends(log).into_iter();
-        if ends.any(|(follower, end)| follower == node && end >= Some(base)) && !mutant("K24") {
-            step.store.commit(log, base, &mut self.out.events);
-            self.out
-                .effects
-                .extend(self.out.events.drain(..).map(Effect::Store));
         }
     }
 

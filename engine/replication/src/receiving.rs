@@ -262,7 +262,9 @@ impl Local {
         };
         self.take_generation(step, (log, from.node), entry);
         if let GenerationEntry::Status(status) = *entry {
-            self.commit_base(step, (log, from.node), &status);
+            let base = (status.epoch, status.id.base);
+            self.replicas
+                .commit_base(step.store, (log, from.node), base, &mut self.out);
         }
         if let GenerationEntry::ProducersAtBase(status, state) = *entry {
             let base = status.id.base;

@@ -177,6 +177,25 @@ impl Replicas {
         replica.map_or_else(Vec::new, |replica| replica.follower_ends().collect())
     }
 
+    /// The base of a follower's generation was committed, which a new leader may not know. If the leader has
+    /// a hole below it, it can neither commit anything nor copy that generation until it learns this.
+    pub fn commit_base(
+        &self,
+        store: &mut Store,
+        (log, node): (LogId, NodeId),
+        (epoch, base): (Epoch, Offset),
+        out: &mut Outbox,
+    ) {
+        if self.leads(log) != Some(epoch) || base <= store.committed_end(log) {
+            return;
+        }
+        let mut ends = self.follower_ends(log).into_iter();
+        if ends.any(|(follower, end)| follower == node && end >= Some(base)) && !mutant("K24") {
+            store.commit(log, base, &mut out.events);
+            out.effects.extend(out.events.drain(..).map(Effect::Store));
+        }
+    }
+
     /// As [`Replica::can_lead`].
     #[must_use]
     pub fn can_lead(&self, log: LogId) -> bool {

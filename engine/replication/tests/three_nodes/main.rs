@@ -5,6 +5,7 @@
 mod allocations;
 #[path = "../../../../net/reactor/src/allocations.rs"]
 mod allocations_of_threads;
+mod bases;
 mod node;
 mod throttles;
 
