@@ -177,7 +177,7 @@ impl Replicas {
         replica.map_or_else(Vec::new, |replica| replica.follower_ends().collect())
     }
 
-    /// The base of a follower's generation was committed, which a new leader may not know. If the leader has
+    /// The base of a follower's generation was committed, which a new leader may not know. If it has
     /// a hole below it, it can neither commit anything nor copy that generation until it learns this.
     pub fn commit_base(
         &self,
