@@ -31,7 +31,7 @@ pub(crate) fn read_text(disk: &dyn BootDisk) -> Result<Vec<u8>, DiskError> {
 }
 
 impl ClusterFile {
-    /// The file of a directory; `None` in that of a node alone.
+    /// The file of a directory; `None` for a standalone node.
     ///
     /// # Errors
     /// It cannot be read, or is not what was written.

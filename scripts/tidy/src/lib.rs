@@ -404,8 +404,8 @@ pub fn check_source(file: &str, text: &str) -> Vec<Finding> {
         if !may_be_unsafe && (code.contains("unsafe {") || code.contains("unsafe fn")) {
             find(
                 at + 1,
-                "unsafe outside the reactor, the buffer type, the yardsticks and the clock of the \
-                 load"
+                "unsafe outside the reactor, the buffer type, the baselines and the clock of the \
+                 load generator"
                     .to_string(),
             );
         }
