@@ -190,6 +190,9 @@ pub struct Links {
     known: Vec<Known>,
     hosts: BTreeMap<NodeId, addresses::Host>,
     greetings: Vec<Greeting>,
+    /// Connections that have lost to a simultaneous dial of the other end, and when they are closed. The other
+    /// end closes them first: if this one did, it could see no link at all for a moment.
+    superseded: Vec<(ConnectionId, u64)>,
     admission: Admission,
     /// The last rejection that was reported for a node, until that node is linked, and whether it has
     /// recurred since [`Links::take_rejections`].
@@ -210,6 +213,7 @@ impl Links {
             known: Vec::new(),
             hosts: BTreeMap::new(),
             greetings: Vec::new(),
+            superseded: Vec::new(),
             reported: Vec::new(),
             timeout_ns: TIMEOUT_NS,
             versions: highwater_peer::PROTOCOL,
@@ -387,7 +391,8 @@ impl Links {
         let greetings = self.greetings.iter().map(|greeting| greeting.until_ns);
         let links = self.known.iter().filter_map(|known| known.link.as_ref());
         let links = links.map(Link::deadline_ns);
-        dials.chain(greetings).chain(links).min()
+        let superseded = self.superseded.iter().map(|it| it.1);
+        dials.chain(greetings).chain(links).chain(superseded).min()
     }
 
     /// Dials who is due, says that this end is there, and closes connections on which nobody speaks.
@@ -415,6 +420,9 @@ impl Links {
             }
         }
         self.look_up_names(now, out);
+        for (connection, _) in self.superseded.extract_if(.., |it| now.reached(it.1)) {
+            out.close(connection, lost("another connection replaces it"));
+        }
         while let Some(late) = self.take_greeting(|it| now.reached(it.until_ns)) {
             let reason = format!("it has not identified itself within {GREETING_MS} ms");
             out.close(late.connection, CloseReason::new(reason));
@@ -532,6 +540,7 @@ impl Links {
 
     /// A connection is gone.
     pub fn closed(&mut self, now: Now, connection: ConnectionId, events: &mut Vec<Event>) {
+        self.superseded.retain(|it| it.0 != connection);
         if let Some(greeting) = self.take_greeting(|it| it.connection == connection) {
             self.miss(now, &greeting);
             return;

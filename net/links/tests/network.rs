@@ -33,6 +33,8 @@ struct Counts {
     replaced: Cell<usize>,
     /// Connections that another core of the node was meant by.
     moved: Cell<usize>,
+    /// Control lanes that went down without a replacement in the same step.
+    gaps: Cell<usize>,
 }
 
 /// A core that has nothing but links.
@@ -48,6 +50,7 @@ struct Core {
 
 impl Core {
     fn note(&mut self, events: Vec<Event>) {
+        let lanes = self.control_lanes.len();
         for event in events {
             match event {
                 Event::Up { peer, process } => {
@@ -71,6 +74,9 @@ impl Core {
                 Event::Stranger(text) => panic!("{text}"),
             }
         }
+        self.counts
+            .gaps
+            .update(|gaps| gaps + lanes.saturating_sub(self.control_lanes.len()));
     }
 }
 
@@ -397,4 +403,13 @@ fn cores_that_have_partitions_in_common_are_linked_by_one_connection_each() {
         moved += world.counts.moved.get();
     }
     assert!(replaced > 500 && moved > 500, "{replaced} {moved}");
+}
+
+#[test]
+fn nodes_that_dial_each_other_at_once_never_lose_each_other() {
+    for seed in 0..200 {
+        let mut world = World::new(seed);
+        world.run(200 * MS);
+        assert_eq!(world.counts.gaps.get(), 0, "seed {seed}");
+    }
 }

@@ -192,15 +192,32 @@ impl Links {
         {
             return Err(lost("the node runs an older release now"));
         }
+        let (me, close_at_ns) = (self.me.node, now.monotonic_ns + self.timeout_ns);
+        let have_crossed = |loser: &Link, winner: &Link| {
+            loser.process == winner.process && loser.dialled_by == me && winner.dialled_by != me
+        };
+        if let Some(old) = self
+            .known_or_new(target)
+            .link
+            .as_ref()
+            .filter(|old| !link.replaces(old))
+        {
+            if !have_crossed(&link, old) {
+                return Err(CloseReason::new(
+                    "there is another connection between these cores",
+                ));
+            }
+            self.superseded.push((link.connection, close_at_ns));
+            return Ok(());
+        }
+        match self.known_or_new(target).take_link(events) {
+            Some(old) if have_crossed(&old, &link) => {
+                self.superseded.push((old.connection, close_at_ns))
+            }
+            Some(old) => out.close(old.connection, lost("a later connection replaces it")),
+            None => {}
+        }
         let known = self.known_or_new(target);
-        if known.link.as_ref().is_some_and(|old| !link.replaces(old)) {
-            return Err(CloseReason::new(
-                "there is another connection between these cores",
-            ));
-        }
-        if let Some(old) = known.take_link(events) {
-            out.close(old.connection, lost("a later connection replaces it"));
-        }
         (known.link, known.has_ended, known.redial) = (Some(link), false, Redial::default());
         let is_shared = known.is_shared();
         if target.is_control {
