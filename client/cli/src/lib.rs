@@ -19,6 +19,7 @@ mod debug;
 mod escapes;
 mod group;
 mod interrupt;
+mod loss;
 mod moment;
 mod names;
 mod offsets;
@@ -35,6 +36,7 @@ mod settings;
 pub mod text_file;
 mod top;
 mod topic;
+mod transaction;
 mod watch;
 
 use std::io;
@@ -93,6 +95,9 @@ pub enum ClientCommand {
     /// Show consumer groups and their lag, reset their offsets, delete them.
     #[command(subcommand, after_help = HELP_GROUP)]
     Group(group::GroupCommand),
+    /// List, describe and abort transactions.
+    #[command(subcommand, after_help = transaction::HELP)]
+    Transaction(transaction::TransactionCommand),
     /// Write records: lines, whole files, JSON, or the batches of another topic.
     Produce(Box<produce::ProduceArguments>),
     /// Read records and print them: values, any format, JSON, or their batches.
@@ -136,6 +141,7 @@ pub fn run(command: ClientCommand) -> ExitCode {
     end(on_tokio::block_on(async {
         match command {
             ClientCommand::Topic(command) => topic::run(command).await,
+            ClientCommand::Transaction(command) => transaction::run(command).await,
             ClientCommand::Config(command) => config::run(command).await,
             ClientCommand::Partition(command) => partition::run(command).await,
             ClientCommand::Group(command) => group::run(command).await,

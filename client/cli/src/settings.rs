@@ -7,10 +7,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use highwater_client::Isolation;
 use highwater_client::calls::OffsetSpec;
 use highwater_client::consumer::ConsumerSettings;
-use highwater_client::driver::ClientSettings;
 use highwater_client::driver::on_tokio::Client;
+use highwater_client::driver::{ClientSettings, GroupProtocol, TransactionSettings};
 use highwater_client::group::GroupSettings;
 use highwater_client::producer::{Acks, ProducerSettings};
 use java_properties::{LineContent, PropertiesIter};
@@ -43,6 +44,11 @@ pub(crate) struct Settings {
     pub group: GroupSettings,
     /// Where a consumer starts that is not told.
     pub start: OffsetSpec,
+    pub isolation: Isolation,
+    pub protocol: GroupProtocol,
+    pub remote_assignor: Option<String>,
+    /// Without an id there is no transaction.
+    pub transaction: TransactionSettings,
 }
 
 type Apply = fn(&mut Settings, &str) -> Result<(), String>;
@@ -135,6 +141,21 @@ const KEYS: &[(&[&str], Apply)] = &[
         };
         set(&mut it.consumer.out_of_range, Some(it.start))
     }),
+    (&["transactional.id"], |it, text| {
+        set(&mut it.transaction.id, text.into())
+    }),
+    (&["transaction.timeout.ms"], |it, text| {
+        number(&mut it.transaction.timeout_ms, text, 1)
+    }),
+    (&["isolation.level"], |it, text| {
+        set(&mut it.isolation, isolation_named(text)?)
+    }),
+    (&["group.protocol"], |it, text| {
+        set(&mut it.protocol, protocol_named(text)?)
+    }),
+    (&["group.remote.assignor"], |it, text| {
+        set(&mut it.remote_assignor, Some(text.into()))
+    }),
     (&["group.id"], |it, text| {
         set(&mut it.group.group, text.into())
     }),
@@ -154,6 +175,22 @@ const KEYS: &[(&[&str], Apply)] = &[
         number(&mut it.group.metadata_interval_ms, text, 1)
     }),
 ];
+
+pub(crate) fn isolation_named(text: &str) -> Result<Isolation, String> {
+    match &*text.to_lowercase().replace('-', "_") {
+        "read_committed" => Ok(Isolation::ReadCommitted),
+        "read_uncommitted" => Ok(Isolation::ReadUncommitted),
+        _ => Err("allowed are read_committed, read_uncommitted".into()),
+    }
+}
+
+pub(crate) fn protocol_named(text: &str) -> Result<GroupProtocol, String> {
+    match &*text.to_lowercase() {
+        "classic" => Ok(GroupProtocol::Classic),
+        "consumer" => Ok(GroupProtocol::Consumer { assignor: None }),
+        _ => Err("allowed are classic, consumer".into()),
+    }
+}
 
 fn set<T>(place: &mut T, value: T) -> Result<(), String> {
     *place = value;
@@ -198,6 +235,10 @@ impl SettingArguments {
             consumer: ConsumerSettings::default(),
             group: GroupSettings::new(""),
             start: OffsetSpec::End,
+            isolation: Isolation::default(),
+            protocol: GroupProtocol::default(),
+            remote_assignor: None,
+            transaction: TransactionSettings::new(""),
         };
         if let Some(path) = &self.config_file {
             let text = text_file::read(path, SETTINGS_BYTES_MAX).map_err(CommandError::Usage)?;

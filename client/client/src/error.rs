@@ -188,6 +188,7 @@ pub fn is_retriable(code: ErrorCode) -> bool {
         || matches!(
             code,
             ErrorCode::CorruptMessage
+                | ErrorCode::ConcurrentTransactions
                 | ErrorCode::RequestTimedOut
                 | ErrorCode::CoordinatorLoadInProgress
                 | ErrorCode::CoordinatorNotAvailable

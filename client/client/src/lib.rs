@@ -28,6 +28,7 @@ pub mod threaded;
 
 pub use error::{ClientError, ErrorKind};
 pub use highwater_base::ErrorCode;
+pub use highwater_base::transaction::{Isolation, Outcome, Protocol as TransactionProtocol};
 pub use highwater_wire::compression::Codec;
 pub use metadata::MetadataCache;
 pub use record::{FetchedRecord, RecordToSend};

@@ -25,6 +25,10 @@ pub enum Output<R> {
         partition: u32,
         offset: Offset,
     },
+    /// The state in memory is ahead of the log: load the partition again.
+    Reload {
+        partition: u32,
+    },
     /// The records that accept a loss could not be written.
     LossNotAccepted {
         partition: u32,

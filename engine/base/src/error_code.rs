@@ -117,6 +117,12 @@ error_codes! {
     InvalidTransactionTimeout = 50,
         "the transaction timeout exceeds what the broker allows",
         "INVALID_TRANSACTION_TIMEOUT";
+    ConcurrentTransactions = 51,
+        "the previous transaction is still being completed",
+        "CONCURRENT_TRANSACTIONS";
+    TransactionCoordinatorFenced = 52,
+        "a later transaction coordinator exists",
+        "TRANSACTION_COORDINATOR_FENCED";
     TransactionalIdAuthorizationFailed = 53,
         "transactional id authorisation failed", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED";
     OperationNotAttempted = 55,
@@ -170,6 +176,9 @@ error_codes! {
         "commits to this offset are still pending; retry",
         "UNSTABLE_OFFSET_COMMIT";
     ThrottlingQuotaExceeded = 89, "the quota is exceeded", "THROTTLING_QUOTA_EXCEEDED";
+    ProducerFenced = 90,
+        "a later producer has this transactional id",
+        "PRODUCER_FENCED";
     InvalidUpdateVersion = 95, "the feature cannot have this version", "INVALID_UPDATE_VERSION";
     UnknownTopicId = 100, "this server does not host this topic id", "UNKNOWN_TOPIC_ID";
     BrokerIdNotRegistered = 102,
@@ -178,9 +187,21 @@ error_codes! {
     InconsistentTopicId = 103,
         "the topic id does not match the topic's name",
         "INCONSISTENT_TOPIC_ID";
+    TransactionalIdNotFound = 105,
+        "there is no such transactional id",
+        "TRANSACTIONAL_ID_NOT_FOUND";
     FetchSessionTopicIdError = 106,
         "the fetch session mixes topic ids and names",
         "FETCH_SESSION_TOPIC_ID_ERROR";
+    FencedMemberEpoch = 110,
+        "the member must give up its partitions and rejoin",
+        "FENCED_MEMBER_EPOCH";
+    UnreleasedInstanceId = 111,
+        "another member still has this instance id",
+        "UNRELEASED_INSTANCE_ID";
+    UnsupportedAssignor = 112,
+        "the broker has no such assignor",
+        "UNSUPPORTED_ASSIGNOR";
     StaleMemberEpoch = 113,
         "the member's epoch is older than the group's",
         "STALE_MEMBER_EPOCH";
@@ -190,6 +211,12 @@ error_codes! {
     UnsupportedEndpointType = 115,
         "this type of endpoint is not known",
         "UNSUPPORTED_ENDPOINT_TYPE";
+    TransactionAbortable = 120,
+        "the transaction must be aborted",
+        "TRANSACTION_ABORTABLE";
+    InvalidRegularExpression = 128,
+        "the regular expression is invalid",
+        "INVALID_REGULAR_EXPRESSION";
 }
 
 impl ErrorCode {

@@ -16,9 +16,11 @@ pub mod ids;
 pub mod limits;
 mod lookup_map;
 pub mod mutants;
+pub mod partitioning;
 pub mod prng;
 pub mod record_batch;
 pub mod time;
+pub mod transaction;
 pub mod zeros;
 
 pub use buffer::{AlignedBuffer, BufferPool, BufferSlice, SharedSlice};

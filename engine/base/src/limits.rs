@@ -46,3 +46,12 @@ pub const MAILBOX_MESSAGES_MAX: usize = 4096;
 pub const INDEX_INTERVAL_BYTES: usize = 4096;
 
 const _: () = assert!(BLOCK_BYTES.is_power_of_two());
+
+/// Open transactions of one partition. They leave room for other producers.
+pub const OPEN_TRANSACTIONS_PER_PARTITION_MAX: usize = PRODUCERS_PER_PARTITION_MAX / 2;
+/// While a partition retains so many aborted transactions, it opens no further one.
+pub const ABORTED_TRANSACTIONS_PER_PARTITION_MAX: usize = 1_000_000;
+/// Partitions of one transaction.
+pub const PARTITIONS_PER_TRANSACTION_MAX: usize = 10_000;
+/// Longest transactional id.
+pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 1024;

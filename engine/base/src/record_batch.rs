@@ -192,6 +192,20 @@ impl BatchHeader {
         self.producer_id >= 0
     }
 
+    /// Whether the batch belongs to a transaction, or ends one.
+    #[must_use]
+    #[inline]
+    pub fn is_transactional(&self) -> bool {
+        self.attributes & ATTRIBUTE_TRANSACTIONAL != 0
+    }
+
+    /// Whether the batch has a marker instead of an application's records.
+    #[must_use]
+    #[inline]
+    pub fn is_control(&self) -> bool {
+        self.attributes & ATTRIBUTE_CONTROL != 0
+    }
+
     /// Checks the CRC over `batch`, the whole batch that this header was read from.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ use crate::message::Message;
 use crate::request::{Arrived, Request};
 use crate::request_order::{changed_by, read_by};
 use crate::shard::Shard;
+use crate::shard::core::Core;
 
 /// What becomes of a frame that may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,24 @@ pub(crate) enum Admission {
     Begun,
     /// It has to come again when the connection is resumed.
     NotYet,
+}
+
+/// Some APIs need a cluster version.
+pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
+    let is_new = matches!(
+        api,
+        ApiKey::AddOffsetsToTxn
+            | ApiKey::AddPartitionsToTxn
+            | ApiKey::ConsumerGroupDescribe
+            | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::DescribeProducers
+            | ApiKey::DescribeTransactions
+            | ApiKey::EndTxn
+            | ApiKey::ListTransactions
+            | ApiKey::TxnOffsetCommit
+            | ApiKey::WriteTxnMarkers
+    );
+    !is_new || core.has_transactions()
 }
 
 impl Shard {
@@ -37,7 +56,9 @@ impl Shard {
         let bytes = frame.bytes();
         let (header, body_at) = RequestHeader::parse(bytes)
             .map_err(|error| CloseReason::new(format!("request header: {error}")))?;
-        let Some(api_key) = ApiKey::from_code(header.api_key) else {
+        let Some(api_key) =
+            ApiKey::from_code(header.api_key).filter(|it| is_offered(&self.core, *it))
+        else {
             return Err(CloseReason::new(format!(
                 "api key {} is not offered here; ApiVersions lists those that are",
                 header.api_key

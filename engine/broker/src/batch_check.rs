@@ -9,8 +9,7 @@
 use highwater_base::crc::crc32c;
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{
-    ATTRIBUTE_CONTROL, ATTRIBUTE_LOG_APPEND_TIME, ATTRIBUTE_TRANSACTIONAL, CRC_COVERED_FROM,
-    HEADER_BYTES,
+    ATTRIBUTE_CONTROL, ATTRIBUTE_LOG_APPEND_TIME, CRC_COVERED_FROM, HEADER_BYTES,
 };
 use highwater_base::{BatchHeader, BatchHeaderError, ErrorCode, Now, Timestamp};
 use highwater_compaction::BATCH_RECORDS_MAX;
@@ -338,10 +337,10 @@ fn check_fields(header: &BatchHeader, version: i16) -> Result<Codec, Refusal> {
             "clients may not write control batches",
         ));
     }
-    if header.attributes & ATTRIBUTE_TRANSACTIONAL != 0 {
+    if header.is_transactional() && !header.is_idempotent() {
         return Err(Refusal::new(
-            ErrorCode::InvalidTxnState,
-            "transactions are not supported",
+            ErrorCode::InvalidRecord,
+            "a transactional batch needs a producer id",
         ));
     }
     if header.is_idempotent() && (header.base_sequence < 0 || header.producer_epoch < 0) {

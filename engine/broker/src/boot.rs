@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::{CoreId, Now, Offset, TopicId};
-use highwater_groups::OFFSETS_TOPIC;
 use highwater_meta::controller::ControllerConfig;
 use highwater_meta::record::{MetadataRecord, decode_batch};
 use highwater_meta::{Controller, Image, METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
@@ -324,9 +323,9 @@ impl BootFacts<'_> {
         } else {
             self.restore(&mut node, (image, &mut metadata), boot)?;
             self.set_aside((image, &tombstones), store, boot, None);
-            note_lost_offsets(image, boot, &mut node.controller);
+            set_aside::note_lost_topics(image, boot, &mut node.controller);
         }
-        if crate::compaction::is_enabled_in(image) {
+        if crate::format::is_needed_in(image) {
             Superblock::raise_format(boot).map_err(|error| format!("superblock: {error}"))?;
         }
         Ok(RecoveredMetadata {
@@ -436,6 +435,7 @@ impl BootFacts<'_> {
             broker_ids: self.identity.brokers().iter().map(|b| b.id).collect(),
             num_partitions: config.num_partitions,
             offsets_topic_partitions: config.offsets_topic_partitions,
+            transaction_topic_partitions: config.transaction_state_log_num_partitions,
             cores: self.identity.cores,
             is_cluster: self.cluster.is_some(),
             metadata_nodes: self.cluster.as_ref().map_or_else(Vec::new, |cluster| {
@@ -536,18 +536,6 @@ impl BootFacts<'_> {
             }
         }
         removals
-    }
-}
-
-fn note_lost_offsets(image: &Image, boot: &dyn BootDisk, controller: &mut Controller) {
-    if image.topic_by_name(OFFSETS_TOPIC).is_none() && set_aside::holds_offsets(boot) {
-        tracing::error!(
-            "the metadata log has lost __consumer_offsets, whose data is in quarantine, so \
-                 groups are unavailable. Restore it (`highwater log quarantine restore`, then \
-                 restart), or continue without the offsets (`highwater group accept-loss \
-                 --execute`)"
-        );
-        controller.note_lost_offsets_topic();
     }
 }
 

@@ -10,7 +10,6 @@ use highwater_compaction::{
 use highwater_membership::Cluster;
 use highwater_membership::version::COMPACTION;
 use highwater_meta::config::{NodeConfig, TopicConfig};
-use highwater_meta::{Image, MetadataRecord};
 use highwater_ops::figures::compaction::{CleanerFigures, CompactionFigures};
 use highwater_port::Outbox;
 use highwater_replication::Replicator;
@@ -35,8 +34,6 @@ pub struct Compaction {
     now: Now,
     /// The logs whose generations are announced as interim.
     interim: Vec<LogId>,
-    /// This process has seen to it that earlier releases reject the data directory.
-    pub is_format_raised: bool,
 }
 
 impl Compaction {
@@ -54,36 +51,8 @@ impl Compaction {
             is_woken: false,
             now: Now::default(),
             interim: Vec::new(),
-            is_format_raised: false,
         }
     }
-}
-
-/// Whether a record may make a topic compacted.
-pub fn is_enabled_by(record: &MetadataRecord, image: &Image) -> bool {
-    let config = if let MetadataRecord::Topic { name, config, .. } = record {
-        (!highwater_meta::image::is_internal(name)).then_some(config)
-    } else if let MetadataRecord::TopicConfig { topic_id, config } = record {
-        let topic = image.topic(highwater_base::TopicId(*topic_id));
-        topic
-            .is_none_or(|it| !highwater_meta::image::is_internal(&it.name))
-            .then_some(config)
-    } else if let MetadataRecord::BrokerConfig { config, .. } = record {
-        Some(config)
-    } else {
-        None
-    };
-    let mut values = config.into_iter().flatten().map(|(_, value)| value);
-    values.any(|value| {
-        value
-            .split(|it: char| !it.is_alphanumeric())
-            .any(|word| word == "compact")
-    })
-}
-
-/// Whether a topic is compacted, or a new one would be.
-pub fn is_enabled_in(image: &Image) -> bool {
-    image.defaults().compacts || image.topics_by_name().any(|topic| topic.config.compacts)
 }
 
 struct Replicas<'a> {
@@ -140,7 +109,13 @@ impl Core {
 
     /// Asks for a pass over everything that is committed. False if the log is not compacted.
     pub(crate) fn request_compaction(&mut self, log: LogId, request: Request) -> bool {
-        let upto = self.store.committed_end(log);
+        if request.accepts_loss
+            && !self.store.awaits_repair(log)
+            && self.compaction.cleaner.settings(log).is_some()
+        {
+            self.store.abort_transactions_at_holes(log);
+        }
+        let upto = self.store.stable_end(log);
         self.compaction
             .cleaner
             .request(log, Request { upto, ..request })

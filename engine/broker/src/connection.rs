@@ -123,6 +123,7 @@ pub struct Connection {
     pub fetches: Vec<Key>,
     /// Requests that coordinators have not answered; a join waits for other members.
     pub group_requests: Vec<Key>,
+    pub transaction_requests: Vec<Key>,
     /// The core it is about to move to; no further frame is read until it has.
     pub moving_to: Option<CoreId>,
     /// It is not read because too many of its requests are under way.
@@ -185,6 +186,7 @@ impl Connection {
             rejections: Rejections::default(),
             fetches: Vec::new(),
             group_requests: Vec::new(),
+            transaction_requests: Vec::new(),
             moving_to: None,
             paused: false,
             unsent: false,

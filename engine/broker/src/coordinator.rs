@@ -5,6 +5,7 @@
 //! becomes its leader (`loading`), reports writes once they are committed (`writing`), holds reads until
 //! the leadership is confirmed (`read_index`), and handles `corruption`.
 
+mod admission;
 mod corruption;
 mod loading;
 mod pending_writes;
@@ -17,7 +18,8 @@ use std::fmt::Debug;
 
 use highwater_base::coordinator::{Output, Ticket, WriteId};
 use highwater_base::disk::DiskError;
-use highwater_base::{BatchHeader, CoreId, ErrorCode, Now, Offset};
+use highwater_base::transaction::Claim;
+use highwater_base::{BatchHeader, CoreId, Epoch, ErrorCode, Now, Offset};
 use highwater_meta::{Change, Image, Topic};
 use highwater_port::Outbox;
 use highwater_store::LogId;
@@ -31,6 +33,7 @@ use crate::gather::Gathers;
 use crate::message::{Message, ReplyTo};
 use crate::shard::core::{Core, Tenant};
 use crate::slab::{Key, Slab};
+use crate::transactions::calls::Caller;
 
 /// The actions that a coordinator has requested.
 pub type Outputs<C> = Vec<Output<<C as Coordinator>::Response>>;
@@ -53,6 +56,18 @@ pub trait Coordinator: Debug + Sized {
     fn rejection(request: &Self::Request, error: ErrorCode) -> Self::Response;
     /// The key of a request that only the latest leader may answer from memory.
     fn key_to_confirm(request: &Self::Request) -> Option<&str>;
+    /// A request that the coordinator returns, to get it again after a check.
+    fn pop_unconfirmed(&mut self) -> Option<(Ticket, Self::Request)> {
+        None
+    }
+    /// The key of a request that writes in a transaction, which has to be verified first.
+    fn claim_of(_request: &Self::Request) -> Option<(&str, &Claim)> {
+        None
+    }
+    /// Whether a request writes records that need [`crate::format`].
+    fn needs_format(_request: &Self::Request) -> bool {
+        false
+    }
     /// Whether a partition lacks records that its state depends on.
     fn has_lost_records(&self, partition: u32) -> bool;
     fn deadline_ns(&self) -> Option<u64>;
@@ -75,7 +90,8 @@ pub enum Input<'a, R> {
     Batch(u32, &'a BatchHeader, &'a [u8]),
     /// The records from the first offset up to the second cannot be read.
     Lost(u32, Offset, Offset),
-    Loaded(u32, &'a Image),
+    /// With the leader epoch.
+    Loaded(u32, Epoch, &'a Image),
     Resign(u32),
     /// A write is committed at this offset.
     Committed(u32, WriteId, Offset),
@@ -111,11 +127,16 @@ pub struct Host<C: Coordinator> {
     /// The requests of this core's clients, on whichever core their keys are.
     gathers: Gathers<C::Response>,
     /// The requests that the coordinator has not answered, and an index of them by sender.
-    pending: Slab<ReplyTo>,
+    pending: Slab<requests::Origin>,
     by_sender: BTreeSet<(CoreId, u64, Key)>,
     /// The partitions that this core leads.
     logs: BTreeMap<u32, PendingWrites>,
     loads: Loads,
+    /// Requests that wait for a verification, with their logs, and for the format. Connections bound them.
+    unverified: Vec<(LogId, Ticket, C::Request)>,
+    unformatted: Vec<(Ticket, C::Request)>,
+    /// Responses to calls, which leave at the end of the turn.
+    pub replies: Vec<(Caller, C::Response)>,
     unconfirmed: BTreeMap<u32, read_index::Waiting<C::Request>>,
     /// Operators' requests to accept a loss, by partition, and their results.
     accepting: Vec<(u32, ReplyTo)>,
@@ -133,6 +154,9 @@ impl<C: Coordinator> Host<C> {
             by_sender: BTreeSet::new(),
             logs: BTreeMap::new(),
             loads: Loads::default(),
+            unverified: Vec::new(),
+            unformatted: Vec::new(),
+            replies: Vec::new(),
             unconfirmed: BTreeMap::new(),
             accepting: Vec::new(),
             accepted: Vec::new(),

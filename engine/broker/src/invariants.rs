@@ -40,8 +40,10 @@ impl Shard {
     fn check_backlog(&self) {
         assert_eq!(
             self.produces.backlog().bytes(),
-            self.produces.unacknowledged_bytes() + self.core.unpacking.produced_bytes(),
-            "the backlog is what waits for the disk and what waits to be unpacked"
+            self.produces.unacknowledged_bytes()
+                + self.core.unpacking.produced_bytes()
+                + self.produces.unverified_bytes(),
+            "the backlog is what waits for the disk and what waits to be unpacked or verified"
         );
     }
 

@@ -21,6 +21,7 @@ mod counters;
 #[cfg(test)]
 mod durability_tests;
 mod fetch;
+mod format;
 mod gather;
 mod groups;
 mod handlers;
@@ -51,4 +52,5 @@ mod test_shard;
 #[cfg(test)]
 mod testing;
 mod timestamp_lookup;
+mod transactions;
 mod unpacking;

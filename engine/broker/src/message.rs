@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use highwater_base::batch_verifier::ExpectedBatches;
-use highwater_base::{CoreId, ErrorCode, Offset, SharedSlice, Timestamp, TopicId};
+use highwater_base::transaction::{Isolation, Marker};
+use highwater_base::{CoreId, ErrorCode, NodeId, Offset, SharedSlice, Timestamp, TopicId};
 use highwater_meta::{Change, ChangeOutcome};
 use highwater_ops::figures::compaction::CompactionFigures;
-use highwater_store::{FileName, Hole};
+use highwater_store::{DescribedProducer, FileName, Hole};
+use highwater_transactions::call::Envelope;
 use highwater_wire::Acks;
+use highwater_wire::fetch::AbortedTransaction;
 use highwater_wire::produce_response::RecordError;
 
 use crate::connection::Travelling;
@@ -21,11 +24,19 @@ pub enum Message {
     /// From core 0: apply this batch of the metadata log.
     Metadata(CommittedBatch),
     /// To core 0: the sender has applied the metadata log up to this offset.
-    MetadataApplied { upto: Offset },
+    MetadataApplied {
+        upto: Offset,
+    },
     /// To core 0: change the metadata.
-    Change { ticket: u64, change: Change },
+    Change {
+        ticket: u64,
+        change: Change,
+    },
     /// From core 0: what came of it.
-    ChangeDone { ticket: u64, outcome: ChangeOutcome },
+    ChangeDone {
+        ticket: u64,
+        outcome: ChangeOutcome,
+    },
     /// Append these batches to partitions of the receiving core.
     Produce {
         ticket: u64,
@@ -40,20 +51,33 @@ pub enum Message {
         results: Vec<ProduceResult>,
     },
     /// Read from partitions of the receiving core.
-    FetchRead { ticket: u64, read: ForeignRead },
+    FetchRead {
+        ticket: u64,
+        read: ForeignRead,
+    },
     /// What was read.
     FetchData {
         ticket: u64,
         results: Vec<FetchResult>,
     },
     /// A watched partition has something new.
-    FetchWake { ticket: u64 },
+    FetchWake {
+        ticket: u64,
+    },
     /// Stop watching.
-    FetchUnwatch { ticket: u64 },
+    FetchUnwatch {
+        ticket: u64,
+    },
     /// A file of the receiving core, if it is one, could not be sent from this position.
-    BadRange { path: Arc<str>, position: u64 },
+    BadRange {
+        path: Arc<str>,
+        position: u64,
+    },
     /// Ask partitions of the receiving core something.
-    Query { ticket: u64, parts: Vec<QueryPart> },
+    Query {
+        ticket: u64,
+        parts: Vec<QueryPart>,
+    },
     /// Some of the answers, with the index of the question; every question gets one.
     QueryDone {
         ticket: u64,
@@ -61,6 +85,13 @@ pub enum Message {
     },
     /// Between the group coordinators of two cores.
     Groups(Mail<highwater_groups::Coordinator>),
+    Transactions(Mail<highwater_transactions::Coordinator>),
+    /// A call to the leader of a partition or its reply, with the node that sent it.
+    Call(NodeId, Box<Envelope>),
+    /// To core 0: see [`crate::format`].
+    RaiseFormat,
+    /// From core 0: whether that has succeeded.
+    FormatRaised(bool),
     /// These partitions of the sending core could not be recovered.
     Offline(Arc<Vec<(TopicId, u32)>>),
     /// State that travels with a connection.
@@ -100,6 +131,8 @@ pub struct ProducePart {
     /// The batch is the oldest one its producer has pending: see `produce::rejections`.
     pub is_oldest: bool,
     pub records: SharedSlice,
+    /// That of the request, which is valid UTF-8.
+    pub transactional_id: Option<SharedSlice>,
 }
 
 /// What became of it. Offsets and time are -1 unless it succeeded.
@@ -122,6 +155,7 @@ pub struct ProduceResult {
 #[derive(Clone, Debug)]
 pub struct ForeignRead {
     pub parts: Vec<FetchPart>,
+    pub isolation: Isolation,
     /// Where the consumer stands, if it says so.
     pub rack: Option<Arc<str>>,
     pub bytes_max: usize,
@@ -166,6 +200,8 @@ pub struct FetchResult {
     pub index: u32,
     pub error: ErrorCode,
     pub high_watermark: i64,
+    pub last_stable: i64,
+    pub aborted: Vec<AbortedTransaction>,
     pub log_start: i64,
     /// KIP-595: the consumer's log diverges; epoch and end offset of the largest common epoch.
     pub diverging: Option<(i32, i64)>,
@@ -191,7 +227,11 @@ pub struct QueryPart {
 #[derive(Clone, Debug)]
 pub enum Query {
     /// ListOffsets: a timestamp or one of the special values -1 to -6.
-    ListOffset { timestamp: i64, leader_epoch: i32 },
+    ListOffset {
+        timestamp: i64,
+        leader_epoch: i32,
+        isolation: Isolation,
+    },
     /// OffsetForLeaderEpoch.
     EpochEnd { epoch: i32, current_epoch: i32 },
     /// DeleteRecords: -1 means the high-water mark.
@@ -202,6 +242,10 @@ pub enum Query {
     Compact { accepts_loss: bool },
     /// DescribeLogDirs: what the log takes on disk and where it begins and ends.
     LogSize,
+    /// DescribeProducers.
+    Producers,
+    /// WriteTxnMarkers: an operator aborts an open transaction.
+    Abort(Marker),
 }
 
 /// Its answer.
@@ -217,6 +261,7 @@ pub enum QueryResult {
         end: i64,
     },
     LogStart(Offset),
+    Producers(Vec<DescribedProducer>),
     LogSize {
         size_bytes: u64,
         segments: usize,

@@ -139,6 +139,7 @@ impl Metadata {
                 .mail(METADATA_LEADER, Message::MetadataApplied { upto }),
         }
         cx.core.limit_replication();
+        cx.core.redirect_calls();
         cx.core.follow_nodes(cx.now);
         self.changes.publish_settings(cx);
         None

@@ -104,7 +104,7 @@ impl Shard {
                 from,
                 topics_max,
                 partitions_max,
-            } => self.topic_figures(from, *topics_max, *partitions_max),
+            } => self.topic_figures(now, from, *topics_max, *partitions_max),
             Question::Partitions {
                 topic,
                 from,
@@ -209,6 +209,7 @@ impl Shard {
             follower_bytes_out: self.core.meters.follower_bytes_out,
             cold_reads: gauges.counted.bounds.cold_reads,
             compaction: self.core.cleaner_figures(),
+            transactions: self.transactions.figures(),
             scrub: self.core.scrub_figures(repaired.unwrap_or_default()),
             groups: self.groups.coordinator_figures(),
             cluster: self.core.cluster_figures(),
@@ -236,7 +237,13 @@ impl Shard {
         named.collect()
     }
 
-    fn topic_figures(&self, from: &str, topics_max: usize, partitions_max: usize) -> Answer {
+    fn topic_figures(
+        &self,
+        now: Now,
+        from: &str,
+        topics_max: usize,
+        partitions_max: usize,
+    ) -> Answer {
         let mut topics = Vec::new();
         let mut looked_at = 0;
         for topic in self.core.image.topics_from(from) {
@@ -244,7 +251,7 @@ impl Shard {
                 let next = Some(topic.name.to_string());
                 return Answer::Topics { topics, next };
             }
-            let figures = self.share_of(topic);
+            let figures = self.share_of(now, topic);
             looked_at += figures.partitions as usize;
             topics.push(figures);
         }
@@ -252,7 +259,7 @@ impl Shard {
     }
 
     /// This core's share of a topic.
-    fn share_of(&self, topic: &Topic) -> TopicFigures {
+    fn share_of(&self, now: Now, topic: &Topic) -> TopicFigures {
         let mut figures = TopicFigures {
             name: topic.name.to_string(),
             ..TopicFigures::default()
@@ -270,6 +277,7 @@ impl Shard {
                 records_out: meter.records_out,
                 bytes_out: meter.bytes_out,
                 compaction: self.core.compaction_figures(log).map(Into::into),
+                transactions: self.core.transaction_figures(now, log),
             });
         }
         figures

@@ -15,6 +15,7 @@ pub mod rejections;
 #[cfg(test)]
 mod sequence_tests;
 mod timeouts;
+mod unverified;
 pub mod waiting;
 
 use highwater_base::disk::DiskError;
@@ -48,6 +49,7 @@ pub struct Produces {
     /// Results that wait, by log.
     waiters: LogMap<Waiters>,
     backlog: Backlog,
+    unverified: unverified::Unverified,
     /// When the time of a request may be over.
     look_at_ns: Option<u64>,
 }
@@ -56,6 +58,8 @@ fn refusal_of(error: &AppendError) -> Refusal {
     let code = match error {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
+        AppendError::OpenTransaction(_) => ErrorCode::InvalidTxnState,
+        AppendError::TooManyTransactions => ErrorCode::PolicyViolation,
         AppendError::TooLarge => ErrorCode::RecordListTooLarge,
         AppendError::DiskFull | AppendError::Offline | AppendError::NoMemory => {
             ErrorCode::KafkaStorageError
@@ -88,6 +92,7 @@ impl Produces {
             spares: Vec::new(),
             waiters: LogMap::default(),
             backlog: Backlog::new(cache_bytes),
+            unverified: unverified::Unverified::new(),
             look_at_ns: None,
         }
     }
@@ -216,6 +221,12 @@ impl Produces {
             false => UnknownProducers::StartAtZero,
         };
         let appended = match takes.map_err(Refusal::from).and(header) {
+            Ok(header)
+                if header.is_transactional()
+                    && let Some(refusal) = unverified::check(core, place, &header) =>
+            {
+                Err(refusal)
+            }
             Ok(header) => {
                 match core
                     .store
@@ -454,17 +465,7 @@ impl Produces {
             };
             match entry.owner(part.partition, core.cores) {
                 Some(Owner::Here(log)) => {
-                    let place = Place {
-                        key,
-                        index,
-                        log,
-                        config: &entry.config,
-                        version: part.version,
-                        is_oldest: part.is_oldest,
-                    };
-                    if !self.append(core, now, &place, part.records.bytes()) {
-                        self.append_later(core, key, index, log, part.clone());
-                    }
+                    self.append_part(core, now, (key, index, log), &entry.config, part)
                 }
                 Some(Owner::Offline) => self.refuse_offline(key, index, &entry, part.partition),
                 Some(Owner::Elsewhere(_) | Owner::OtherNode) | None => {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
+use highwater_base::transaction::{Isolation, Marker};
 use highwater_base::{CoreId, Epoch, ErrorCode, Offset, TopicId};
 use highwater_compaction::Request;
 use highwater_meta::change::Deletion;
@@ -55,6 +56,13 @@ pub const QUERIES_MAX: usize = 100_000;
 /// A query as a handler puts it: the topic, or why there is none, the partition, and what of it.
 pub type TopicQuery = (Result<TopicId, ErrorCode>, i32, Query);
 
+/// An operator's query that another part of the shard performs at the end of the turn.
+#[derive(Clone, Copy, Debug)]
+pub enum Command {
+    AcceptLoss,
+    Abort(Marker),
+}
+
 /// The queries of a core's clients, and those that its partitions have not answered.
 #[derive(Debug, Default)]
 pub struct Queries {
@@ -64,8 +72,7 @@ pub struct Queries {
     trims: LogMap<Vec<PendingTrim>>,
     /// The deletions of this turn, for the metadata: the highest offset for each partition.
     deletions: BTreeMap<(TopicId, i32), i64>,
-    /// Partitions of the log of offsets whose damage an operator accepts. Groups know what that means.
-    accepted_losses: Vec<(ReplyTo, LogId)>,
+    commands: Vec<(ReplyTo, LogId, Command)>,
 }
 
 impl Queries {
@@ -178,9 +185,9 @@ impl Queries {
             Query::ListOffset { .. } | Query::DeleteRecords { .. } | Query::Compact { .. } => {
                 core.check_knows_end(log)
             }
-            Query::EpochEnd { .. } | Query::AcceptLoss => core.check_leads(log),
-            // Every replica has a size.
-            Query::LogSize => Ok(()),
+            Query::EpochEnd { .. } | Query::AcceptLoss | Query::Abort(_) => core.check_leads(log),
+            // Every replica has these.
+            Query::LogSize | Query::Producers => Ok(()),
         };
         if let Err(code) = may_answer {
             return self.reply(core, reply_to, QueryResult::Error(code), out);
@@ -189,9 +196,10 @@ impl Queries {
             Query::ListOffset {
                 timestamp,
                 leader_epoch,
+                isolation,
             } => match core.check_leader_epoch(log, leader_epoch) {
                 Err(code) => Some(QueryResult::Error(code)),
-                Ok(()) => list_offset(core, reply_to, log, timestamp, out),
+                Ok(()) => list_offset(core, reply_to, log, (timestamp, isolation), out),
             },
             Query::EpochEnd {
                 epoch,
@@ -203,9 +211,14 @@ impl Queries {
             Query::DeleteRecords { offset } => self.delete_records(core, reply_to, log, offset),
             Query::Compact { accepts_loss } => Some(compact(core, log, accepts_loss)),
             Query::AcceptLoss => {
-                self.accepted_losses.push((reply_to, log));
+                self.commands.push((reply_to, log, Command::AcceptLoss));
                 None
             }
+            Query::Abort(marker) => {
+                self.commands.push((reply_to, log, Command::Abort(marker)));
+                None
+            }
+            Query::Producers => Some(QueryResult::Producers(core.store.describe_producers(log))),
             Query::LogSize => Some(log_size(core, log)),
         };
         if let Some(reply) = reply {
@@ -409,9 +422,8 @@ impl Queries {
         }
     }
 
-    /// The next request to accept a loss.
-    pub fn pop_accepted_loss(&mut self) -> Option<(ReplyTo, LogId)> {
-        self.accepted_losses.pop()
+    pub fn pop_command(&mut self) -> Option<(ReplyTo, LogId, Command)> {
+        self.commands.pop()
     }
 
     /// One reply, to a client of this core, to another core or to the operations thread.
@@ -464,6 +476,8 @@ fn offline(core: &Core, topic_id: TopicId, partition: i32, query: &Query) -> Que
             | Query::EpochEnd { .. }
             | Query::DeleteRecords { .. }
             | Query::Compact { .. }
+            | Query::Abort(_)
+            | Query::Producers
             | Query::AcceptLoss
             | Query::LogSize,
             _,
@@ -480,7 +494,7 @@ fn compact(core: &mut Core, log: LogId, accepts_loss: bool) -> QueryResult {
             ..Request::default()
         },
     ) {
-        true => QueryResult::LogStart(core.store.committed_end(log)),
+        true => QueryResult::LogStart(core.store.stable_end(log)),
         false => QueryResult::Error(ErrorCode::PolicyViolation),
     }
 }
@@ -523,7 +537,7 @@ fn list_offset(
     core: &mut Core,
     reply_to: ReplyTo,
     log: LogId,
-    timestamp: i64,
+    (timestamp, isolation): (i64, Isolation),
     out: &mut Outbox<Message>,
 ) -> Option<QueryResult> {
     let leader_epoch = core.store.epoch(log).as_leader_epoch();
@@ -538,6 +552,9 @@ fn list_offset(
         leader_epoch: -1,
     };
     let wanted = match timestamp {
+        LATEST if isolation == Isolation::ReadCommitted => {
+            return Some(at(core.store.stable_end(log)));
+        }
         LATEST => return Some(at(core.store.committed_end(log))),
         EARLIEST | EARLIEST_LOCAL => return Some(at(core.log_start(log))),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Some(none),
@@ -545,5 +562,7 @@ fn list_offset(
         timestamp if timestamp >= 0 => Wanted::AtOrAfter(timestamp),
         _ => return Some(QueryResult::Error(ErrorCode::UnsupportedVersion)),
     };
-    look_up(core, reply_to, log, TimeSearch::new(wanted), out)
+    let mut search = TimeSearch::new(wanted);
+    search.isolation = isolation;
+    look_up(core, reply_to, log, search, out)
 }

@@ -60,7 +60,8 @@ impl Replicas {
     /// Follows one record of the metadata.
     pub(crate) fn apply(&mut self, cx: &mut Context<'_>, applied: Applied) {
         match applied.effect {
-            Effect::None | Effect::ReconfigureBroker => {}
+            Effect::None => {}
+            Effect::ReconfigureBroker => cx.transactions.configure(cx.core),
             Effect::Cluster(record, change) => {
                 self.follow_decision(cx, &record, change, applied.decided_ms);
             }
@@ -132,6 +133,10 @@ impl Replicas {
         logs.iter()
             .for_each(|(_, log)| cx.open_log(*log, Tenant::Clients));
         cx.groups.open(cx.core, cx.now, topic, logs);
+        cx.transactions.open(cx.core, cx.now, topic, logs);
+        cx.groups
+            .coordinator
+            .set_topic(&topic.name, Some((topic.id, topic.partitions)));
         for &(number, log) in logs {
             let (partition, is_complete) = (topic.partition(number), !self.unverified.remove(&log));
             cx.core.logs[log].is_unverified = !is_complete;
@@ -169,6 +174,7 @@ impl Replicas {
             }
         }
         cx.core.table.remove(topic.id);
+        cx.groups.coordinator.set_topic(&topic.name, None);
         if let Some(entry) = quarantine.filter(|_| has_data) {
             let note = Note::of(topic).encode();
             cx.core
@@ -261,6 +267,7 @@ fn remove(cx: &mut Context<'_>, topic: &Topic, partition: u32, quarantine: Optio
         || quarantine.map(|entry| format!("{}/{partition}", entry.topic_path(&topic.name)));
     match cx.core.owner_of(topic.id, partition as i32) {
         Some(Owner::Here(log)) => {
+            crate::transactions::serving::forget_log(cx, log);
             cx.close_log(log);
             match target() {
                 Some(to) => return cx.core.store.drop_partition_to(log, to, cx.out.disk()),
@@ -290,6 +297,7 @@ fn reconfigure(cx: &mut Context<'_>, topic: &Topic) {
 }
 
 fn apply_expirations(cx: &mut Context<'_>) {
+    cx.transactions.configure(cx.core);
     let shared = cx.core.image.shared();
     cx.core
         .store

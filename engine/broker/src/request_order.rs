@@ -11,11 +11,13 @@
 //! | topics | CreateTopics, DeleteTopics, CreatePartitions, AlterConfigs, and others (1) | all (2) |
 //! | records | Produce with any acks, DeleteRecords | Fetch, ListOffsets, DeleteRecords, and others (3) |
 //! | groups | OffsetCommit, OffsetDelete, DeleteGroups, LeaveGroup | OffsetFetch, and others (4) |
+//! | transactions | InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn | those, and others (5) |
 //!
 //! 1. Metadata and FindCoordinator where they create a topic.
 //! 2. But for ApiVersions and the requests of group members.
 //! 3. OffsetForLeaderEpoch, DescribeLogDirs.
 //! 4. ListGroups, DescribeGroups, OffsetDelete, DeleteGroups.
+//! 5. TxnOffsetCommit, DescribeTransactions, ListTransactions. EndTxn reads records and groups too.
 //!
 //! JoinGroup and SyncGroup change groups too, and are answered when other members have come, which may
 //! be on the same connection: nothing waits for them. A Fetch that waits for records is no change.
@@ -28,6 +30,7 @@ pub enum State {
     Topics,
     Records,
     Groups,
+    Transactions,
 }
 
 /// What a request changes, to be seen at the latest when it has been answered.
@@ -45,13 +48,24 @@ pub fn changed_by(api_key: ApiKey) -> Option<State> {
         | ApiKey::IncrementalAlterConfigs
         | ApiKey::Metadata
         | ApiKey::FindCoordinator => Some(State::Topics),
-        ApiKey::Produce | ApiKey::DeleteRecords => Some(State::Records),
-        ApiKey::OffsetCommit | ApiKey::OffsetDelete | ApiKey::DeleteGroups | ApiKey::LeaveGroup => {
-            Some(State::Groups)
-        }
+        ApiKey::WriteTxnMarkers | ApiKey::Produce | ApiKey::DeleteRecords => Some(State::Records),
+        ApiKey::TxnOffsetCommit
+        | ApiKey::OffsetCommit
+        | ApiKey::OffsetDelete
+        | ApiKey::DeleteGroups
+        | ApiKey::LeaveGroup => Some(State::Groups),
+        ApiKey::InitProducerId
+        | ApiKey::AddPartitionsToTxn
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::EndTxn => Some(State::Transactions),
         ApiKey::Fetch
         | ApiKey::ListOffsets
         | ApiKey::OffsetFetch
+        | ApiKey::DescribeProducers
+        | ApiKey::DescribeTransactions
+        | ApiKey::ListTransactions
+        | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ConsumerGroupDescribe
         | ApiKey::JoinGroup
         | ApiKey::Heartbeat
         | ApiKey::SyncGroup
@@ -59,7 +73,6 @@ pub fn changed_by(api_key: ApiKey) -> Option<State> {
         | ApiKey::ListGroups
         | ApiKey::ApiVersions
         | ApiKey::AlterReplicaLogDirs
-        | ApiKey::InitProducerId
         | ApiKey::DescribeQuorum
         | ApiKey::OffsetForLeaderEpoch
         | ApiKey::DescribeConfigs
@@ -79,16 +92,32 @@ pub fn read_by(api_key: ApiKey) -> &'static [State] {
         | ApiKey::JoinGroup
         | ApiKey::SyncGroup
         | ApiKey::Heartbeat
+        | ApiKey::ConsumerGroupHeartbeat
         | ApiKey::LeaveGroup => &[],
+        ApiKey::EndTxn => &[
+            State::Topics,
+            State::Records,
+            State::Groups,
+            State::Transactions,
+        ],
+        ApiKey::InitProducerId
+        | ApiKey::AddPartitionsToTxn
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::TxnOffsetCommit
+        | ApiKey::DescribeTransactions
+        | ApiKey::ListTransactions => &[State::Topics, State::Transactions],
         ApiKey::Fetch
         | ApiKey::ListOffsets
         | ApiKey::OffsetForLeaderEpoch
         | ApiKey::DescribeLogDirs
+        | ApiKey::DescribeProducers
+        | ApiKey::WriteTxnMarkers
         | ApiKey::DeleteRecords => &[State::Topics, State::Records],
         ApiKey::OffsetFetch
         | ApiKey::DescribeGroups
         | ApiKey::ListGroups
         | ApiKey::OffsetDelete
+        | ApiKey::ConsumerGroupDescribe
         | ApiKey::DeleteGroups => &[State::Topics, State::Groups],
         ApiKey::Produce
         | ApiKey::Metadata
@@ -96,7 +125,6 @@ pub fn read_by(api_key: ApiKey) -> &'static [State] {
         | ApiKey::FindCoordinator
         | ApiKey::CreateTopics
         | ApiKey::DeleteTopics
-        | ApiKey::InitProducerId
         | ApiKey::DescribeConfigs
         | ApiKey::AlterConfigs
         | ApiKey::IncrementalAlterConfigs
@@ -117,7 +145,7 @@ pub fn read_by(api_key: ApiKey) -> &'static [State] {
 /// How many requests of a connection are changing each kind of state, and the one that waits for them.
 #[derive(Debug, Default)]
 pub struct RequestOrder {
-    changing: [u32; 3],
+    changing: [u32; 4],
     waiting_for: Option<&'static [State]>,
 }
 

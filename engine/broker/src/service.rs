@@ -21,6 +21,7 @@ use crate::fetch::nearest::find_sources_for;
 use crate::message::Message;
 use crate::shard::Shard;
 use crate::shard::shutdown::{Progress, Stop};
+use crate::transactions::serving;
 
 impl Service for Shard {
     type Message = Message;
@@ -195,6 +196,8 @@ impl Service for Shard {
         }
         self.groups
             .disconnected(&mut self.core, now, &state.group_requests, out);
+        self.transactions
+            .disconnected(&mut self.core, now, &state.transaction_requests, out);
     }
 
     fn on_adopted(
@@ -262,6 +265,7 @@ impl Service for Shard {
         self.fetches.expire(&mut self.core, now, out);
         self.produces.expire(&mut self.core, now, out);
         self.groups.tick(&mut self.core, now, out);
+        self.transactions.tick(&mut self.core, now, out);
         self.unpack_on(now, out);
         self.core.tick_cleaner(now, out);
         self.core.connections.close_idle(now, out);
@@ -288,6 +292,8 @@ impl Service for Shard {
             self.produces.next_deadline_ns(),
             core.store.next_deadline_ns(),
             self.groups.deadline_ns(),
+            self.transactions.deadline_ns(),
+            core.calls.deadline_ns(),
             core.unpacking.deadline_ns(),
             core.cleaner_deadline_ns(),
             core.stop.deadline_ns(),
@@ -308,17 +314,19 @@ impl Service for Shard {
     fn end_turn(&mut self, now: Now, out: &mut Outbox<Message>) {
         self.core.meters.end_turn(now);
         let (owners, mut cx) = self.split(now, out);
+        serving::end_turn(&mut cx);
         owners.metadata.changes.end_turn(&mut cx);
         if let Some(node) = &mut owners.metadata.node {
             node.end_turn(&mut cx);
         }
-        effects::accept_losses(&mut cx);
+        effects::perform_commands(&mut cx);
         if self.core.replicator.is_some() {
             self.end_cluster_turn(now, out);
         }
         self.fetches.end_turn(&mut self.core, now, out);
         self.queries.end_turn(out);
         self.groups.end_turn(out);
+        self.transactions.end_turn(out);
         self.core.unpacking.end_turn();
         self.core.store.end_turn(now, out.disk());
         self.steering.end_turn(&mut self.core, out);
@@ -400,7 +408,9 @@ impl Shard {
 
     /// Sends this turn's records to the followers, and everything else that other nodes have to get.
     fn end_cluster_turn(&mut self, now: Now, out: &mut Outbox<Message>) {
-        for log in self.groups.begin_to_confirm() {
+        let mut unconfirmed = self.groups.begin_to_confirm();
+        unconfirmed.extend(self.transactions.begin_to_confirm());
+        for log in unconfirmed {
             self.core
                 .replicate(now, out, |replicator, step| replicator.confirm(step, log));
         }
@@ -441,10 +451,8 @@ impl Shard {
             }
             Message::Change { ticket, change } => {
                 let ((owners, mut cx), node, core) = (self.split(now, out), None, from);
-                owners
-                    .metadata
-                    .node()
-                    .submit(&mut cx, Origin { node, core, ticket }, change);
+                let origin = Origin { node, core, ticket };
+                owners.metadata.node().submit(&mut cx, origin, change);
             }
             Message::ChangeDone { ticket, outcome } => {
                 let (owners, mut cx) = self.split(now, out);
@@ -481,6 +489,12 @@ impl Shard {
                 self.queries.replied(core, ticket, results, out);
             }
             Message::Groups(mail) => groups.receive(core, now, from, mail, out),
+            Message::Transactions(mail) => self.transactions.receive(core, now, from, mail, out),
+            Message::Call(node, envelope) => {
+                serving::receive(&mut self.split(now, out).1, node, *envelope)
+            }
+            Message::RaiseFormat => core.store.raise_format(),
+            Message::FormatRaised(is_raised) => groups.format_raised(core, now, is_raised, out),
             Message::Offline(partitions) => core.offline.learn(&partitions),
             Message::Counters(counters) => self.counter_report.add(core, counters, out),
             Message::Replicator(mail) => {

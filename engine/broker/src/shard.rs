@@ -4,7 +4,7 @@
 //!
 //! 1. `service` routes inputs and effects; `handlers` has one file per API.
 //! 2. The owners: [`Metadata`], [`Replicas`], [`Routing`] and [`Member`]. They borrow a [`Context`].
-//! 3. The parts that hold requests: [`Produces`], [`Fetches`], [`Queries`] and [`Groups`].
+//! 3. The parts that hold requests: [`Produces`], [`Fetches`], [`Queries`] and the coordinators.
 //! 4. [`Core`]: the store, the image, the connections and the replicator.
 //!
 //! Shards share nothing and exchange messages (`message`).
@@ -13,6 +13,7 @@ pub mod context;
 pub mod core;
 mod inspection;
 pub mod shutdown;
+mod simulation;
 
 use std::collections::VecDeque;
 
@@ -47,6 +48,9 @@ use crate::routing::Routing;
 use crate::routing::view::ClusterView;
 use crate::slab::Slab;
 use crate::steering::Steering;
+use crate::transactions::Transactions;
+use crate::transactions::calls::Calls;
+use crate::transactions::guards::Guards;
 use crate::unpacking::line::Unpacking;
 
 /// One core's share of the broker.
@@ -56,6 +60,7 @@ pub struct Shard {
     pub(crate) fetches: Fetches,
     pub(crate) queries: Queries,
     pub(crate) groups: Groups,
+    pub(crate) transactions: Transactions,
     pub(crate) owners: Owners,
     pub(crate) steering: Steering,
     pub(crate) counter_report: CounterReport,
@@ -85,7 +90,7 @@ pub struct ShardParts {
     pub cluster: Option<(Replicator, Member)>,
     /// The voters that a member was formatted with.
     pub founders: Vec<Voter>,
-    /// Fresh randomness for the ids of group members.
+    /// Fresh randomness for the ids of group members and calls.
     pub group_id_seed: u64,
     /// Fresh randomness that no client ever sees, for the secret of key maps.
     pub compaction_seed: u64,
@@ -102,6 +107,7 @@ impl Shard {
             fetches: Fetches::default(),
             queries: Queries::default(),
             groups: Groups::of_node(config, cores, parts.group_id_seed),
+            transactions: Transactions::of_node(config, cores),
             core: Core {
                 id: parts.core,
                 cores,
@@ -110,6 +116,9 @@ impl Shard {
                     .map(|_| ClusterView::new(NodeId(config.node_id))),
                 connections: Connections::new(config),
                 compaction: Compaction::new(config, parts.compaction_seed),
+                is_format_raised: false,
+                calls: Calls::new(parts.group_id_seed),
+                guards: Guards::default(),
                 node: parts.node,
                 image: parts.image,
                 table: parts.table,
@@ -155,6 +164,7 @@ impl Shard {
             fetches: &mut self.fetches,
             queries: &mut self.queries,
             groups: &mut self.groups,
+            transactions: &mut self.transactions,
         };
         (&mut self.owners, context)
     }

@@ -5,6 +5,7 @@
 //! searched in parts. A batch that cannot be read is an error, for the record may be in it.
 
 use highwater_base::record_batch::ATTRIBUTE_LOG_APPEND_TIME;
+use highwater_base::transaction::Isolation;
 use highwater_base::{BatchHeader, Offset, Timestamp};
 use highwater_store::Hole;
 use highwater_wire::batch_walk::{BatchFlaw, BatchWalk};
@@ -57,6 +58,7 @@ pub struct TimeSearch {
     wanted: Wanted,
     /// Where the next run begins, or earlier.
     pub from: Offset,
+    pub isolation: Isolation,
     /// Records before it do not count.
     first: Offset,
     found: Option<Found>,
@@ -68,6 +70,7 @@ impl TimeSearch {
     pub fn new(wanted: Wanted) -> TimeSearch {
         TimeSearch {
             wanted,
+            isolation: Isolation::ReadUncommitted,
             from: Offset::ZERO,
             first: Offset::ZERO,
             found: None,

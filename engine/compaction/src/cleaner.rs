@@ -343,7 +343,10 @@ impl Cleaner {
         }
         let (settings, generation) = (entry.settings, store.generation(log));
         let dirty = Vec::from_iter(store.dirty_segments(log));
-        let (live_start, committed) = (store.live_start(log), store.committed_durable_end(log));
+        let (live_start, committed) = (
+            store.live_start(log),
+            store.stable_end(log).min(store.durable_end(log)),
+        );
         let aged = settings.map_or(Offset::ZERO, |it| {
             store.aged_base(now, log, it.delete_retention_ms)
         });

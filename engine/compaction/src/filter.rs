@@ -7,7 +7,7 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{
-    ATTRIBUTE_LOG_APPEND_TIME, HEADER_BYTES, patch_offset_and_epoch,
+    ATTRIBUTE_LOG_APPEND_TIME, ATTRIBUTE_TRANSACTIONAL, HEADER_BYTES, patch_offset_and_epoch,
 };
 use highwater_base::{BatchHeader, Epoch, Offset};
 use highwater_wire::compression::{Codec, CompressionError};
@@ -308,6 +308,7 @@ fn derived(source: &BatchHeader, base_offset: Offset, epoch: Epoch) -> BatchHead
         producer_id: -1,
         producer_epoch: -1,
         base_sequence: -1,
+        attributes: source.attributes & !ATTRIBUTE_TRANSACTIONAL,
         ..*source
     }
 }

@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aborted;
 mod cleaner;
 pub mod filter;
 pub mod key_map;

@@ -11,6 +11,7 @@ use highwater_store::generation::{DraftError, DraftState, GenerationWriter};
 use highwater_store::{LogId, Store};
 use highwater_wire::record_stream::StreamError;
 
+use crate::aborted::Aborted;
 use crate::filter::{Filter, Rules};
 use crate::key_map::KeyMap;
 use crate::reader::{Absent, Next, Reader};
@@ -102,6 +103,9 @@ pub(crate) struct Pass {
     reader: Reader,
     filter: Filter,
     rules: Rules,
+    aborted: Aborted,
+    /// The last batch that was mapped is dropped. A generation ends with a record, and so before it.
+    ends_with_dropped: bool,
     /// The range has ended early for want of memory or space, so another pass has to follow.
     pub has_more: bool,
     dirty_bytes: u64,
@@ -134,6 +138,8 @@ impl Pass {
                 epoch: epoch.or(first_epoch).unwrap_or_default(),
                 accepts_loss: plan.accepts_loss,
             },
+            aborted: Aborted::upto(store, plan.log, plan.upto),
+            ends_with_dropped: false,
             has_more: false,
             dirty_bytes: 0,
             read_bytes: 0,
@@ -237,9 +243,18 @@ impl Pass {
             }
             let is_first = self.dirty_bytes == 0;
             let (header, batch) = match self.reader.peek(&absent) {
+                Next::Batch(header, batch) if self.aborted.drops(&header) => {
+                    budget.spend(batch.len() / 8);
+                    self.reader.advance(&header);
+                    self.ends_with_dropped = true;
+                    continue;
+                }
                 Next::Batch(header, batch) => (header, batch),
                 Next::Hole(offset) => return Err(Obstacle::Hole(offset)),
                 Next::Waiting => return Ok(Step::Waits),
+                Next::End if self.ends_with_dropped && absent.holes.is_empty() => {
+                    return Ok(Step::Done);
+                }
                 Next::End => {
                     self.rules.base = self.reader.end;
                     return Ok(Step::Done);
@@ -266,6 +281,7 @@ impl Pass {
             if mapped.map_err(undecodable(&header))? {
                 self.dirty_bytes += batch.len() as u64;
                 self.rules.base = header.next_offset();
+                self.ends_with_dropped = false;
                 self.rules.epoch = Epoch(header.partition_leader_epoch as u32);
                 self.reader.advance(&header);
             }
@@ -314,6 +330,12 @@ impl Pass {
         loop {
             let (header, batch) = match self.reader.peek(&absent) {
                 _ if !budget.lasts() => return Ok(Step::GoesOn),
+                Next::Batch(header, batch) if self.aborted.drops(&header) => {
+                    budget.spend(batch.len() / 8);
+                    self.reader.advance(&header);
+                    continue;
+                }
+
                 Next::Batch(header, batch) => (header, batch),
                 Next::Hole(offset) => return Err(Obstacle::Hole(offset)),
                 Next::Waiting => return Ok(Step::Waits),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use highwater_base::ErrorCode;
 
+use crate::consumer::messages::{ConsumerHeartbeatAnswer, DescribedConsumerGroup, Rejection};
 use crate::request::{CommittedOffset, GroupRequest, LeavingMember};
 
 /// The answer to one [`crate::GroupRequest`].
@@ -30,6 +31,8 @@ pub enum GroupAnswer {
     },
     Describe(DescribedGroup),
     Delete(ErrorCode),
+    ConsumerHeartbeat(Result<ConsumerHeartbeatAnswer, Rejection>),
+    DescribeConsumers(Result<DescribedConsumerGroup, Rejection>),
 }
 
 impl GroupAnswer {
@@ -42,13 +45,20 @@ impl GroupAnswer {
     }
 
     /// What a request gets that is not looked at further.
-    pub(crate) fn refusal(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
+    #[must_use]
+    pub fn refusal(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
         match request {
             GroupRequest::Join(join) => GroupAnswer::join_failed(&join.member, error),
             GroupRequest::Sync(_) => GroupAnswer::sync_failed(error),
             GroupRequest::Heartbeat(_) => GroupAnswer::Heartbeat(error),
             GroupRequest::Leave { members, .. } => GroupAnswer::left_nothing(members, error),
-            GroupRequest::Commit(commit) => GroupAnswer::Commit(commit.results(error)),
+            GroupRequest::ConsumerHeartbeat(_) => GroupAnswer::ConsumerHeartbeat(Err(error.into())),
+            GroupRequest::DescribeConsumers { .. } => {
+                GroupAnswer::DescribeConsumers(Err(error.into()))
+            }
+            GroupRequest::CommitInTransaction(_, commit) | GroupRequest::Commit(commit) => {
+                GroupAnswer::Commit(commit.results(error))
+            }
             GroupRequest::FetchOffsets { .. } => GroupAnswer::FetchOffsets(GroupOffsets {
                 error,
                 topics: Vec::new(),
@@ -106,6 +116,8 @@ impl GroupAnswer {
             }
             GroupAnswer::FetchOffsets(offsets) => offsets.error = error,
             GroupAnswer::Describe(group) => group.error = error,
+            GroupAnswer::ConsumerHeartbeat(result) => *result = Err(error.into()),
+            GroupAnswer::DescribeConsumers(result) => *result = Err(error.into()),
         }
     }
 }
@@ -216,7 +228,7 @@ pub struct ListedGroup {
     pub protocol_type: String,
     /// Kafka's name: `Empty`, `PreparingRebalance`, `CompletingRebalance`, `Stable` or `Dead`.
     pub state: &'static str,
-    /// `classic`.
+    /// `classic` or `consumer`.
     pub group_type: &'static str,
 }
 

@@ -11,14 +11,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_base::mutants::mutant;
 use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, Now, Offset};
 
 use crate::answer::{GroupAnswer, JoinAnswer};
+use crate::consumer::topics::Topics;
 use crate::expiry::Sweep;
 use crate::group::Group;
+use crate::offsets_partition;
 use crate::partition::{Partition, PendingWrite, Phase, Records};
-use crate::partitioning::offsets_partition;
 use crate::port::{GroupConfig, Outbox, Output, Ticket, WriteId};
 use crate::request::GroupRequest;
 use crate::timers::Timers;
@@ -32,6 +34,7 @@ const FIRED_PER_TICK_MAX: usize = 1000;
 pub struct Coordinator {
     pub(crate) config: GroupConfig,
     ids: Prng,
+    pub(crate) topics: Topics,
     pub(crate) partitions: BTreeMap<u32, Partition>,
     timers: Timers,
     pub(crate) counters: GroupCounters,
@@ -47,6 +50,7 @@ impl Coordinator {
         Coordinator {
             config,
             ids: Prng::new(id_seed),
+            topics: Topics::default(),
             partitions: BTreeMap::new(),
             timers: Timers::default(),
             counters: GroupCounters::default(),
@@ -137,14 +141,36 @@ impl Coordinator {
     ) {
         let id = request.group().to_owned();
         match request {
+            GroupRequest::ConsumerHeartbeat(heartbeat) => {
+                self.consumer_heartbeat(now, ticket, index, &heartbeat, out)
+            }
+            GroupRequest::DescribeConsumers { .. } => self.answer(
+                ticket,
+                GroupAnswer::DescribeConsumers(self.describe_consumers(index, &id)),
+                out,
+            ),
+            GroupRequest::CommitInTransaction(claim, commit) => {
+                self.commit(now, ticket, index, (commit, Some(claim.producer)), out)
+            }
             GroupRequest::Join(_) => self.join(now, ticket, index, request, out),
-            GroupRequest::Commit(commit) => self.commit(now, ticket, index, commit, out),
+            GroupRequest::Commit(commit) => self.commit(now, ticket, index, (commit, None), out),
             GroupRequest::DeleteOffsets { topics, .. } => {
                 self.delete_offsets(now, ticket, index, (id, topics), out);
             }
             GroupRequest::Delete { .. } => self.delete(now, ticket, index, &id, out),
-            GroupRequest::FetchOffsets { topics, .. } => {
-                let offsets = self.fetch_offsets(index, &id, topics);
+            GroupRequest::FetchOffsets {
+                topics,
+                require_stable,
+                member,
+                member_epoch,
+                ..
+            } => {
+                let offsets = self.fetch_offsets(
+                    index,
+                    &id,
+                    (topics, require_stable),
+                    (&member, member_epoch),
+                );
                 self.answer(ticket, GroupAnswer::FetchOffsets(offsets), out);
             }
             GroupRequest::Describe { .. } => {
@@ -160,18 +186,17 @@ impl Coordinator {
             }
             GroupRequest::Sync(sync) => {
                 self.step(now, index, &id, out, |group, turn| {
-                    group.sync(turn, ticket, sync);
+                    group.sync_any(turn, ticket, sync)
                 });
             }
             GroupRequest::Heartbeat(identity) => {
                 self.step(now, index, &id, out, |group, turn| {
-                    let error = group.heartbeat(turn, &identity);
-                    turn.answer(ticket, GroupAnswer::Heartbeat(error));
+                    group.heartbeat_any(turn, ticket, &identity)
                 });
             }
             GroupRequest::Leave { members, .. } => {
                 self.step(now, index, &id, out, |group, turn| {
-                    group.leave(turn, ticket, members);
+                    group.leave_any(turn, ticket, members)
                 });
             }
         }
@@ -198,7 +223,7 @@ impl Coordinator {
             here.group_or_new(&Arc::from(join.group.as_str()));
         }
         self.step(now, index, &join.group, out, |group, turn| {
-            group.join(turn, ticket, &join);
+            group.join_any(turn, ticket, &join);
         });
     }
 
@@ -221,7 +246,7 @@ impl Coordinator {
         self.is_full().then_some(ErrorCode::GroupMaxSizeReached)
     }
 
-    fn has_group(&self, index: u32, id: &str) -> bool {
+    pub(crate) fn has_group(&self, index: u32, id: &str) -> bool {
         let here = self.partitions.get(&index);
         here.is_some_and(|here| here.groups.contains_key(id))
     }
@@ -325,7 +350,9 @@ impl Coordinator {
         let Some(here) = self.partitions.get_mut(&partition) else {
             return;
         };
-        for given_up in here.give_up(write) {
+        let all = here.give_up(write);
+        self.roll_back_consumers(now, partition, &all, out);
+        for given_up in all {
             self.counters.writes_failed += 1;
             match given_up.gate {
                 Gate::None => {}
@@ -403,6 +430,7 @@ impl Coordinator {
         let mut turn = Turn {
             now,
             config: &self.config,
+            topics: &self.topics,
             ids: &mut self.ids,
             counters: &mut self.counters,
             actions: Vec::new(),
@@ -413,7 +441,13 @@ impl Coordinator {
         let is_settled = turn.actions.is_empty();
         for action in turn.actions {
             match action {
-                Action::Answer(ticket, answer) => {
+                Action::Write(records) => drop(here.append(records, Gate::None, out)),
+                Action::AnswerCommitted(ticket, answer)
+                    if here.pending_writes() > 0 && !mutant("T24") =>
+                {
+                    here.gate_on_last_write(Gate::Answer(ticket, answer))
+                }
+                Action::AnswerCommitted(ticket, answer) | Action::Answer(ticket, answer) => {
                     if self.open.remove(&ticket) {
                         out.push(Output::Answer(ticket, answer));
                     }

@@ -105,6 +105,8 @@ impl Partition {
 
     pub(crate) fn lose(&mut self, from: Offset, to: Offset) {
         self.damage_or_new().lose(from, to);
+        // The range may have their markers.
+        self.pending_offsets = Default::default();
     }
 
     /// The value of this key's last record is not understood.

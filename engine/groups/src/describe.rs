@@ -10,18 +10,17 @@ use crate::answer::{DescribedGroup, GroupAnswer, ListedGroup};
 use crate::coordinator::Coordinator;
 use crate::damage::INCOMPLETE;
 use crate::group::{Group, GroupState};
+use crate::offsets_partition;
 use crate::partition::{Partition, Phase, RecordKey};
-use crate::partitioning::offsets_partition;
 use crate::turn::GroupCounters;
-
-/// ListGroups' name for groups of the protocol served here.
-const GROUP_TYPE: &str = "classic";
 
 /// One group in short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupSummary<'a> {
     pub group: &'a str,
+    /// For a group of KIP-848, the classic state that corresponds to its own.
     pub state: GroupState,
+    pub state_name: &'static str,
     /// Empty if it never had members.
     pub protocol_type: &'a str,
     pub members: usize,
@@ -67,9 +66,13 @@ impl<'a> GroupView<'a> {
         let group = self.group;
         GroupSummary {
             group: &group.id,
-            state: group.state,
+            state: group.shown_state().0,
+            state_name: group.shown_state().1,
             protocol_type: group.protocol_type.as_deref().unwrap_or_default(),
-            members: group.members.len(),
+            members: group
+                .consumers
+                .as_ref()
+                .map_or(group.members.len(), |it| it.member_count()),
             generation: group.generation,
             offsets: group.offsets.values().map(BTreeMap::len).sum(),
         }
@@ -77,12 +80,16 @@ impl<'a> GroupView<'a> {
 
     /// Its members by id.
     pub fn members(&self) -> impl Iterator<Item = MemberSummary<'a>> + use<'a> {
-        self.group.members.iter().map(|(id, member)| MemberSummary {
-            member: id,
-            instance: member.instance.as_deref(),
-            client_id: &member.client_id,
-            client_host: &member.client_host,
-        })
+        self.group
+            .members
+            .iter()
+            .map(|(id, member)| MemberSummary {
+                member: id,
+                instance: member.instance.as_deref(),
+                client_id: &member.client_id,
+                client_host: &member.client_host,
+            })
+            .chain(self.group.consumers.iter().flat_map(|it| it.summaries()))
     }
 
     /// Its committed offsets that readers may see.
@@ -104,6 +111,22 @@ impl<'a> GroupView<'a> {
                     }),
             })
         })
+    }
+}
+
+impl Group {
+    fn shown_state(&self) -> (GroupState, &'static str) {
+        self.consumers
+            .as_ref()
+            .map_or((self.state, self.state.name()), |it| it.state())
+    }
+
+    fn type_name(&self) -> &'static str {
+        if self.consumers.is_some() {
+            "consumer"
+        } else {
+            "classic"
+        }
     }
 }
 
@@ -189,15 +212,15 @@ impl Coordinator {
         };
         let groups = self.known_groups().filter(|group| {
             let protocol_type = group.protocol_type.as_deref().unwrap_or_default();
-            passes(states, group.state.name())
-                && passes(types, GROUP_TYPE)
+            passes(states, group.shown_state().1)
+                && passes(types, group.type_name())
                 && passes(protocol_types, protocol_type)
         });
         let groups = groups.map(|group| ListedGroup {
             group: group.id.to_string(),
             protocol_type: group.protocol_type.clone().unwrap_or_default(),
-            state: group.state.name(),
-            group_type: GROUP_TYPE,
+            state: group.shown_state().1,
+            group_type: group.type_name(),
         });
         GroupAnswer::List {
             error,
@@ -208,7 +231,8 @@ impl Coordinator {
     pub(crate) fn describe(&self, index: u32, id: &str) -> DescribedGroup {
         let here = self.partitions.get(&index);
         let group = here.and_then(|here| here.groups.get(id));
-        let Some(group) = group.filter(|group| !group.is_unknown()) else {
+        let Some(group) = group.filter(|group| !group.is_unknown() && group.consumers.is_none())
+        else {
             if here.is_some_and(Partition::may_lack_groups) {
                 return DescribedGroup::without_members(id, "", INCOMPLETE);
             }
@@ -244,7 +268,7 @@ impl Coordinator {
     pub fn groups_by_state(&self) -> BTreeMap<GroupState, usize> {
         let mut counts: BTreeMap<_, _> = GroupState::ALL.map(|state| (state, 0)).into();
         for group in self.known_groups() {
-            *counts.entry(group.state).or_default() += 1;
+            *counts.entry(group.shown_state().0).or_default() += 1;
         }
         counts
     }

@@ -99,7 +99,8 @@ impl Coordinator {
         let Some(here) = self.partitions.get_mut(&index) else {
             return 0;
         };
-        let Some(group) = here.groups.get(id) else {
+        let has_pending = here.pending_offsets.keys_of(id).next().is_some();
+        let Some(group) = here.groups.get_mut(id).filter(|_| !has_pending) else {
             return 0;
         };
         let mut records = Records::at(now.wall_ms);
@@ -108,6 +109,9 @@ impl Coordinator {
         self.counters.offsets_expired += records.count() as u64;
         if all_gone && group.record.latest().is_some() && group.pending_joins.is_empty() {
             records.group(id, None);
+        }
+        if all_gone {
+            group.remove_consumers(&mut records);
         }
         let count = records.count();
         if count > 0 {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use highwater_base::{ErrorCode, Now, Timestamp};
 
 use crate::answer::{JoinAnswer, JoinedMember};
+use crate::consumer::ConsumerGroup;
 use crate::log_records::{StoredGroup, StoredOffset};
 use crate::member::Member;
 use crate::port::Ticket;
@@ -118,6 +119,10 @@ pub(crate) struct Group {
     pub assigning: Option<i32>,
     pub record: Slot<Arc<[u8]>>,
     pub offsets: Offsets,
+    /// Its members, if it speaks KIP-848. Then `state` is only Empty or Stable, and `members` is empty.
+    pub consumers: Option<Box<ConsumerGroup>>,
+    /// The records of `consumers`, by their encoded keys.
+    pub consumer_records: BTreeMap<Arc<[u8]>, Slot<Arc<[u8]>>>,
     pub wake_ns: u64,
     /// What the coordinator's timers hold for this group.
     pub armed_ns: Option<u64>,
@@ -147,6 +152,8 @@ impl Group {
             assigning: None,
             record: Slot::default(),
             offsets: BTreeMap::new(),
+            consumers: None,
+            consumer_records: BTreeMap::new(),
             wake_ns: u64::MAX,
             armed_ns: None,
         }
@@ -412,13 +419,27 @@ impl Group {
 
     /// Takes over the state in a record of the log; offsets stay. `None` is a tombstone.
     pub(crate) fn restore(&mut self, stored: Option<StoredGroup>, value: Option<&[u8]>) {
-        let offsets = std::mem::take(&mut self.offsets);
-        *self = Group::new(Arc::clone(&self.id));
-        self.offsets = offsets;
+        self.record = Slot::loaded(value.map(Arc::from));
+        self.become_classic(stored);
+    }
+
+    /// Replaces the members, of either protocol. What mirrors the log or the timers stays.
+    pub(crate) fn become_classic(&mut self, stored: Option<StoredGroup>) {
+        let former = std::mem::replace(self, Group::new(Arc::clone(&self.id)));
+        (
+            self.offsets,
+            self.record,
+            self.consumer_records,
+            self.armed_ns,
+        ) = (
+            former.offsets,
+            former.record,
+            former.consumer_records,
+            former.armed_ns,
+        );
         let Some(stored) = stored else {
             return;
         };
-        self.record = Slot::loaded(value.map(Arc::from));
         self.generation = stored.generation;
         let protocol = stored.protocol.clone().unwrap_or_default();
         for mut member in stored.members {
@@ -448,10 +469,13 @@ impl Group {
 
     /// Whether nothing of it is left, not even a write under way.
     pub(crate) fn is_gone(&self) -> bool {
-        self.is_idle() && self.record.is_vacant() && self.offsets.is_empty()
+        self.is_idle()
+            && self.record.is_vacant()
+            && self.consumer_records.is_empty()
+            && self.offsets.is_empty()
     }
 
     fn is_idle(&self) -> bool {
-        self.state == GroupState::Empty && self.pending_joins.is_empty()
+        self.state == GroupState::Empty && self.pending_joins.is_empty() && self.consumers.is_none()
     }
 }

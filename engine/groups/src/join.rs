@@ -14,7 +14,7 @@ use crate::turn::{Gate, Turn, write_error};
 const ID_PREFIX_BYTES_MAX: usize = 32_000;
 
 /// A fresh member id: who it is, and a random UUID (version 4) as text.
-fn member_id(ids: &mut Prng, prefix: &str) -> String {
+pub(crate) fn member_id(ids: &mut Prng, prefix: &str) -> String {
     let mut end = prefix.len().min(ID_PREFIX_BYTES_MAX);
     while !prefix.is_char_boundary(end) {
         end -= 1;

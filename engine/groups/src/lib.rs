@@ -1,5 +1,5 @@
-//! Consumer groups: membership, rebalances and committed offsets of the classic protocol, as state
-//! machines without I/O.
+//! Consumer groups: membership, rebalances and committed offsets of the classic protocol and of
+//! KIP-848 (`consumer`), as state machines without I/O.
 //!
 //! One [`Coordinator`] serves the partitions of `__consumer_offsets` that its core owns, and with
 //! them the groups whose ids hash there. Everything that gates an answer is first a record in that
@@ -14,6 +14,7 @@
 #![cfg_attr(not(test), deny(clippy::wildcard_enum_match_arm))]
 
 mod answer;
+mod consumer;
 mod coordinator;
 mod damage;
 mod describe;
@@ -25,7 +26,6 @@ mod log_records;
 mod member;
 mod offsets;
 mod partition;
-mod partitioning;
 mod port;
 mod rebalance;
 mod request;
@@ -34,19 +34,26 @@ mod snapshot;
 mod subscription;
 mod sync;
 mod timers;
+mod transactional;
 mod turn;
 
 pub use answer::{
     DescribedGroup, DescribedMember, FetchedOffset, GroupAnswer, GroupOffsets, JoinAnswer,
     JoinedMember, LeftMember, ListedGroup, PartitionResults, SyncAnswer,
 };
+pub use consumer::messages::{
+    ConsumerHeartbeat, ConsumerHeartbeatAnswer, DescribedConsumer, DescribedConsumerGroup,
+    Rejection,
+};
+pub use consumer::records::describe as describe_consumer_record;
+pub use consumer::topics::{Partitions, by_topic};
 pub use coordinator::Coordinator;
 pub use damage::DamagedPartition;
 pub use describe::{CommittedEntry, GroupSummary, GroupView, MemberSummary};
 pub use group::GroupState;
+pub use highwater_base::partitioning::partition_of_key as offsets_partition;
 pub use log_records::decode_key as decode_log_key;
 pub use log_records::{Key as LogKey, StoredGroup, StoredMember, StoredOffset};
-pub use partitioning::offsets_partition;
 pub use port::{GroupConfig, Outbox, Output, Ticket, WriteId};
 pub use request::{
     CommitRequest, CommittedOffset, GroupRequest, JoinRequest, LeavingMember, MemberIdentity,

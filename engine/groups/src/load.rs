@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use highwater_base::record_batch::{ATTRIBUTE_CONTROL, HEADER_BYTES};
+use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, Now, Offset};
 use highwater_wire::compression::{Codec, decompress};
 use highwater_wire::records::{Record, RecordIterator};
@@ -14,6 +15,7 @@ use crate::log_records::{Key, StoredGroup, StoredOffset, decode_key};
 use crate::partition::{Partition, Phase, RecordKey};
 use crate::port::Outbox;
 use crate::slot::Slot;
+use crate::transactional::Transactional;
 use crate::turn::Gate;
 
 /// Largest batch of the log, unpacked. Own batches are never packed.
@@ -44,6 +46,9 @@ impl Coordinator {
         };
         here.appended_bytes += batch.len() as u64;
         if header.attributes & ATTRIBUTE_CONTROL != 0 {
+            if let Some(marker) = Marker::parse(header, batch) {
+                here.apply_transactional(Transactional::Marker(marker));
+            }
             return Ok(());
         }
         let (from, to) = (Offset(header.base_offset), header.next_offset());
@@ -56,7 +61,10 @@ impl Coordinator {
                 problem.get_or_insert_with(|| format!("offset {from}: a record is not readable"));
                 break;
             };
-            match here.load_record(&record) {
+            match here.load_record(
+                &record,
+                header.is_transactional().then_some(header.producer_id),
+            ) {
                 Ok(skipped) => self.counters.records_skipped += skipped,
                 Err(why) => {
                     problem.get_or_insert_with(|| format!("offset {}: {why}", record.offset));
@@ -106,6 +114,7 @@ impl Coordinator {
                 }
             });
         }
+        self.restore_loaded_consumers(now, partition, out);
         self.sweep.start(now);
     }
 }
@@ -125,7 +134,7 @@ fn unpack<'a>(header: &BatchHeader, batch: &'a [u8]) -> Result<Cow<'a, [u8]>, St
 
 impl Partition {
     /// Takes over one record. Returns how many were skipped as not ours: none or one.
-    fn load_record(&mut self, record: &Record<'_>) -> Result<u64, String> {
+    fn load_record(&mut self, record: &Record<'_>, producer: Option<i64>) -> Result<u64, String> {
         let offset = Offset(record.offset);
         let key = record.key.ok_or_else(|| "the record has no key".to_owned());
         let key = key.and_then(|key| decode_key(key).map_err(|error| format!("key: {error}")));
@@ -133,6 +142,7 @@ impl Partition {
         let key = key.inspect_err(|_| self.lose(offset, offset.plus(1)))?;
         match key {
             Key::Other(_) => return Ok(1),
+            Key::Consumer { group, .. } => self.load_consumer_record(group, record),
             Key::Group { group } => {
                 let key = || RecordKey::Group(Arc::from(group));
                 match record.value.map(StoredGroup::decode).transpose() {
@@ -158,7 +168,11 @@ impl Partition {
                     partition,
                 };
                 match record.value.map(StoredOffset::decode).transpose() {
+                    Ok(Some(stored)) if let Some(producer) = producer => self.apply_transactional(
+                        Transactional::Offsets(producer, vec![(key(), stored)]),
+                    ),
                     Ok(stored) => {
+                        self.pending_offsets.supersede(&key());
                         self.load_offset(group, topic, partition, stored);
                         self.note_last(key);
                     }
@@ -172,6 +186,17 @@ impl Partition {
             }
         }
         Ok(0)
+    }
+
+    /// The record is decoded when all are there, because a rewrite reorders them.
+    fn load_consumer_record(&mut self, group: &str, record: &Record<'_>) {
+        let (group, key) = (Arc::from(group), Arc::from(record.key.unwrap_or_default()));
+        let records = &mut self.group_or_new(&group).consumer_records;
+        match record.value {
+            Some(value) => records.insert(Arc::clone(&key), Slot::loaded(Some(Arc::from(value)))),
+            None => records.remove(&key),
+        };
+        self.note_last(|| RecordKey::Consumer(group, key));
     }
 
     fn load_offset(

@@ -5,6 +5,8 @@
 //! where an offset carries its own time of expiry), group key 2 and value 3. Read are all versions
 //! up to 4, the first one with compact fields. Other kinds of keys are named, not read.
 
+use crate::consumer::records::{ASSIGNMENT_EPOCH, CURRENT, GROUP_EPOCH, MEMBER, TARGET};
+
 use std::sync::Arc;
 
 use highwater_base::Timestamp;
@@ -31,6 +33,12 @@ pub enum Key<'a> {
     },
     Group {
         group: &'a str,
+    },
+    /// One of the records of a group of KIP-848. `member` is empty where it is about the whole group.
+    Consumer {
+        kind: i16,
+        group: &'a str,
+        member: &'a str,
     },
     /// A kind of record that belongs to another protocol or a later Kafka.
     Other(i16),
@@ -299,6 +307,16 @@ pub fn decode_key(bytes: &[u8]) -> Result<Key<'_>, DecodeError> {
         GROUP_KEY_VERSION => Key::Group {
             group: reader.string(false, "group")?,
         },
+        kind @ (GROUP_EPOCH | ASSIGNMENT_EPOCH) => Key::Consumer {
+            kind,
+            group: reader.string(false, "group")?,
+            member: "",
+        },
+        kind @ (MEMBER | TARGET | CURRENT) => Key::Consumer {
+            kind,
+            group: reader.string(false, "group")?,
+            member: reader.string(false, "member")?,
+        },
         other => return Ok(Key::Other(other)),
     };
     reader.finish()?;
@@ -324,7 +342,7 @@ mod tests {
         let key = group_key("g");
         assert_eq!(key, b"\0\x02\0\x01g");
         assert_eq!(decode_key(&key), Ok(Key::Group { group: "g" }));
-        assert_eq!(decode_key(b"\0\x03\0\x01g"), Ok(Key::Other(3)));
+        assert_eq!(decode_key(b"\0\x63\0\x01g"), Ok(Key::Other(99)));
         assert!(decode_key(b"\0\x02\0\x05g").is_err());
     }
 

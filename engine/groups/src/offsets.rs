@@ -2,6 +2,7 @@
 //! records are durable.
 
 use highwater_base::mutants::mutant;
+use highwater_base::transaction::ProducerEpoch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use crate::partition::{Partition, Phase, RecordKey, Records};
 use crate::port::{Outbox, Ticket};
 use crate::request::{CommitRequest, CommittedOffset};
 use crate::slot::Slot;
+use crate::transactional::validate_member;
 use crate::turn::Gate;
 
 /// Largest batch of the log of offsets that a commit may make.
@@ -32,11 +34,11 @@ impl Coordinator {
         now: Now,
         ticket: Ticket,
         index: u32,
-        request: CommitRequest,
+        (request, producer): (CommitRequest, Option<ProducerEpoch>),
         out: &mut Outbox,
     ) {
         self.counters.commits += 1;
-        if let Err(error) = self.validate_commit(index, &request) {
+        if let Err(error) = self.validate_commit(index, &request, producer) {
             let answer = GroupAnswer::Commit(request.results(error));
             return self.answer(ticket, answer, out);
         }
@@ -50,7 +52,8 @@ impl Coordinator {
             }
         });
         let metadata_bytes_max = self.config.offset_metadata_bytes_max;
-        let (records, results) = commit_records(now, &id, &request, metadata_bytes_max);
+        let (mut records, results) = commit_records(now, &id, &request, metadata_bytes_max);
+        producer.into_iter().for_each(|it| records.set_producer(it));
         if records.is_empty() {
             return self.answer(ticket, GroupAnswer::Commit(results), out);
         }
@@ -68,10 +71,23 @@ impl Coordinator {
         }
     }
 
-    fn validate_commit(&self, index: u32, request: &CommitRequest) -> Result<(), ErrorCode> {
+    fn validate_commit(
+        &self,
+        index: u32,
+        request: &CommitRequest,
+        producer: Option<ProducerEpoch>,
+    ) -> Result<(), ErrorCode> {
         let here = self.partitions.get(&index);
         let identity = &request.identity;
+        let has_pending =
+            |it: &Partition| it.pending_offsets.keys_of(&identity.group).next().is_some();
         match here.and_then(|here| here.groups.get(identity.group.as_str())) {
+            None if identity.generation >= 0 && here.is_some_and(has_pending) => {
+                Err(ErrorCode::UnknownMemberId)
+            }
+            group if producer.is_some() && (group.is_some() || !self.is_full()) => {
+                validate_member(group, identity)
+            }
             Some(group) => group.validate_commit(identity),
             None if identity.generation >= 0 => {
                 Err(match here.is_some_and(Partition::may_lack_groups) {
@@ -90,10 +106,20 @@ impl Coordinator {
         &self,
         index: u32,
         id: &str,
-        topics: Option<TopicPartitions>,
+        (topics, require_stable): (Option<TopicPartitions>, bool),
+        member: (&str, i32),
     ) -> GroupOffsets {
         let here = self.partitions.get(&index);
         let group = here.and_then(|here| here.groups.get(id));
+        if let Some(Err(error)) = group
+            .and_then(|it| it.consumers.as_ref())
+            .map(|it| it.validate_fetch(member))
+        {
+            return GroupOffsets {
+                error,
+                topics: Vec::new(),
+            };
+        }
         let none = BTreeMap::new();
         let offsets = group.map_or(&none, |group| &group.offsets);
         let is_named = topics.is_some();
@@ -101,6 +127,9 @@ impl Coordinator {
             Some(topics) => fetch_some(offsets, topics),
             None => fetch_all(offsets),
         };
+        if let Some(here) = here.filter(|_| require_stable && !mutant("T19")) {
+            hide_pending(here, id, &mut topics);
+        }
         let damaged = here.filter(|here| here.damage.is_some());
         if let Some(here) = damaged {
             hide_uncertain(here, id, &mut topics);
@@ -124,7 +153,10 @@ impl Coordinator {
         let here = self.partitions.get_mut(&index);
         let group = here.as_ref().and_then(|here| here.groups.get(id.as_str()));
         let missing = missing_group(here.as_deref());
-        let is_uncertain = |key: &RecordKey| here.as_ref().is_some_and(|it| it.is_uncertain(key));
+        let is_uncertain = |key: &RecordKey| {
+            here.as_ref()
+                .is_some_and(|it| it.is_uncertain(key) || it.pending_offsets.has(key))
+        };
         let decided = match group {
             Some(group) => group.delete_offsets(now, topics, missing, is_uncertain),
             None => Err(missing),
@@ -177,6 +209,10 @@ impl Coordinator {
         if let (Some(last), Some(_)) = (records.last_mut(), group.record.latest()) {
             last.group(&group.id, None);
         }
+        if let Some(last) = records.last_mut() {
+            group.remove_consumers(last);
+            last.remove_pending(here.pending_offsets.keys_of(id));
+        }
         let id = Arc::clone(&group.id);
         if records.iter().all(Records::is_empty) {
             self.answer(ticket, answer, out);
@@ -224,6 +260,9 @@ impl Partition {
     /// Removes the offsets of a topic from all groups.
     pub(crate) fn topic_tombstones(&self, now: Now, topic: &str) -> Vec<Records> {
         let mut batches = vec![Records::at(now.wall_ms)];
+        batches[0].remove_pending(self.pending_offsets.keys().filter(
+            |key| matches!(key, RecordKey::Offset { topic: name, .. } if **name == *topic),
+        ));
         for id in self.groups_with_topic(topic) {
             if let Some(group) = self.groups.get(&id) {
                 group.add_tombstones(&mut batches, |name| name == topic);
@@ -374,6 +413,26 @@ fn hide_uncertain(here: &Partition, id: &str, topics: &mut [(Arc<str>, Vec<Fetch
                 row.committed.metadata = match known >= 0 {
                     true => format!("last known offset {known}; a later one may be lost"),
                     false => "none is known; one may be lost".to_owned(),
+                };
+            }
+        }
+    }
+}
+
+/// Replaces offsets that a transaction may still change by an error, on which clients retry.
+fn hide_pending(here: &Partition, id: &str, topics: &mut [(Arc<str>, Vec<FetchedOffset>)]) {
+    let group: Arc<str> = Arc::from(id);
+    for (topic, rows) in topics {
+        for row in rows {
+            let partition = row.committed.partition;
+            if here.pending_offsets.has(&RecordKey::Offset {
+                group: Arc::clone(&group),
+                topic: Arc::clone(topic),
+                partition,
+            }) {
+                *row = FetchedOffset {
+                    error: ErrorCode::UnstableOffsetCommit,
+                    ..fetched(partition, None)
                 };
             }
         }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use highwater_base::transaction::{MARKER_BYTES, Marker, ProducerEpoch};
 use highwater_base::{Offset, Timestamp};
 use highwater_wire::records::RecordBatchBuilder;
 
@@ -14,6 +15,7 @@ use crate::group::Group;
 use crate::log_records::{StoredOffset, group_key, offset_key};
 use crate::port::{Outbox, Output, WriteId};
 use crate::snapshot::Snapshot;
+use crate::transactional::{PendingOffsets, Transactional};
 use crate::turn::Gate;
 
 /// Whether a partition's groups can be served.
@@ -30,6 +32,8 @@ pub(crate) enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RecordKey {
     Group(Arc<str>),
+    /// A group of KIP-848, and the encoded key.
+    Consumer(Arc<str>, Arc<[u8]>),
     Offset {
         group: Arc<str>,
         topic: Arc<str>,
@@ -40,7 +44,9 @@ pub(crate) enum RecordKey {
 impl RecordKey {
     pub(crate) fn group(&self) -> &Arc<str> {
         match self {
-            RecordKey::Group(group) | RecordKey::Offset { group, .. } => group,
+            RecordKey::Consumer(group, _)
+            | RecordKey::Group(group)
+            | RecordKey::Offset { group, .. } => group,
         }
     }
 }
@@ -57,6 +63,8 @@ pub(crate) struct Records {
     batch: RecordBatchBuilder,
     timestamp: Timestamp,
     changes: Vec<(RecordKey, Value)>,
+    /// The id of the producer whose transaction the records belong to.
+    producer: Option<i64>,
 }
 
 impl Records {
@@ -96,6 +104,22 @@ impl Records {
         self.changes.push((key, Value::Group(value)));
     }
 
+    /// A record of a group of KIP-848; `None` removes it.
+    pub(crate) fn consumer(&mut self, group: &Arc<str>, key: &[u8], value: Option<&[u8]>) {
+        self.put(key, value);
+        self.changes.push((
+            RecordKey::Consumer(Arc::clone(group), Arc::from(key)),
+            Value::Group(value.map(Arc::from)),
+        ));
+    }
+
+    /// The offsets count only if this producer's transaction commits.
+    pub(crate) fn set_producer(&mut self, producer: ProducerEpoch) {
+        self.batch.set_producer(producer.id, producer.epoch, -1);
+        self.batch.set_transactional();
+        self.producer = Some(producer.id);
+    }
+
     /// A committed offset; `None` removes it.
     pub(crate) fn offset(
         &mut self,
@@ -121,6 +145,7 @@ pub(crate) struct PendingWrite {
     pub id: WriteId,
     pub keys: Vec<RecordKey>,
     pub gate: Gate,
+    pub transactional: Option<Transactional>,
 }
 
 /// One partition.
@@ -141,6 +166,7 @@ pub(crate) struct Partition {
     pub past_topics: BTreeSet<Arc<str>>,
     /// Part of its log is lost, and no operator has accepted the loss yet.
     pub damage: Option<Damage>,
+    pub pending_offsets: PendingOffsets,
 }
 
 impl Partition {
@@ -157,6 +183,7 @@ impl Partition {
             snapshot: None,
             past_topics: BTreeSet::new(),
             damage: None,
+            pending_offsets: PendingOffsets::default(),
         }
     }
 
@@ -211,15 +238,29 @@ impl Partition {
         let id = WriteId(self.next_write);
         self.next_write += 1;
         let mut keys = Vec::with_capacity(records.changes.len());
+        let mut pending = Vec::new();
         for (key, value) in records.changes {
-            self.note_change(id, &key, value);
-            keys.push(key);
+            if let (Some(_), Value::Offset(Some(offset))) = (records.producer, &value) {
+                self.pending_offsets.begin_write(&key);
+                pending.push((key, offset.clone()));
+            } else {
+                self.note_change(id, &key, value);
+                keys.push(key);
+            }
         }
+        let transactional = records
+            .producer
+            .map(|id| Transactional::Offsets(id, pending));
         let batch = records.batch.finish();
         if !matches!(gate, Gate::Snapshot) {
             self.appended_bytes += batch.len() as u64;
         }
-        self.writes.push_back(PendingWrite { id, keys, gate });
+        self.writes.push_back(PendingWrite {
+            id,
+            keys,
+            gate,
+            transactional,
+        });
         out.push(Output::Append {
             partition: self.index,
             write: id,
@@ -228,8 +269,40 @@ impl Partition {
         id
     }
 
+    /// The host has appended a marker.
+    pub(crate) fn note_marker(&mut self, marker: Marker) -> WriteId {
+        let id = WriteId(self.next_write);
+        self.next_write += 1;
+        self.appended_bytes += MARKER_BYTES as u64;
+        self.writes.push_back(PendingWrite {
+            id,
+            keys: Vec::new(),
+            gate: Gate::None,
+            transactional: Some(Transactional::Marker(marker)),
+        });
+        id
+    }
+
+    /// Adds a gate to the last write under way, of which there must be one.
+    pub(crate) fn gate_on_last_write(&mut self, gate: Gate) {
+        let id = self.writes.back().expect("a write is under way").id;
+        self.writes.push_back(PendingWrite {
+            id,
+            keys: Vec::new(),
+            gate,
+            transactional: None,
+        });
+    }
+
     fn note_change(&mut self, id: WriteId, key: &RecordKey, value: Value) {
         match (key, value) {
+            (RecordKey::Consumer(group, key), Value::Group(value)) => {
+                self.group_or_new(group)
+                    .consumer_records
+                    .entry(Arc::clone(key))
+                    .or_default()
+                    .append(id, value);
+            }
             (RecordKey::Group(group), Value::Group(value)) => {
                 self.group_or_new(group).record.append(id, value);
             }
@@ -254,12 +327,17 @@ impl Partition {
     pub(crate) fn settle(&mut self, write: WriteId) -> Vec<PendingWrite> {
         let mut settled = Vec::new();
         while self.writes.front().is_some_and(|front| front.id <= write) {
-            let Some(pending) = self.writes.pop_front() else {
+            let Some(mut pending) = self.writes.pop_front() else {
                 break;
             };
             for key in &pending.keys {
                 self.update_slot(key, SlotUpdate::Settle(pending.id));
                 self.note_last(|| key.clone());
+                self.pending_offsets.supersede(key);
+            }
+            if let Some(transactional) = pending.transactional.take() {
+                self.pending_offsets.end_write(&transactional);
+                self.apply_transactional(transactional);
             }
             settled.push(pending);
         }
@@ -273,6 +351,10 @@ impl Partition {
             given_up.extend(self.writes.pop_back());
         }
         for pending in &given_up {
+            pending
+                .transactional
+                .iter()
+                .for_each(|it| self.pending_offsets.end_write(it));
             for key in &pending.keys {
                 self.update_slot(key, SlotUpdate::GiveUp(write));
             }
@@ -286,6 +368,14 @@ impl Partition {
         };
         match key {
             RecordKey::Group(_) => update.apply(&mut group.record),
+            RecordKey::Consumer(_, key) => {
+                if let Some(slot) = group.consumer_records.get_mut(key) {
+                    update.apply(slot);
+                    if slot.is_vacant() {
+                        group.consumer_records.remove(key);
+                    }
+                }
+            }
             RecordKey::Offset {
                 topic, partition, ..
             } => {
@@ -325,6 +415,11 @@ impl Partition {
         for (id, group) in &self.groups {
             let record = group.record.latest();
             bytes += record.map_or(0, |r| r.len() + id.len() + RECORD_OVERHEAD_BYTES);
+            for (key, slot) in &group.consumer_records {
+                bytes += slot
+                    .latest()
+                    .map_or(0, |it| it.len() + key.len() + RECORD_OVERHEAD_BYTES);
+            }
             for (topic, slots) in &group.offsets {
                 let each = id.len() + topic.len() + RECORD_OVERHEAD_BYTES;
                 let values = slots.values().filter_map(|slot| slot.latest());

@@ -242,6 +242,10 @@ impl Group {
 
     /// Does what is due.
     pub(crate) fn fire(&mut self, turn: &mut Turn<'_>) {
+        if self.consumers.is_some() {
+            self.wake_ns = u64::MAX;
+            return self.step_consumers(turn, |consumers, turn| consumers.fire(turn));
+        }
         self.expire_pending_joins(turn);
         self.expire_sessions(turn);
         let due = self

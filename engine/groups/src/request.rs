@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
+use highwater_base::transaction::Claim;
 
+use crate::ConsumerHeartbeat;
 use crate::answer::PartitionResults;
 
 /// One request to the coordinator of one group. Each gets exactly one answer, of the variant with
@@ -24,6 +26,12 @@ pub enum GroupRequest {
     },
     /// OffsetCommit (key 8). The host has already refused topics that do not exist.
     Commit(CommitRequest),
+    /// TxnOffsetCommit (key 28). The host has verified the transaction.
+    CommitInTransaction(Claim, CommitRequest),
+    /// ConsumerGroupHeartbeat (key 68).
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>),
+    /// ConsumerGroupDescribe (key 69) of one group.
+    DescribeConsumers { group: String },
     /// OffsetFetch (key 9) of one group; `None` stands for all its topics. `member` is empty and
     /// `member_epoch` -1 for classic groups.
     FetchOffsets {
@@ -59,11 +67,15 @@ impl GroupRequest {
             GroupRequest::Join(join) => &join.group,
             GroupRequest::Sync(sync) => &sync.identity.group,
             GroupRequest::Heartbeat(identity) => &identity.group,
-            GroupRequest::Commit(commit) => &commit.identity.group,
+            GroupRequest::ConsumerHeartbeat(heartbeat) => &heartbeat.group,
+            GroupRequest::CommitInTransaction(_, commit) | GroupRequest::Commit(commit) => {
+                &commit.identity.group
+            }
             GroupRequest::Leave { group, .. }
             | GroupRequest::FetchOffsets { group, .. }
             | GroupRequest::DeleteOffsets { group, .. }
             | GroupRequest::Describe { group }
+            | GroupRequest::DescribeConsumers { group }
             | GroupRequest::Delete { group } => group,
             GroupRequest::List { .. } => "",
         }
@@ -77,6 +89,7 @@ impl GroupRequest {
             GroupRequest::Join(_)
                 | GroupRequest::Sync(_)
                 | GroupRequest::Heartbeat(_)
+                | GroupRequest::DescribeConsumers { .. }
                 | GroupRequest::Leave { .. }
                 | GroupRequest::DeleteOffsets { .. }
         )

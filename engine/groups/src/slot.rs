@@ -50,6 +50,11 @@ impl<T> Slot<T> {
         self.durable.iter().chain(pending)
     }
 
+    /// A committed marker makes the value of an earlier record visible.
+    pub(crate) fn set_durable(&mut self, value: T) {
+        self.durable = Some(value);
+    }
+
     /// Notes a value that `write` appends.
     pub(crate) fn append(&mut self, write: WriteId, value: Option<T>) {
         self.pending.push((write, value));

@@ -5,8 +5,12 @@
 //! lands behind its first part and survives, so no key can fall back: a key that changed before its
 //! part was made is in it with the new value, one that changed later has a later record. When a
 //! write fails, all later ones fail with it, and the snapshot is given up.
+//!
+//! A key with a pending transactional offset is left out: its old value would win over that offset, and
+//! the deletion would take the offset's record. It is written after the marker, and the deletion waits.
 
 use highwater_base::mutants::mutant;
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -14,8 +18,9 @@ use highwater_base::{Now, Offset};
 
 use crate::group::Group;
 use crate::log_records::{StoredOffset, group_key, offset_key};
-use crate::partition::{Partition, Records};
+use crate::partition::{Partition, RecordKey, Records};
 use crate::port::{Outbox, Output, WriteId};
+use crate::transactional::PendingOffsets;
 use crate::turn::Gate;
 
 /// Bytes of one part; a single record may be larger.
@@ -32,6 +37,7 @@ const APPENDED_PER_LIVE: u64 = 4;
 enum Cursor {
     Start,
     Record(Arc<str>),
+    Consumer(Arc<str>, Arc<[u8]>),
     Offset(Arc<str>, Arc<str>, i32),
 }
 
@@ -39,7 +45,9 @@ impl Cursor {
     fn group(&self) -> Option<&Arc<str>> {
         match self {
             Cursor::Start => None,
-            Cursor::Record(group) | Cursor::Offset(group, ..) => Some(group),
+            Cursor::Record(group) | Cursor::Consumer(group, _) | Cursor::Offset(group, ..) => {
+                Some(group)
+            }
         }
     }
 
@@ -48,7 +56,7 @@ impl Cursor {
             Cursor::Offset(last, last_topic, last_partition) if **last == *group => {
                 (&**last_topic, *last_partition) < (topic, partition)
             }
-            Cursor::Start | Cursor::Record(_) | Cursor::Offset(..) => true,
+            Cursor::Start | Cursor::Record(_) | Cursor::Consumer(..) | Cursor::Offset(..) => true,
         }
     }
 }
@@ -64,6 +72,8 @@ pub(crate) struct Snapshot {
     replaces_bytes: u64,
     pub in_flight: WriteId,
     is_last: bool,
+    /// Keys that had a pending offset when a part was made.
+    left_out: BTreeSet<RecordKey>,
 }
 
 fn fits(records: &Records, key: &[u8], value: &[u8]) -> bool {
@@ -74,6 +84,7 @@ fn fits(records: &Records, key: &[u8], value: &[u8]) -> bool {
 impl Partition {
     /// Begins a snapshot if the log has grown enough.
     pub(crate) fn snapshot_if_due(&mut self, now: Now, out: &mut Outbox) {
+        self.write_left_out(now, out);
         let limit = APPENDED_BYTES_MIN.max(APPENDED_PER_LIVE * self.live_bytes);
         if self.snapshot.is_some() || self.appended_bytes <= limit || self.is_undecided() {
             return;
@@ -96,12 +107,17 @@ impl Partition {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.replaces_bytes = replaces_bytes;
         }
+        self.note_left_out();
     }
 
     fn write_part(&mut self, records: Records, cursor: Cursor, is_last: bool, out: &mut Outbox) {
         let bytes = records.bytes() as u64;
         let in_flight = self.append(records, Gate::Snapshot, out);
-        let former = self.snapshot.take();
+        let mut former = self.snapshot.take();
+        let left_out = former
+            .as_mut()
+            .map(|it| std::mem::take(&mut it.left_out))
+            .unwrap_or_default();
         self.snapshot = Some(Snapshot {
             cursor,
             first_offset: former.as_ref().and_then(|s| s.first_offset),
@@ -109,7 +125,58 @@ impl Partition {
             replaces_bytes: former.map_or(0, |s| s.replaces_bytes),
             in_flight,
             is_last,
+            left_out,
         });
+    }
+
+    /// A part was made without the keys that have pending offsets.
+    fn note_left_out(&mut self) {
+        if let Some(snapshot) = self.snapshot.as_mut().filter(|_| !mutant("T18")) {
+            snapshot
+                .left_out
+                .extend(self.pending_offsets.keys().cloned());
+        }
+    }
+
+    /// Writes the keys that were left out and have no pending offset any more.
+    fn write_left_out(&mut self, now: Now, out: &mut Outbox) {
+        let Some(snapshot) = self
+            .snapshot
+            .as_mut()
+            .filter(|it| it.first_offset.is_some())
+        else {
+            return;
+        };
+        let (mut records, before) = (Records::at(now.wall_ms), snapshot.left_out.len());
+        for key in snapshot
+            .left_out
+            .extract_if(.., |key| !self.pending_offsets.has(key))
+        {
+            if let RecordKey::Offset {
+                group,
+                topic,
+                partition,
+            } = key
+            {
+                let slot = self
+                    .groups
+                    .get(&group)
+                    .and_then(|it| it.offsets.get(&topic)?.get(&partition));
+                records.put(
+                    &offset_key(&group, &topic, partition),
+                    slot.and_then(|it| it.latest())
+                        .map(StoredOffset::encode)
+                        .as_deref(),
+                );
+            }
+            if records.bytes() >= PART_BYTES_MAX {
+                break;
+            }
+        }
+        if snapshot.left_out.len() < before {
+            let (cursor, is_last) = (snapshot.cursor.clone(), snapshot.is_last);
+            self.write_part(records, cursor, is_last, out);
+        }
     }
 
     /// A part is durable: the next one follows, or the log in front of the first goes.
@@ -122,12 +189,16 @@ impl Partition {
         }
         if !snapshot.is_last && !mutant("G04") {
             let (records, cursor, is_last) = self.part_after(now, snapshot.cursor.clone());
+            self.note_left_out();
             if !records.is_empty() {
                 self.write_part(records, cursor, is_last, out);
                 return false;
             }
         }
-        let Some(snapshot) = self.snapshot.take() else {
+        let Some(snapshot) = self.snapshot.take_if(|it| {
+            it.is_last = true;
+            it.left_out.is_empty()
+        }) else {
             return false;
         };
         self.live_bytes = snapshot.bytes;
@@ -163,7 +234,7 @@ impl Partition {
             Some(group) => Bound::Included(Arc::clone(group)),
         };
         for group in self.groups.range((from, Bound::Unbounded)) {
-            if !add_group(&mut records, &mut cursor, group.1) {
+            if !add_group(&mut records, &mut cursor, group.1, &self.pending_offsets) {
                 return (records, cursor, false);
             }
         }
@@ -172,7 +243,12 @@ impl Partition {
 }
 
 /// Adds what the cursor has not passed. False when the part is full.
-fn add_group(records: &mut Records, cursor: &mut Cursor, group: &Group) -> bool {
+fn add_group(
+    records: &mut Records,
+    cursor: &mut Cursor,
+    group: &Group,
+    pending: &PendingOffsets,
+) -> bool {
     let id = &group.id;
     if cursor.group() != Some(id) {
         if let Some(value) = group.record.latest() {
@@ -184,9 +260,25 @@ fn add_group(records: &mut Records, cursor: &mut Cursor, group: &Group) -> bool 
         }
         *cursor = Cursor::Record(Arc::clone(id));
     }
+    for (key, slot) in &group.consumer_records {
+        let is_next = matches!(cursor, Cursor::Record(_))
+            || matches!(cursor, Cursor::Consumer(_, last) if *last < *key);
+        if let Some(value) = slot.latest().filter(|_| is_next) {
+            if !fits(records, key, value) {
+                return false;
+            }
+            records.put(key, Some(value));
+            *cursor = Cursor::Consumer(Arc::clone(id), Arc::clone(key));
+        }
+    }
     for (topic, slots) in &group.offsets {
         for (partition, slot) in slots {
-            if !cursor.is_before(id, topic, *partition) {
+            let key = || RecordKey::Offset {
+                group: Arc::clone(id),
+                topic: Arc::clone(topic),
+                partition: *partition,
+            };
+            if !cursor.is_before(id, topic, *partition) || pending.has(&key()) && !mutant("T18") {
                 continue;
             }
             let latest = match mutant("G03") {

@@ -190,6 +190,9 @@ impl Group {
 
     /// Whether the member of this identity may commit offsets.
     pub(crate) fn validate_commit(&self, identity: &MemberIdentity) -> Result<(), ErrorCode> {
+        if let Some(consumers) = &self.consumers {
+            return consumers.validate_commit(identity);
+        }
         let is_simple = identity.generation < 0;
         if is_simple && self.state == GroupState::Empty {
             return Ok(());

@@ -9,7 +9,9 @@ use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, Now};
 
 use crate::answer::{GroupAnswer, JoinAnswer, SyncAnswer};
+use crate::consumer::topics::Topics;
 use crate::group::Replaced;
+use crate::partition::Records;
 use crate::port::{GroupConfig, Ticket};
 
 /// What a write holds back until it is durable.
@@ -39,6 +41,9 @@ pub(crate) enum Gate {
 #[derive(Debug)]
 pub(crate) enum Action {
     Answer(Ticket, GroupAnswer),
+    /// Send this when everything that was written before is committed.
+    AnswerCommitted(Ticket, GroupAnswer),
+    Write(Records),
     /// Write this value of the group's own record.
     WriteGroup {
         value: Vec<u8>,
@@ -73,6 +78,7 @@ pub struct GroupCounters {
 pub(crate) struct Turn<'a> {
     pub now: Now,
     pub config: &'a GroupConfig,
+    pub topics: &'a Topics,
     pub ids: &'a mut Prng,
     pub counters: &'a mut GroupCounters,
     pub actions: Vec<Action>,

@@ -73,6 +73,7 @@ pub enum ConfigTarget {
     Topic(String),
     /// A broker by its id as text; no text means all brokers of the cluster.
     Broker(String),
+    Group(String),
 }
 
 /// New configuration of a topic or a broker.
@@ -148,6 +149,8 @@ pub enum Change {
     ProducerIds,
     /// The topic of offsets, unless it exists.
     CreateOffsetsTopic,
+    /// The same for `__transaction_state`.
+    CreateTransactionTopic,
     /// Clients delete records, and every later leader has to know.
     DeleteRecords {
         partitions: Vec<Deletion>,
@@ -203,6 +206,7 @@ impl Change {
             | Change::ElectPreferredLeaders { partitions } => partitions.len(),
             Change::ProducerIds
             | Change::CreateOffsetsTopic
+            | Change::CreateTransactionTopic
             | Change::DescribeQuorum
             | Change::DescribeBalancer { .. }
             | Change::ReportLoads { .. }

@@ -6,7 +6,7 @@
 //! meets the new state. A change that is refused, or only validated, writes nothing.
 
 mod configure;
-mod offsets_topic;
+mod internal_topics;
 mod placement;
 mod reassign;
 
@@ -15,9 +15,11 @@ use std::collections::{BTreeSet, VecDeque};
 use highwater_base::limits::{PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, TopicId};
+use highwater_groups::OFFSETS_TOPIC;
+use highwater_transactions::STATE_TOPIC;
 
 use self::configure::{check_configs, configure_all};
-use self::offsets_topic::offsets_topic_config;
+use self::internal_topics::internal_topic_config;
 use self::placement::{Wanted, replicas_of};
 pub use self::reassign::known_partition;
 use self::reassign::{delete_records, elect_preferred, finalize, unregister};
@@ -68,6 +70,7 @@ pub struct ControllerConfig {
     pub broker_ids: Vec<i32>,
     pub num_partitions: i32,
     pub offsets_topic_partitions: u32,
+    pub transaction_topic_partitions: u32,
     pub cores: usize,
     /// Partitions have replicas on other nodes, and brokers are those that have joined.
     pub is_cluster: bool,
@@ -85,7 +88,7 @@ pub struct Controller {
     queue: VecDeque<(Origin, Change)>,
     in_flight: Option<InFlight>,
     /// There was a topic of offsets, and its data is there.
-    lacks_offsets_topic: bool,
+    lost_topics: Vec<&'static str>,
     /// Nodes that are gone, or not fit to lead.
     unfit_nodes: Vec<i32>,
     /// The last warning about the default replication factor: clients retry, the log does not repeat.
@@ -112,7 +115,7 @@ impl Controller {
             ids: Prng::new(id_seed),
             queue: VecDeque::new(),
             in_flight: None,
-            lacks_offsets_topic: false,
+            lost_topics: Vec::new(),
             unfit_nodes: Vec::new(),
             last_warning: String::new(),
         }
@@ -181,6 +184,7 @@ impl Controller {
         image: &Image,
         records: &mut Vec<MetadataRecord>,
     ) -> ChangeOutcome {
+        let mut internal = |name| vec![self.create_internal_topic(name, image, records)];
         match change {
             Change::CreateTopics {
                 topics,
@@ -213,7 +217,8 @@ impl Controller {
                 }
                 outcome
             }
-            Change::CreateOffsetsTopic => vec![self.create_offsets_topic(image, records)],
+            Change::CreateOffsetsTopic => internal(OFFSETS_TOPIC),
+            Change::CreateTransactionTopic => internal(STATE_TOPIC),
             Change::DeleteRecords { partitions } => partitions
                 .iter()
                 .map(|deletion| delete_records(deletion, image, records))
@@ -348,7 +353,7 @@ impl Controller {
         }
         self.check_replication_factor(topic.replication_factor, image)?;
         match topic.partitions {
-            -1 if is_internal(&topic.name) => Ok(self.config.offsets_topic_partitions),
+            -1 if is_internal(&topic.name) => Ok(self.internal_partitions(&topic.name)),
             -1 => Ok(self.config.num_partitions as u32),
             n if n >= 1 && n as usize <= PARTITIONS_PER_TOPIC_MAX => Ok(n as u32),
             n => refuse(
@@ -483,7 +488,7 @@ fn new_overrides(topic: &NewTopic, image: &Image) -> Result<Vec<(String, String)
     if !is_internal(&topic.name) {
         return check_configs(&topic.configs, image);
     }
-    let own = offsets_topic_config();
+    let own = internal_topic_config();
     let is_own = |(key, value): &&(String, Option<String>)| {
         own.iter()
             .any(|(name, own)| name == key && Some(own) == value.as_ref())

@@ -23,6 +23,7 @@ use highwater_membership::{Change, Cluster, Record};
 use super::METADATA_TOPIC;
 use super::record::MetadataRecord;
 use crate::config::broker::{DynamicConfig, Layer};
+use crate::config::group::GroupSettings;
 use crate::config::shared::SharedSettings;
 use crate::config::{ReplicaSelector, TopicConfig};
 
@@ -38,7 +39,7 @@ pub fn is_topic_name(name: &str) -> bool {
 /// Whether a topic is the broker's own: clients read it and nothing else.
 #[must_use]
 pub fn is_internal(topic: &str) -> bool {
-    topic == OFFSETS_TOPIC
+    topic == OFFSETS_TOPIC || topic == highwater_transactions::STATE_TOPIC
 }
 
 /// A topic's name with `_` for `.`, if it has either: in the names of Kafka's metrics they are the same.
@@ -121,6 +122,9 @@ pub struct Image {
     snapshot_end: u64,
     /// The next record of a snapshot counts as the one with this offset.
     written_at: Option<u64>,
+    /// The offset after the last record that was applied.
+    pub applied_end: u64,
+    pub group_settings: GroupSettings,
     /// By partition, the first offset that clients have left when they deleted records.
     first_kept: BTreeMap<Partition, Offset>,
     /// The disk and address for which a node id is reserved, until that node is removed.
@@ -154,6 +158,8 @@ impl Image {
             is_in_snapshot: false,
             snapshot_end: 0,
             written_at: None,
+            applied_end: 0,
+            group_settings: GroupSettings::default(),
             first_kept: BTreeMap::new(),
             admitted: BTreeMap::new(),
             cluster: Cluster::default(),
@@ -167,6 +173,7 @@ impl Image {
 
     /// Folds in the record that has this offset in the metadata log.
     pub fn apply_at(&mut self, offset: u64, record: &MetadataRecord) -> Effect {
+        self.applied_end = offset.saturating_add(1);
         if self.passes_over(offset, record) {
             return Effect::None;
         }
@@ -201,6 +208,7 @@ impl Image {
                 self.written_at = Some(*offset);
                 Effect::None
             }
+            MetadataRecord::GroupConfig { group, config } => self.group_settings.put(group, config),
             MetadataRecord::BrokerConfig { node_id, config } => {
                 self.configure_broker(*node_id, config)
             }

@@ -140,6 +140,11 @@ pub enum MetadataRecord {
         disk_id: [u8; 16],
         address: String,
     },
+    /// Since version 4: all settings that a group has of its own.
+    GroupConfig {
+        group: String,
+        config: Vec<(String, String)>,
+    },
 }
 
 /// A reader looks for the record so far from the archive's end; see docs/internals/storage-format.md.

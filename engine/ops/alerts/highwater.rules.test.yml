@@ -125,6 +125,30 @@ tests:
               description: At the limit new ones are rejected. Raise the key of that name, or find out who uses it.
       - {eval_time: 20m, alertname: HighwaterMemory, exp_alerts: []}
 
+  - name: transactions
+    interval: 1m
+    input_series:
+      - series: highwater_transaction_oldest_open_seconds{instance="a", topic="orders"}
+        values: 0+60x30
+      - series: highwater_transactions_aborted_retained{instance="a", topic="orders"}
+        values: 0+40000x30
+    alert_rule_test:
+      - {eval_time: 20m, alertname: HighwaterTransactionOpenTooLong, exp_alerts: []}
+      - eval_time: 23m
+        alertname: HighwaterTransactionOpenTooLong
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, topic: orders}
+            exp_annotations:
+              summary: a transaction in orders has been open for over 20 minutes
+              description: "read_committed consumers wait for it. See highwater transaction list --topic."
+      - {eval_time: 20m, alertname: HighwaterManyAbortedTransactions, exp_alerts: []}
+      - eval_time: 23m
+        alertname: HighwaterManyAbortedTransactions
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, topic: orders}
+            exp_annotations:
+              summary: a partition of orders retains over 800,000 aborted transactions
+              description: "At 1,000,000 it rejects new transactions until retention removes some."
   - name: compaction
     interval: 1m
     input_series:

@@ -219,6 +219,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt partitions"
           description: "Records are lost or cannot be read, and in a cluster no other replica has supplied them. GET /health names the partitions, the log what to do."
+      - alert: HighwaterTransactionOpenTooLong
+        expr: highwater_transaction_oldest_open_seconds > 1200
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "a transaction in {{ $labels.topic }} has been open for over 20 minutes"
+          description: "read_committed consumers wait for it. See highwater transaction list --topic."
+      - alert: HighwaterManyAbortedTransactions
+        expr: highwater_transactions_aborted_retained > 800000
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "a partition of {{ $labels.topic }} retains over 800,000 aborted transactions"
+          description: "At 1,000,000 it rejects new transactions until retention removes some."
       - alert: HighwaterCompactionBlocked
         expr: highwater_compaction_blocked_partitions > 0
         for: 10m

@@ -5,6 +5,7 @@
 
 pub mod compaction;
 mod groups;
+pub mod transactions;
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ pub use self::groups::{
     CommittedOffset, GroupFigures, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures,
     OFFSETS_LISTED_MAX,
 };
+use self::transactions::{TopicTransactions, TransactionFigures};
 
 /// Upper ends of the buckets of every time, in nanoseconds: 10 microseconds to 30 seconds.
 pub const LADDER_NS: [u64; 20] = [
@@ -311,6 +313,7 @@ pub struct CoreFigures {
     pub cold_reads: u64,
     pub scrub: ScrubFigures,
     pub compaction: CleanerFigures,
+    pub transactions: TransactionFigures,
     pub groups: CoordinatorFigures,
     /// Core 0 of a member of a cluster has it. A node alone has none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -409,6 +412,7 @@ pub struct TopicFigures {
     pub bytes_out: u64,
     /// Only of a compacted topic.
     pub compaction: Option<TopicCompaction>,
+    pub transactions: TopicTransactions,
 }
 
 impl TopicFigures {
@@ -421,6 +425,7 @@ impl TopicFigures {
         self.bytes_in += other.bytes_in;
         self.records_out += other.records_out;
         self.bytes_out += other.bytes_out;
+        self.transactions.add(&other.transactions);
         if let Some(compaction) = &other.compaction {
             self.compaction.get_or_insert_default().add(compaction);
         }

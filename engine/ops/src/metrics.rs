@@ -1,6 +1,7 @@
 //! From the answers of all cores to an exposition. Families come in the order of the catalog.
 
 mod compaction;
+mod transactions;
 
 use crate::catalog::{self as metric, Metric};
 use crate::cluster;
@@ -63,6 +64,7 @@ pub fn expose(snapshot: &Snapshot<'_>) -> String {
     expose_queues(snapshot.cores, &mut text);
     expose_topics(snapshot, &mut text);
     compaction::expose(snapshot, &mut text);
+    transactions::expose(snapshot, &mut text);
     expose_coordinators(snapshot, &mut text);
     expose_groups(snapshot, &mut text);
     text.finish()

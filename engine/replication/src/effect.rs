@@ -72,6 +72,8 @@ pub enum Effect {
         ticket: u64,
         body: Vec<u8>,
     },
+    /// Another node has sent this with [`crate::Replicator::call`].
+    Call(NodeId, Vec<u8>),
     /// The response to a [`crate::Replicator::request`].
     Reply {
         ticket: u64,

@@ -187,6 +187,7 @@ impl Local {
             Entry::Voters(voters) => self.control(step, node, ControlMessage::Voters(voters)),
             Entry::Report(report) => self.control(step, node, ControlMessage::Report(report)),
             Entry::Order(order) => self.control(step, node, ControlMessage::Order(order)),
+            Entry::Call(body) => step.effects.push_back(Effect::Call(node, body.to_vec())),
             Entry::Request { ticket, body } => {
                 let (from, body) = (node, body.to_vec());
                 step.effects

@@ -235,6 +235,14 @@ impl Replicator {
             .is_some()
     }
 
+    /// Sends bytes to some core of a node, with this turn's data. False without a link to it.
+    pub fn call(&mut self, node: NodeId, body: &[u8]) -> bool {
+        self.links
+            .to_any(node)
+            .map(|link| link.frame().call(body))
+            .is_some()
+    }
+
     /// Asks every node that can be reached whether it is there. [`Effect::Answered`] follows from those
     /// that are.
     pub fn ask(&mut self, question: u64) {

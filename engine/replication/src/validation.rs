@@ -44,7 +44,7 @@ pub(crate) fn check(
     entry: &Entry<'_>,
 ) -> Checked {
     let is_control = match entry {
-        Entry::Hello(_) | Entry::Ask(_) | Entry::Answer(_) => false,
+        Entry::Hello(_) | Entry::Call(_) | Entry::Ask(_) | Entry::Answer(_) => false,
         _ => partition_of(entry).is_none_or(|partition| partition == metadata),
     };
     if is_control && (me.core, from.core) != (CoreId(0), CoreId(0)) {
@@ -82,6 +82,7 @@ pub(crate) fn check(
         | Entry::Ask(_)
         | Entry::Answer(_)
         | Entry::Request { .. }
+        | Entry::Call(_)
         | Entry::Reply { .. } => Ok(()),
     }
 }

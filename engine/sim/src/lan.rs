@@ -228,6 +228,13 @@ impl Runtime for Lan {
     type Reader = Half;
     type Writer = Half;
 
+    fn unique_bits() -> u64 {
+        with(|state| {
+            state.next += 1;
+            state.next
+        })
+    }
+
     async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
         let address = address.parse().map_err(io::Error::other)?;
         Ok(vec![address])

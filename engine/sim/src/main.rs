@@ -178,13 +178,10 @@ fn main() -> ExitCode {
     let (runs, seconds) = (plans.len(), started.elapsed().as_secs_f64());
     println!("{runs} runs in {seconds:.1} s: {counts}");
     let untried = match arguments.has_all_kinds() && failed.is_empty() {
-        // Only the profiles `compaction` and `formation` have these.
-        true => Vec::from_iter(
-            counts
-                .missing()
-                .into_iter()
-                .filter(|it| !it.contains("generations") && !OF_FORMATION.contains(it)),
-        ),
+        // Only the profiles `compaction`, `formation` and `transactions` have these.
+        true => Vec::from_iter(counts.missing().into_iter().filter(|it| {
+            !it.contains("generations") && !it.contains("transaction") && !OF_FORMATION.contains(it)
+        })),
         false => Vec::new(),
     };
     if !untried.is_empty() {

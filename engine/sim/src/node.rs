@@ -75,6 +75,10 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
         ("zero_ahead_bytes", "65536"),
         ("offsets_topic_partitions", &offsets_partitions),
         ("log_retention_check_interval_ms", "50"),
+        ("transaction_state_log_num_partitions", &offsets_partitions),
+        ("transaction_max_timeout_ms", "2147483647"),
+        ("group_consumer_session_timeout_ms", "1000"),
+        ("group_consumer_heartbeat_interval_ms", "50"),
         ("group_session_timeout_min_ms", "100"),
         ("group_initial_rebalance_delay_ms", "20"),
         ("scrub_mb_per_second", "1000"),
@@ -108,6 +112,11 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
         Some(compacted) => NodeConfig {
             compaction_map_bytes: compacted.map_bytes,
             log_cleaner_backoff_ms: 20,
+            ..config
+        },
+        None if shape.transactions.is_some() => NodeConfig {
+            log_cleaner_backoff_ms: 100,
+            compaction_map_bytes: 64 << 10,
             ..config
         },
         None => config,

@@ -24,6 +24,8 @@ pub enum Profile {
     Compaction,
     /// Nodes on empty disks found a cluster, join it and replace each other, and the controller balances.
     Formation,
+    /// Transactional producers and exactly-once processors, in both group protocols.
+    Transactions,
 }
 
 /// Faults, situations and clients that a run can do without.

@@ -94,6 +94,17 @@ impl Compacted {
     }
 }
 
+/// What varies between worlds with transactions.
+#[derive(Clone, Copy, Debug)]
+pub struct Transactional {
+    /// After so many transactions a producer's epochs run out.
+    pub cycle: i16,
+    /// Calls are lost, delayed and repeated instead of using the links.
+    pub disturbs_calls: bool,
+    /// The processors' output is.
+    pub is_compacted: bool,
+}
+
 /// See the module.
 #[derive(Clone, Debug)]
 pub struct Shape {
@@ -124,6 +135,7 @@ pub struct Shape {
     pub compacted: Option<Compacted>,
     /// Whether the nodes start on unformatted disks with the founders as seeds, and balance.
     pub has_seeds: bool,
+    pub transactions: Option<Transactional>,
 }
 
 /// One of the items, each as likely as any other.
@@ -154,6 +166,18 @@ impl Shape {
             if shape.disk_fate == DiskFate::Corrupted && prng.chance(2, 3) {
                 shape.disk_fate = DiskFate::Lost;
             }
+        }
+        if plan.profile == Profile::Transactions {
+            shape.transactions = Some(Transactional {
+                cycle: pick(prng, &[2, 10, 1000]),
+                disturbs_calls: prng.chance(1, 2),
+                is_compacted: prng.chance(1, 2),
+            });
+            shape.partitions = shape.partitions.min(2);
+            // Committers make the log of offsets long enough to be rewritten.
+            shape
+                .clients
+                .retain(|it| matches!(it, Kind::Movers | Kind::Committers));
         }
         if plan.profile == Profile::Compaction {
             let resets = shape.situation == Some(Situation::ResetReplica);
@@ -230,6 +254,7 @@ impl Shape {
             situation: situation.filter(|_| plan.has(Kind::Situation)),
             compacted: None,
             has_seeds: false,
+            transactions: None,
         }
     }
 
@@ -288,7 +313,7 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 LostMajority,
             ],
         ),
-        Profile::Compaction => (
+        Profile::Transactions | Profile::Compaction => (
             30,
             &[
                 PausedFollowers,

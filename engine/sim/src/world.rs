@@ -8,6 +8,7 @@
 //! | `disks` | corrupted and lost disks |
 //! | `situations` | directed sequences of faults |
 //! | `backups` | such sequences with backups and `cluster recover` |
+//! | `transactions` | disturbed calls, and the state of transactions against a replay of the logs |
 //! | `formation` | nodes with seeds: founding, joining, replacement, and the balance in the end |
 //! | `generations` | checks of a compacted topic's files |
 //! | `ending` | the final checks |
@@ -22,6 +23,7 @@ mod generations;
 #[cfg(test)]
 mod scenarios;
 mod situations;
+mod transactions;
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -110,6 +112,7 @@ struct World {
     kept_down: Option<usize>,
     sightings: generations::Sightings,
     formation: formation::Formation,
+    calls: transactions::CallsInFlight,
     turns: u64,
     trace_hash: u64,
 }
@@ -187,6 +190,7 @@ impl World {
             kept_down: None,
             sightings: generations::Sightings::default(),
             formation: formation::Formation::default(),
+            calls: Default::default(),
             turns: 0,
             trace_hash: 0xcbf2_9ce4_8422_2325,
         }
@@ -257,7 +261,7 @@ impl World {
         let disk = self.machines.disk_for_start(node);
         // The operator frees space before starting a node.
         disk.full = false;
-        let Some(shards) = self.nodes[node].start(now, disk, &mut self.prng, power_loss) else {
+        let Some(mut shards) = self.nodes[node].start(now, disk, &mut self.prng, power_loss) else {
             self.note(|| format!("node {} loses power during startup", node + 1));
             self.counts().interrupted_starts += 1;
             let down_ns = self.prng.below(100 * MS);
@@ -266,6 +270,7 @@ impl World {
         let is_copying = disk.exists(COPY_PATH);
         self.counts().metadata_copies += u64::from(is_copying);
         self.note(|| format!("node {} starts with {} cores", node + 1, shards.len()));
+        self.prepare_for_transactions(&mut shards);
         self.machines.start(node, shards);
         self.watch_restart(node);
     }
@@ -334,9 +339,10 @@ impl World {
         loop {
             self.supervise();
             let round_ns = self.run_seekers();
+            let call_ns = self.carry_calls();
             self.run_clients();
             let recovery_ns = self.recoveries.keys().next().map(|key| key.0);
-            let timers = [self.tasks.next_ns(), recovery_ns, round_ns]
+            let timers = [self.tasks.next_ns(), recovery_ns, round_ns, call_ns]
                 .into_iter()
                 .flatten();
             events += 1;

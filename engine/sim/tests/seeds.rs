@@ -110,3 +110,12 @@ fn guarantees_hold_with_compaction() {
     ));
     assert!(counts.resets_to_generations > 0 && counts.purging_generations > 0);
 }
+
+#[test]
+fn late_markers_end_no_later_transaction() {
+    let plan = |seed| Plan {
+        profile: Profile::Transactions,
+        ..Plan::of(seed)
+    };
+    assert!(counts_of(&Vec::from_iter((26..40).map(plan))).committed_transactions > 0);
+}

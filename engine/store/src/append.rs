@@ -8,6 +8,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{
     correct_timestamps, patch_offset_and_epoch, stamp_log_append_time,
 };
+use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, Epoch, Now, Offset, Timestamp};
 
 use crate::index::IndexEntry;
@@ -16,6 +17,7 @@ use crate::producer_state::{ProducerVerdict, UnknownProducers};
 use crate::segment::{HEADER_BLOCK_BYTES, SEGMENT_BYTES_LIMIT, Stage, block_floor};
 use crate::shutdown::Shutdown;
 use crate::store::Store;
+use crate::transactions::Event;
 
 /// The largest buffer of the tail cache holds such a batch with the blocks around it.
 const BATCH_BYTES_MAX: u64 = 511 << 20;
@@ -60,6 +62,14 @@ pub enum AppendError {
     Offline,
     #[error("too many idempotent producers have batches in flight")]
     TooManyProducers,
+    #[error(
+        "the producer has an open transaction of epoch {0}, which this batch does not belong to"
+    )]
+    OpenTransaction(i16),
+    #[error(
+        "the partition has too many open or retained aborted transactions; retention frees the latter"
+    )]
+    TooManyTransactions,
 }
 
 impl Store {
@@ -186,6 +196,16 @@ impl Store {
         if stored.is_idempotent() {
             let producers = state.producers.get_or_insert_default();
             producers.note(stored, base_offset, now.wall_ms);
+            if stored.is_transactional()
+                && let Some(event) = Event::of(
+                    stored,
+                    Marker::parse(stored, batch),
+                    base_offset,
+                    now.wall_ms,
+                )
+            {
+                producers.note_event(event);
+            }
         }
         self.group_commit.dirty.push(log);
         self.ledger_lag.note_appended(batch.len());
@@ -233,7 +253,24 @@ impl Store {
             return Err(AppendError::Busy);
         }
         let producers = state.producers.as_ref();
-        match producers.map_or(ProducerVerdict::Unknown, |it| it.judge(header)) {
+        let verdict = producers.map_or(ProducerVerdict::Unknown, |it| it.judge(header));
+        if let Some(transactions) = producers.and_then(|it| it.transactions.as_ref())
+            && matches!(verdict, ProducerVerdict::Fresh | ProducerVerdict::Unknown)
+        {
+            match transactions.open_epoch(header.producer_id) {
+                _ if header.is_control() => {}
+                Some(open) if open != header.producer_epoch || !header.is_transactional() => {
+                    return Err(AppendError::OpenTransaction(open));
+                }
+                None if header.is_transactional() && !transactions.has_room() => {
+                    return Err(AppendError::TooManyTransactions);
+                }
+                Some(_) | None => {}
+            }
+        }
+        match verdict {
+            // No limit rejects a marker.
+            ProducerVerdict::TooMany if header.is_control() => Ok(None),
             ProducerVerdict::Unknown => match (unknown, header.base_sequence) {
                 (UnknownProducers::StartAtZero, found @ 1..) => {
                     Err(AppendError::UnknownProducer { found })

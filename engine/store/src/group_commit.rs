@@ -320,6 +320,9 @@ impl Log {
         let committed = self.ends.committed().offset;
         if let Some(producers) = &mut self.producers {
             producers.commit(committed);
+            if let Some(transactions) = &mut producers.transactions {
+                transactions.apply_before(self.holes.replayed_upto(committed));
+            }
         }
     }
 

@@ -9,8 +9,9 @@
 //! There is one exception. A producer that was silent for long expires by the clock of each replica; it
 //! is too long ago to be one that sends again.
 //!
-//! What else follows from each batch (open transactions, say) belongs beside this table and has its
-//! shape: noted at each append and by recovery, committed, cut, saved with each segment.
+//! The table also carries the partition's `transactions`, which are saved and truncated with it.
+
+use crate::transactions::{Event, Transactions};
 
 mod incomplete;
 mod repaired;
@@ -129,6 +130,8 @@ pub struct ProducerTable {
     unseen_from: Option<Offset>,
     undo: UndoLog,
     pub(crate) saved: Saved,
+    /// Only in a log with transactional batches.
+    pub(crate) transactions: Option<Box<Transactions>>,
 }
 
 /// Tables are equal when they know the same of the same producers.
@@ -145,7 +148,7 @@ pub fn sequence_plus(sequence: i32, delta: i32) -> i32 {
 }
 
 impl Producer {
-    fn window(&self) -> &[ProducerBatch] {
+    pub(crate) fn window(&self) -> &[ProducerBatch] {
         let count = usize::from(self.count).min(SLOTS);
         &self.batches[..count]
     }
@@ -211,10 +214,19 @@ impl Producer {
                 max_timestamp: -1,
             };
         }
-        expected.map_or(ProducerVerdict::Fresh, |expected| {
-            ProducerVerdict::OutOfOrderSequence { expected, found }
-        })
+        match expected {
+            Some(expected) => ProducerVerdict::OutOfOrderSequence { expected, found },
+            None if found == 0 || mutant("T06") => ProducerVerdict::Fresh,
+            // Only markers are known of it.
+            None if self.count == 0 => ProducerVerdict::Unknown,
+            // A marker has raised its epoch.
+            None => ProducerVerdict::OutOfOrderSequence { expected: 0, found },
+        }
     }
+}
+
+fn has_open(transactions: Option<&Transactions>, producer: &Producer) -> bool {
+    transactions.is_some_and(|it| it.open_epoch(producer.producer_id).is_some()) && !mutant("T05")
 }
 
 impl ProducerTable {
@@ -252,7 +264,7 @@ impl ProducerTable {
                 (producer, Some(before))
             }
             None => {
-                if self.producers.is_empty() {
+                if self.is_empty() {
                     self.saved.note(base_offset);
                 }
                 if self.producers.len() >= PRODUCERS_PER_PARTITION_MAX {
@@ -284,6 +296,17 @@ impl ProducerTable {
         if let Some(batch) = ProducerBatch::of(header, base_offset) {
             producer.push(batch);
         }
+    }
+
+    /// Notes a transactional batch, beside [`ProducerTable::note`].
+    pub(crate) fn note_event(&mut self, event: Event) -> &mut Transactions {
+        let transactions = self.transactions.get_or_insert_default();
+        transactions.note(event);
+        transactions
+    }
+
+    pub(crate) fn epoch_of(&self, producer_id: i64) -> Option<i16> {
+        self.producers.get(&producer_id).map(|it| it.epoch)
     }
 
     /// Notes a batch that recovery found in the log. When its producer was last used, the batch's own
@@ -318,6 +341,9 @@ impl ProducerTable {
 
     /// Keeps only the batches before `offset`; replaying the log from there restores the rest.
     pub fn retain_before(&mut self, offset: Offset) {
+        if let Some(transactions) = &mut self.transactions {
+            transactions.keep_only_coordinator_epochs();
+        }
         self.producers.retain(|_, producer| {
             let window = producer.window();
             let kept = window.partition_point(|it| it.base_offset < offset.0);
@@ -334,6 +360,9 @@ impl ProducerTable {
     /// Takes back every batch from `from` on.
     pub fn cut(&mut self, from: Offset) {
         assert!(self.committed <= from, "what is committed is never cut");
+        if let Some(transactions) = &mut self.transactions {
+            transactions.cut(from);
+        }
         while let Some((noted, displaced)) = self.undo.pop_from(from.0) {
             match (&noted.before, self.producers.get_mut(&noted.producer_id)) {
                 (Some(before), Some(producer)) if !mutant("S61") => before.restore(producer),
@@ -349,12 +378,19 @@ impl ProducerTable {
         }
     }
 
-    /// Forgets producers not used for `expiration_ms`, except those with batches not committed yet.
+    /// Forgets producers not used for `expiration_ms`, except those with uncommitted batches or an open
+    /// transaction.
     pub fn expire(&mut self, now_ms: Timestamp, expiration_ms: i64) {
         let committed = self.committed.0;
         self.producers.retain(|_, producer| {
             let idle_ms = now_ms.saturating_sub(producer.last_used_ms);
-            idle_ms < expiration_ms || producer.last_offset() >= committed
+            idle_ms < expiration_ms
+                || producer.last_offset() >= committed
+                || has_open(self.transactions.as_deref(), producer)
+        });
+        self.transactions.take_if(|it| {
+            it.retain_producers(|id| self.producers.contains_key(&id));
+            it.is_empty()
         });
         self.undo.shrink();
     }
@@ -364,7 +400,12 @@ impl ProducerTable {
     fn first_to_go(&self) -> Vec<(i64, i64)> {
         let producers = self.producers.values();
         let mut last: Vec<(i64, i64)> = producers
-            .map(|producer| (producer.last_offset(), producer.producer_id))
+            .map(
+                |producer| match has_open(self.transactions.as_deref(), producer) {
+                    true => (i64::MAX, producer.producer_id),
+                    false => (producer.last_offset(), producer.producer_id),
+                },
+            )
             .collect();
         last.select_nth_unstable(FORGOTTEN_AT_ONCE);
         last.truncate(FORGOTTEN_AT_ONCE);
@@ -409,7 +450,7 @@ impl ProducerTable {
     /// Whether none is.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.producers.is_empty()
+        self.producers.is_empty() && self.transactions.is_none()
     }
 }
 

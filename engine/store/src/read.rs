@@ -13,6 +13,8 @@
 //! batches it must hold ([`ExpectedBatches`]): the sender verifies them for a consumer, a follower
 //! verifies them itself.
 
+mod stable;
+
 use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::disk::{DiskError, FileId};
 use highwater_base::mutants::mutant;
@@ -101,6 +103,8 @@ struct Cursor {
     budget: u64,
     /// The next piece must make progress, even beyond the budget.
     must_progress: bool,
+    /// An earlier end than the reader's own.
+    end: Option<LogEnd>,
 }
 
 impl Cursor {
@@ -110,6 +114,7 @@ impl Cursor {
             position: None,
             budget: max_bytes as u64,
             must_progress: at_least_one,
+            end: None,
         }
     }
 
@@ -231,7 +236,10 @@ impl Store {
         pieces: &mut Vec<ReadPiece>,
     ) -> Result<ReadOutcome, ReadError> {
         let state = &self.logs[log];
-        let (offset, upto) = (cursor.offset, state.end_for(reader));
+        let (offset, upto) = (
+            cursor.offset,
+            cursor.end.unwrap_or_else(|| state.end_for(reader)),
+        );
         state.check_readable(offset, state.start_for(reader), upto.offset)?;
         let end = state.hole_or_end(offset, upto.offset);
         let mut bytes = 0;

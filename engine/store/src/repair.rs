@@ -21,6 +21,7 @@ use std::rc::Rc;
 
 use highwater_base::disk::{DiskError, DiskOperation, FileId};
 use highwater_base::limits::BLOCK_BYTES;
+use highwater_base::transaction::Marker;
 use highwater_base::{AlignedBuffer, BatchHeader, Now, Offset, Timestamp};
 
 use crate::log::{Hole, LogId};
@@ -81,6 +82,8 @@ pub(crate) struct Repair {
     log: LogId,
     place: Place,
     headers: Vec<BatchHeader>,
+    /// For each of them.
+    markers: Vec<Option<Marker>>,
     bytes: Vec<u8>,
     /// The largest timestamp of its segment in front of them.
     max_timestamp: Timestamp,
@@ -163,7 +166,14 @@ impl Store {
         let place = state.place_for(place, &headers, len);
         let before = place.before();
         let buffer = AlignedBuffer::with_capacity((before.end - before.start) as usize);
+        let markers = headers.iter().scan(bytes, |rest, header| {
+            Some(Marker::parse(
+                header,
+                rest.split_off(..header.total_bytes())?,
+            ))
+        });
         let mut repair = Repair {
+            markers: markers.collect(),
             log,
             place,
             headers,

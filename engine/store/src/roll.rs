@@ -137,8 +137,7 @@ impl Store {
     /// and finds what producers did in those that retention removed.
     pub(crate) fn snapshot_producers(&mut self, log: LogId) {
         let state = &mut self.logs[log];
-        if !state.holes.unseen().is_empty() {
-            // It would be believed after the repair.
+        if state.holes.forbid_snapshots() {
             return;
         }
         let (end, epoch) = (state.ends.end(), state.epochs.current());

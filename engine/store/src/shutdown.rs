@@ -119,7 +119,7 @@ impl Store {
         // What is not committed may be cut, and a snapshot that knew it would be believed once the log
         // is as long again.
         let committed = self.logs[log].ends.committed().offset;
-        if committed < base || !self.logs[log].holes.unseen().is_empty() {
+        if committed < base || self.logs[log].holes.forbid_snapshots() {
             return;
         }
         let mut producers = self.logs[log].producers.as_deref().cloned();

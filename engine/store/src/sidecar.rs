@@ -9,11 +9,14 @@ use rkyv::util::AlignedVec;
 use crate::index::{IndexEntry, SparseIndex};
 use crate::producer_state::{Producer, ProducerTable};
 use crate::segment::Segment;
+use crate::transactions::{Transactions, TransactionsImage};
 
 const FRAME_BYTES: usize = 16;
 /// Tells our files from others and names what is in them.
 pub(crate) const INDEX_MAGIC: [u8; 8] = *b"HWINDEX2";
 pub(crate) const PRODUCERS_MAGIC: [u8; 8] = *b"HWPRODS2";
+/// Of a log with transactions.
+const PRODUCERS_MAGIC_3: [u8; 8] = *b"HWPRODS3";
 /// Has the last offset of a batch where its largest timestamp is now.
 const PRODUCERS_MAGIC_1: [u8; 8] = *b"HWPRODS1";
 pub(crate) const CHECKPOINT_MAGIC: [u8; 8] = *b"HWCHECK2";
@@ -62,7 +65,13 @@ fn payload(magic: [u8; 8], bytes: &[u8]) -> Option<&[u8]> {
 
 /// Whether the frame of a file beside a segment matches what is in it.
 pub(crate) fn is_whole(bytes: &[u8]) -> bool {
-    let mut magics = [INDEX_MAGIC, PRODUCERS_MAGIC, PRODUCERS_MAGIC_1].into_iter();
+    let mut magics = [
+        INDEX_MAGIC,
+        PRODUCERS_MAGIC,
+        PRODUCERS_MAGIC_1,
+        PRODUCERS_MAGIC_3,
+    ]
+    .into_iter();
     magics.any(|magic| payload(magic, bytes).is_some())
 }
 
@@ -109,11 +118,26 @@ pub(crate) fn encode_producers(offset: Offset, producers: &ProducerTable) -> Vec
         offset: offset.0,
         producers: producers.snapshot(),
     };
+    if let Some(transactions) = &producers.transactions {
+        let payload = rkyv::to_bytes::<rkyv::rancor::Error>(&(image, transactions.image()));
+        return frame(
+            PRODUCERS_MAGIC_3,
+            &payload.expect("serialising into memory"),
+        );
+    }
     let payload = rkyv::to_bytes::<rkyv::rancor::Error>(&image);
     frame(PRODUCERS_MAGIC, &payload.expect("serialising into memory"))
 }
 
 pub(crate) fn decode_producers(bytes: &[u8]) -> Option<(Offset, ProducerTable)> {
+    if let Some(payload) = unframe(PRODUCERS_MAGIC_3, bytes) {
+        let (image, transactions) =
+            rkyv::from_bytes::<(ProducersImage, TransactionsImage), rkyv::rancor::Error>(&payload)
+                .ok()?;
+        let mut table = ProducerTable::from_snapshot(image.producers);
+        table.transactions = Some(Box::new(Transactions::from_image(transactions)));
+        return Some((Offset(image.offset), table));
+    }
     let former = unframe(PRODUCERS_MAGIC_1, bytes);
     let is_former = former.is_some();
     let payload = former.or_else(|| unframe(PRODUCERS_MAGIC, bytes))?;

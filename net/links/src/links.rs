@@ -190,8 +190,8 @@ pub struct Links {
     known: Vec<Known>,
     hosts: BTreeMap<NodeId, addresses::Host>,
     greetings: Vec<Greeting>,
-    /// Connections that have lost to a simultaneous dial of the other end, and when they are closed. The other
-    /// end closes them first: if this one did, it could see no link at all for a moment.
+    /// Connections that have lost to a simultaneous dial of the other end, and when they are closed.
+    /// The other end closes them first: if this one did, it could see no link at all for a moment.
     superseded: Vec<(ConnectionId, u64)>,
     admission: Admission,
     /// The last rejection that was reported for a node, until that node is linked, and whether it has
@@ -271,6 +271,14 @@ impl Links {
         let has_data = |it: &&mut Known| !it.target.is_control || it.is_shared();
         let known = self.known.iter_mut().filter(|it| it.target.peer == peer);
         known.filter(has_data).find_map(|it| it.link.as_mut())
+    }
+
+    /// One of the data lanes to a node.
+    pub fn to_any(&mut self, node: NodeId) -> Option<&mut Link> {
+        self.known
+            .iter_mut()
+            .filter(|it| it.target.peer.node == node && !it.target.is_control)
+            .find_map(|it| it.link.as_mut())
     }
 
     /// The control lane to a node, if it is up.

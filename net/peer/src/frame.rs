@@ -27,6 +27,7 @@ const PRODUCERS_REQUEST: u8 = 27;
 const PRODUCERS: u8 = 28;
 const SYNC_STATE: u8 = 29;
 const DETACHED: u8 = 30;
+const CALL: u8 = 35;
 
 /// Entries that go out together. Its buffer is used again and again.
 #[derive(Debug, Default)]
@@ -56,6 +57,13 @@ impl Frame {
     /// What came of it.
     pub fn reply(&mut self, ticket: u64, body: &[u8]) {
         self.between_hosts(REPLY, ticket, body);
+    }
+
+    /// A call to the leader of a partition, or its reply.
+    pub fn call(&mut self, body: &[u8]) {
+        self.entries.push(CALL);
+        put(&mut self.entries, (body.len() as u32).to_le_bytes());
+        self.entries.extend_from_slice(body);
     }
 
     /// Whether the replicas of this node lack nothing that their leaders had when they came to lead them.
@@ -213,6 +221,8 @@ pub enum Entry<'a> {
         ticket: u64,
         body: &'a [u8],
     },
+    /// For the host of any core, which decodes it.
+    Call(&'a [u8]),
     /// What the other node has of a partition.
     Digest(Partition, Digest),
     /// The other node lacks what its log had from an offset on.
@@ -284,6 +294,7 @@ impl<'a> Entries<'a> {
                 let body = fields.bytes()?;
                 Entry::Reply { ticket, body }
             }
+            CALL => Entry::Call(fields.bytes()?),
             IN_SYNC => Entry::InSync(fields.take()? != [0]),
             SYNC_STATE => Entry::SyncState(SyncState {
                 behind: sorted_partitions(&mut fields)?,

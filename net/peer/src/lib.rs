@@ -43,6 +43,7 @@
 //! | 32 | producers at base | since version 4: the same, then bytes u32: the producer state there |
 //! | 33 | piece request | since version 4: topic id 16, partition i32, a piece |
 //! | 34 | piece | since version 4: the same, u8: 0 sent, 1 busy, 2 absent, 3 corrupt, then bytes u32 |
+//! | 35 | call | since version 4: bytes u32, a call to a leader or its reply, for any core |
 //!
 //! A *generation* is a base i64, a counter u32 and a nonce u32. A *status* is a generation, an epoch u32,
 //! the log start i64, the aged base i64 and flags u8. A *piece* is a generation, a file's base offset i64

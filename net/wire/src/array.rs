@@ -184,24 +184,19 @@ impl<'a> Element<'a> for &'a str {
     }
 }
 
-impl<'a> Element<'a> for i32 {
-    fn read(_: i16, _: bool, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        reader.fixed("number of an array")
-    }
+macro_rules! numbers {
+    ($($number:ty),*) => {$(
+        impl<'a> Element<'a> for $number {
+            fn read(_: i16, _: bool, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+                reader.fixed("number of an array")
+            }
 
-    fn write(&self, _: i16, _: bool, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        self.put(out);
-        Ok(())
-    }
+            fn write(&self, _: i16, _: bool, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+                self.put(out);
+                Ok(())
+            }
+        }
+    )*};
 }
 
-impl<'a> Element<'a> for i8 {
-    fn read(_: i16, _: bool, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        reader.fixed("number of an array")
-    }
-
-    fn write(&self, _: i16, _: bool, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        self.put(out);
-        Ok(())
-    }
-}
+numbers!(i8, i32, i64);

@@ -9,6 +9,7 @@ use highwater_base::TopicId;
 
 use crate::ApiKey;
 use crate::current_leader::{CurrentLeader, NodeEndpoint, put_endpoints};
+use crate::fetch::AbortedTransaction;
 use crate::header::encode_response_header;
 use crate::writer::{Fixed, TagWriter, put_count, put_no_tags, put_unsigned_varint};
 
@@ -116,18 +117,36 @@ impl FetchResponseEncoder {
 
     /// Appends a partition up to and including the length of its records; they come next.
     pub fn partition(&self, partition: &FetchedPartition, out: &mut Vec<u8>) {
+        self.partition_with(partition, partition.high_watermark, None, out);
+    }
+
+    /// The same with the last stable offset, and for `read_committed` the aborted transactions.
+    #[inline]
+    pub fn partition_with(
+        &self,
+        partition: &FetchedPartition,
+        last_stable: i64,
+        aborted: Option<&[AbortedTransaction]>,
+        out: &mut Vec<u8>,
+    ) {
         partition.index.put(out);
         partition.error_code.put(out);
         partition.high_watermark.put(out);
-        // Without transactions everything below the high-water mark is stable.
-        partition.high_watermark.put(out);
+        last_stable.put(out);
         if self.version >= 5 {
             partition.log_start.put(out);
         }
-        if self.flexible() {
-            put_unsigned_varint(out, 0); // aborted_transactions: null
-        } else {
-            (-1i32).put(out);
+        match aborted {
+            Some(aborted) => put_count(out, aborted.len(), self.flexible()),
+            None if self.flexible() => put_unsigned_varint(out, 0),
+            None => (-1i32).put(out),
+        }
+        for transaction in aborted.unwrap_or_default() {
+            transaction.producer_id.put(out);
+            transaction.first_offset.put(out);
+            if self.flexible() {
+                put_no_tags(out);
+            }
         }
         if self.version >= 11 {
             partition.preferred_read_replica.put(out);

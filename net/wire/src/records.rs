@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use highwater_base::record_batch::HEADER_BYTES;
+use highwater_base::record_batch::{ATTRIBUTE_TRANSACTIONAL, HEADER_BYTES};
 use highwater_base::{BatchHeader, Timestamp};
 
 use crate::compression::{Codec, CompressionError, compress};
@@ -177,6 +177,7 @@ pub struct RecordBatchBuilder {
     base_timestamp: Timestamp,
     max_timestamp: Timestamp,
     producer: Option<(i64, i16, i32)>,
+    attributes: i16,
 }
 
 impl RecordBatchBuilder {
@@ -189,6 +190,11 @@ impl RecordBatchBuilder {
     /// Makes the batch idempotent: producer id, epoch, sequence of its first record (KIP-98).
     pub fn set_producer(&mut self, id: i64, epoch: i16, base_sequence: i32) {
         self.producer = Some((id, epoch, base_sequence));
+    }
+
+    /// Makes the batch part of its producer's transaction.
+    pub fn set_transactional(&mut self) {
+        self.attributes |= ATTRIBUTE_TRANSACTIONAL;
     }
 
     /// Appends a record.
@@ -288,7 +294,7 @@ impl RecordBatchBuilder {
             partition_leader_epoch: -1,
             magic: 2,
             crc: 0,
-            attributes: codec as i16,
+            attributes: self.attributes | codec as i16,
             last_offset_delta: self.count - 1,
             base_timestamp: self.base_timestamp,
             max_timestamp: self.max_timestamp,

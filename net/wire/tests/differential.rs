@@ -61,7 +61,11 @@ fn named_numbers(debug: &str) -> BTreeMap<i64, Vec<String>> {
             continue;
         };
         if number.unsigned_abs() > 1_000_000 {
-            let name = name.unwrap_or_default().to_owned();
+            // Later versions of AddPartitionsToTxn, which only brokers send, have renamed its fields.
+            let name = name
+                .unwrap_or_default()
+                .trim_start_matches("v3_and_below_")
+                .to_owned();
             numbers.entry(number).or_default().push(name);
         }
     }

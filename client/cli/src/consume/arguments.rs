@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use highwater_client::Isolation;
+use highwater_client::driver::GroupProtocol;
 use regex::bytes::Regex;
 
 use super::format::Format;
@@ -11,7 +13,7 @@ use crate::arguments::duration;
 use crate::escapes::{Delimiter, key_separator};
 use crate::moment::Moment;
 use crate::names::Syntax;
-use crate::settings::SettingArguments;
+use crate::settings::{SettingArguments, isolation_named, protocol_named};
 
 #[derive(Debug, Args)]
 #[command(after_help = r"Examples:
@@ -91,6 +93,10 @@ pub(super) struct RangeArguments {
     /// End when every partition was read up to its high-water mark.
     #[arg(short, long)]
     pub exit_at_end: bool,
+    /// read_committed leaves out aborted transactions and stops before open ones. The default is
+    /// read_uncommitted.
+    #[arg(long, value_name = "LEVEL", value_parser = isolation_named)]
+    pub isolation_level: Option<Isolation>,
     /// Read the topic as a table: from the beginning to the end, then print the last record of each key,
     /// ordered by key. Deleted keys and records without a key are left out. The table is kept in memory.
     #[arg(long, conflicts_with_all = ["follow", "group", "raw", "tail"])]
@@ -152,6 +158,9 @@ pub(super) struct MembershipArguments {
     /// Read as a member of this group: its members share the partitions and commit what they read.
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     pub group: Option<String>,
+    /// classic, the default, or consumer: the broker assigns the partitions (KIP-848).
+    #[arg(long, value_name = "PROTOCOL", value_parser = protocol_named)]
+    pub group_protocol: Option<GroupProtocol>,
     /// Static membership (group.instance.id): the member gets its partitions back without a rebalance if
     /// it returns within its session timeout.
     #[arg(long, value_name = "ID", requires = "group")]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use highwater_client::ClientError;
 use highwater_client::calls::OffsetSpec;
-use highwater_client::consumer::{ConsumerSettings, Fetched, Start};
+use highwater_client::consumer::{Fetched, Start};
 use highwater_client::driver::on_tokio::{Client, ConsumerHandle};
 use highwater_client::group::TopicPartition;
 
@@ -20,6 +20,7 @@ use crate::CommandError;
 use crate::interrupt::LOOK_EVERY;
 use crate::names::Names;
 use crate::offsets::{all_offsets, chosen_partitions, offset_ranges};
+use crate::settings::Settings;
 
 /// How often new topics and partitions are looked for.
 const DISCOVER_EVERY_MS: u64 = 2_000;
@@ -63,12 +64,17 @@ impl<'a> Assigned<'a> {
     pub async fn start(
         client: &'a Client,
         arguments: &'a ConsumeArguments,
-        settings: ConsumerSettings,
+        settings: Settings,
         (from, to): (Position, Option<Position>),
     ) -> Result<Assigned<'a>, CommandError> {
         let mut assigned = Assigned {
             client,
-            consumer: ConsumerHandle::idle(client, settings),
+            consumer: ConsumerHandle::idle(client, settings.consumer).with_isolation(
+                arguments
+                    .range
+                    .isolation_level
+                    .unwrap_or(settings.isolation),
+            ),
             arguments,
             names: Names::parse(&arguments.topics, arguments.syntax)?,
             reading: BTreeMap::new(),

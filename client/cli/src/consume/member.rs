@@ -6,8 +6,8 @@
 use highwater_client::ClientError;
 use highwater_client::calls::OffsetSpec;
 use highwater_client::consumer::Fetched;
-use highwater_client::driver::GroupConsumerSettings;
 use highwater_client::driver::on_tokio::{Client, GroupConsumer};
+use highwater_client::driver::{GroupConsumerSettings, GroupOptions, GroupProtocol};
 use highwater_client::group::{Assignor, TopicPartition};
 
 use super::arguments::{AssignorName, ConsumeArguments};
@@ -56,6 +56,25 @@ impl Member {
         if !membership.assignor.is_empty() {
             group.assignors = membership.assignor.iter().map(assignor_of).collect();
         }
+        let mut protocol = membership
+            .group_protocol
+            .clone()
+            .unwrap_or(settings.protocol);
+        if let GroupProtocol::Consumer { assignor } = &mut protocol {
+            *assignor = settings.remote_assignor;
+            if !membership.assignor.is_empty() {
+                let why = "--assignor is for the classic protocol; \
+                           set -X group.remote.assignor=uniform or range";
+                return Err(CommandError::Usage(why.to_owned()));
+            }
+        }
+        let options = GroupOptions::new(
+            protocol,
+            arguments
+                .range
+                .isolation_level
+                .unwrap_or(settings.isolation),
+        );
         let settings = GroupConsumerSettings {
             group,
             consumer: settings.consumer,
@@ -66,7 +85,7 @@ impl Member {
             .topics(client)
             .await?;
         Ok(Member {
-            consumer: GroupConsumer::subscribe(client, settings, &topics),
+            consumer: GroupConsumer::subscribe_with(client, settings, options, &topics),
             exit_at_end: arguments.range.exit_at_end,
         })
     }

@@ -80,8 +80,7 @@ pub(crate) async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError
     let printer = Printer::new(&arguments.output, arguments.range.max_records)?;
     let client = settings.connect().await?;
     if settings.group.group.is_empty() {
-        let mut assigned =
-            Assigned::start(&client, arguments, settings.consumer, (from, span.to)).await?;
+        let mut assigned = Assigned::start(&client, arguments, settings, (from, span.to)).await?;
         if arguments.range.latest_per_key {
             let mut table = latest::Latest::of(assigned);
             return print_records(&client, &mut table, printer.with_keys(), arguments).await;

@@ -2,19 +2,17 @@
 //! the decision to go on from there.
 
 use clap::Args;
-use highwater_base::ErrorCode;
 use highwater_client::ClientError;
-use highwater_client::calls::{CreateTopic, DeleteRecords, FetchStanding, Standing, Target};
+use highwater_client::calls::{FetchStanding, Standing};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::Common;
+use crate::loss::{Loss, accept};
 use crate::output::{Lean, Table, print_either};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// In DeleteRecords of a damaged partition of offsets: what is known is all there is.
-const ALL: i64 = -1;
 
 #[derive(Debug, Args)]
 pub struct AcceptLossArguments {
@@ -34,7 +32,16 @@ pub struct AcceptLossArguments {
 pub(crate) async fn run(arguments: AcceptLossArguments) -> Result<(), CommandError> {
     let client = arguments.common.connect.connect().await?;
     match arguments.execute {
-        true => accept(&client, &arguments).await,
+        true => {
+            let loss = Loss {
+                topic: OFFSETS_TOPIC,
+                partitions: &arguments.partitions,
+                records: "commits",
+                without_topic: "groups resume without committed offsets",
+                json: arguments.common.json,
+            };
+            accept(&client, &loss).await
+        }
         false => show(&client, &arguments).await,
     }
 }
@@ -98,66 +105,5 @@ async fn show(client: &Client, arguments: &AcceptLossArguments) -> Result<(), Co
         ),
     };
     let document = json!({"executed": false, "is_damaged": !is_whole, "offsets": rows});
-    Ok(print_either(arguments.common.json, &document, &text)?)
-}
-
-/// There is no log of offsets: it was lost as a whole, or nobody has needed one yet.
-async fn begin_anew(client: &Client, arguments: &AcceptLossArguments) -> Result<(), CommandError> {
-    let call = CreateTopic {
-        name: OFFSETS_TOPIC.to_string(),
-        partitions: -1,
-        replication_factor: -1,
-        configs: Vec::new(),
-    };
-    client.call(Target::Controller, &call).await?;
-    let text = "Created __consumer_offsets; groups resume without committed offsets\n";
-    let document = json!({"executed": true, "accepted": [], "begins_anew": true});
-    Ok(print_either(arguments.common.json, &document, text)?)
-}
-
-async fn accept(client: &Client, arguments: &AcceptLossArguments) -> Result<(), CommandError> {
-    let count = match client.topic_partitions(OFFSETS_TOPIC).await {
-        Err(ClientError::UnknownTopic { .. }) => return begin_anew(client, arguments).await,
-        count => count?,
-    };
-    let wanted = match arguments.partitions.is_empty() {
-        true => (0..count).collect(),
-        false => arguments.partitions.clone(),
-    };
-    let (mut text, mut accepted) = (String::new(), Vec::new());
-    for partition in wanted {
-        let call = DeleteRecords {
-            topic: OFFSETS_TOPIC.to_string(),
-            partition,
-            before: ALL,
-        };
-        let done = client.call_leader(OFFSETS_TOPIC, partition, &call).await;
-        match done {
-            Ok(log_start) => {
-                text.push_str(&format!(
-                    "{OFFSETS_TOPIC}-{partition} starts at offset {log_start}, with the surviving commits\n"
-                ));
-                accepted.push(json!({"partition": partition, "log_start": log_start}));
-            }
-            // It is whole.
-            Err(ClientError::Broker {
-                code: ErrorCode::PolicyViolation,
-                ..
-            }) if arguments.partitions.is_empty() => {}
-            Err(ClientError::Broker {
-                code: ErrorCode::PolicyViolation,
-                ..
-            }) => {
-                return Err(CommandError::Failed(format!(
-                    "{OFFSETS_TOPIC}-{partition} is not corrupt: there is no loss to accept"
-                )));
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    if accepted.is_empty() {
-        text.push_str("No data is lost in __consumer_offsets\n");
-    }
-    let document = json!({"executed": true, "accepted": accepted});
     Ok(print_either(arguments.common.json, &document, &text)?)
 }

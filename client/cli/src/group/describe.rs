@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use highwater_client::ClientError;
 use highwater_client::calls::{
-    DescribeGroup, DescribedGroup, DescribedMember, FetchStanding, OffsetSpec, Standing,
+    DescribedGroup, DescribedMember, FetchStanding, OffsetSpec, Standing,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
@@ -126,10 +126,7 @@ async fn describe(client: &Client, arguments: &DescribeArguments) -> Result<Repo
 
 /// The group, which exists.
 pub(crate) async fn described(client: &Client, name: &str) -> Result<DescribedGroup, CommandError> {
-    let call = DescribeGroup {
-        group: name.to_string(),
-    };
-    let group = client.call_coordinator(name, &call).await?;
+    let group = client.describe_group(name).await?;
     match group.is_dead() {
         false => Ok(group),
         true => Err(CommandError::Failed(format!(

@@ -1,7 +1,7 @@
 //! `highwater group list`: a line for each group, with its members and its lag.
 
 use clap::Args;
-use highwater_client::calls::{DescribeGroup, ListedGroup};
+use highwater_client::calls::ListedGroup;
 use highwater_client::driver::on_tokio::Client;
 use serde::Serialize;
 use serde_json::json;
@@ -24,7 +24,8 @@ pub struct ListArguments {
     groups: Vec<String>,
     #[command(flatten)]
     syntax: Syntax,
-    /// Only groups in this state: Stable, Empty, PreparingRebalance, CompletingRebalance, Dead.
+    /// Only groups in this state: Stable, Empty, PreparingRebalance, CompletingRebalance, Assigning,
+    /// Reconciling, Dead.
     #[arg(long, value_name = "STATE")]
     state: Vec<String>,
     /// Only groups that have records left to read. Exit code 3 when none has.
@@ -68,10 +69,7 @@ impl Summary {
         lags: &mut Lags,
         listed: ListedGroup,
     ) -> Result<Summary, CommandError> {
-        let call = DescribeGroup {
-            group: listed.group.clone(),
-        };
-        let described = client.call_coordinator(&listed.group, &call).await;
+        let described = client.describe_group(&listed.group).await;
         let lag = lags.of_group(client, &listed.group).await?;
         Ok(Summary {
             members: described.ok().map(|group| group.members.len()),

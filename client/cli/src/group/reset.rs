@@ -7,8 +7,7 @@ use clap::Args;
 use highwater_base::ErrorCode;
 use highwater_client::ClientError;
 use highwater_client::calls::{
-    CommittedOffset, DescribeGroup, FetchStanding, GENERATION_NONE, OffsetCommit, OffsetSpec,
-    Standing,
+    CommittedOffset, FetchStanding, GENERATION_NONE, OffsetCommit, OffsetSpec, Standing,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
@@ -119,10 +118,7 @@ async fn committed(client: &Client, group: &str) -> Result<Offsets, CommandError
 
 /// A member would commit over it at once, and not go on at the new offsets.
 async fn refuse_with_members(client: &Client, group: &str) -> Result<(), CommandError> {
-    let call = DescribeGroup {
-        group: group.to_string(),
-    };
-    let members = match client.call_coordinator(group, &call).await {
+    let members = match client.describe_group(group).await {
         Ok(described) => described.members,
         // The group may be lost with part of the log of offsets; so are its members.
         Err(ClientError::Broker {

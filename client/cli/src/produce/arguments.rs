@@ -132,6 +132,10 @@ pub(super) struct DeliveryArguments {
     /// input.
     #[arg(long)]
     pub report: bool,
+    /// Write all records in one transaction with this id. It is aborted if one fails, or on Ctrl-C.
+    /// The broker aborts it after `-X transaction.timeout.ms`, a minute by default.
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub transactional_id: Option<String>,
 }
 
 impl ProduceArguments {

@@ -8,16 +8,18 @@ mod deliveries;
 mod input;
 mod kept_offsets;
 mod sender;
+mod writer;
 
 use std::cell::RefCell;
 use std::io::{IsTerminal, Write, stderr, stdin};
 use std::rc::Rc;
 
-use highwater_client::driver::on_tokio::{Client, ProducerHandle};
+use highwater_client::driver::on_tokio::Client;
 
 pub use self::arguments::ProduceArguments;
 use self::deliveries::{Deliveries, Reports};
 use self::sender::Sender;
+use self::writer::Writer;
 use crate::CommandError;
 use crate::interrupt::{Interrupt, LOOK_EVERY};
 use crate::output::{Waiting, complain, counted, grouped, print, warn};
@@ -38,21 +40,46 @@ pub(crate) async fn run(mut arguments: ProduceArguments) -> Result<(), CommandEr
     let topic = arguments.topic.as_deref().ok_or_else(unnamed)?;
     let mut settings = arguments.settings.read()?;
     arguments.delivery.apply(&mut settings.producer);
+    if let Some(id) = &arguments.delivery.transactional_id {
+        settings.transaction.id.clone_from(id);
+    }
+    if arguments.input.keep_offsets && !settings.transaction.id.is_empty() {
+        return Err(CommandError::Usage(
+            "--keep-offsets cannot be used in a transaction".to_owned(),
+        ));
+    }
     let client = settings.connect().await?;
     client.topic_partitions(topic).await?;
 
     let deliveries = Rc::new(RefCell::new(Deliveries::new(reports_of(arguments))));
     let counter = Rc::clone(&deliveries);
     let record_bytes_max = settings.producer.record_bytes_max.unwrap_or(usize::MAX);
-    let producer = ProducerHandle::start(&client, settings.producer, move |delivery| {
+    let producer = Writer::start(&client, settings, move |delivery| {
         counter.borrow_mut().count(delivery);
-    });
-    let interrupt = Interrupt::catch()?;
-    let is_stopped = || interrupt.has_come() || deliveries.borrow().failed > 0;
-    let mut sender = Sender::new(
+    })
+    .await?;
+    let result = write(
         &client,
         (arguments, topic),
         (&producer, record_bytes_max),
+        &deliveries,
+    )
+    .await;
+    producer.finish(result).await
+}
+
+async fn write(
+    client: &Client,
+    (arguments, topic): (&ProduceArguments, &str),
+    (producer, record_bytes_max): (&Writer, usize),
+    deliveries: &RefCell<Deliveries>,
+) -> Result<(), CommandError> {
+    let interrupt = Interrupt::catch()?;
+    let is_stopped = || interrupt.has_come() || deliveries.borrow().failed > 0;
+    let mut sender = Sender::new(
+        client,
+        (arguments, topic),
+        (producer, record_bytes_max),
         &is_stopped,
     );
 
@@ -64,8 +91,8 @@ pub(crate) async fn run(mut arguments: ProduceArguments) -> Result<(), CommandEr
     let shows_progress = stderr().is_terminal() && !is_typed && !arguments.delivery.report;
     let started_ns = client.now().monotonic_ns;
     let sent = tokio::select! {
-        sent = send_and_flush(&mut sender, &producer, &is_stopped) => sent,
-        () = explain(&client, &producer, &deliveries, (&interrupt, shows_progress)) => Ok(()),
+        sent = send_and_flush(&mut sender, producer, &is_stopped) => sent,
+        () = explain(client, producer, deliveries, (&interrupt, shows_progress)) => Ok(()),
     };
     let delivered = counted(deliveries.borrow().delivered, "record");
     if stderr().is_terminal() {
@@ -96,7 +123,7 @@ fn reports_of(arguments: &ProduceArguments) -> Reports {
 
 async fn send_and_flush(
     sender: &mut Sender<'_>,
-    producer: &ProducerHandle,
+    producer: &Writer,
     is_stopped: &dyn Fn() -> bool,
 ) -> Result<(), CommandError> {
     let stopped = async {
@@ -115,7 +142,7 @@ async fn send_and_flush(
 /// Tells how far it is, and why records stay undelivered. It does not end by itself.
 async fn explain(
     client: &Client,
-    producer: &ProducerHandle,
+    producer: &Writer,
     deliveries: &RefCell<Deliveries>,
     (interrupt, shows_progress): (&Interrupt, bool),
 ) {

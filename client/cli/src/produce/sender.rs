@@ -6,13 +6,14 @@
 use std::fs::File;
 use std::io::{self, Read};
 
-use highwater_client::driver::on_tokio::{Client, ProducerHandle};
+use highwater_client::driver::on_tokio::Client;
 use highwater_client::{ClientError, RecordToSend};
 use memchr::memmem;
 
 use super::arguments::ProduceArguments;
 use super::input::Input;
 use super::kept_offsets::KeptOffsets;
+use super::writer::Writer;
 use crate::output::warn;
 use crate::record_json::{self, JsonRecord};
 use crate::{CommandError, raw};
@@ -31,7 +32,7 @@ enum Division<'a> {
 pub(super) struct Sender<'a> {
     arguments: &'a ProduceArguments,
     topic: &'a str,
-    producer: &'a ProducerHandle,
+    producer: &'a Writer,
     /// Whether to send no more.
     is_stopped: &'a dyn Fn() -> bool,
     timestamp: Option<i64>,
@@ -50,7 +51,7 @@ impl<'a> Sender<'a> {
     pub fn new(
         client: &'a Client,
         (arguments, topic): (&'a ProduceArguments, &'a str),
-        (producer, record_bytes_max): (&'a ProducerHandle, usize),
+        (producer, record_bytes_max): (&'a Writer, usize),
         is_stopped: &'a dyn Fn() -> bool,
     ) -> Self {
         let now_ms = client.now().wall_ms;

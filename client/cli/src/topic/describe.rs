@@ -215,10 +215,7 @@ async fn partitions_of<'a>(
                 .record_timestamp(&topic.name, index, start)
                 .await
                 .unwrap_or(None);
-            newest = client
-                .record_timestamp(&topic.name, index, end - 1)
-                .await
-                .unwrap_or(None);
+            newest = newest_timestamp(client, (&topic.name, index), start..end).await;
         }
         partitions.push(Described {
             metadata,
@@ -309,6 +306,25 @@ fn damage_text(on_disk: &BTreeMap<i32, PartitionOnDisk>) -> String {
 
 fn is_damaged(disk: &PartitionOnDisk) -> bool {
     disk.offline.is_some() || !disk.holes.is_empty() || disk.unvouched
+}
+
+/// The last offsets may be the markers of transactions.
+async fn newest_timestamp(
+    client: &Client,
+    (topic, partition): (&str, i32),
+    offsets: std::ops::Range<i64>,
+) -> Option<i64> {
+    const MARKERS_MAX: usize = 16;
+    for offset in offsets.rev().take(MARKERS_MAX) {
+        if let Some(found) = client
+            .record_timestamp(topic, partition, offset)
+            .await
+            .ok()?
+        {
+            return Some(found);
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -51,45 +51,58 @@ impl Call for FindCoordinator {
     type Answer = Coordinator;
 
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        let keys = [self.group.as_str()];
-        FindCoordinatorRequest {
-            key: &self.group,
-            key_type: KEY_TYPE_GROUP,
-            coordinator_keys: Array::from(&keys),
-        }
-        .encode(version, out)
+        encode_find(&self.group, KEY_TYPE_GROUP, version, out)
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Coordinator, AnswerError> {
-        let response = FindCoordinatorResponse::parse(version, body)?;
-        let subject = group_subject(&self.group);
-        let found = response
-            .coordinators
-            .iter()
-            .find(|one| one.key == self.group);
-        let (code, message, id, host, port) = match found {
-            Some(one) => (
-                one.error_code,
-                one.error_message,
-                one.node_id,
-                one.host,
-                one.port,
-            ),
-            None if version < 4 => (
-                response.error_code,
-                response.error_message,
-                response.node_id,
-                response.host,
-                response.port,
-            ),
-            None => return Err(AnswerError::Missing(subject)),
-        };
-        ClientError::check(&subject, code, message)?;
-        let port = u16::try_from(port)
-            .map_err(|_| AnswerError::Missing(format!("a port of the coordinator of {subject}")))?;
-        let host = host.to_string();
-        Ok(Coordinator { id, host, port })
+        decode_find(&self.group, group_subject(&self.group), version, body)
     }
+}
+
+pub(super) fn encode_find(
+    key: &str,
+    key_type: i8,
+    version: i16,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    FindCoordinatorRequest {
+        key,
+        key_type,
+        coordinator_keys: Array::from(&[key]),
+    }
+    .encode(version, out)
+}
+
+pub(super) fn decode_find(
+    key: &str,
+    subject: String,
+    version: i16,
+    body: &[u8],
+) -> Result<Coordinator, AnswerError> {
+    let response = FindCoordinatorResponse::parse(version, body)?;
+    let found = response.coordinators.iter().find(|one| one.key == key);
+    let (code, message, id, host, port) = match found {
+        Some(one) => (
+            one.error_code,
+            one.error_message,
+            one.node_id,
+            one.host,
+            one.port,
+        ),
+        None if version < 4 => (
+            response.error_code,
+            response.error_message,
+            response.node_id,
+            response.host,
+            response.port,
+        ),
+        None => return Err(AnswerError::Missing(subject)),
+    };
+    ClientError::check(&subject, code, message)?;
+    let port = u16::try_from(port)
+        .map_err(|_| AnswerError::Missing(format!("a port of the coordinator of {subject}")))?;
+    let host = host.to_string();
+    Ok(Coordinator { id, host, port })
 }
 
 /// Joins a group, or joins it again for a rebalance.

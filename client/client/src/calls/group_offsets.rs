@@ -54,7 +54,7 @@ impl CommittedOffset {
 pub type PartitionResults = BTreeMap<TopicPartition, Result<(), ClientError>>;
 
 /// The partitions of each topic together.
-fn by_topic<'a>(
+pub(super) fn by_topic<'a>(
     partitions: impl Iterator<Item = &'a TopicPartition>,
 ) -> BTreeMap<&'a str, Vec<i32>> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();

@@ -7,6 +7,7 @@ mod attempts;
 mod cluster;
 mod compaction;
 mod configs;
+mod consumer_groups;
 mod features;
 mod group_admin;
 mod group_membership;
@@ -19,6 +20,8 @@ mod producer_id;
 mod reassignments;
 mod record_time;
 mod topics;
+mod transaction_admin;
+mod transactions;
 mod versions;
 
 pub use attempts::{AfterFailure, Attempts};
@@ -31,6 +34,7 @@ pub use configs::{
     AlterConfig, AlterConfigs, ConfigEntry, ConfigOperation, ConfigResource, ConfigSource,
     DescribeConfigs,
 };
+pub use consumer_groups::{ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroup};
 pub use features::{DescribeFeatures, Feature, UpgradeFeature};
 pub use group_admin::{
     DeleteGroup, DescribeGroup, DescribedGroup, DescribedMember, GroupList, ListGroups, ListedGroup,
@@ -45,7 +49,7 @@ pub use group_offsets::{
 pub use group_standing::{FetchStanding, GroupStanding, Standing};
 pub use log_dirs::{DescribeDisks, DescribeLogDirs, LogDirectory, PartitionOnDisk};
 pub use metadata::FetchMetadata;
-pub use offsets::{DeleteRecords, ListOffsets, OffsetAt, OffsetSpec};
+pub use offsets::{DeleteRecords, ListOffsets, ListStableOffsets, OffsetAt, OffsetSpec};
 pub use producer_id::{InitProducerId, ProducerIdentity};
 pub use reassignments::{
     ElectPreferredLeaders, ElectUncleanLeaders, ListReassignments, OngoingReassignment,
@@ -53,6 +57,14 @@ pub use reassignments::{
 };
 pub use record_time::{FetchRecordTime, RecordTime};
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
+pub use transaction_admin::{
+    AbortInPartition, ActiveProducer, DescribeProducers, DescribeTransaction, DescribedTransaction,
+    ListTransactions, ListedTransaction,
+};
+pub use transactions::{
+    AddOffsets, AddPartitions, CommitInTransaction, EndTransaction, FindTransactionCoordinator,
+    InFirstVersion, InitTransactions, TransactionWriter,
+};
 pub use versions::{ApiVersions, BrokerVersions};
 
 use highwater_base::ErrorCode;

@@ -9,6 +9,7 @@ use highwater_wire::list_offsets::{
 use highwater_wire::{ApiKey, Array, EncodeError};
 
 use super::{AnswerError, CHANGE_TIMEOUT_MS, Call};
+use crate::Isolation;
 use crate::error::ClientError;
 
 /// Which offset of a partition is wanted.
@@ -50,11 +51,13 @@ pub struct OffsetAt {
     pub timestamp: i64,
 }
 
-impl Call for ListOffsets {
-    const API: ApiKey = ApiKey::ListOffsets;
-    type Answer = Vec<OffsetAt>;
-
-    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+impl ListOffsets {
+    fn encode_with(
+        &self,
+        isolation: Isolation,
+        version: i16,
+        out: &mut Vec<u8>,
+    ) -> Result<(), EncodeError> {
         let partitions: Vec<ListOffsetsPartition> = self
             .partitions
             .iter()
@@ -70,10 +73,37 @@ impl Call for ListOffsets {
         }];
         ListOffsetsRequest {
             topics: Array::from(&topics),
+            isolation_level: isolation as i8,
             timeout_ms: CHANGE_TIMEOUT_MS,
             ..Default::default()
         }
         .encode(version, out)
+    }
+}
+
+/// [`ListOffsets`] for `read_committed`: a partition ends at its last stable offset.
+#[derive(Clone, Debug)]
+pub struct ListStableOffsets(pub ListOffsets);
+
+impl Call for ListStableOffsets {
+    const API: ApiKey = ApiKey::ListOffsets;
+    type Answer = Vec<OffsetAt>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.0.encode_with(Isolation::ReadCommitted, version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Vec<OffsetAt>, AnswerError> {
+        self.0.decode(version, body)
+    }
+}
+
+impl Call for ListOffsets {
+    const API: ApiKey = ApiKey::ListOffsets;
+    type Answer = Vec<OffsetAt>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.encode_with(Isolation::ReadUncommitted, version, out)
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Vec<OffsetAt>, AnswerError> {

@@ -14,6 +14,7 @@
 //! The driver calls: `assign`; `poll_request` until it is `None`; `handle_offsets`,
 //! `handle_fetch` or `handle_failure` for each; `take_metadata_wanted`; `poll`.
 
+mod aborted;
 pub(crate) mod batches;
 mod nearest;
 mod partition;
@@ -32,6 +33,7 @@ use highwater_wire::{Array, EncodeError};
 
 use self::nearest::{Nearest, Source};
 use self::partition::{Partition, Stage};
+use crate::Isolation;
 use crate::calls::{AnswerError, ListOffsets, OffsetAt, OffsetSpec};
 use crate::error::{ClientError, ErrorKind};
 use crate::metadata::MetadataCache;
@@ -124,6 +126,9 @@ pub struct Consumer {
     request_next: u64,
     /// Where `poll` looks first, so that no partition starves.
     turn: usize,
+    isolation: Isolation,
+    /// A poll has made room for another fetch.
+    has_new_room: bool,
     metadata_wanted: BTreeSet<Rc<str>>,
 }
 
@@ -137,6 +142,8 @@ impl Consumer {
             outstanding: BTreeMap::new(),
             request_next: 0,
             turn: 0,
+            isolation: Isolation::ReadUncommitted,
+            has_new_room: false,
             metadata_wanted: BTreeSet::new(),
         }
     }
@@ -194,6 +201,31 @@ impl Consumer {
     ) -> Option<ConsumerRequest> {
         self.poll_offsets(now, metadata, may_use)
             .or_else(|| self.poll_fetch(now, metadata, may_use))
+    }
+
+    /// Sets which records are returned, before the first request.
+    pub fn set_isolation(&mut self, isolation: Isolation) {
+        self.isolation = isolation;
+    }
+
+    /// With `ReadCommitted`, send [`ConsumerRequest::Offsets`] as [`crate::calls::ListStableOffsets`].
+    #[must_use]
+    pub fn isolation(&self) -> Isolation {
+        self.isolation
+    }
+
+    /// Stops or resumes fetching and returning an assigned partition. Returns whether it was paused.
+    pub fn set_paused(&mut self, topic: &str, partition: i32, is_paused: bool) -> bool {
+        let found = self
+            .partitions
+            .iter_mut()
+            .find(|it| *it.topic == *topic && it.index == partition && !it.is_released());
+        found.is_some_and(|it| std::mem::replace(&mut it.is_paused, is_paused))
+    }
+
+    /// Whether a poll may have made room for a fetch, even one that found only markers or aborted records.
+    pub fn take_new_room(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_room)
     }
 
     fn poll_offsets(
@@ -353,6 +385,7 @@ impl Consumer {
         FetchRequest {
             max_wait_ms: self.settings.max_wait_ms,
             min_bytes: self.settings.min_bytes,
+            isolation_level: self.isolation as i8,
             max_bytes: self.settings.max_bytes,
             rack_id: self.settings.rack.as_deref().unwrap_or_default(),
             topics: Array::from(&topics),
@@ -433,12 +466,15 @@ impl Consumer {
         let partition = &mut self.partitions[at];
         // Another replica may know of less than the leader told.
         let known = partition.nearest.and(partition.high_water_mark);
-        partition.high_water_mark = known.max(Some(data.high_watermark));
+        partition.high_water_mark = known.max(Some(match self.isolation {
+            Isolation::ReadUncommitted => data.high_watermark,
+            Isolation::ReadCommitted => data.last_stable_offset,
+        }));
         if data.preferred_read_replica != NO_REPLICA {
             partition.nearest = Some(Nearest::named(now, data.preferred_read_replica));
             return;
         }
-        let taken = partition.take_in(data.records.unwrap_or_default());
+        let taken = partition.take_in(data.records.unwrap_or_default(), aborted::Aborted::of(data));
         if let Err(error) = taken {
             self.trouble_at(now, at, error);
         }
@@ -497,6 +533,10 @@ impl Consumer {
         for step in 0..self.partitions.len() {
             let at = (self.turn + step) % self.partitions.len();
             let partition = &mut self.partitions[at];
+            if partition.is_paused {
+                continue;
+            }
+            self.has_new_room |= !partition.has_room();
             if let Some(fetched) = partition.next_records(&self.settings)? {
                 self.turn = at + 1;
                 return Ok(Some(fetched));

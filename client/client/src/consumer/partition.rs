@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use highwater_base::Now;
 
+use super::aborted::Aborted;
 use super::batches::{unpack, whole_batches};
 use super::nearest::{Nearest, Source};
 use super::{ConsumerSettings, Fetched, Start};
@@ -33,6 +34,7 @@ pub(super) enum Stage {
 struct Chunk {
     bytes: Vec<u8>,
     read: usize,
+    aborted: Aborted,
 }
 
 #[derive(Debug)]
@@ -42,6 +44,7 @@ pub(super) struct Partition {
     pub stage: Stage,
     /// A request that concerns it is outstanding.
     pub requested: bool,
+    pub is_paused: bool,
     /// The leader epoch that the last fetch named.
     pub leader_epoch: i32,
     pub high_water_mark: Option<i64>,
@@ -70,6 +73,7 @@ impl Partition {
             index,
             stage,
             requested: false,
+            is_paused: false,
             leader_epoch: -1,
             high_water_mark: None,
             nearest: None,
@@ -110,7 +114,13 @@ impl Partition {
     pub fn to_fetch(&self, now: Now) -> bool {
         matches!(self.stage, Stage::Fetching { .. })
             && self.may_request(now)
-            && self.chunks.len() < CHUNKS_MAX
+            && !self.is_paused
+            && self.has_room()
+    }
+
+    /// Whether another response may be fetched ahead.
+    pub fn has_room(&self) -> bool {
+        self.chunks.len() < CHUNKS_MAX
     }
 
     /// Whom to fetch from now.
@@ -190,7 +200,7 @@ impl Partition {
     }
 
     /// Keeps the whole batches of an answer.
-    pub fn take_in(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
+    pub fn take_in(&mut self, bytes: &[u8], aborted: Aborted) -> Result<(), ClientError> {
         self.calm();
         let Stage::Fetching {
             position,
@@ -223,6 +233,7 @@ impl Partition {
         let chunk = Chunk {
             bytes: bytes.get(..end).unwrap_or_default().to_vec(),
             read: 0,
+            aborted,
         };
         self.chunks.push_back(chunk);
         self.stage = Stage::Fetching {
@@ -277,12 +288,13 @@ impl Partition {
                 .filter(|_| settings.keeps_batches);
             let batch = kept.unwrap_or_default().to_vec();
             chunk.read += header.total_bytes();
+            let is_aborted = chunk.aborted.hides(&header);
             *position = header.next_offset().0.max(*position);
             *fetch_offset = (*fetch_offset).max(*position);
             if chunk.read >= chunk.bytes.len() {
                 self.chunks.pop_front();
             }
-            if !records.is_empty() {
+            if !records.is_empty() && !is_aborted {
                 return Ok(Some(Fetched {
                     topic: Rc::clone(&self.topic),
                     partition: self.index,

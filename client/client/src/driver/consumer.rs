@@ -10,7 +10,8 @@ use super::client::Client;
 use super::link::{Answer, Link};
 use super::runtime::Runtime;
 use super::signal::Signal;
-use crate::calls::{ListOffsets, Target};
+use crate::Isolation;
+use crate::calls::{ListOffsets, ListStableOffsets, Target};
 use crate::connection::RequestHead;
 use crate::consumer::{
     Consumer, ConsumerRequest, ConsumerSettings, FETCH_VERSION_MAX, Fetched, Start,
@@ -88,9 +89,35 @@ impl<R: Runtime> ConsumerHandle<R> {
     /// Adds a partition, or moves one that there is.
     pub fn assign(&self, topic: &str, partition: i32, start: Start) {
         let mut core = self.shared.core.borrow_mut();
+        let is_paused = core.set_paused(topic, partition, false);
         core.unassign(topic, partition);
         core.assign(topic, partition, start);
+        core.set_paused(topic, partition, is_paused);
         drop(core);
+        self.shared.work.notify();
+    }
+
+    /// Sets which records are returned. Call it on a new consumer, before anything else is awaited.
+    #[must_use]
+    pub fn with_isolation(self, isolation: Isolation) -> Self {
+        self.shared.core.borrow_mut().set_isolation(isolation);
+        self
+    }
+
+    /// Neither fetches nor returns an assigned partition until [`Self::resume`].
+    pub fn pause(&self, topic: &str, partition: i32) {
+        self.shared
+            .core
+            .borrow_mut()
+            .set_paused(topic, partition, true);
+    }
+
+    /// Goes on where the partition was paused.
+    pub fn resume(&self, topic: &str, partition: i32) {
+        self.shared
+            .core
+            .borrow_mut()
+            .set_paused(topic, partition, false);
         self.shared.work.notify();
     }
 
@@ -127,7 +154,7 @@ impl<R: Runtime> ConsumerHandle<R> {
     /// See [`Consumer::poll`].
     pub fn poll(&self) -> Result<Option<Fetched>, ClientError> {
         let polled = self.shared.core.borrow_mut().poll()?;
-        if polled.is_some() {
+        if self.shared.core.borrow_mut().take_new_room() || polled.is_some() {
             self.shared.work.notify();
         }
         Ok(polled)
@@ -227,7 +254,11 @@ fn next_request<R: Runtime>(shared: &Rc<Shared<R>>) -> Option<ConsumerRequest> {
 }
 
 async fn look_up<R: Runtime>(shared: Rc<Shared<R>>, request: u64, broker: i32, call: ListOffsets) {
-    let answer = shared.client.call(Target::Broker(broker), &call).await;
+    let (target, isolation) = (Target::Broker(broker), shared.core.borrow().isolation());
+    let answer = match isolation {
+        Isolation::ReadUncommitted => shared.client.call(target, &call).await,
+        Isolation::ReadCommitted => shared.client.call(target, &ListStableOffsets(call)).await,
+    };
     let now = shared.client.now();
     match answer {
         Ok(answer) => shared

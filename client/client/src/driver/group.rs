@@ -7,6 +7,11 @@
 //! partition that gave no records: where a group begins is decided anew until it has read something. The
 //! coordinator has a connection of its own, because a join is answered only when the rebalance is over.
 
+mod options;
+mod requests;
+
+pub use options::{GroupOptions, GroupProtocol, Rebalance};
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -20,10 +25,11 @@ use super::consumer::ConsumerHandle;
 use super::link::Link;
 use super::runtime::Runtime;
 use super::signal::Signal;
-use crate::calls::{Call, CommittedOffset, OffsetFetch, OffsetSpec};
+use crate::ErrorCode;
+use crate::calls::{Call, CommittedOffset, OffsetCommit, OffsetFetch, OffsetSpec};
 use crate::consumer::{ConsumerSettings, Fetched, Start};
 use crate::error::{ClientError, ErrorKind};
-use crate::group::{Change, GroupCommand, GroupRequest, GroupSettings, Membership, TopicPartition};
+use crate::group::{Change, GroupSettings, Membership, TopicPartition};
 
 /// Beyond the rebalance timeout, what a join may take.
 const JOIN_GRACE_MS: u64 = 5_000;
@@ -79,12 +85,28 @@ impl<R: Runtime> GroupConsumer<R> {
         settings: GroupConsumerSettings,
         topics: &[String],
     ) -> Self {
+        Self::subscribe_with(client, settings, GroupOptions::default(), topics)
+    }
+
+    /// The same with another protocol or isolation level.
+    pub fn subscribe_with(
+        client: &Client<R>,
+        settings: GroupConsumerSettings,
+        options: GroupOptions,
+        topics: &[String],
+    ) -> Self {
+        let mut membership = Membership::new(settings.group.clone(), topics);
+        if let GroupProtocol::Consumer { assignor } = options.protocol {
+            let (high, low) = (R::unique_bits(), R::unique_bits());
+            membership =
+                membership.with_consumer_protocol(format!("{high:016x}{low:016x}"), assignor);
+        }
         let mut consumer = settings.consumer.clone();
         consumer.out_of_range = Some(settings.start);
         let join_ms = settings.group.poll_interval_max_ms + JOIN_GRACE_MS;
         let shared = Rc::new(Shared {
             client: client.clone(),
-            membership: RefCell::new(Membership::new(settings.group.clone(), topics)),
+            membership: RefCell::new(membership),
             coordinator: RefCell::new(None),
             join_timeout: Duration::from_millis(join_ms),
             committed: RefCell::default(),
@@ -92,10 +114,10 @@ impl<R: Runtime> GroupConsumer<R> {
             work: Signal::default(),
             ended: Cell::new(false),
         });
-        R::spawn(run(Rc::clone(&shared)));
+        R::spawn(requests::run(Rc::clone(&shared)));
         GroupConsumer {
             shared,
-            fetcher: ConsumerHandle::idle(client, consumer),
+            fetcher: ConsumerHandle::idle(client, consumer).with_isolation(options.isolation),
             settings,
             read: RefCell::default(),
             commit_at_ns: Cell::new(0),
@@ -107,6 +129,19 @@ impl<R: Runtime> GroupConsumer<R> {
     /// # Errors
     /// The group refuses the member for good, or a partition cannot go on.
     pub async fn poll(&self, wait: Duration) -> Result<Option<Fetched>, ClientError> {
+        self.poll_with(wait, async |_| ()).await
+    }
+
+    /// [`Self::poll`] that calls `on_rebalance` when the member's partitions change. If the poll fails or
+    /// is dropped, the next one may repeat a revocation.
+    ///
+    /// # Errors
+    /// As [`Self::poll`].
+    pub async fn poll_with(
+        &self,
+        wait: Duration,
+        mut on_rebalance: impl AsyncFnMut(Rebalance),
+    ) -> Result<Option<Fetched>, ClientError> {
         let wait_ns = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX);
         let clock = &self.shared.client;
         let until_ns = clock.now().monotonic_ns.saturating_add(wait_ns);
@@ -115,7 +150,16 @@ impl<R: Runtime> GroupConsumer<R> {
             let (group_seen, seen) = (self.shared.work.seen(), self.fetcher.arrived().seen());
             let change = self.shared.membership.borrow().change().cloned();
             if let Some(change) = change {
+                if !change.lost.is_empty() {
+                    on_rebalance(Rebalance::Lost(change.lost.clone())).await;
+                }
+                if !change.revoked.is_empty() {
+                    on_rebalance(Rebalance::Revoked(change.revoked.clone())).await;
+                }
                 self.carry_out(&change).await?;
+                if !change.added.is_empty() {
+                    on_rebalance(Rebalance::Assigned(change.added)).await;
+                }
                 continue;
             }
             self.commit_when_due();
@@ -160,9 +204,20 @@ impl<R: Runtime> GroupConsumer<R> {
             self.shared.committed.borrow_mut().remove(gone);
             self.read.borrow_mut().remove(gone);
         }
-        if !change.added.is_empty() {
-            let committed = self.look_up(change.added.iter().cloned().collect()).await?;
-            for added in &change.added {
+        self.start_at_committed(&change.added).await?;
+        let now = self.shared.client.now();
+        self.shared.membership.borrow_mut().settled(now);
+        self.shared.work.notify();
+        Ok(())
+    }
+
+    async fn start_at_committed(
+        &self,
+        partitions: &BTreeSet<TopicPartition>,
+    ) -> Result<(), ClientError> {
+        if !partitions.is_empty() {
+            let committed = self.look_up(partitions.iter().cloned().collect()).await?;
+            for added in partitions {
                 let start = match committed.get(added) {
                     Some(known) => Start::Offset(known.offset),
                     None => Start::At(self.settings.start),
@@ -172,9 +227,6 @@ impl<R: Runtime> GroupConsumer<R> {
             let known = committed.into_iter().map(|(at, one)| (at, one.offset));
             self.shared.committed.borrow_mut().extend(known);
         }
-        let now = self.shared.client.now();
-        self.shared.membership.borrow_mut().settled(now);
-        self.shared.work.notify();
         Ok(())
     }
 
@@ -227,6 +279,44 @@ impl<R: Runtime> GroupConsumer<R> {
     /// The group went on without the member, or a partition refuses its offset.
     pub async fn commit(&self) -> Result<(), ClientError> {
         self.shared.commit(self.uncommitted()).await
+    }
+
+    /// Commits these offsets, each that of the next record to process, instead of the positions.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub async fn commit_offsets(
+        &self,
+        offsets: BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> Result<(), ClientError> {
+        self.shared.commit(offsets).await
+    }
+
+    /// The positions and this member's identity, for `TransactionalProducer::send_offsets`.
+    ///
+    /// # Errors
+    /// The consumer is no member now.
+    pub fn offsets_for_transaction(&self) -> Result<OffsetCommit, ClientError> {
+        self.shared.membership.borrow().commit(self.uncommitted())
+    }
+
+    /// Returns all partitions to their committed offsets, for example after an aborted transaction.
+    ///
+    /// # Errors
+    /// The offsets cannot be looked up; nothing has moved then.
+    pub async fn rewind(&self) -> Result<(), ClientError> {
+        let owned = self.shared.membership.borrow().owned().clone();
+        self.start_at_committed(&owned).await
+    }
+
+    /// Returns no records of a partition until [`Self::resume`], or until it is assigned anew.
+    pub fn pause(&self, at: &TopicPartition) {
+        self.fetcher.pause(&at.topic, at.partition);
+    }
+
+    /// Goes on where the partition was paused.
+    pub fn resume(&self, at: &TopicPartition) {
+        self.fetcher.resume(&at.topic, at.partition);
     }
 
     /// Like [`GroupConsumer::commit`], without waiting; what fails is in the next commit again.
@@ -288,12 +378,7 @@ impl<R: Runtime> GroupConsumer<R> {
             .membership
             .borrow_mut()
             .leave("the consumer was closed");
-        let link = self.shared.coordinator.borrow().clone();
-        if let (Some(leave), Some(link)) = (leave, link) {
-            // A coordinator that this does not reach removes the member after its session timeout.
-            let client = &self.shared.client;
-            let _ = client.call_within(&link, &leave, LEAVE_TIMEOUT).await;
-        }
+        requests::leave(&self.shared, leave).await;
         committed
     }
 }
@@ -323,8 +408,36 @@ impl<R: Runtime> Shared<R> {
         if offsets.is_empty() {
             return Ok(());
         }
-        let call = self.membership.borrow().commit(offsets)?;
-        let results = self.patiently(&call, || self.membership.borrow().check_commit(&call));
+        let deadline_ns = self.client.call_deadline_ns();
+        loop {
+            let call = self.membership.borrow().commit(offsets.clone())?;
+            match self.send_commit(&call).await {
+                Err(error)
+                    if self.has_only_new_epoch(&call, &error)
+                        && !self.client.now().reached(deadline_ns) =>
+                {
+                    R::sleep(RETRY_BACKOFF).await
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// In the consumer protocol a member's epoch rises while it keeps its partitions.
+    fn has_only_new_epoch(&self, call: &OffsetCommit, error: &ClientError) -> bool {
+        let membership = self.membership.borrow();
+        let is_stale = error.code() == Some(ErrorCode::StaleMemberEpoch)
+            || matches!(error, ClientError::NotMember { .. });
+        is_stale
+            && membership.last_heartbeat().is_some()
+            && call
+                .offsets
+                .keys()
+                .all(|it| membership.owned().contains(it))
+    }
+
+    async fn send_commit(&self, call: &OffsetCommit) -> Result<(), ClientError> {
+        let results = self.patiently(call, || self.membership.borrow().check_commit(call));
         for (at, result) in results.await.inspect_err(|error| {
             let now = self.client.now();
             let mut membership = self.membership.borrow_mut();
@@ -392,86 +505,4 @@ async fn either(one: impl Future<Output = ()>, other: impl Future<Output = ()>) 
         Poll::Pending => other.as_mut().poll(context),
     })
     .await;
-}
-
-async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
-    while !shared.ended.get() {
-        let seen = shared.work.seen();
-        loop {
-            let now = shared.client.now();
-            let command = shared.membership.borrow_mut().poll_request(now);
-            let Some(command) = command else { break };
-            R::spawn(execute(Rc::clone(&shared), command));
-        }
-        let now = shared.client.now();
-        let deadline_ns = shared.membership.borrow().next_deadline_ns(now);
-        let idle = Duration::from_millis(IDLE_MS);
-        let until = |at: u64| Duration::from_nanos(at.saturating_sub(now.monotonic_ns));
-        let wait = deadline_ns.map_or(idle, |at| until(at).clamp(Duration::from_millis(1), idle));
-        let changed = shared.work.changed_since(seen);
-        let _ = R::timeout(wait, changed).await;
-    }
-}
-
-async fn execute<R: Runtime>(shared: Rc<Shared<R>>, command: GroupCommand) {
-    let GroupCommand { request, what } = command;
-    let client = &shared.client;
-    match what {
-        GroupRequest::FindCoordinator(call) => {
-            let found = connect(&shared, &call).await;
-            let mut membership = shared.membership.borrow_mut();
-            membership.handle_coordinator(client.now(), request, found);
-        }
-        GroupRequest::Metadata { topics } => {
-            let renewed = client.refresh(Some(topics)).await;
-            let metadata = client.inner.metadata.borrow();
-            let answer = renewed.map(|()| &*metadata);
-            let mut membership = shared.membership.borrow_mut();
-            membership.handle_metadata(client.now(), request, answer);
-        }
-        GroupRequest::Join(call) => {
-            let answer = at_coordinator(&shared, &call).await;
-            let mut membership = shared.membership.borrow_mut();
-            membership.handle_join(client.now(), request, answer);
-        }
-        GroupRequest::Sync(call) => {
-            let answer = at_coordinator(&shared, &call).await;
-            let mut membership = shared.membership.borrow_mut();
-            membership.handle_sync(client.now(), request, answer);
-        }
-        GroupRequest::Heartbeat(call) => {
-            let answer = at_coordinator(&shared, &call).await;
-            let mut membership = shared.membership.borrow_mut();
-            membership.handle_heartbeat(client.now(), request, answer);
-        }
-        GroupRequest::Leave(call) => {
-            let _ = at_coordinator(&shared, &call).await;
-        }
-    }
-    shared.work.notify();
-}
-
-async fn at_coordinator<R: Runtime, C: Call>(
-    shared: &Shared<R>,
-    call: &C,
-) -> Result<C::Answer, ClientError> {
-    let link = shared.link()?;
-    shared
-        .client
-        .call_within(&link, call, shared.join_timeout)
-        .await
-}
-
-async fn connect<R: Runtime>(
-    shared: &Shared<R>,
-    call: &crate::calls::FindCoordinator,
-) -> Result<(), ClientError> {
-    let any = shared.client.any_link().await?;
-    let found = shared.client.call_on(&any, call).await?;
-    let link = shared.client.open(&found.address()).await?;
-    let mut place = shared.coordinator.borrow_mut();
-    if let Some(old) = place.replace(link) {
-        old.end();
-    }
-    Ok(())
 }

@@ -1,12 +1,17 @@
 //! Calls about groups from outside, each at the broker that knows the group.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use highwater_base::ErrorCode;
+use highwater_wire::ApiKey;
 
 use super::client::{Client, RETRY_BACKOFF};
 use super::runtime::Runtime;
-use crate::calls::{Call, FindCoordinator, ListGroups, ListedGroup, Target};
+use crate::calls::{
+    Call, Coordinator, DescribeConsumerGroup, DescribeGroup, DescribedGroup, FindCoordinator,
+    FindTransactionCoordinator, ListGroups, ListedGroup, Target,
+};
 use crate::error::{ClientError, ErrorKind};
 
 impl<R: Runtime> Client<R> {
@@ -19,10 +24,74 @@ impl<R: Runtime> Client<R> {
         group: &str,
         call: &C,
     ) -> Result<C::Answer, ClientError> {
+        self.call_found(
+            &FindCoordinator {
+                group: group.to_owned(),
+            },
+            &Cell::new(None),
+            call,
+        )
+        .await
+    }
+
+    /// The same for the coordinator of a transactional id.
+    ///
+    /// # Errors
+    /// As [`Self::call_coordinator`].
+    pub async fn call_transaction_coordinator<C: Call>(
+        &self,
+        id: &str,
+        call: &C,
+    ) -> Result<C::Answer, ClientError> {
+        self.call_found(
+            &FindTransactionCoordinator { id: id.to_owned() },
+            &Cell::new(None),
+            call,
+        )
+        .await
+    }
+
+    /// Describes a group of either protocol.
+    ///
+    /// # Errors
+    /// As [`Self::call_coordinator`].
+    pub async fn describe_group(&self, group: &str) -> Result<DescribedGroup, ClientError> {
+        if self
+            .any_link()
+            .await?
+            .version(ApiKey::ConsumerGroupDescribe, i16::MAX)
+            .is_ok()
+            && let Some(found) = self
+                .call_coordinator(
+                    group,
+                    &DescribeConsumerGroup {
+                        group: group.to_owned(),
+                    },
+                )
+                .await?
+        {
+            return Ok(found);
+        }
+        self.call_coordinator(
+            group,
+            &DescribeGroup {
+                group: group.to_owned(),
+            },
+        )
+        .await
+    }
+
+    /// `known` keeps the coordinator from one successful call to the next.
+    pub(super) async fn call_found<C: Call>(
+        &self,
+        find: &impl Call<Answer = Coordinator>,
+        known: &Cell<Option<i32>>,
+        call: &C,
+    ) -> Result<C::Answer, ClientError> {
         let deadline_ns = self.call_deadline_ns();
         let mut answer_lost = false;
         loop {
-            let error = match self.call_coordinator_once(group, call).await {
+            let error = match self.call_coordinator_once(find, known, call).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -49,16 +118,21 @@ impl<R: Runtime> Client<R> {
 
     async fn call_coordinator_once<C: Call>(
         &self,
-        group: &str,
+        find: &impl Call<Answer = Coordinator>,
+        known: &Cell<Option<i32>>,
         call: &C,
     ) -> Result<C::Answer, ClientError> {
-        let group = group.to_string();
-        let found = self.call(Target::Any, &FindCoordinator { group }).await?;
-        if self.with_metadata(|metadata| metadata.broker(found.id).is_none()) {
+        let id = match known.take() {
+            Some(id) => id,
+            None => self.call(Target::Any, find).await?.id,
+        };
+        if self.with_metadata(|metadata| metadata.broker(id).is_none()) {
             self.refresh(Some(Vec::new())).await?;
         }
-        let link = self.link(found.id).await?;
-        self.call_on(&link, call).await
+        let link = self.link(id).await?;
+        self.call_on(&link, call)
+            .await
+            .inspect(|_| known.set(Some(id)))
     }
 
     /// The groups of all brokers, by name.

@@ -26,17 +26,21 @@ mod runtime;
 mod signal;
 #[cfg(test)]
 mod tests;
+mod transactional;
 
 pub use client::{ClientSettings, addresses_of};
 pub use clock::Clock;
 #[cfg(feature = "tokio")]
 pub(crate) use delivery::outcome_of;
 pub use delivery::{Delivered, DeliveryFuture};
-pub use group::GroupConsumerSettings;
+pub use group::{GroupConsumerSettings, GroupOptions, GroupProtocol, Rebalance};
 pub use link::Link;
 #[cfg(feature = "monoio")]
-pub use on_monoio::{Client, ConsumerHandle, GroupConsumer, ProducerHandle, block_on};
+pub use on_monoio::{
+    Client, ConsumerHandle, GroupConsumer, ProducerHandle, TransactionalProducer, block_on,
+};
 pub use runtime::{Reader, Runtime, Transfer, Writer};
+pub use transactional::TransactionSettings;
 
 /// The driver's types for code that works on both runtimes.
 pub mod any_runtime {
@@ -44,4 +48,5 @@ pub mod any_runtime {
     pub use super::consumer::ConsumerHandle;
     pub use super::group::GroupConsumer;
     pub use super::producer::ProducerHandle;
+    pub use super::transactional::TransactionalProducer;
 }

@@ -18,6 +18,8 @@ pub type ProducerHandle = any_runtime::ProducerHandle<Monoio>;
 pub type ConsumerHandle = any_runtime::ConsumerHandle<Monoio>;
 /// See [`any_runtime::GroupConsumer`].
 pub type GroupConsumer = any_runtime::GroupConsumer<Monoio>;
+/// [`any_runtime::TransactionalProducer`] on monoio.
+pub type TransactionalProducer = any_runtime::TransactionalProducer<Monoio>;
 
 /// Entries of the ring that [`block_on`] makes; a client has few operations in flight.
 const RING_ENTRIES: u32 = 256;

@@ -13,6 +13,8 @@ pub type ProducerHandle = any_runtime::ProducerHandle<Tokio>;
 pub type ConsumerHandle = any_runtime::ConsumerHandle<Tokio>;
 /// See [`any_runtime::GroupConsumer`].
 pub type GroupConsumer = any_runtime::GroupConsumer<Tokio>;
+/// [`any_runtime::TransactionalProducer`] on tokio.
+pub type TransactionalProducer = any_runtime::TransactionalProducer<Tokio>;
 
 /// Runs a future on a fresh runtime of this thread, inside a `LocalSet`.
 ///

@@ -12,12 +12,10 @@ use super::delivery::{Awaited, Delivered, DeliveryFuture};
 use super::link::{Answer, Link};
 use super::runtime::Runtime;
 use super::signal::Signal;
-use crate::calls::{InitProducerId, Target};
+use crate::calls::{AddPartitions, InitProducerId, Target};
 use crate::connection::RequestHead;
 use crate::error::ClientError;
-use crate::producer::{
-    Delivery, PRODUCE_VERSION_MAX, ProduceRequestPlan, Producer, ProducerSettings,
-};
+use crate::producer::{Delivery, ProduceRequestPlan, Producer, ProducerSettings};
 use crate::record::RecordToSend;
 
 /// Grace on top of what the broker may take for a request.
@@ -175,6 +173,10 @@ impl<R: Runtime> ProducerHandle<R> {
         self.send_with_delivery(topic, record).await?.await
     }
 
+    pub(super) fn with_core<T>(&self, act: impl FnOnce(&mut Producer) -> T) -> T {
+        act(&mut self.shared.core.borrow_mut())
+    }
+
     /// Records neither delivered nor failed yet.
     #[must_use]
     pub fn outstanding_records(&self) -> usize {
@@ -225,6 +227,9 @@ async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
         }
         while let Some(plan) = next_plan(&shared) {
             dispatch(&shared, plan);
+        }
+        if let Some(call) = shared.core.borrow_mut().poll_addition() {
+            R::spawn(add_partitions(Rc::clone(&shared), call));
         }
         let wanted = shared.core.borrow_mut().take_metadata_wanted();
         shared.client.refresh_in_background(wanted);
@@ -279,7 +284,7 @@ fn send_plan<R: Runtime>(
             address: format!("broker {}", plan.broker),
             reason: "the link was closed".to_string(),
         })?;
-    let version = link.version(ApiKey::Produce, PRODUCE_VERSION_MAX)?;
+    let version = link.version(ApiKey::Produce, shared.core.borrow().version_max())?;
     let head = RequestHead {
         answered: plan.answered,
         ..RequestHead::new(ApiKey::Produce, version)
@@ -324,6 +329,15 @@ async fn settle<R: Runtime>(
         Err(_) => shared.core.borrow_mut().handle_failure(now, plan.request),
     }
     report(&shared);
+    shared.work.notify();
+}
+
+async fn add_partitions<R: Runtime>(shared: Rc<Shared<R>>, call: AddPartitions) {
+    let result = shared
+        .client
+        .call_transaction_coordinator(&call.writer.id, &call)
+        .await;
+    shared.core.borrow_mut().handle_addition(&call, result);
     shared.work.notify();
 }
 

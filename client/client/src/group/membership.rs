@@ -14,6 +14,7 @@
 //! `None`, with a `handle_` for each; `change` and, when that was carried out, `settled`.
 
 mod answers;
+mod consumer_protocol;
 #[cfg(test)]
 mod tests;
 
@@ -122,7 +123,10 @@ fn reaction(error: &ClientError) -> Reaction {
         Some(ErrorCode::RebalanceInProgress) => Reaction::Rejoin,
         // The last one: a coordinator that came back without the group answers a commit with it.
         Some(
-            ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::GroupIdNotFound,
+            ErrorCode::FencedMemberEpoch
+            | ErrorCode::UnknownMemberId
+            | ErrorCode::IllegalGeneration
+            | ErrorCode::GroupIdNotFound,
         ) => Reaction::StartOver,
         Some(_) if error.kind() == ErrorKind::Retriable => Reaction::Retry,
         Some(_) => Reaction::Fail,
@@ -169,6 +173,8 @@ pub struct Membership {
     poll_before_ns: u64,
     trouble: Option<ClientError>,
     failure: Option<ClientError>,
+    /// Only in the consumer protocol (KIP-848).
+    remote: Option<consumer_protocol::Remote>,
 }
 
 impl Membership {
@@ -200,6 +206,7 @@ impl Membership {
             poll_before_ns: 0,
             trouble: None,
             failure: None,
+            remote: None,
         }
     }
 
@@ -380,6 +387,9 @@ impl Membership {
             return None;
         }
         self.leave_when_not_polled(now);
+        if self.remote.is_some() && self.rejoin.take().is_some() {
+            self.heartbeat_at_ns = 0;
+        }
         if self.is_stable_for_rejoin() {
             self.begin_rejoin();
         }
@@ -436,6 +446,7 @@ impl Membership {
             Stage::Stable | Stage::Settling { .. } | Stage::Preparing { .. }
         );
         let due = lives
+            && self.remote.is_none()
             && self.coordinator_known
             && self.generation != GENERATION_NONE
             && self.heartbeat.is_none()
@@ -464,6 +475,7 @@ impl Membership {
             _ if !self.coordinator_known => GroupRequest::FindCoordinator(FindCoordinator {
                 group: self.settings.group.clone(),
             }),
+            _ if self.remote.is_some() => return None,
             Stage::Joining => self.join(),
             Stage::Assigning { .. } => self.look_at_topics()?,
             Stage::Syncing { assignments } => GroupRequest::Sync(SyncGroup {

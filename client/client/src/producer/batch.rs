@@ -3,7 +3,9 @@
 use std::fmt::Display;
 
 use highwater_base::crc::crc32c;
-use highwater_base::record_batch::{ATTRIBUTE_CODEC_MASK, CRC_COVERED_FROM, HEADER_BYTES};
+use highwater_base::record_batch::{
+    ATTRIBUTE_CODEC_MASK, ATTRIBUTE_TRANSACTIONAL, CRC_COVERED_FROM, HEADER_BYTES,
+};
 use highwater_base::{BatchHeader, Timestamp};
 use highwater_wire::compression::Codec;
 use highwater_wire::records::RecordBatchBuilder;
@@ -129,6 +131,11 @@ impl Batch {
             ordinal: 0,
             in_flight: false,
         })
+    }
+
+    /// Before [`Batch::stamp`], which renews the checksum.
+    pub fn set_transactional(&mut self) {
+        self.bytes[CRC_COVERED_FROM + 1] |= ATTRIBUTE_TRANSACTIONAL as u8;
     }
 
     /// Writes identity and sequence into the header and renews the CRC.

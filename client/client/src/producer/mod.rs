@@ -25,6 +25,7 @@ mod response;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 pub use highwater_wire::Acks;
 pub use settings::{Delivery, ProduceRequestPlan, ProducerSettings, Receipt};
@@ -93,6 +94,7 @@ pub struct Producer {
     metadata_wanted: BTreeSet<Rc<str>>,
     /// Why a broker refused a batch that is sent again; until one is delivered.
     refusal: Option<ClientError>,
+    transaction: Option<transaction::Transaction>,
 }
 
 impl Producer {
@@ -121,6 +123,7 @@ impl Producer {
             deliveries: VecDeque::new(),
             metadata_wanted: BTreeSet::new(),
             refusal: None,
+            transaction: None,
         }
     }
 
@@ -166,6 +169,9 @@ impl Producer {
         budget_bytes: usize,
         outcome: Result<Receipt, ClientError>,
     ) {
+        if let Err(error) = &outcome {
+            self.fail_transaction(error);
+        }
         self.queued_bytes -= budget_bytes;
         self.queued_records -= tokens.len();
         let topic = Rc::clone(&self.topics[key.0].name);
@@ -185,22 +191,19 @@ impl Producer {
         metadata: &MetadataCache,
         may_use: &mut dyn FnMut(i32) -> bool,
     ) -> Option<ProduceRequestPlan> {
+        self.drop_failed_transaction();
         let may_assign = matches!(self.identity, Identity::Ready(_) | Identity::Off);
         let identity = match self.identity {
             Identity::Ready(identity) => Some(identity),
             Identity::Off | Identity::Wanted | Identity::Requested => None,
         };
         let in_flight_max = self.settings.in_flight_per_partition_max;
-        let mut broker = None;
-        let mut parts = Vec::new();
-        let mut bytes = 0;
+        let (mut broker, mut parts, mut bytes) = (None, Vec::new(), 0);
         let mut candidates = std::mem::take(&mut self.candidates);
         candidates.extend(self.ready.iter().copied());
         for key in candidates.drain(..) {
-            if self
-                .lingers_until_ns(key)
-                .is_some_and(|at| !now.reached(at))
-            {
+            let lingers_until_ns = self.lingers_until_ns(key);
+            if lingers_until_ns.is_some_and(|at| !now.reached(at)) {
                 continue;
             }
             let queue = self.queue(key);
@@ -209,6 +212,10 @@ impl Producer {
                 if queue.is_empty() {
                     self.ready.remove(&key);
                 }
+                continue;
+            }
+            let transaction = self.transaction.as_mut();
+            if transaction.is_some_and(|it| !it.may_write(key)) {
                 continue;
             }
             let Some(leader) = self.leader_for(now, metadata, key) else {
@@ -223,6 +230,9 @@ impl Producer {
             let Some(at) = self.waiting_batch(key, metadata) else {
                 continue;
             };
+            if self.transaction.is_some() {
+                self.queue(key).batches[at].set_transactional();
+            }
             let request_bytes_max = self.settings.request_bytes_max;
             let queue = self.queue(key);
             let size = queue.batches[at].bytes.len();
@@ -324,7 +334,7 @@ impl Producer {
             })
             .collect();
         ProduceRequest {
-            transactional_id: None,
+            transactional_id: self.transaction.as_ref().map(|it| &*it.writer.id),
             acks: self.settings.acks.code(),
             timeout_ms: self.settings.request_timeout_ms as i32,
             topic_data: Array::from(&topic_data),
@@ -367,7 +377,10 @@ impl Producer {
     /// Whether a producer id has to be requested now. Once this was true, the driver owes an answer
     /// through [`Producer::handle_identity`].
     pub fn poll_identity(&mut self, now: Now) -> bool {
-        if self.identity != Identity::Wanted || now.monotonic_ns < self.identity_retry_at_ns {
+        if self.transaction.is_some()
+            || self.identity != Identity::Wanted
+            || now.monotonic_ns < self.identity_retry_at_ns
+        {
             return false;
         }
         let unsettled = self

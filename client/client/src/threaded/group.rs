@@ -3,12 +3,14 @@
 //! Nothing is read ahead of the caller: what `poll` has returned counts as done at the next `poll`,
 //! so records may not wait in a channel.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
 use super::{COMMANDS_WAITING_MAX, Client, Records};
-use crate::driver::{GroupConsumerSettings, on_tokio};
+use crate::calls::CommittedOffset;
+use crate::driver::{GroupConsumerSettings, GroupOptions, on_tokio};
 use crate::error::ClientError;
 use crate::group::TopicPartition;
 
@@ -21,6 +23,9 @@ enum Command {
         reply: oneshot::Sender<Polled>,
     },
     Commit(Done),
+    CommitOffsets(BTreeMap<TopicPartition, CommittedOffset>, Done),
+    Pause(TopicPartition),
+    Resume(TopicPartition),
     Close(Done),
 }
 
@@ -41,11 +46,25 @@ impl GroupConsumer {
         settings: GroupConsumerSettings,
         topics: &[String],
     ) -> Result<GroupConsumer, ClientError> {
+        GroupConsumer::subscribe_with(client, settings, GroupOptions::default(), topics).await
+    }
+
+    /// The same with another protocol or isolation level.
+    ///
+    /// # Errors
+    /// The client has ended.
+    pub async fn subscribe_with(
+        client: &Client,
+        settings: GroupConsumerSettings,
+        options: GroupOptions,
+        topics: &[String],
+    ) -> Result<GroupConsumer, ClientError> {
         let (commands, waiting) = mpsc::channel(COMMANDS_WAITING_MAX);
         let topics = topics.to_vec();
         client
             .begin(async move |client| {
-                let member = on_tokio::GroupConsumer::subscribe(&client, settings, &topics);
+                let member =
+                    on_tokio::GroupConsumer::subscribe_with(&client, settings, options, &topics);
                 serve(member, waiting).await;
             })
             .await?;
@@ -71,6 +90,35 @@ impl GroupConsumer {
         let (reply, answer) = oneshot::channel();
         self.command(Command::Commit(reply)).await?;
         answer.await.map_err(|_| ClientError::Ended)?
+    }
+
+    /// Commits these offsets instead of the positions.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub async fn commit_offsets(
+        &self,
+        offsets: BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> Result<(), ClientError> {
+        let (reply, answer) = oneshot::channel();
+        self.command(Command::CommitOffsets(offsets, reply)).await?;
+        answer.await.map_err(|_| ClientError::Ended)?
+    }
+
+    /// Returns no records of a partition until [`Self::resume`].
+    ///
+    /// # Errors
+    /// The client has ended.
+    pub async fn pause(&self, at: TopicPartition) -> Result<(), ClientError> {
+        self.command(Command::Pause(at)).await
+    }
+
+    /// Goes on where the partition was paused.
+    ///
+    /// # Errors
+    /// The client has ended.
+    pub async fn resume(&self, at: TopicPartition) -> Result<(), ClientError> {
+        self.command(Command::Resume(at)).await
     }
 
     /// Commits, where commits are made by interval, and leaves the group.
@@ -105,6 +153,11 @@ async fn serve(member: on_tokio::GroupConsumer, mut waiting: mpsc::Receiver<Comm
             Command::Commit(reply) => {
                 let _ = reply.send(member.commit().await);
             }
+            Command::CommitOffsets(offsets, reply) => {
+                drop(reply.send(member.commit_offsets(offsets).await))
+            }
+            Command::Pause(at) => member.pause(&at),
+            Command::Resume(at) => member.resume(&at),
             Command::Close(reply) => {
                 let _ = reply.send(member.close().await);
                 return;

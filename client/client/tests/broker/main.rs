@@ -13,6 +13,7 @@ mod produce;
 mod suite;
 #[cfg(feature = "tokio")]
 mod threaded;
+mod transaction;
 
 /// Makes a test of each behaviour, for each runtime.
 macro_rules! on_every_runtime {
@@ -60,6 +61,9 @@ on_every_runtime! {
         two_members_share_and_the_one_that_stays_takes_over,
         a_member_goes_on_where_the_group_has_committed,
         groups_are_listed_described_and_deleted;
+    transaction:
+        only_committed_records_are_read,
+        a_callback_pauses_and_a_chosen_offset_is_committed;
     errors:
         a_topic_that_does_not_exist_is_named,
         a_partition_that_does_not_exist_is_named,

@@ -6,6 +6,8 @@
 //! unless deleted data is not to be kept at all.
 
 use highwater_base::mutants::mutant;
+use highwater_meta::controller::Controller;
+use highwater_transactions::STATE_TOPIC;
 use std::collections::BTreeMap;
 
 use highwater_base::TopicId;
@@ -47,6 +49,7 @@ impl Tombstones {
             | MetadataRecord::RecordsDeleted { .. }
             | MetadataRecord::SnapshotEnd
             | MetadataRecord::BrokerConfig { .. }
+            | MetadataRecord::GroupConfig { .. }
             | MetadataRecord::Replicas { .. }
             | MetadataRecord::Coordinator { .. }
             | MetadataRecord::NodeRegistered(_)
@@ -77,11 +80,29 @@ impl Tombstones {
     }
 }
 
-/// Whether data of a topic of offsets is in quarantine that nobody has deleted.
-pub(super) fn holds_offsets(boot: &dyn BootDisk) -> bool {
+/// Whether data of a topic is in quarantine that nobody has deleted.
+pub(super) fn holds(boot: &dyn BootDisk, topic: &str) -> bool {
     let entries = entries(boot).unwrap_or_default();
-    let mut unknown = entries.iter().filter(|it| it.reason == Reason::Unknown);
-    unknown.any(|entry| boot.list(&entry.topic_path(OFFSETS_TOPIC)).is_ok())
+    entries
+        .iter()
+        .any(|it| it.reason == Reason::Unknown && boot.list(&it.topic_path(topic)).is_ok())
+}
+
+/// Tells the controller of internal topics that the metadata lacks although their data is in quarantine.
+pub(super) fn note_lost_topics(image: &Image, boot: &dyn BootDisk, controller: &mut Controller) {
+    for (topic, what, state) in [
+        (OFFSETS_TOPIC, "group", "offsets"),
+        (STATE_TOPIC, "transaction", "transactions"),
+    ] {
+        if image.topic_by_name(topic).is_none() && holds(boot, topic) {
+            tracing::error!(
+                "the metadata log has lost {topic}, whose data is in quarantine, so {what}s are \
+                 unavailable. Restore it (`highwater log quarantine restore`, then restart), or \
+                 continue without the {state} (`highwater {what} accept-loss --execute`)"
+            );
+            controller.note_lost_topic(topic);
+        }
+    }
 }
 
 /// What a start did about one directory of a topic.

@@ -54,10 +54,14 @@ fn offsets_that_nobody_deleted_are_found_in_quarantine() {
         let records = [created(name, id), deleted(id)];
         let known = if is_deleted { &records[..] } else { &[] };
         let (image, tombstones) = tombstones_of(known);
-        assert!(!set_aside::holds_offsets(&disk));
+        assert!(!set_aside::holds(&disk, highwater_groups::OFFSETS_TOPIC));
         let moved = set_aside::set_aside(&mut disk, &image, &tombstones, (DAY, 77), None);
         assert_eq!(moved.expect("goes through").len(), 1);
-        assert_eq!(set_aside::holds_offsets(&disk), expected, "{name}");
+        assert_eq!(
+            set_aside::holds(&disk, highwater_groups::OFFSETS_TOPIC),
+            expected,
+            "{name}"
+        );
     }
 }
 

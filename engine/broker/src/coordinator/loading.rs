@@ -57,6 +57,20 @@ impl<C: Coordinator> Host<C> {
         self.loads.queued.push_back(partition);
     }
 
+    /// Loads a partition again after a pause, since the cause may persist.
+    pub(super) fn reload(&mut self, core: &Core, now: Now, partition: u32) {
+        let Some(log) = self.logs.get(&partition).map(|it| it.log) else {
+            return;
+        };
+        self.resign(now, partition);
+        self.begin_load(now, partition, log);
+        self.loads.forget(partition);
+        self.loads
+            .reading
+            .insert(partition, core.store.log_start(log));
+        self.loads.stall(now, partition);
+    }
+
     pub(super) fn start_loads(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
         // A partition that waits for a commit or a repair must not hold up the others.
         while self.loads.reading.len() - self.loads.stalled.len() < LOADS_AT_ONCE
@@ -92,6 +106,14 @@ impl<C: Coordinator> Host<C> {
     ) {
         let log = self.logs[&partition].log;
         while let Some(&from) = self.loads.reading.get(&partition) {
+            if from < core.store.log_start(log) {
+                // An earlier rewrite has taken effect meanwhile. That is no loss.
+                self.step(now, Input::Loading(partition));
+                self.loads
+                    .reading
+                    .insert(partition, core.store.log_start(log));
+                continue;
+            }
             let store = &mut core.store;
             let end = match mutant("B57") {
                 true => store.committed_end(log),
@@ -210,7 +232,10 @@ impl<C: Coordinator> Host<C> {
             self.step(now, Input::Lost(partition, end, end));
         }
         core.store.allow_appends_behind_holes(log);
-        self.step(now, Input::Loaded(partition, &core.image));
+        self.step(
+            now,
+            Input::Loaded(partition, core.store.epoch(log), &core.image),
+        );
         self.drive(core, now, out);
         if !core.store.holes(log).is_empty() {
             // The store may have found the hole after its records were read.

@@ -20,7 +20,13 @@ pub(super) struct Waiting<R> {
 
 impl<C: Coordinator> Host<C> {
     /// Passes a request to the coordinator, unless it has to wait for a check.
-    pub(super) fn admit(&mut self, core: &Core, now: Now, ticket: Ticket, request: C::Request) {
+    pub(super) fn confirm_first(
+        &mut self,
+        core: &Core,
+        now: Now,
+        ticket: Ticket,
+        request: C::Request,
+    ) {
         let key = C::key_to_confirm(&request).filter(|_| core.cluster.is_some() && !mutant("B19"));
         match key.and_then(|key| Self::locate(core, key)) {
             Some((_, partition)) if self.logs.contains_key(&partition) => {

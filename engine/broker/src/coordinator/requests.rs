@@ -16,6 +16,7 @@ use crate::message::{Message, ReplyTo};
 use crate::request::HeldRequest;
 use crate::shard::core::{Core, Encoder};
 use crate::slab::Key;
+use crate::transactions::calls::Caller;
 
 /// Between the hosts of two cores. A number beside a request or response is its index in the gather.
 #[derive(Debug)]
@@ -25,6 +26,13 @@ pub enum Mail<C: Coordinator> {
     Responses(u64, Vec<(u32, C::Response)>),
     /// The client has disconnected.
     Forget(u64),
+}
+
+/// Who waits for a response.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    Client(ReplyTo),
+    Call(Caller),
 }
 
 /// A client's request that coordinators answer with responses of type `R`.
@@ -152,13 +160,13 @@ impl<C: Coordinator> Host<C> {
         match mail {
             Mail::Requests(ticket, parts) => {
                 for (index, request) in parts {
-                    let key = self.pending.insert(ReplyTo {
+                    let key = self.pending.insert(Origin::Client(ReplyTo {
                         core: from,
                         ticket,
                         index,
-                    });
+                    }));
                     self.by_sender.insert((from, ticket, key));
-                    self.admit(core, now, Ticket(key.to_ticket()), request);
+                    self.admit(core, now, Ticket(key.to_ticket()), request, out);
                 }
                 self.drive(core, now, out);
             }
@@ -176,6 +184,20 @@ impl<C: Coordinator> Host<C> {
         }
     }
 
+    /// Handles the request of another broker. The response appears in `replies`.
+    pub fn serve_call(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        caller: Caller,
+        request: C::Request,
+        out: &mut Outbox<Message>,
+    ) {
+        let ticket = Ticket(self.pending.insert(Origin::Call(caller)).to_ticket());
+        self.admit(core, now, ticket, request, out);
+        self.drive(core, now, out);
+    }
+
     pub(super) fn respond(
         &mut self,
         core: &mut Core,
@@ -184,9 +206,11 @@ impl<C: Coordinator> Host<C> {
         out: &mut Outbox<Message>,
     ) {
         let key = Key::from_ticket(ticket.0);
-        // The client may have disconnected.
-        let Some(reply_to) = self.pending.remove(key) else {
-            return;
+        let reply_to = match self.pending.remove(key) {
+            Some(Origin::Client(reply_to)) => reply_to,
+            Some(Origin::Call(caller)) => return self.replies.push((caller, response)),
+            // The client has disconnected.
+            None => return,
         };
         self.by_sender
             .remove(&(reply_to.core, reply_to.ticket, key));

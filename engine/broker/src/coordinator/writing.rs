@@ -6,7 +6,7 @@ use highwater_base::coordinator::{Output, WriteId};
 use highwater_base::disk::DiskError;
 use highwater_base::{BatchHeader, ErrorCode, Now, Offset};
 use highwater_port::Outbox;
-use highwater_store::AppendError;
+use highwater_store::{AppendError, Appended};
 
 use super::{Coordinator, Host, Input};
 use crate::message::Message;
@@ -17,19 +17,24 @@ fn code_of(error: AppendError) -> ErrorCode {
     match error {
         AppendError::DiskFull | AppendError::Offline => ErrorCode::KafkaStorageError,
         AppendError::TooLarge => ErrorCode::RecordListTooLarge,
-        AppendError::Busy | AppendError::NoMemory => ErrorCode::CoordinatorNotAvailable,
-        AppendError::OutOfOrderSequence { .. }
+        // The later writes that fail with it are other clients', so none of them gets a final error.
+        AppendError::Busy
+        | AppendError::NoMemory
+        | AppendError::OutOfOrderSequence { .. }
         | AppendError::UnknownProducer { .. }
         | AppendError::InvalidProducerEpoch { .. }
-        | AppendError::TooManyProducers => {
-            unreachable!("the coordinator is no idempotent producer: {error}")
-        }
+        | AppendError::TooManyProducers
+        | AppendError::OpenTransaction(_)
+        | AppendError::TooManyTransactions => ErrorCode::CoordinatorNotAvailable,
     }
 }
 
 impl<C: Coordinator> Host<C> {
     /// Performs the coordinator's outputs until it has no more.
     pub(super) fn drive(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+        while let Some((ticket, request)) = self.coordinator.pop_unconfirmed() {
+            self.confirm_first(core, now, ticket, request);
+        }
         let mut outputs: VecDeque<_> = self.outputs.drain(..).collect();
         while let Some(output) = outputs.pop_front() {
             match output {
@@ -47,6 +52,7 @@ impl<C: Coordinator> Host<C> {
                         self.step(now, Input::Failed(partition, write, code));
                     }
                 }
+                Output::Reload { partition } => self.reload(core, now, partition),
                 Output::TruncateBefore { partition, offset } => {
                     self.truncate(core, partition, offset)
                 }
@@ -95,6 +101,14 @@ impl<C: Coordinator> Host<C> {
         core.logs[log].meter.count_in(records, batch.len());
         core.meters.total.count_in(records, batch.len());
         Ok(())
+    }
+
+    /// The broker itself has appended a batch that the coordinator counts as this write.
+    pub fn adopt_write(&mut self, partition: u32, write: WriteId, appended: &Appended) {
+        self.logs
+            .get_mut(&partition)
+            .expect("the partition is active")
+            .push(write, appended);
     }
 
     pub(super) fn committed(

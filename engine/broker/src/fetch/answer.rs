@@ -1,6 +1,7 @@
 //! The answer to a fetch: encoded bytes and record pieces in turn.
 
 use highwater_base::ErrorCode;
+use highwater_base::transaction::Isolation;
 use highwater_port::{Outbox, SendPiece};
 use highwater_wire::current_leader::CurrentLeader;
 use highwater_wire::fetch_response::{
@@ -54,7 +55,9 @@ pub(super) fn answer(
         let place = (target.topic_id, target.partition);
         let current_leader = hints.leader(core, place, read.error);
         let partition = row_of(target, read, current_leader);
-        encoder.partition(&partition, &mut bytes);
+        let aborted = (fetch.isolation == Isolation::ReadCommitted)
+            .then(|| &fetch.aborted[read.aborted.0 as usize..read.aborted.1 as usize]);
+        encoder.partition_with(&partition, read.last_stable, aborted, &mut bytes);
         if read.bytes > 0 {
             encoded += bytes.len();
             record_bytes += read.bytes;
@@ -106,9 +109,12 @@ fn include(core: &mut Core, fetch: &PendingFetch, included: &mut Vec<bool>) {
     // A client that pipelines may have opened another session since.
     let mut session = session.filter(|session| session.id() == fetch.session.id());
     for (target, read) in fetch.targets.iter().zip(&fetch.reads) {
-        let news = session
-            .as_mut()
-            .is_none_or(|session| session.report(target, read.high_watermark, read.log_start));
+        let news = session.as_mut().is_none_or(|session| {
+            session.report(
+                target,
+                [read.high_watermark, read.last_stable, read.log_start],
+            )
+        });
         included.push(!incremental || read.carries() || news);
     }
 }

@@ -1,5 +1,7 @@
 //! How many bytes the parts of a fetch may return, and what is left out of its answer.
 
+use highwater_base::transaction::Isolation;
+
 use super::pending::{PartitionRead, PendingFetch};
 use super::session::FetchTarget;
 
@@ -11,6 +13,7 @@ pub(crate) struct ReadBounds {
     pub at_least_one: bool,
     /// Whether memory may be borrowed, or files have to be named.
     pub memory: bool,
+    pub isolation: Isolation,
 }
 
 /// How the bytes an answer may hold are divided among the cores that read for it.

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use highwater_base::transaction::Isolation;
 use highwater_base::{CoreId, ErrorCode};
 use highwater_port::{Outbox, SendPiece};
 use highwater_wire::fetch_response::NO_REPLICA;
 
 use super::bounds::ReadBounds;
+use super::partition::list_aborted;
 use super::pending::PartitionRead;
 use super::session::FetchTarget;
 use super::table::Fetches;
@@ -30,7 +32,7 @@ impl Fetches {
         let (mut urgent, mut locating) = (false, false);
         for part in parts {
             let budget = read.bytes_max.saturating_sub(total);
-            let (found, result) = self.read_part(core, part, budget, total == 0);
+            let (found, result) = self.read_part(core, (part, read.isolation), budget, total == 0);
             total += found.bytes;
             counted = counted.saturating_add(found.counted_bytes(part.bytes_max));
             urgent |= found.is_urgent();
@@ -52,7 +54,7 @@ impl Fetches {
     fn read_part(
         &mut self,
         core: &mut Core,
-        part: &FetchPart,
+        (part, isolation): (&FetchPart, Isolation),
         bytes_max: usize,
         at_least_one: bool,
     ) -> (PartitionRead, FetchResult) {
@@ -65,6 +67,8 @@ impl Fetches {
             index: part.index,
             error: ErrorCode::NotLeaderOrFollower,
             high_watermark: -1,
+            last_stable: -1,
+            aborted: Vec::new(),
             log_start: -1,
             diverging: None,
             preferred_read_replica: NO_REPLICA,
@@ -96,11 +100,15 @@ impl Fetches {
             bytes_max,
             at_least_one,
             memory: self.foreign_copies.has_room(copied_max),
+            isolation,
         };
-        let read = self.read(core, log, &target, bounds, &mut pieces);
+        let mut read = self.read(core, log, &target, bounds, &mut pieces);
+        if isolation == Isolation::ReadCommitted {
+            list_aborted(core, log, part.offset, &mut read, &mut result.aborted);
+        }
         (result.error, result.diverging) = (read.error, read.diverging);
         result.preferred_read_replica = read.preferred_read_replica;
-        result.more = read.more;
+        (result.more, result.last_stable) = (read.more, read.last_stable);
         (result.high_watermark, result.log_start) = (read.high_watermark, read.log_start);
         result.locating = read.locating;
         result.pieces.extend(

@@ -12,6 +12,7 @@ pub(crate) mod damage;
 mod for_cores;
 mod foreign_files;
 pub mod nearest;
+mod partition;
 pub mod pending;
 mod round;
 pub mod session;

@@ -244,6 +244,7 @@ mod tests {
             stays: false,
         };
         let read = ForeignRead {
+            isolation: Default::default(),
             parts: vec![part],
             rack: None,
             bytes_max: 1 << 20,

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use highwater_base::transaction::Isolation;
 use highwater_base::{CoreId, ErrorCode, Now};
 use highwater_port::SendPiece;
 use highwater_store::LogId;
+use highwater_wire::fetch::AbortedTransaction;
 use highwater_wire::fetch_response::NO_REPLICA;
 
 use super::session::FetchTarget;
@@ -30,6 +32,9 @@ pub enum FetchState {
 pub struct PartitionRead {
     pub error: ErrorCode,
     pub high_watermark: i64,
+    pub last_stable: i64,
+    /// Start and end in the fetch's `aborted`.
+    pub aborted: (u32, u32),
     pub log_start: i64,
     pub diverging: Option<(i32, i64)>,
     /// Another replica that the consumer is to read.
@@ -53,6 +58,8 @@ impl PartitionRead {
         PartitionRead {
             error,
             high_watermark: -1,
+            last_stable: -1,
+            aborted: (0, 0),
             log_start: -1,
             diverging: None,
             preferred_read_replica: NO_REPLICA,
@@ -123,6 +130,8 @@ pub struct PendingFetch {
     /// The targets this core owns: their places in `targets` and their logs, of the last round.
     pub local: Vec<(u32, LogId)>,
     pub pieces: Vec<SendPiece>,
+    pub isolation: Isolation,
+    pub aborted: Vec<AbortedTransaction>,
     pub state: FetchState,
     pub arrived_ns: u64,
     /// Since when it waits for records, and how long it did before.
@@ -163,6 +172,8 @@ impl PendingFetch {
             reads: Vec::new(),
             local: Vec::new(),
             pieces: Vec::new(),
+            isolation: Isolation::ReadUncommitted,
+            aborted: Vec::new(),
             state: FetchState::Reading,
             arrived_ns: 0,
             parked_ns: None,

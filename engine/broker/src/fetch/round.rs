@@ -4,14 +4,15 @@
 use std::cmp::Reverse;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{CoreId, Epoch, ErrorCode, Now, Offset};
+use highwater_base::transaction::Isolation;
+use highwater_base::{CoreId, ErrorCode, Now};
 use highwater_port::{ConnectionId, Outbox, SendPiece};
-use highwater_store::{LogId, ReadError, ReadPiece};
+use highwater_store::LogId;
 
 use super::answer::answer;
 use super::bounds::{ReadBounds, Shares};
 use super::foreign_files::ForeignFiles;
-use super::nearest::Source;
+use super::partition::list_aborted;
 use super::pending::{FetchState, PartitionRead, PendingFetch};
 use super::session::FetchTarget;
 use super::table::Fetches;
@@ -25,20 +26,6 @@ const DEADLINES_KEPT_MIN: usize = 64;
 
 /// First version that names topics by id.
 const TOPIC_ID_FROM: i16 = 13;
-
-/// The largest epoch both sides have, if the consumer's position contradicts this log (KIP-595).
-fn divergence(core: &Core, log: LogId, target: &FetchTarget) -> Option<(i32, i64)> {
-    let epoch = u32::try_from(target.last_fetched_epoch).ok()?;
-    let (common, end) = core.store.epoch_end(log, Epoch(epoch))?;
-    let diverges = common.0 < epoch || end.0 < target.offset;
-    diverges.then(|| (common.as_leader_epoch(), end.0))
-}
-
-/// Whether a log of several replicas goes on up to an offset that is not known to be committed here.
-fn is_ahead(core: &Core, log: LogId, offset: Offset) -> bool {
-    let range = core.store.committed_end(log)..=core.store.log_end(log);
-    core.cluster.is_some() && range.contains(&offset)
-}
 
 /// Where a target's partition is, or the error for the client.
 pub(super) fn locate(core: &Core, target: &FetchTarget, version: i16) -> Result<Owner, ErrorCode> {
@@ -103,87 +90,6 @@ fn sort_targets(
 }
 
 impl Fetches {
-    /// Reads one partition of this core into `pieces`.
-    pub(super) fn read(
-        &mut self,
-        core: &mut Core,
-        log: LogId,
-        target: &FetchTarget,
-        bounds: ReadBounds,
-        pieces: &mut Vec<SendPiece>,
-    ) -> PartitionRead {
-        let read = self.read_log(core, log, target, bounds, pieces);
-        match target.source {
-            Source::Follower => read.of_follower(),
-            Source::Leader | Source::Nearer(_) => read,
-        }
-    }
-
-    fn read_log(
-        &mut self,
-        core: &mut Core,
-        log: LogId,
-        target: &FetchTarget,
-        bounds: ReadBounds,
-        pieces: &mut Vec<SendPiece>,
-    ) -> PartitionRead {
-        let serves = core.check_serves(log, target.source);
-        if let Err(code) = serves.and_then(|()| core.check_leader_epoch(log, target.leader_epoch)) {
-            return PartitionRead::failed(code);
-        }
-        let mut read = PartitionRead::failed(ErrorCode::None);
-        read.log_start = core.log_start(log).0;
-        read.high_watermark = core.store.committed_end(log).0;
-        read.pieces_start = pieces.len();
-        read.diverging = divergence(core, log, target);
-        if read.diverging.is_some() {
-            return read;
-        }
-        if target.offset < read.log_start {
-            read.error = ErrorCode::OffsetOutOfRange;
-            return read;
-        }
-        if let Source::Nearer(node) = target.source {
-            read.preferred_read_replica = node.0;
-            return read;
-        }
-        let budget = bounds.bytes_max.min(target.bytes_max());
-        let found = &mut self.read_pieces;
-        let offset = Offset(target.offset);
-        let store = &mut core.store;
-        let outcome = if bounds.memory {
-            store.read(log, offset, budget, bounds.at_least_one, found)
-        } else {
-            store.read_files(log, offset, budget, bounds.at_least_one, found)
-        };
-        match outcome {
-            Ok(outcome) => {
-                read.bytes = outcome.bytes;
-                read.next_offset = outcome.next_offset.0;
-                read.more = outcome.next_offset < outcome.high_watermark;
-                pieces.extend(found.drain(..).map(sent));
-                read.pieces_count = pieces.len() - read.pieces_start;
-            }
-            // A former leader may have told more of what is committed than this one knows of.
-            Err(ReadError::OutOfRange { .. }) if is_ahead(core, log, offset) => {}
-            Err(ReadError::OutOfRange { .. }) => read.error = ErrorCode::OffsetOutOfRange,
-            // Another replica may have them: then they are there in a moment.
-            Err(ReadError::Hole { .. }) if core.store.awaits_repair(log) => read.locating = true,
-            Err(ReadError::Hole { from, to }) => {
-                tracing::error!(%from, %to, "a fetch found corrupt records");
-                read.error = ErrorCode::KafkaStorageError;
-            }
-            // Woken like a fetch that waits for records, once the position is known.
-            Err(ReadError::Locating) => read.locating = true,
-            Err(error @ ReadError::Unreadable { .. }) => {
-                tracing::error!(%error, "fetch could not read its segment");
-                read.error = ErrorCode::KafkaStorageError;
-            }
-        }
-        found.clear();
-        read
-    }
-
     /// Starts a request: its first round. What that does not answer is on its connection's list.
     pub fn begin(
         &mut self,
@@ -216,7 +122,9 @@ impl Fetches {
         let mut pieces = std::mem::take(&mut fetch.pieces);
         let mut reads = std::mem::take(&mut fetch.reads);
         let mut local = std::mem::take(&mut fetch.local);
-        let (version, bytes_max) = (fetch.request.version, fetch.bytes_max);
+        let (version, bytes_max, isolation) =
+            (fetch.request.version, fetch.bytes_max, fetch.isolation);
+        fetch.aborted.clear();
         if let Some(parked_ns) = fetch.parked_ns.take() {
             let took_ns = now.monotonic_ns.saturating_sub(parked_ns);
             if reads.iter().any(|read| read.locating) {
@@ -239,10 +147,20 @@ impl Fetches {
                 bytes_max: shares.local.saturating_sub(total),
                 at_least_one: total == 0,
                 memory: true,
+                isolation,
             };
             let read = self.read(core, *log, &targets[at], bounds, &mut pieces);
             total += read.bytes;
             reads[at] = read;
+            if isolation == Isolation::ReadCommitted && core.store.aborted_count(*log) > 0 {
+                list_aborted(
+                    core,
+                    *log,
+                    targets[at].offset,
+                    &mut reads[at],
+                    &mut self.fetch(key).aborted,
+                );
+            }
         }
         let fetch = self.fetch(key);
         (fetch.targets, fetch.pieces) = (targets, pieces);
@@ -274,6 +192,7 @@ impl Fetches {
             let read = ForeignRead {
                 parts,
                 rack: fetch.rack.clone(),
+                isolation: fetch.isolation,
                 bytes_max,
                 watch_below,
             };
@@ -420,9 +339,13 @@ impl Fetches {
         };
         for result in results {
             let read = &mut fetch.reads[result.index as usize];
+            let first_aborted = fetch.aborted.len() as u32;
+            fetch.aborted.extend(result.aborted);
             *read = PartitionRead {
                 error: result.error,
                 high_watermark: result.high_watermark,
+                last_stable: result.last_stable,
+                aborted: (first_aborted, fetch.aborted.len() as u32),
                 log_start: result.log_start,
                 diverging: result.diverging,
                 preferred_read_replica: result.preferred_read_replica,
@@ -472,26 +395,6 @@ impl Fetches {
     }
 }
 
-/// What the store read, as it is sent.
-fn sent(piece: ReadPiece) -> SendPiece {
-    match piece {
-        ReadPiece::Memory(slice) => SendPiece::Memory(slice),
-        ReadPiece::File {
-            file,
-            offset,
-            len,
-            readable_end,
-            expected,
-        } => SendPiece::File {
-            file,
-            offset,
-            len,
-            readable_end,
-            head: Some(expected).filter(|_| !mutant("B35")),
-        },
-    }
-}
-
 /// Counts what leaves, and the time it took.
 fn count(core: &mut Core, fetch: &PendingFetch) {
     for (index, log) in &fetch.local {
@@ -524,6 +427,7 @@ mod tests {
     use highwater_store::StoreConfig;
 
     use super::*;
+    use crate::fetch::nearest::Source;
     use crate::test_shard::{OTHER_CORE, TOPIC, TestShard};
 
     /// Three records a batch, more of them than the cache holds.
@@ -552,6 +456,7 @@ mod tests {
             stays: false,
         };
         let read = ForeignRead {
+            isolation: Default::default(),
             parts: vec![part],
             rack: None,
             bytes_max: 1 << 20,

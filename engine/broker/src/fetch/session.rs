@@ -64,8 +64,8 @@ pub(super) struct Key {
 #[derive(Clone, Debug)]
 struct SessionPartition {
     target: FetchTarget,
-    known_high_watermark: i64,
-    known_log_start: i64,
+    /// The high-water mark, the last stable offset and the log start.
+    known_offsets: [i64; 3],
     forgotten: bool,
 }
 
@@ -227,7 +227,7 @@ impl FetchSession {
 
     /// Whether an answer without records about this partition has anything new for the client, which
     /// knows these offsets from then on.
-    pub fn report(&mut self, target: &FetchTarget, high_watermark: i64, log_start: i64) -> bool {
+    pub fn report(&mut self, target: &FetchTarget, offsets: [i64; 3]) -> bool {
         let mut place = target.session_place as usize;
         let hit = self.partitions.get(place);
         if !hit.is_some_and(|known| known.target.is_same_partition(target)) {
@@ -237,12 +237,7 @@ impl FetchSession {
                 None => return true,
             }
         }
-        let known = &mut self.partitions[place];
-        let news =
-            known.known_high_watermark != high_watermark || known.known_log_start != log_start;
-        known.known_high_watermark = high_watermark;
-        known.known_log_start = log_start;
-        news
+        std::mem::replace(&mut self.partitions[place].known_offsets, offsets) != offsets
     }
 }
 
@@ -250,8 +245,7 @@ impl SessionPartition {
     fn new(target: FetchTarget) -> SessionPartition {
         SessionPartition {
             target,
-            known_high_watermark: -1,
-            known_log_start: -1,
+            known_offsets: [-1; 3],
             forgotten: false,
         }
     }
@@ -294,9 +288,9 @@ mod tests {
     #[test]
     fn only_news_is_reported() {
         let mut session = FetchSession::open(7, &mut [target("a", 0, 0)]).expect("small");
-        assert!(session.report(&target("a", 0, 0), 5, 0));
-        assert!(!session.report(&target("a", 0, 0), 5, 0));
-        assert!(session.report(&target("a", 0, 0), 6, 0));
+        assert!(session.report(&target("a", 0, 0), [5, 5, 0]));
+        assert!(!session.report(&target("a", 0, 0), [5, 5, 0]));
+        assert!(session.report(&target("a", 0, 0), [6, 6, 0]));
     }
 
     #[test]
@@ -318,18 +312,24 @@ mod tests {
         let mut session = FetchSession::open(7, &mut targets).expect("small");
         let places: Vec<u32> = targets.iter().map(|target| target.session_place).collect();
         assert_eq!(places, [0, 1, 2, 3, 2], "named twice, kept once");
-        assert!(session.report(&targets[3], 5, 0));
+        assert!(session.report(&targets[3], [5, 5, 0]));
         session.forget(TopicId::ZERO, &Arc::from("a"), 1);
         session.drop_forgotten();
-        assert!(!session.report(&targets[3], 5, 0), "found at its new place");
-        assert!(session.report(&targets[1], 5, 0), "forgotten: always news");
+        assert!(
+            !session.report(&targets[3], [5, 5, 0]),
+            "found at its new place"
+        );
+        assert!(
+            session.report(&targets[1], [5, 5, 0]),
+            "forgotten: always news"
+        );
         session.update(target("a", 1, 9)).expect("new again");
         let listed: Vec<FetchTarget> = session.targets().cloned().collect();
         let places: Vec<u32> = listed.iter().map(|target| target.session_place).collect();
         assert_eq!(places, [0, 1, 2, 3]);
         let offsets: Vec<i64> = listed.iter().map(|target| target.offset).collect();
         assert_eq!(offsets, [0, 7, 0, 9]);
-        assert!(!session.report(&listed[2], 5, 0));
+        assert!(!session.report(&listed[2], [5, 5, 0]));
     }
 
     #[test]
@@ -344,7 +344,7 @@ mod tests {
         let mut session = FetchSession::open(7, &mut targets).expect("just allowed");
         for partition in (0..all).rev() {
             session.update(named(partition)).expect("known");
-            assert!(session.report(&targets[partition as usize], 1, 0));
+            assert!(session.report(&targets[partition as usize], [1, 1, 0]));
         }
         assert_eq!(session.update(named(all)), Err(ErrorCode::InvalidRequest));
         for partition in 0..all {

@@ -594,6 +594,7 @@ fn read_from_core_0(node: &mut TestNode) -> FetchResult {
         stays: false,
     };
     let read = ForeignRead {
+        isolation: Default::default(),
         parts: vec![part],
         rack: None,
         bytes_max: 9 << 20,

@@ -5,11 +5,11 @@ mod damage_tests;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use highwater_base::transaction::Claim;
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
-    Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupOffsets,
-    GroupRequest, JoinAnswer, OFFSETS_TOPIC, Output, PartitionResults, SyncAnswer,
-    offsets_partition,
+    Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupRequest,
+    OFFSETS_TOPIC, Output, offsets_partition,
 };
 use highwater_meta::Change;
 use highwater_meta::config::NodeConfig;
@@ -102,6 +102,17 @@ impl Coordinator for GroupCoordinator {
         Some(group)
     }
 
+    fn claim_of(request: &GroupRequest) -> Option<(&str, &Claim)> {
+        let GroupRequest::CommitInTransaction(claim, _) = request else {
+            return None;
+        };
+        Some((request.group(), claim))
+    }
+
+    fn needs_format(request: &GroupRequest) -> bool {
+        matches!(request, GroupRequest::ConsumerHeartbeat(_))
+    }
+
     fn has_lost_records(&self, partition: u32) -> bool {
         self.damaged_partitions()
             .any(|it| it.partition == partition)
@@ -142,7 +153,7 @@ impl Coordinator for GroupCoordinator {
                 }
             }
             Input::Lost(partition, from, to) => self.lost(partition, from, to),
-            Input::Loaded(partition, image) => {
+            Input::Loaded(partition, _, image) => {
                 // Only a deletion that was read removes committed offsets.
                 self.finish_loading(now, partition, &|topic| !image.was_deleted(topic), out);
                 log_loss(self, partition);
@@ -184,50 +195,7 @@ fn log_loss(coordinator: &GroupCoordinator, partition: u32) {
 /// The answer to a request whose group has no coordinator: the reason, or that there is no such
 /// group to those who only look.
 fn refusal(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
-    let refused =
-        |topic: &std::sync::Arc<str>, partitions: &mut dyn Iterator<Item = i32>| PartitionResults {
-            topic: std::sync::Arc::clone(topic),
-            partitions: partitions.map(|partition| (partition, error)).collect(),
-        };
     match request {
-        GroupRequest::Join(join) => GroupAnswer::Join(JoinAnswer {
-            error,
-            generation: -1,
-            protocol_type: None,
-            protocol_name: None,
-            leader: String::new(),
-            skip_assignment: false,
-            member: join.member.clone(),
-            members: Vec::new(),
-        }),
-        GroupRequest::Sync(_) => GroupAnswer::Sync(SyncAnswer {
-            error,
-            protocol_type: None,
-            protocol_name: None,
-            assignment: Vec::new(),
-        }),
-        GroupRequest::Heartbeat(_) => GroupAnswer::Heartbeat(error),
-        GroupRequest::Leave { .. } => GroupAnswer::Leave {
-            error,
-            members: Vec::new(),
-        },
-        GroupRequest::Commit(commit) => GroupAnswer::Commit(
-            commit
-                .offsets
-                .iter()
-                .map(|(topic, offsets)| {
-                    refused(topic, &mut offsets.iter().map(|offset| offset.partition))
-                })
-                .collect(),
-        ),
-        GroupRequest::FetchOffsets { .. } => GroupAnswer::FetchOffsets(GroupOffsets {
-            error,
-            topics: Vec::new(),
-        }),
-        GroupRequest::DeleteOffsets { .. } => GroupAnswer::DeleteOffsets {
-            error,
-            topics: Vec::new(),
-        },
         GroupRequest::List { .. } => GroupAnswer::List {
             error: ErrorCode::None,
             groups: Vec::new(),
@@ -240,6 +208,16 @@ fn refusal(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
             protocol: String::new(),
             members: Vec::new(),
         }),
-        GroupRequest::Delete { .. } => GroupAnswer::Delete(error),
+        GroupRequest::Join(_)
+        | GroupRequest::Sync(_)
+        | GroupRequest::Heartbeat(_)
+        | GroupRequest::Leave { .. }
+        | GroupRequest::Commit(_)
+        | GroupRequest::CommitInTransaction(..)
+        | GroupRequest::ConsumerHeartbeat(_)
+        | GroupRequest::DescribeConsumers { .. }
+        | GroupRequest::FetchOffsets { .. }
+        | GroupRequest::DeleteOffsets { .. }
+        | GroupRequest::Delete { .. } => GroupAnswer::refusal(request, error),
     }
 }

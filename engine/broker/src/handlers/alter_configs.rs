@@ -15,6 +15,7 @@ use highwater_wire::incremental_alter_configs::{
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
+use super::list_config_resources::RESOURCE_GROUP;
 use super::{as_answer, as_code, check_entries};
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
@@ -26,7 +27,7 @@ pub(crate) const RESOURCE_TOPIC: i8 = 2;
 /// Resource type of a broker.
 pub(crate) const RESOURCE_BROKER: i8 = 4;
 
-const REFUSAL: &str = "only topics (resource type 2) and brokers (4) can be altered; log levels \
+const REFUSAL: &str = "only topics (type 2), brokers (4) and groups (32) can be altered; log levels \
      come from log_level in the configuration file and change with a restart";
 
 fn operation_of(number: i8) -> ConfigOperation {
@@ -40,12 +41,16 @@ fn operation_of(number: i8) -> ConfigOperation {
 }
 
 fn is_alterable(resource_type: i8) -> bool {
-    matches!(resource_type, RESOURCE_TOPIC | RESOURCE_BROKER)
+    matches!(
+        resource_type,
+        RESOURCE_TOPIC | RESOURCE_BROKER | RESOURCE_GROUP
+    )
 }
 
 fn target_of(resource_type: i8, name: &str) -> ConfigTarget {
     match resource_type {
         RESOURCE_BROKER => ConfigTarget::Broker(name.to_string()),
+        RESOURCE_GROUP => ConfigTarget::Group(name.to_string()),
         _ => ConfigTarget::Topic(name.to_string()),
     }
 }

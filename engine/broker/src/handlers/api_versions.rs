@@ -12,6 +12,7 @@ use highwater_wire::api_versions::{ApiVersionsRequest, FinalizedFeatureKey, Supp
 use highwater_wire::offered::{api_versions_response, offered_apis};
 use highwater_wire::{ApiKey, Array, DecodeError};
 
+use crate::admission::is_offered;
 use crate::message::Message;
 use crate::ops::client_software;
 use crate::request::{Arrived, Request};
@@ -20,6 +21,10 @@ use crate::shard::core::Core;
 
 /// First version that names the client's software.
 const SOFTWARE_FROM: i16 = 3;
+/// First version whose clients accept a feature that is supported from level 0.
+const MINIMUM_ZERO_FROM: i16 = 4;
+/// They follow the cluster version: KIP-848, and the second version of KIP-890.
+const KAFKA_FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 
 pub(super) fn handle(
     shard: &mut Shard,
@@ -40,19 +45,36 @@ pub(super) fn handle(
         version,
         ..arrived.request
     };
-    let apis = offered_apis();
+    let mut apis = offered_apis();
+    apis.retain(|it| ApiKey::from_code(it.api_key).is_some_and(|api| is_offered(&shard.core, api)));
     let mut response = api_versions_response(code.code(), &apis);
     let level = shard.core.cluster_version() as i16;
-    let supported = vec![SupportedFeatureKey {
+    let mut supported = vec![SupportedFeatureKey {
         name: FEATURE,
         min_version: OLDEST as i16,
         max_version: NEWEST as i16,
     }];
-    let finalized = vec![FinalizedFeatureKey {
+    let mut finalized = vec![FinalizedFeatureKey {
         name: FEATURE,
         min_version_level: level,
         max_version_level: level,
     }];
+    for (name, max_version) in KAFKA_FEATURES {
+        if version >= MINIMUM_ZERO_FROM {
+            supported.push(SupportedFeatureKey {
+                name,
+                min_version: 0,
+                max_version,
+            });
+        }
+        if shard.core.has_transactions() {
+            finalized.push(FinalizedFeatureKey {
+                name,
+                min_version_level: max_version,
+                max_version_level: max_version,
+            });
+        }
+    }
     response.supported_features = Array::from(&supported);
     response.finalized_features = Array::from(&finalized);
     // It only has to grow with every change.

@@ -125,6 +125,7 @@ fn low_watermark(partition_index: i32, result: &QueryResult) -> DeleteRecordsPar
         QueryResult::Error(code) => answer.error_code = as_code(code),
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
+        | QueryResult::Producers(_)
         | QueryResult::LogSize { .. }
         | QueryResult::Offline(_) => {
             answer.error_code = as_code(ErrorCode::UnknownServerError);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use highwater_base::{ErrorCode, Now};
 use highwater_meta::config::broker::{self, BrokerKey, Layer, Setting};
+use highwater_meta::config::group;
 use highwater_meta::config::layers::origin_word;
 use highwater_meta::config::topic::{self, ConfigKey, ConfigType};
 use highwater_port::Outbox;
@@ -17,7 +18,7 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::alter_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use super::as_code;
-use super::list_config_resources::RESOURCE_BROKER_LOGGER;
+use super::list_config_resources::{RESOURCE_BROKER_LOGGER, RESOURCE_GROUP};
 use crate::message::Message;
 use crate::request::Arrived;
 use crate::shard::Shard;
@@ -33,6 +34,7 @@ const SOURCE_DYNAMIC_DEFAULT: i8 = 3;
 const SOURCE_STATIC_BROKER: i8 = 4;
 const SOURCE_DEFAULT: i8 = 5;
 const SOURCE_DYNAMIC_LOGGER: i8 = 6;
+const SOURCE_GROUP: i8 = 8;
 
 /// One configuration value, owned until the answer is encoded.
 #[derive(Debug)]
@@ -181,26 +183,49 @@ fn encode(
 /// What is known of one resource; `room` is how many more fit the answer.
 fn describe(core: &Core, requested: &RequestedResource<'_>, room: usize) -> Resource {
     let mut found = match requested.resource_type {
-        RESOURCE_TOPIC | RESOURCE_BROKER | RESOURCE_BROKER_LOGGER if room == 0 => {
+        RESOURCE_TOPIC | RESOURCE_BROKER | RESOURCE_GROUP | RESOURCE_BROKER_LOGGER if room == 0 => {
             let message = format!(
                 "a response holds the configurations of at most {RESOURCES_PER_ANSWER_MAX} \
                  resources; request the others separately"
             );
             Resource::refused(ErrorCode::InvalidRequest, message)
         }
+        RESOURCE_GROUP => group_entries(core, requested.name),
         RESOURCE_TOPIC => topic_entries(core, requested.name),
         RESOURCE_BROKER if requested.name.is_empty() => cluster_entries(core),
         RESOURCE_BROKER => broker_entries(core, requested.name),
         RESOURCE_BROKER_LOGGER => logger_entries(core, requested.name),
         other => {
             let message = format!(
-                "resource type {other}; allowed are 2 (topic), 4 (broker) and 8 (broker logger)"
+                "resource type {other}; allowed are 2 (topic), 4 (broker), 8 (logger) and 32 (group)"
             );
             Resource::refused(ErrorCode::InvalidRequest, message)
         }
     };
     found.keep(&requested.keys);
     found
+}
+
+fn group_entries(core: &Core, name: &str) -> Resource {
+    let entries = group::KEYS.iter().map(|key| {
+        let default = broker::find(key.default).expect("it is a broker key");
+        let own = core
+            .image
+            .group_settings
+            .value(name, key)
+            .map(|it| (key.name.to_owned(), it.to_owned(), SOURCE_GROUP));
+        let chain = Vec::from_iter(own.into_iter().chain(broker_chain(core, default)));
+        Entry {
+            name: key.name.to_owned(),
+            value: chain.first().map(|it| it.1.clone()),
+            source: source_of(&chain),
+            kind: default.kind,
+            documentation: default.documentation,
+            read_only: false,
+            synonyms: chain,
+        }
+    });
+    Resource::described(entries.collect())
 }
 
 fn topic_entries(core: &Core, name: &str) -> Resource {

@@ -182,6 +182,7 @@ fn partition_row<'a>(
         }),
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
+        | QueryResult::Producers(_)
         | QueryResult::LogStart(_)
         | QueryResult::Error(_) => None,
     }
@@ -214,6 +215,7 @@ fn holes_of(result: &QueryResult) -> Vec<DescribeLogDirsHole> {
         QueryResult::LogSize { holes, .. } => holes.as_slice(),
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
+        | QueryResult::Producers(_)
         | QueryResult::LogStart(_)
         | QueryResult::Offline(_)
         | QueryResult::Error(_) => &[],

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use highwater_base::transaction::Isolation;
 use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_port::Outbox;
 use highwater_wire::DecodeError;
@@ -55,6 +56,7 @@ pub(super) fn handle(
     let wait_ms = decoded.max_wait_ms.clamp(0, WAIT_MS_MAX);
     fetch.deadline_ns = now.plus_ms(wait_ms as u64);
     fetch.last_round = wait_ms == 0;
+    fetch.isolation = Isolation::from_code(decoded.isolation_level);
     fetches.begin(core, now, fetch, out);
     Ok(())
 }

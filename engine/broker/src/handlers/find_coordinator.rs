@@ -1,13 +1,14 @@
-//! FindCoordinator (key 10): which broker has a group. Transactions and share groups have none.
+//! FindCoordinator (key 10): which broker has a group or a transactional id.
 //!
-//! The first request about a group creates the topic that groups live in; the request waits for it.
-//! In direct mode the answer is the broker of the core that owns the group's partition.
+//! The first request of each kind creates the coordinator's topic, and waits for it. In direct mode the
+//! answer is the broker of the core that owns the key's partition.
 //!
-//! A transactional producer would try until its time is up, so it gets what both the Java client
-//! and librdkafka take as final at once; no code says "unsupported" to both.
+//! In a cluster without transactions a producer would try until its time is up, so it gets what both the
+//! Java client and librdkafka take as final at once; no code says "unsupported" to both.
 
 use highwater_base::{ErrorCode, Now};
 use highwater_meta::change::ChangeOutcome;
+use highwater_meta::image::Topic;
 use highwater_port::Outbox;
 use highwater_wire::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
@@ -21,6 +22,7 @@ use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::transactions::Transactions;
 
 /// Key types: groups, transactional ids (KIP-98), share groups (KIP-932).
 const KEY_GROUP: i8 = 0;
@@ -29,20 +31,20 @@ const KEY_SHARE: i8 = 2;
 /// First version that names its keys in a list (KIP-699).
 const KEYS_FROM: i16 = 4;
 
-const TRANSACTION_MESSAGE: &str = "this broker has no transactions yet; configure the producer \
-     without transactional.id, idempotence alone works";
+const TRANSACTION_MESSAGE: &str =
+    "transactions need cluster version 4; update all nodes and run `highwater cluster upgrade`";
 const SHARE_MESSAGE: &str = "this broker has no share groups";
 const TYPE_MESSAGE: &str = "unknown type of key; allowed are 0 (group) and 1 (transaction)";
-const OFFLINE_MESSAGE: &str = "the partition that holds the offsets of this group is offline; the \
-     broker's log has the cause";
-const LEADERLESS_MESSAGE: &str =
-    "the partition that holds the offsets of this group has no leader now";
-const GROUP_MESSAGE: &str = "the topic of committed offsets cannot be created now";
+const OFFLINE_MESSAGE: &str =
+    "the coordinator's partition is offline; the broker's log has the cause";
+const LEADERLESS_MESSAGE: &str = "the coordinator's partition has no leader now";
+const NO_TOPIC_MESSAGE: &str = "the coordinator's topic cannot be created now";
 
 /// Why there is no coordinator for keys of this type, whatever they are.
-fn refusal(key_type: i8) -> Option<(ErrorCode, &'static str)> {
+fn refusal(core: &Core, key_type: i8) -> Option<(ErrorCode, &'static str)> {
     match key_type {
         KEY_GROUP => None,
+        KEY_TRANSACTION if core.has_transactions() => None,
         KEY_TRANSACTION => Some((
             ErrorCode::TransactionalIdAuthorizationFailed,
             TRANSACTION_MESSAGE,
@@ -61,8 +63,13 @@ pub(super) fn handle(
     let decoded = arrived.decode(FindCoordinatorRequest::parse)?;
     check_group_entries([decoded.coordinator_keys.len()].into_iter())?;
     let request = arrived.request;
-    if decoded.key_type == KEY_GROUP
-        && let Some(change) = Groups::missing_topic(&shard.core)
+    let missing = if decoded.key_type == KEY_GROUP {
+        Groups::missing_topic
+    } else {
+        Transactions::missing_topic
+    };
+    if refusal(&shard.core, decoded.key_type).is_none()
+        && let Some(change) = missing(&shard.core)
     {
         shard
             .owners
@@ -117,19 +124,16 @@ fn encode(
     }
 }
 
-/// Whether the offsets of a group are in a partition that could not be recovered: nobody may take
-/// the group for one without offsets.
-fn is_offline_group(core: &Core, group: &str) -> bool {
-    Groups::locate(core, group)
-        .is_some_and(|(topic, partition)| core.offline.has(topic.id, partition))
-}
-
-/// The broker that leads the partition of a group.
-fn leader_of_group(core: &Core, group: &str) -> Result<i32, (ErrorCode, &'static str)> {
-    let place = Groups::locate(core, group);
-    let (topic, partition) = place.ok_or((ErrorCode::CoordinatorNotAvailable, GROUP_MESSAGE))?;
-    let leader = core.leading_broker(topic, partition);
-    leader.ok_or((ErrorCode::CoordinatorNotAvailable, LEADERLESS_MESSAGE))
+/// The broker that leads the partition of a key. Nobody may take an offline partition for an empty one.
+fn leader_of(core: &Core, place: Option<(&Topic, u32)>) -> Result<i32, (ErrorCode, &'static str)> {
+    let leader = match place {
+        None => Err(NO_TOPIC_MESSAGE),
+        Some((topic, partition)) if core.offline.has(topic.id, partition) => Err(OFFLINE_MESSAGE),
+        Some((topic, partition)) => core
+            .leading_broker(topic, partition)
+            .ok_or(LEADERLESS_MESSAGE),
+    };
+    leader.map_err(|message| (ErrorCode::CoordinatorNotAvailable, message))
 }
 
 fn coordinator_of<'a>(
@@ -138,16 +142,14 @@ fn coordinator_of<'a>(
     key: &'a str,
     brokers: &'a [AdvertisedBroker],
 ) -> Coordinator<'a> {
-    let found = match refusal(key_type) {
+    let found = match refusal(core, key_type) {
         Some(refused) => Err(refused),
-        None if is_offline_group(core, key) => {
-            Err((ErrorCode::CoordinatorNotAvailable, OFFLINE_MESSAGE))
-        }
-        None => leader_of_group(core, key),
+        None if key_type == KEY_GROUP => leader_of(core, Groups::locate(core, key)),
+        None => leader_of(core, Transactions::locate(core, key)),
     };
     let broker = found.and_then(|id| {
         let broker = brokers.iter().find(|broker| broker.id == id);
-        broker.ok_or((ErrorCode::CoordinatorNotAvailable, GROUP_MESSAGE))
+        broker.ok_or((ErrorCode::CoordinatorNotAvailable, LEADERLESS_MESSAGE))
     });
     match broker {
         Ok(broker) => Coordinator {
@@ -180,10 +182,10 @@ mod tests {
     use crate::testing::TestNode;
 
     #[test]
-    fn a_transactional_producer_gives_up_at_once() {
-        let (code, message) = refusal(KEY_TRANSACTION).expect("refused");
-        assert_eq!(super::super::as_code(code), 53);
-        assert!(message.contains("transactional.id"), "{message}");
+    fn only_groups_and_transactions_have_coordinators() {
+        let node = TestNode::new(1, &[]);
+        let refusal = |key_type| refusal(&node.cores[0].host.service.core, key_type);
+        assert_eq!(refusal(KEY_TRANSACTION), None);
         assert_eq!(refusal(KEY_GROUP), None);
         assert!(refusal(3).is_some() && refusal(KEY_SHARE).is_some());
     }

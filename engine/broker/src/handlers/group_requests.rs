@@ -23,7 +23,7 @@ pub(super) fn check_group_entries(entries: impl Iterator<Item = usize>) -> Resul
     Err(DecodeError::Invalid {
         field: "number of entries",
         found: found as i64,
-        allowed: "at most 500000 in one request about groups",
+        allowed: "at most 500000 in one request about groups or transactions",
     })
 }
 

@@ -1,15 +1,23 @@
-//! InitProducerId (key 22): an id for an idempotent producer (KIP-98, KIP-360).
+//! InitProducerId (key 22): an id for an idempotent or transactional producer (KIP-98, KIP-360).
 
+use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
-use highwater_wire::DecodeError;
+use highwater_transactions::{Action, Response};
 use highwater_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use highwater_wire::{DecodeError, EncodeError};
 
 use super::as_code;
+use super::transaction_requests::{ask, result_of};
+use crate::coordinator::requests::ClientRequest;
+use crate::gather::Replies;
 use crate::message::Message;
-use crate::request::{Arrived, Request};
+use crate::request::{Arrived, HeldRequest, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+
+/// First version that knows PRODUCER_FENCED.
+const FENCED_FROM: i16 = 4;
 
 pub(super) fn handle(
     shard: &mut Shard,
@@ -18,10 +26,26 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(InitProducerIdRequest::parse)?;
-    if decoded.transactional_id.is_some() {
-        // There are no transactions; a code that clients retry would keep them trying.
-        let code = ErrorCode::TransactionalIdAuthorizationFailed;
-        respond(&mut shard.core, &arrived.request, Err(code), out);
+    let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
+    if let Some(id) = decoded.transactional_id {
+        let action = match (producer.id, producer.epoch) {
+            // A code that clients retry would keep them trying.
+            _ if !shard.core.has_transactions() => {
+                Err(ErrorCode::TransactionalIdAuthorizationFailed)
+            }
+            (-1, -1) | (0.., 0..) if !id.is_empty() => Ok(Action::Init {
+                timeout_ms: decoded.transaction_timeout_ms,
+                resumes: (producer.id >= 0).then_some(producer),
+            }),
+            _ => Err(ErrorCode::InvalidRequest),
+        };
+        ask(
+            shard,
+            now,
+            ClientRequest::new(arrived.hold_with(Vec::new()), encode),
+            (id, action),
+            out,
+        );
         return Ok(());
     }
     let (owners, mut cx) = shard.split(now, out);
@@ -37,6 +61,22 @@ pub(super) fn handle(
             );
         });
     Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Replies<Response>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let (error_code, producer) = result_of(held, replies, FENCED_FROM);
+    let response = InitProducerIdResponse {
+        error_code,
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
 }
 
 fn respond(

@@ -20,7 +20,7 @@ use crate::shard::core::Core;
 /// Resource type of a broker's log levels.
 pub(crate) const RESOURCE_BROKER_LOGGER: i8 = 8;
 const RESOURCE_CLIENT_METRICS: i8 = 16;
-const RESOURCE_GROUP: i8 = 32;
+pub(crate) const RESOURCE_GROUP: i8 = 32;
 /// The types that version 1 knows; a request that names none gets all of them.
 const TYPES: [i8; 5] = [
     RESOURCE_TOPIC,
@@ -73,6 +73,7 @@ fn encode(
     let mut names: Vec<(i8, String)> = Vec::new();
     for resource_type in types {
         let found: Vec<String> = match resource_type {
+            RESOURCE_GROUP => core.image.group_settings.groups().cloned().collect(),
             RESOURCE_TOPIC => {
                 let topics = core.image.topics_by_name();
                 topics.map(|topic| topic.name.to_string()).collect()

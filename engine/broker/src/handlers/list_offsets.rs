@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use highwater_base::transaction::Isolation;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
 use highwater_wire::list_offsets::{
@@ -67,6 +68,7 @@ pub(super) fn handle(
             let query = Query::ListOffset {
                 timestamp: partition.timestamp,
                 leader_epoch: partition.current_leader_epoch,
+                isolation: Isolation::from_code(decoded.isolation_level),
             };
             parts.push((id, partition.partition_index, query));
         }
@@ -147,6 +149,7 @@ fn partition_response(
         QueryResult::Error(code) => response.error_code = as_code(code),
         QueryResult::EpochEnd { .. }
         | QueryResult::LogStart(_)
+        | QueryResult::Producers(_)
         | QueryResult::LogSize { .. }
         | QueryResult::Offline(_) => {
             response.error_code = as_code(ErrorCode::UnknownServerError);

@@ -194,10 +194,11 @@ fn missing_topics<'a>(
     let names: BTreeSet<&str> = topics
         .filter(|topic| topic.topic_id == TopicId::ZERO)
         .filter_map(|topic| topic.name)
-        .filter(|name| is_topic_name(name))
+        // Only a transactional producer creates this one, since it changes the format.
+        .filter(|name| is_topic_name(name) && *name != highwater_transactions::STATE_TOPIC)
         .filter(|name| image.topic_by_name(name).is_none())
         .collect();
-    if names.iter().any(|name| is_internal(name)) {
+    if names.contains(highwater_groups::OFFSETS_TOPIC) {
         return Some(Change::CreateOffsetsTopic);
     }
     let topics: Vec<NewTopic> = names

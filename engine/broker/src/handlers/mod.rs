@@ -5,10 +5,14 @@
 //! Whoever holds the request knows `encode` and calls it at the end. A body that does not decode closes the
 //! connection with the reason logged: after it the byte stream cannot be trusted.
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_replica_log_dirs;
 mod api_versions;
 mod authorized_operations;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod create_partitions;
 mod create_topics;
 mod delete_groups;
@@ -18,9 +22,12 @@ mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
 mod describe_log_dirs;
+mod describe_producers;
 mod describe_quorum;
 mod describe_topic_partitions;
+mod describe_transactions;
 mod elect_leaders;
+mod end_txn;
 mod fetch;
 mod find_coordinator;
 mod group_requests;
@@ -31,6 +38,7 @@ mod leave_group;
 mod list_config_resources;
 mod list_groups;
 mod list_offsets;
+mod list_transactions;
 mod metadata;
 mod offset_commit;
 mod offset_delete;
@@ -39,8 +47,11 @@ mod offset_for_leader_epoch;
 mod partition_reassignments;
 mod produce;
 mod sync_group;
+mod transaction_requests;
+mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;
 
 use highwater_base::{ErrorCode, Now};
 use highwater_meta::change::{ChangeError, Changed};
@@ -122,6 +133,16 @@ pub(crate) fn handler_of(api_key: ApiKey) -> Handler {
         ApiKey::AlterReplicaLogDirs => alter_replica_log_dirs::handle,
         ApiKey::DeleteGroups => delete_groups::handle,
         ApiKey::IncrementalAlterConfigs => alter_configs::handle_incremental,
+        ApiKey::AddOffsetsToTxn => add_offsets_to_txn::handle,
+        ApiKey::AddPartitionsToTxn => add_partitions_to_txn::handle,
+        ApiKey::ConsumerGroupDescribe => consumer_group_describe::handle,
+        ApiKey::ConsumerGroupHeartbeat => consumer_group_heartbeat::handle,
+        ApiKey::DescribeProducers => describe_producers::handle,
+        ApiKey::DescribeTransactions => describe_transactions::handle,
+        ApiKey::EndTxn => end_txn::handle,
+        ApiKey::ListTransactions => list_transactions::handle,
+        ApiKey::TxnOffsetCommit => txn_offset_commit::handle,
+        ApiKey::WriteTxnMarkers => write_txn_markers::handle,
         ApiKey::OffsetDelete => offset_delete::handle,
         ApiKey::DescribeCluster => describe_cluster::handle,
         ApiKey::ListConfigResources => list_config_resources::handle,

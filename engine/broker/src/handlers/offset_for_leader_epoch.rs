@@ -91,6 +91,7 @@ fn epoch_end(partition: i32, result: &QueryResult) -> EpochEndOffset {
         QueryResult::Error(code) => answer.error_code = as_code(code),
         QueryResult::Offset { .. }
         | QueryResult::LogStart(_)
+        | QueryResult::Producers(_)
         | QueryResult::LogSize { .. }
         | QueryResult::Offline(_) => {
             answer.error_code = as_code(ErrorCode::UnknownServerError);

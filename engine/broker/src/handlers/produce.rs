@@ -38,11 +38,7 @@ pub(super) fn handle(
         list_topic(&mut pending, &topic);
     }
     let key = produces.begin(pending);
-    let refused = match known_acks {
-        None => Some(ErrorCode::InvalidRequiredAcks),
-        Some(_) if decoded.transactional_id.is_some() => Some(ErrorCode::InvalidTxnState),
-        Some(_) => None,
-    };
+    let refused = rejection(core, known_acks, decoded.transactional_id.is_some());
     let connection = core.connections.get(request.connection);
     let has_rejections = connection.is_some_and(|it| !it.rejections.is_empty());
     let cannot_retry = acks == Acks::None;
@@ -53,6 +49,7 @@ pub(super) fn handle(
         arrived,
         key,
         forwards: Vec::new(),
+        transactional_id: decoded.transactional_id,
     };
     let mut index = 0u32;
     for topic in decoded.topic_data.iter() {
@@ -92,6 +89,16 @@ pub(super) fn handle(
     Ok(())
 }
 
+/// The error for all partitions of a request.
+fn rejection(core: &Core, acks: Option<Acks>, is_transactional: bool) -> Option<ErrorCode> {
+    match acks {
+        None => Some(ErrorCode::InvalidRequiredAcks),
+        Some(_) => {
+            (is_transactional && !core.has_transactions()).then_some(ErrorCode::InvalidTxnState)
+        }
+    }
+}
+
 /// A request on its way through its partitions.
 struct Walk<'a> {
     core: &'a mut Core,
@@ -99,6 +106,7 @@ struct Walk<'a> {
     now: Now,
     arrived: &'a Arrived<'a>,
     key: Key,
+    transactional_id: Option<&'a str>,
     /// Batches that go to other cores, by core.
     forwards: Vec<(CoreId, Vec<ProducePart>)>,
 }
@@ -159,8 +167,18 @@ impl Walk<'_> {
                     config,
                     version,
                     is_oldest,
+                    has_transactional_id: false,
                 };
-                if !self.produces.append(self.core, self.now, &place, records) {
+                if self.transactional_id.is_some() {
+                    let part = self.part(index, &entry, partition, is_oldest);
+                    self.produces.append_part(
+                        self.core,
+                        self.now,
+                        (key, index, log),
+                        config,
+                        &part,
+                    );
+                } else if !self.produces.append(self.core, self.now, &place, records) {
                     let part = self.part(index, &entry, partition, is_oldest);
                     self.produces.append_later(self.core, key, index, log, part);
                 }
@@ -205,6 +223,9 @@ impl Walk<'_> {
             version: self.arrived.request.version,
             is_oldest,
             records: self.arrived.frame.share(records),
+            transactional_id: self
+                .transactional_id
+                .map(|it| self.arrived.frame.share(it.as_bytes())),
         }
     }
 }

@@ -21,6 +21,8 @@ enum Pending {
     /// A client's request, and the function that encodes its response.
     Client(HeldRequest, Encoder<ChangeOutcome>),
     ProducerIds,
+    /// A block of producer ids for the transaction coordinator.
+    CoordinatorIds,
     /// This node's shared settings.
     Publication,
     Loads,
@@ -88,6 +90,9 @@ impl Changes {
     /// Records this turn's deletions in the metadata, so that every later leader knows them.
     #[inline]
     pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
+        if cx.transactions.coordinator.take_id_request() {
+            self.send(Pending::CoordinatorIds, Change::ProducerIds, cx.out);
+        }
         if let Some(partitions) = cx.queries.take_deletions() {
             let pending = Pending::Deletions(partitions.clone());
             self.send(pending, Change::DeleteRecords { partitions }, cx.out);
@@ -115,6 +120,18 @@ impl Changes {
                             .deletion_recorded(cx.core, deleted, error, cx.out);
                     }
                 }
+            }
+            Pending::CoordinatorIds => {
+                let (now, ids) = (
+                    cx.now,
+                    match outcome.first() {
+                        Some(Ok(Changed::ProducerIds { first, count })) => *first..first + count,
+                        Some(_) | None => 0..0,
+                    },
+                );
+                cx.transactions.call(cx.core, now, cx.out, |it, outputs| {
+                    it.supply(now, ids, outputs)
+                });
             }
             Pending::Loads => self.loads.is_in_flight = false,
             Pending::Publication => {

@@ -210,6 +210,7 @@ fn is_idempotent(change: &Change) -> bool {
         | Change::DescribeBalancer { .. }
         | Change::ReportLoads { .. }
         | Change::CreateOffsetsTopic
+        | Change::CreateTransactionTopic
         | Change::DeleteRecords { .. }
         | Change::ElectPreferredLeaders { .. }
         | Change::Unregister { .. }

@@ -220,9 +220,8 @@ impl MetadataLog {
                     break;
                 }
             };
-            let enables = |record| crate::compaction::is_enabled_by(record, &cx.core.image);
-            if !cx.core.compaction.is_format_raised && records.iter().any(enables) && !mutant("K09")
-            {
+            let enables = |record| crate::format::is_needed_by(record, &cx.core.image);
+            if !cx.core.is_format_raised && records.iter().any(enables) && !mutant("K09") {
                 // Earlier releases must reject this directory first.
                 cx.core.store.raise_format();
                 self.reader = Reader::RetryAt(cx.now.plus_ms(1));

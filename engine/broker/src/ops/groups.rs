@@ -118,7 +118,7 @@ impl Groups {
         GroupFigures {
             group: summary.group.to_owned(),
             core: core.0,
-            state: summary.state.name().to_owned(),
+            state: summary.state_name.to_owned(),
             protocol_type: summary.protocol_type.to_owned(),
             generation: summary.generation,
             member_count: summary.members as u64,

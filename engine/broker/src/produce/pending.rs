@@ -105,6 +105,7 @@ pub struct Place<'a> {
     pub version: i16,
     /// The batch is the oldest one its producer has pending: see [`super::rejections`].
     pub is_oldest: bool,
+    pub has_transactional_id: bool,
 }
 
 impl ProduceResult {

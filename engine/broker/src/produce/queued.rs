@@ -89,6 +89,7 @@ impl Produces {
             config: &entry.config,
             version: part.version,
             is_oldest: part.is_oldest,
+            has_transactional_id: part.transactional_id.is_some(),
         };
         if !self.append_checked(core, now, &place, header, records) {
             return Some(Waiting::Produce(waiting));

@@ -2,6 +2,7 @@
 //! waiting for the disk or for an unpacker.
 
 use highwater_base::ErrorCode;
+use highwater_base::transaction::Isolation;
 use highwater_port::Outbox;
 use highwater_store::{LogId, Lookup};
 
@@ -36,7 +37,9 @@ pub(super) fn look_up(
     }
     let (start, end) = (core.log_start(log), core.store.committed_end(log));
     let lost = search.lost_in_front(&core.store.all_holes(log), start, end);
-    let found = lost.or(search.found());
+    let found = lost.or(search.found()).filter(|it| {
+        search.isolation == Isolation::ReadUncommitted || it.offset < core.store.stable_end(log).0
+    });
     Some(QueryResult::Offset {
         offset: found.map_or(-1, |found| found.offset),
         timestamp: found.map_or(-1, |found| found.timestamp),

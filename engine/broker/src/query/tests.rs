@@ -21,6 +21,7 @@ fn cold_shard(config: &[(&str, &str)]) -> TestShard {
 
 fn by_time(timestamp: i64) -> Query {
     Query::ListOffset {
+        isolation: Default::default(),
         timestamp,
         leader_epoch: -1,
     }

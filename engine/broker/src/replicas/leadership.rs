@@ -11,6 +11,7 @@ use highwater_store::LogId;
 use crate::coordinator::LogEvent;
 use crate::shard::context::Context;
 use crate::shard::core::Leadership;
+use crate::transactions::{markers, serving};
 
 /// Acts on a notice from the replica of a log.
 pub fn on_notice(cx: &mut Context<'_>, log: LogId, notice: &Notice) {
@@ -35,6 +36,13 @@ pub fn on_notice(cx: &mut Context<'_>, log: LogId, notice: &Notice) {
 }
 
 pub(super) fn begin(cx: &mut Context<'_>, log: LogId) {
+    if cx
+        .core
+        .guards
+        .are_of_other_epoch(log, cx.core.store.epoch(log))
+    {
+        serving::forget_log(cx, log);
+    }
     let store = &mut cx.core.store;
     tracing::debug!(partition = ?store.key(log), epoch = ?store.last_epoch(log), "leads");
     store.set_decides_retention(log, true);
@@ -58,6 +66,7 @@ pub fn confirm(cx: &mut Context<'_>, log: LogId) {
 /// Stops leading, and fails the produces that wait.
 pub(super) fn resign(cx: &mut Context<'_>, log: LogId) {
     pause(cx, log);
+    markers::fail(cx, log, ErrorCode::NotLeaderOrFollower);
     if !mutant("B14") {
         cx.produces.lose_leadership(cx.core, log, cx.out);
     }

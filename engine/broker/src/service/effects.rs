@@ -12,8 +12,10 @@ use highwater_store::{LogId, StoreEvent};
 
 use crate::coordinator::LogEvent;
 use crate::fetch::damage::report_damage;
+use crate::format;
 use crate::metadata::Applied;
 use crate::produce::waiting::Stored;
+use crate::query::Command;
 use crate::query::pending::PendingRead;
 use crate::replicas::{leadership, reports};
 use crate::shard::Owners;
@@ -21,6 +23,7 @@ use crate::shard::context::Context;
 use crate::shard::core::Tenant;
 use crate::shard::shutdown::Stop;
 use crate::slab::Key;
+use crate::transactions::{markers, serving};
 
 /// The replicator sees every effect first.
 pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) {
@@ -41,7 +44,9 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
         Effect::Write(record) => metadata.node().queue((&record).into()),
         Effect::Request { from, ticket, body } => metadata.node().serve(cx, from, ticket, &body),
         Effect::Reply { ticket, body } => metadata.node().forwarding.receive(cx, ticket, &body),
+        Effect::Call(node, bytes) => serving::receive_bytes(cx, node, &bytes),
         Effect::Reached(node) => {
+            cx.core.calls.resend_to(node);
             cx.core.cluster_view().reach(node);
             metadata
                 .node
@@ -121,8 +126,8 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
             ..
         }
         | StoreEvent::Compacted { .. }
-        | StoreEvent::Drafted { .. }
-        | StoreEvent::FormatRaised(_) => handle_compaction_event(cx, event),
+        | StoreEvent::Drafted { .. } => handle_compaction_event(cx, event),
+        StoreEvent::FormatRaised(result) => format::announce(cx.core, result, cx.out),
         StoreEvent::LookupRead { lookup, result } => {
             let bytes = result.as_ref().map(|slice| slice.bytes());
             read_done(owners, cx, lookup, bytes.map_err(|error| *error));
@@ -166,6 +171,7 @@ fn discarded(cx: &mut Context<'_>, log: LogId, from: Offset, error: DiskError) {
     tracing::warn!(%error, %from, "records were rejected before they were durable");
     cx.produces.discard(cx.core, log, (from, error), cx.out);
     cx.notify_coordinator(log, LogEvent::Discarded(from, error));
+    markers::fail(cx, log, ErrorCode::KafkaStorageError);
 }
 
 fn start_moved(cx: &mut Context<'_>, log: LogId, offset: Offset) {
@@ -176,16 +182,11 @@ fn start_moved(cx: &mut Context<'_>, log: LogId, offset: Offset) {
 
 fn handle_compaction_event(cx: &mut Context<'_>, event: StoreEvent) {
     let compaction = &mut cx.core.compaction;
-    if let StoreEvent::FormatRaised(result) = event {
-        compaction.is_format_raised = result.is_ok();
-        return result.unwrap_or_else(
-            |error| tracing::error!(%error, "cannot update the superblock; retrying"),
-        );
-    } else if let StoreEvent::LookupRead { result, .. } = event {
+    if let StoreEvent::LookupRead { result, .. } = event {
         compaction.cleaner.take_read(result);
-    } else if !compaction.is_format_raised {
+    } else if !cx.core.is_format_raised {
         // A replica may copy a generation of a topic that is no longer compacted.
-        cx.core.store.raise_format();
+        format::request(cx.out);
     }
     cx.core.wake_cleaner(cx.out);
 }
@@ -202,6 +203,7 @@ fn advanced(cx: &mut Context<'_>, log: LogId, stored: Stored) {
         stored.committed
     };
     cx.notify_coordinator(log, LogEvent::Committed(committed));
+    markers::acknowledge(cx, log, stored.committed);
     cx.fetches.wake_waiters(log, cx.out);
 }
 
@@ -218,6 +220,9 @@ fn read_done(
             cx.groups
                 .read_done(cx.core, cx.now, (partition, from), bytes, cx.out);
         }
+        PendingRead::Coordinator(Tenant::Transactions(partition), from) => cx
+            .transactions
+            .read_done(cx.core, cx.now, (partition, from), bytes, cx.out),
         PendingRead::Coordinator(Tenant::Clients | Tenant::Metadata, _) => {
             unreachable!("no coordinator")
         }
@@ -229,24 +234,35 @@ fn read_done(
     }
 }
 
-/// An operator accepts a loss with a query. The coordinator performs it, and the query responds.
-pub(super) fn accept_losses(cx: &mut Context<'_>) {
-    while let Some((reply_to, log)) = cx.queries.pop_accepted_loss() {
-        match cx.core.logs[log].tenant {
-            Tenant::Offsets(partition) => cx
+/// An operator's command arrives as a query, which also responds. Other parts perform it.
+pub(super) fn perform_commands(cx: &mut Context<'_>) {
+    while let Some((reply_to, log, command)) = cx.queries.pop_command() {
+        match (command, cx.core.logs[log].tenant) {
+            _ if cx.core.store.key(log).is_none() => cx.queries.await_log_start(
+                cx.core,
+                reply_to,
+                Err(ErrorCode::NotLeaderOrFollower),
+                cx.out,
+            ),
+            (Command::Abort(marker), _) => markers::abort_for_operator(cx, log, marker, reply_to),
+            (Command::AcceptLoss, Tenant::Offsets(partition)) => cx
                 .groups
                 .accept_loss(cx.core, cx.now, partition, reply_to, cx.out),
-            Tenant::Clients | Tenant::Metadata => {
-                cx.queries.await_log_start(
-                    cx.core,
-                    reply_to,
-                    Err(ErrorCode::PolicyViolation),
-                    cx.out,
-                );
+            (Command::AcceptLoss, Tenant::Transactions(partition)) => {
+                cx.transactions
+                    .accept_loss(cx.core, cx.now, partition, reply_to, cx.out);
+                serving::end_turn(cx);
             }
+            (Command::AcceptLoss, Tenant::Clients | Tenant::Metadata) => cx
+                .queries
+                .await_log_start(cx.core, reply_to, Err(ErrorCode::PolicyViolation), cx.out),
         }
     }
-    while let Some((reply_to, start)) = cx.groups.pop_accepted() {
+    while let Some((reply_to, start)) = cx
+        .groups
+        .pop_accepted()
+        .or_else(|| cx.transactions.pop_accepted())
+    {
         cx.queries.await_log_start(cx.core, reply_to, start, cx.out);
     }
 }

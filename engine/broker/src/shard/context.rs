@@ -12,6 +12,7 @@ use crate::groups::Groups;
 use crate::message::Message;
 use crate::produce::Produces;
 use crate::query::Queries;
+use crate::transactions::Transactions;
 
 /// See the module.
 pub struct Context<'a> {
@@ -22,6 +23,7 @@ pub struct Context<'a> {
     pub fetches: &'a mut Fetches,
     pub queries: &'a mut Queries,
     pub groups: &'a mut Groups,
+    pub transactions: &'a mut Transactions,
 }
 
 impl Context<'_> {
@@ -69,6 +71,13 @@ impl Context<'_> {
                 self.groups
                     .on_log_event(self.core, self.now, place, event, self.out);
             }
+            Tenant::Transactions(partition) => self.transactions.on_log_event(
+                self.core,
+                self.now,
+                (partition, log),
+                event,
+                self.out,
+            ),
             Tenant::Clients | Tenant::Metadata => {}
         }
     }

@@ -26,6 +26,8 @@ use crate::query::pending::PendingRead;
 use crate::request::{HeldRequest, Request};
 use crate::routing::view::ClusterView;
 use crate::slab::Slab;
+use crate::transactions::calls::Calls;
+use crate::transactions::guards::Guards;
 use crate::unpacking::line::Unpacking;
 
 /// Leader epoch of a partition before any election: a single node never changes it.
@@ -45,6 +47,8 @@ pub enum Tenant {
     Clients,
     /// Clients, and the group coordinator: it is this partition of the log of offsets.
     Offsets(u32),
+    /// The same for the transaction coordinator.
+    Transactions(u32),
     /// The metadata log, which clients never see.
     Metadata,
 }
@@ -103,6 +107,10 @@ pub struct Core {
     pub connections: Connections,
     pub unpacking: Unpacking,
     pub compaction: Compaction,
+    /// See [`crate::format`].
+    pub is_format_raised: bool,
+    pub calls: Calls,
+    pub guards: Guards,
     pub meters: Meters,
     pub counters: CoreCounters,
 }
@@ -226,6 +234,11 @@ impl Core {
     /// the queued notice reaches [`LogFacts::leadership`].
     pub fn may_append(&self, log: LogId) -> bool {
         self.replicator.as_ref().is_none_or(|it| it.leads(log))
+    }
+
+    /// Whether all nodes know transactions and the consumer protocol.
+    pub fn has_transactions(&self) -> bool {
+        self.cluster_version() >= highwater_membership::version::TRANSACTIONS
     }
 
     /// This node.

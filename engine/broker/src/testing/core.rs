@@ -46,6 +46,7 @@ pub(crate) struct TestCore {
 
 fn node_metadata(node: &NodeIdentity, store: &Store, log: LogId) -> NodeMetadata {
     let config = ControllerConfig {
+        transaction_topic_partitions: 2,
         broker_ids: node.brokers().iter().map(|broker| broker.id).collect(),
         num_partitions: node.config.num_partitions,
         offsets_topic_partitions: node.config.offsets_topic_partitions,

@@ -102,6 +102,7 @@ impl World {
                     self.answers.insert(ticket, answer);
                 }
                 Output::Append { write, batch, .. } => self.in_flight.push_back((write, batch)),
+                Output::Reload { .. } => unreachable!("groups undo failed writes themselves"),
                 Output::LossNotAccepted { .. } => self.not_accepted += 1,
                 Output::TruncateBefore { offset, .. } => {
                     self.truncations += 1;

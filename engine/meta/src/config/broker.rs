@@ -333,7 +333,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
         },
     ];
     let mut keys: Vec<BrokerKey> = defaults.chain(unclean).chain(fixed).chain(others).collect();
-    keys.extend(balancer::KEYS);
+    keys.extend(balancer::KEYS.into_iter().chain(super::coordinators::KEYS));
     keys.sort_by_key(|key| key.name);
     keys
 });

@@ -67,8 +67,11 @@ const REJECTED: [(&[&str], &str); 8] = [
         "__consumer_offsets follows default_replication_factor",
     ),
     (
-        &["transaction.", "transactional."],
-        "transactions are not supported: remove it",
+        &[
+            "transaction.state.log.replication.factor",
+            "transaction.state.log.min.isr",
+        ],
+        "__transaction_state follows default_replication_factor, and commits on a majority",
     ),
     (
         &["ssl.", "sasl.", "listener.", "security."],

@@ -4,8 +4,10 @@ mod advertised;
 pub mod balancer;
 pub mod broker;
 pub mod cluster;
+pub mod coordinators;
 mod dynamic;
 mod file;
+pub mod group;
 mod kafka_names;
 pub mod layers;
 pub mod log_level;
@@ -14,7 +16,7 @@ pub mod replica_selector;
 pub mod shared;
 pub mod throttle;
 pub mod topic;
-mod units;
+pub(crate) mod units;
 
 pub use layers::Origin;
 pub use node::{

@@ -136,6 +136,12 @@ pub struct NodeConfig {
     pub producer_id_expiration_ms: i64,
     pub fetch_bytes_max: usize,
     pub offsets_topic_partitions: u32,
+    pub group_consumer_session_timeout_ms: i64,
+    pub group_consumer_heartbeat_interval_ms: i64,
+    pub transaction_state_log_num_partitions: u32,
+    pub transaction_max_timeout_ms: i64,
+    pub transactional_id_expiration_ms: i64,
+    pub transactional_ids_max: u32,
     pub offsets_retention_minutes: u64,
     pub offset_metadata_bytes_max: usize,
     pub group_session_timeout_min_ms: i32,
@@ -403,7 +409,7 @@ impl NodeConfig {
                 GROUP_BYTES_LIMIT as i64,
             ),
         ];
-        for (key, value, low, high) in rows {
+        for (key, value, low, high) in rows.into_iter().chain(self.coordinator_ranges()) {
             if !(low..=high).contains(&value) {
                 let allowed = format!("{low} to {high}");
                 return Err(ConfigError::of(key, &value.into(), &allowed));

@@ -23,7 +23,7 @@ fn unit_of(key: &str) -> Option<Unit> {
 }
 
 /// The value of a key as a number. A value that is no whole multiple of the key's unit is rejected.
-pub(super) fn number(key: &str, text: &str) -> Option<i64> {
+pub(crate) fn number(key: &str, text: &str) -> Option<i64> {
     if !text.ends_with(|last: char| last.is_ascii_alphabetic()) {
         return text.parse().ok();
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, NodeId};
-use highwater_membership::version::{BALANCER, COMPACTION};
+use highwater_membership::version::{BALANCER, COMPACTION, TRANSACTIONS};
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
 
 use super::{
@@ -12,8 +12,10 @@ use super::{
     check_not_internal, known_topic, refuse, repeated,
 };
 use crate::config::broker::{self, BrokerConfigError, Layer, Setting};
+use crate::config::group;
 use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
 use crate::config::topic::{self, ConfigType, TopicConfigError};
+use crate::config::units;
 use crate::image::Image;
 use crate::record::MetadataRecord;
 
@@ -68,6 +70,7 @@ fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeErr
     );
     let needed = match name {
         BALANCER_MODE | NODE_MODE => BALANCER,
+        _ if name.starts_with("consumer.") => TRANSACTIONS,
         _ if name.ends_with("cleanup.policy") && value.contains("compact") => COMPACTION,
         _ => 0,
     };
@@ -106,6 +109,7 @@ pub(super) fn configure_all(
                 return refuse(ErrorCode::InvalidRequest, message);
             }
             records.push(match &change.target {
+                ConfigTarget::Group(name) => configure_group(name, change, image)?,
                 ConfigTarget::Topic(name) => configure_topic(name, change, image)?,
                 ConfigTarget::Broker(name) => configure_broker(name, change, image, broker_ids)?,
             });
@@ -118,6 +122,7 @@ pub(super) fn configure_all(
 fn target_key<'a>(target: &'a ConfigTarget, image: &Image) -> (u8, &'a str) {
     match target {
         ConfigTarget::Topic(name) => (0, name),
+        ConfigTarget::Group(name) => (3, name),
         ConfigTarget::Broker(name) if name.is_empty() => (1, ""),
         ConfigTarget::Broker(name) if node_of_cluster(name, image).is_some() => (2, name),
         ConfigTarget::Broker(_) => (2, ""),
@@ -132,6 +137,7 @@ fn node_of_cluster(name: &str, image: &Image) -> Option<Layer> {
 
 fn spoken(target: &ConfigTarget) -> String {
     match target {
+        ConfigTarget::Group(name) => format!("group {name}"),
         ConfigTarget::Topic(name) => format!("topic {name}"),
         ConfigTarget::Broker(name) if name.is_empty() => "the default of all brokers".to_string(),
         ConfigTarget::Broker(name) => format!("broker {name}"),
@@ -169,6 +175,59 @@ fn configure_topic(
     let config = check_changed_configs(&pairs, kept, stored_conflict.as_ref(), image)?;
     Ok(MetadataRecord::TopicConfig {
         topic_id: topic.id.0,
+        config,
+    })
+}
+
+fn configure_group(
+    name: &str,
+    change: &ConfigChange,
+    image: &Image,
+) -> Result<MetadataRecord, ChangeError> {
+    check_version("consumer.*", "changed", image)?;
+    let current = image.group_settings.of(name);
+    if name.is_empty() {
+        return refuse(
+            ErrorCode::InvalidRequest,
+            "the group id is empty; defaults are the broker keys group.consumer.*",
+        );
+    }
+    if current.is_empty() && image.group_settings.groups().len() >= group::GROUPS_MAX {
+        return refuse(
+            ErrorCode::PolicyViolation,
+            format!(
+                "{} groups have settings; delete some first",
+                group::GROUPS_MAX
+            ),
+        );
+    }
+    let find = |name: &str| match group::KEYS.iter().find(|it| it.name == name) {
+        Some(key) => Ok(key),
+        None => refuse(
+            ErrorCode::InvalidConfig,
+            format!(
+                "unknown group configuration {name}; allowed are {}",
+                group::KEYS.map(|it| it.name).join(", ")
+            ),
+        ),
+    };
+    let mut config = fold_operations(change, current, |name| {
+        find(name).map(|_| (ConfigType::Int, String::new()))
+    })?;
+    for (name, value) in &mut config {
+        let (min, max) = (find(name)?.min, i32::MAX.into());
+        match units::number(name, value.trim()).filter(|it| (min..=max).contains(it)) {
+            Some(number) => *value = number.to_string(),
+            None => {
+                return refuse(
+                    ErrorCode::InvalidConfig,
+                    format!("{name} is {value:?}; allowed is {min} to {max}"),
+                );
+            }
+        }
+    }
+    Ok(MetadataRecord::GroupConfig {
+        group: name.to_owned(),
         config,
     })
 }

@@ -1,4 +1,4 @@
-//! The topic of offsets: it comes to be when the first group needs it.
+//! The topics of the coordinators. Each is created when the first client needs it.
 
 use highwater_base::ErrorCode;
 use highwater_groups::OFFSETS_TOPIC;
@@ -10,41 +10,50 @@ use crate::image::Image;
 use crate::record::MetadataRecord;
 
 impl Controller {
-    /// The metadata does not have the topic of offsets, and its data is there: nobody gets an empty one by
-    /// asking for a coordinator. An operator puts the data back, or creates the topic.
-    pub fn note_lost_offsets_topic(&mut self) {
-        self.lacks_offsets_topic = true;
+    /// The metadata does not have an internal topic whose data is there: nobody gets an empty one by asking
+    /// for a coordinator. An operator puts the data back, or creates the topic.
+    pub fn note_lost_topic(&mut self, name: &'static str) {
+        self.lost_topics.push(name);
     }
 
-    pub(super) fn create_offsets_topic(
+    pub(super) fn internal_partitions(&self, name: &str) -> u32 {
+        if name == OFFSETS_TOPIC {
+            self.config.offsets_topic_partitions
+        } else {
+            self.config.transaction_topic_partitions
+        }
+    }
+
+    pub(super) fn create_internal_topic(
         &mut self,
+        name: &str,
         image: &Image,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<Changed, ChangeError> {
-        if image.topic_by_name(OFFSETS_TOPIC).is_some() {
+        if image.topic_by_name(name).is_some() {
             return Ok(Changed::Done);
         }
-        if self.lacks_offsets_topic {
+        if self.lost_topics.contains(&name) {
             return refuse(
                 ErrorCode::CoordinatorNotAvailable,
-                "__consumer_offsets is in quarantine, because the metadata log has lost that topic",
+                format!("{name} is in quarantine, because the metadata log has lost that topic"),
             );
         }
-        let partitions = self.config.offsets_topic_partitions;
+        let partitions = self.internal_partitions(name);
         self.check_room(image, 1, partitions as usize)?;
-        let (topic_id, config) = (self.new_topic_id(image), offsets_topic_config());
+        let (topic_id, config) = (self.new_topic_id(image), internal_topic_config());
         let wanted = Wanted {
             topic_id,
             partitions: 0..partitions,
             first_slot: image.next_core_slot(),
-            replication_factor: self.default_replication_factor(OFFSETS_TOPIC, image)?,
+            replication_factor: self.default_replication_factor(name, image)?,
             assignments: Vec::new(),
             overrides: &config,
         };
         self.place(image, &wanted, records)?;
         records.push(MetadataRecord::Topic {
             topic_id: topic_id.0,
-            name: OFFSETS_TOPIC.to_string(),
+            name: name.to_string(),
             partitions,
             core_slot_base: image.next_core_slot(),
             config,
@@ -53,7 +62,7 @@ impl Controller {
     }
 }
 
-pub(super) fn offsets_topic_config() -> Vec<(String, String)> {
+pub(super) fn internal_topic_config() -> Vec<(String, String)> {
     let config = OFFSETS_TOPIC_CONFIG.iter();
     config
         .map(|(key, value)| ((*key).to_string(), (*value).to_string()))

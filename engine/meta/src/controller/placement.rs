@@ -282,6 +282,7 @@ mod tests {
             broker_ids: vec![1],
             num_partitions: 1,
             offsets_topic_partitions: 50,
+            transaction_topic_partitions: 50,
             cores: 1,
             is_cluster: true,
             metadata_nodes: Vec::new(),

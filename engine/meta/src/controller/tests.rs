@@ -19,6 +19,7 @@ fn controller_of(broker_ids: &[i32]) -> (Controller, Image) {
         broker_ids: broker_ids.to_vec(),
         num_partitions: 4,
         offsets_topic_partitions: 50,
+        transaction_topic_partitions: 50,
         cores: 2,
         is_cluster: false,
         metadata_nodes: Vec::new(),
@@ -175,7 +176,7 @@ fn an_administrator_may_create_the_topic_of_offsets() {
 #[test]
 fn a_lost_topic_of_offsets_is_created_by_an_operator_and_by_nobody_else() {
     let (mut controller, mut image) = controller();
-    controller.note_lost_offsets_topic();
+    controller.note_lost_topic(highwater_groups::OFFSETS_TOPIC);
     let outcome = run(&mut controller, &mut image, Change::CreateOffsetsTopic);
     assert_eq!(code(&outcome[0]), ErrorCode::CoordinatorNotAvailable);
     assert_eq!(image.topic_count(), 0);

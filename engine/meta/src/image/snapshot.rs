@@ -18,6 +18,7 @@ impl Image {
         records.extend(
             (version > version::OLDEST).then_some(MetadataRecord::VersionFinalized { version }),
         );
+        records.extend(self.group_settings.records());
         for (layer, config) in self.dynamic.layers() {
             records.push(MetadataRecord::BrokerConfig {
                 node_id: match layer {

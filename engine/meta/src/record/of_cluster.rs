@@ -312,6 +312,7 @@ impl MetadataRecord {
             | MetadataRecord::SnapshotBegin
             | MetadataRecord::SnapshotEnd
             | MetadataRecord::BrokerConfig { .. }
+            | MetadataRecord::GroupConfig { .. }
             | MetadataRecord::Replicas { .. }
             | MetadataRecord::WrittenAt { .. }
             | MetadataRecord::RecordsDeleted { .. } => None,

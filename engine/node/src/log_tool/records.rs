@@ -3,12 +3,15 @@
 
 use highwater_base::BatchHeader;
 use highwater_base::record_batch::{ATTRIBUTE_LOG_APPEND_TIME, HEADER_BYTES};
+use highwater_base::transaction::Marker;
 use highwater_groups::{
     LogKey, OFFSETS_TOPIC, StoredGroup, StoredMember, StoredOffset, decode_log_key,
+    describe_consumer_record,
 };
 use highwater_meta::METADATA_TOPIC;
 use highwater_meta::record::{MetadataRecord, decode_batch};
 use highwater_store::inspect::{Field, FindingKind};
+use highwater_transactions::STATE_TOPIC;
 use highwater_wire::compression::{Codec, decompress};
 use highwater_wire::error::DecodeError;
 use highwater_wire::reader::Reader;
@@ -27,6 +30,8 @@ pub(super) enum Content {
     Clients,
     /// Groups and committed offsets.
     Groups,
+    /// The states of transactional ids.
+    Transactions,
     /// The metadata log.
     Metadata,
 }
@@ -37,6 +42,9 @@ impl Content {
         let mut parts = path.split('/');
         if parts.clone().any(|part| part == OFFSETS_TOPIC) {
             return Content::Groups;
+        }
+        if parts.clone().any(|part| part == STATE_TOPIC) {
+            return Content::Transactions;
         }
         match parts.any(|part| part == METADATA_TOPIC) {
             true => Content::Metadata,
@@ -109,13 +117,19 @@ fn check_records(header: &BatchHeader, body: &[u8], late: &mut Option<String>) -
 pub(super) fn check_own(content: Content, header: &BatchHeader, batch: &[u8]) -> Option<String> {
     match content {
         Content::Clients => None,
+        Content::Groups if header.is_control() => None,
         Content::Metadata => decode_batch(header, batch)
             .err()
             .map(|error| error.to_string()),
-        Content::Groups => {
+        Content::Groups | Content::Transactions => {
+            let decode = if content == Content::Groups {
+                group_record
+            } else {
+                transaction_record
+            };
             let body = unpack(header, batch).ok()?;
             let mut records = RecordIterator::new(header, &body).flatten();
-            records.find_map(|record| match group_record(&record) {
+            records.find_map(|record| match decode(&record) {
                 Ok(_) => None,
                 Err(error) => Some(format!("offset {}: {error}", record.offset)),
             })
@@ -132,6 +146,14 @@ pub(super) fn explain(
     record: &Record<'_>,
 ) -> Value {
     match content {
+        _ if let Some(marker) = Marker::parse(header, batch) => json!({
+            "kind": "marker",
+            "outcome": format!("{:?}", marker.outcome).to_lowercase(),
+            "coordinator_epoch": marker.coordinator_epoch,
+        }),
+        Content::Transactions => {
+            transaction_record(record).unwrap_or_else(|error| json!({ "error": error }))
+        }
         Content::Clients => Value::Null,
         Content::Groups => group_record(record).unwrap_or_else(|error| json!({ "error": error })),
         Content::Metadata => match decode_batch(header, batch) {
@@ -145,6 +167,24 @@ fn group_record(record: &Record<'_>) -> Result<Value, String> {
     let key = record.key.ok_or("the record has no key")?;
     let undecodable = |what: &str, error: DecodeError| format!("{what}: {error}");
     match decode_log_key(key).map_err(|error| undecodable("key", error))? {
+        LogKey::Consumer {
+            kind,
+            group,
+            member,
+        } => {
+            let value = record
+                .value
+                .map(|it| describe_consumer_record(kind, it))
+                .transpose()
+                .map_err(|error| error.to_string())?;
+            Ok(json!({
+                "kind": "consumer_group",
+                "key": kind,
+                "group": group,
+                "member": member,
+                "value": value,
+            }))
+        }
         LogKey::Other(version) => Ok(json!({ "kind": "other", "key_version": version })),
         LogKey::Offset {
             group,
@@ -241,6 +281,9 @@ fn metadata_record(record: &MetadataRecord) -> Value {
         MetadataRecord::SnapshotBegin => json!({ "kind": "snapshot_begin" }),
         MetadataRecord::WrittenAt { offset } => json!({ "kind": "written_at", "offset": offset }),
         MetadataRecord::SnapshotEnd => json!({ "kind": "snapshot_end" }),
+        MetadataRecord::GroupConfig { group, config } => {
+            json!({ "kind": "group_config", "group": group, "config": config })
+        }
         MetadataRecord::BrokerConfig { node_id, config } => {
             json!({ "kind": "broker_config", "node_id": node_id, "config": config })
         }
@@ -522,4 +565,29 @@ impl FieldWalk<'_> {
         self.push(at, name, format!("{shown:?}"));
         Ok(())
     }
+}
+
+fn transaction_record(record: &Record<'_>) -> Result<Value, String> {
+    let id = highwater_transactions::decode_key(record.key.unwrap_or_default())
+        .map_err(|error| error.to_string())?;
+    let value = record
+        .value
+        .map(highwater_transactions::Record::decode)
+        .transpose()
+        .map_err(|error| error.to_string())?;
+    let value = value.map(|it| {
+        let partitions = it
+            .partitions
+            .iter()
+            .map(|((topic, _), numbers)| (topic.to_string(), json!(numbers)));
+        json!({
+            "state": it.state.name(),
+            "producer_id": it.producer.id,
+            "producer_epoch": it.producer.epoch,
+            "timeout_ms": it.timeout_ms,
+            "started_ms": it.started_ms,
+            "partitions": Value::Object(partitions.collect()),
+        })
+    });
+    Ok(json!({ "kind": "transaction", "transactional_id": id, "value": value }))
 }

@@ -99,6 +99,7 @@ impl Topics {
             | MetadataRecord::RecordsDeleted { .. }
             | MetadataRecord::SnapshotEnd
             | MetadataRecord::BrokerConfig { .. }
+            | MetadataRecord::GroupConfig { .. }
             | MetadataRecord::Replicas { .. }
             | MetadataRecord::Coordinator { .. }
             | MetadataRecord::NodeRegistered(_)
@@ -172,6 +173,7 @@ impl VerifyHost for Listener<'_> {
         if let Some(detail) = check_own(content, batch.header, batch.bytes) {
             let kind = match content {
                 Content::Metadata => FindingKind::MetadataRecord,
+                Content::Transactions => FindingKind::TransactionRecord,
                 Content::Groups | Content::Clients => FindingKind::GroupRecord,
             };
             report(kind, detail);

@@ -158,6 +158,7 @@ impl Core {
 
     fn heed(&mut self, now: Now, effect: Effect, out: &mut Outbox<Message>) {
         match effect {
+            Effect::Call(..) => unreachable!("this host makes no calls"),
             Effect::Store(event) => self.stored(now, &event, out),
             Effect::Replica(log, Notice::Leads(epoch)) => {
                 let partition = self.partition(log);

@@ -4,6 +4,7 @@ pub mod groups;
 pub mod offsets;
 pub mod records;
 pub mod topics;
+pub mod transactions;
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,7 @@ pub struct Oracle {
     pub offsets: Offsets,
     pub groups: Groups,
     pub topics: Topics,
+    pub transactions: transactions::Transactions,
     producer_ids: BTreeSet<i64>,
 }
 

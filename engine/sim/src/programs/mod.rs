@@ -4,6 +4,7 @@ pub mod compactor;
 pub mod deleter;
 pub mod mover;
 pub mod replacer;
+pub mod transactional;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -8,10 +8,12 @@ use highwater_client::calls::{
 use highwater_client::driver::any_runtime::Client;
 use highwater_client::{ClientError, ErrorKind};
 
+use super::transactional::TOPICS;
 use super::{connect, is_busy, pause, reconnect_sometimes};
 use crate::client::TOPIC;
 use crate::lan::Lan;
 use crate::scene::Shared;
+use crate::shape::pick;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Bytes a second: a run stores a few megabytes at most.
@@ -84,8 +86,13 @@ pub async fn move_partitions(scene: Shared, mut prng: Prng) {
             true => 0,
             false => prng.below(shape.partitions as u64) as i32,
         };
+        let topic = match (is_of_offsets, shape.transactions) {
+            (true, _) => OFFSETS_TOPIC,
+            (false, None) => TOPIC,
+            (false, Some(_)) => pick(&mut prng, &TOPICS),
+        };
         let wanted = Reassignment {
-            topic: if is_of_offsets { OFFSETS_TOPIC } else { TOPIC }.to_owned(),
+            topic: topic.to_owned(),
             partition,
             brokers: (!prng.chance(1, 8)).then(|| some_nodes(&mut prng, shape.nodes)),
         };

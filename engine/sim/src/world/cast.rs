@@ -26,6 +26,7 @@ impl World {
     pub(super) fn invite(&mut self, prng: &mut Prng) {
         self.add_program("creator", programs::create_topic);
         self.add(0, Kind::Producers, Prng::new(prng.next_u64()));
+        self.invite_transactional(prng);
         for (number, kind) in (1..).zip(self.shape.clients.clone()) {
             let own = Prng::new(prng.next_u64());
             if self.plan.has(kind) {

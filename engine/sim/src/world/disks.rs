@@ -15,6 +15,11 @@ use crate::plan::Kind;
 use crate::programs::replacer;
 use crate::shape::DiskFate;
 
+/// So many of the usual topics, and those of transactions if the world has any.
+fn first_topics(count: usize) -> Vec<&'static str> {
+    [&TOPICS[..count], &crate::programs::transactional::TOPICS].concat()
+}
+
 impl World {
     /// A random corruption. Unless it happens under the running process, the node is down for `ns`.
     pub(super) fn corrupt_somehow(&mut self, kind: Kind, node: usize, ns: u64, detail: &mut Prng) {
@@ -48,14 +53,15 @@ impl World {
         let counts = &mut scene.counts;
         let (changes, count) = match kind {
             Kind::Rot => {
-                let mut changes = corruption::in_segments(disk, &TOPICS, detail);
+                let mut changes =
+                    corruption::in_segments(disk, &first_topics(TOPICS.len()), detail);
                 let in_journal = corruption::in_journal(disk, true, detail);
                 counts.corrupt_journals += u64::from(in_journal.is_some());
                 changes.extend(in_journal);
                 (changes, &mut counts.corrupt_segments)
             }
             Kind::CorruptTails => {
-                let topics = &TOPICS[..1 + detail.below(3) as usize];
+                let topics = &first_topics(1 + detail.below(3) as usize);
                 let mut changes = corruption::in_tails(disk, topics, detail);
                 changes.extend(corruption::in_journal(disk, false, detail));
                 (changes, &mut counts.corrupt_tails)
@@ -75,7 +81,7 @@ impl World {
                 (changes, &mut counts.corrupt_metadata)
             }
             Kind::LiveCorruption => {
-                let topics = &TOPICS[..1 + detail.below(3) as usize];
+                let topics = &first_topics(1 + detail.below(3) as usize);
                 let changes = corruption::in_segments(disk, topics, detail);
                 (changes, &mut counts.live_corruptions)
             }

@@ -36,6 +36,7 @@ impl World {
         self.scene.borrow_mut().dismiss_clients();
         self.replace_again_if_rejected();
         self.settle_balance();
+        self.settle_transactions();
         if self.shape.retention_ms.is_some() {
             self.pass(RETENTION_LAG_MS * MS);
         }
@@ -50,6 +51,7 @@ impl World {
         }
         self.compare_disks();
         self.compare_generations();
+        self.audit_transactions();
         self.count_the_rest();
         totals
     }
@@ -202,6 +204,14 @@ impl World {
         shards.all(|(_, shard)| shard.store().are_segments_named())
     }
 
+    /// A copy of a disk, with the journal written to the segments.
+    pub(super) fn replayed_disk(&mut self, node: usize) -> SimDisk {
+        let mut disk: SimDisk = self.machines.disk(node).clone();
+        let ledgers = LedgerImage::read(&disk).expect("the disk can be read");
+        journal::replay(&mut disk, &ledgers).expect("the disk can be written");
+        disk
+    }
+
     /// Replicas have the same batches on their disks, and all nodes have one metadata history.
     fn compare_disks(&mut self) {
         // Digests are still being compared.
@@ -212,9 +222,7 @@ impl World {
         let mut logs: BTreeMap<Partition, Vec<BatchHeader>> = BTreeMap::new();
         let mut history: BTreeMap<i64, BatchHeader> = BTreeMap::new();
         for node in 0..self.shape.nodes {
-            let mut disk: SimDisk = self.machines.disk(node).clone();
-            let ledgers = LedgerImage::read(&disk).expect("the disk can be read");
-            journal::replay(&mut disk, &ledgers).expect("the disk can be written");
+            let disk = self.replayed_disk(node);
             let segments = logs_of(&disk, METADATA_TOPIC).into_values().flatten();
             // Nobody repairs the batches that a snapshot has replaced.
             let mut shards = self.machines.services().filter(|it| it.0.machine == node);

@@ -55,7 +55,10 @@ impl World {
         let detail = &mut Prng::new(self.faults.next_u64());
         let column = match self.plan.profile {
             Profile::Compaction => pick(detail, &[0, 0, 1]),
-            Profile::Mixed | Profile::Reconfiguration | Profile::Formation => 0,
+            Profile::Mixed
+            | Profile::Reconfiguration
+            | Profile::Transactions
+            | Profile::Formation => 0,
             Profile::Disks => 1,
             Profile::Clocks => 2,
         };

@@ -221,6 +221,9 @@ kinds! {
     GroupRecord "group-record" Damage
         "a record of __consumer_offsets cannot be decoded"
         "does not load the groups of that partition"
+    TransactionRecord "transaction-record" Damage
+        "a record of __transaction_state cannot be decoded"
+        "treats the record as lost"
     Unreadable "unreadable" Damage
         "the disk returned a read error"
         "refuses to start, except for one copy of the marks ledger"

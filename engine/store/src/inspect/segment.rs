@@ -1,7 +1,6 @@
 //! One segment: every batch in it, and the verdict on the first byte that is none.
 
 use highwater_base::disk::{BootDisk, DiskError};
-use highwater_base::record_batch::{ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL};
 use highwater_base::{BatchHeader, Offset};
 
 use super::partition::{FoundSegment, Known, holds_batches, is_new};
@@ -289,10 +288,12 @@ fn wrong_field(header: &BatchHeader, is_compacted: bool) -> Option<String> {
             header.codec()
         ));
     }
-    if header.attributes & (ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_CONTROL) != 0 {
+    if (header.is_transactional() || header.is_control())
+        && !(header.is_transactional() && header.is_idempotent())
+    {
         let attributes = header.attributes;
         return Some(format!(
-            "attributes {attributes:#06x} name a transaction or a control batch"
+            "attributes {attributes:#06x} require a transactional producer"
         ));
     }
     let offsets = i64::from(header.last_offset_delta) + 1;
@@ -303,7 +304,9 @@ fn wrong_field(header: &BatchHeader, is_compacted: bool) -> Option<String> {
             "record count {count} with last offset delta {delta}"
         ));
     }
-    if header.is_idempotent() && (header.producer_epoch < 0 || header.base_sequence < 0) {
+    if header.is_idempotent()
+        && (header.producer_epoch < 0 || (header.base_sequence < 0 && !header.is_transactional()))
+    {
         return Some(format!(
             "producer id {} with epoch {} and sequence {}",
             header.producer_id, header.producer_epoch, header.base_sequence

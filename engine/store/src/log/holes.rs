@@ -24,6 +24,8 @@ pub(crate) struct Holes {
     are_lost: bool,
     /// Holes in front of this offset hide batches that the table of producers has never seen.
     unseen_upto: Offset,
+    /// Exactly the offsets that recovery had to replay and did not find. They may hide markers.
+    unreplayed: Vec<Hole>,
     /// The end of the last hole that was forgotten because its records are deleted.
     forgotten_upto: Offset,
     /// Some other replica has no batches before this offset.
@@ -63,6 +65,34 @@ impl Holes {
     /// Recovery has not seen what producers did in the holes up to there, and a repair will tell.
     pub fn note_unseen(&mut self, upto: Offset) {
         self.unseen_upto = upto;
+    }
+
+    /// Recovery has not found these offsets, which follow the producer snapshot.
+    pub fn note_unreplayed(&mut self, from: Offset, to: Offset) {
+        self.unreplayed.push(Hole {
+            from: from.0,
+            to: to.0,
+        });
+    }
+
+    pub fn unreplayed(&self) -> &[Hole] {
+        &self.unreplayed
+    }
+
+    pub fn take_unreplayed(&mut self) -> Vec<Hole> {
+        std::mem::take(&mut self.unreplayed)
+    }
+
+    /// The first such offset, or `end` if that comes before.
+    pub fn replayed_upto(&self, end: Offset) -> Offset {
+        self.unreplayed
+            .first()
+            .map_or(end, |it| end.min(Offset(it.from)))
+    }
+
+    /// Whether a producer snapshot would lack batches, and be believed after their repair.
+    pub fn forbid_snapshots(&self) -> bool {
+        !self.unseen().is_empty() || !self.unreplayed.is_empty()
     }
 
     /// Those holes, as far as they are left.
@@ -109,22 +139,13 @@ impl Holes {
 
     /// What was missing between two offsets is there again.
     pub fn fill(&mut self, from: Offset, to: Offset) {
-        let holes = std::mem::take(&mut self.declared).into_iter();
-        let parts = holes.flat_map(
-            |Hole {
-                 from: first,
-                 to: end,
-             }| {
-                let (before, behind) = (end.min(from.0), first.max(to.0));
-                [(first, before), (behind, end)]
-            },
-        );
-        let parts = parts.filter(|(from, to)| from < to);
-        self.declared = parts.map(|(from, to)| Hole { from, to }).collect();
+        remove(&mut self.declared, from, to);
+        remove(&mut self.unreplayed, from, to);
     }
 
     /// The log was cut at `end`.
     pub fn cut(&mut self, end: Offset) {
+        remove(&mut self.unreplayed, end, Offset(i64::MAX));
         self.declared.retain(|hole| hole.from < end.0);
         if let Some(last) = self.declared.last_mut() {
             last.to = last.to.min(end.0);
@@ -154,6 +175,7 @@ impl Holes {
 
     /// Holes below the log start are of nothing that exists.
     pub fn forget_below(&mut self, log_start: Offset) {
+        remove(&mut self.unreplayed, Offset::ZERO, log_start);
         let below = self.declared.partition_point(|it| it.to <= log_start.0);
         let last = self.declared.drain(..below).next_back();
         self.forget_upto(last.map_or(Offset::ZERO, |last| Offset(last.to)));
@@ -168,6 +190,16 @@ impl Holes {
     }
 }
 
+/// Takes the offsets `from..to` out of holes.
+fn remove(holes: &mut Vec<Hole>, from: Offset, to: Offset) {
+    let parts = holes
+        .iter()
+        .flat_map(|it| [(it.from, it.to.min(from.0)), (it.from.max(to.0), it.to)]);
+    *holes = parts
+        .filter(|(from, to)| from < to)
+        .map(|(from, to)| Hole { from, to })
+        .collect();
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -42,6 +42,7 @@ impl Log {
     /// Holes before the log start will never be repaired. A producer that may have gone on in one may
     /// continue at any sequence, unless another replica knows better.
     pub fn forget_deleted_holes(&mut self) {
+        self.trim_transactions();
         let start = self.ends.start();
         let mut deleted = self.holes.unseen().iter().filter(|it| it.from < start.0);
         if let Some(first) = deleted.next().copied() {
@@ -54,9 +55,9 @@ impl Log {
             let producers = self.producers.get_or_insert_default();
             producers.allow_gaps_since(Offset(last.from));
             producers.mark_incomplete(Offset(first.from));
-            self.note_committed();
         }
         self.holes.forget_below(start);
+        self.note_committed();
     }
 }
 

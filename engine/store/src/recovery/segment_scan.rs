@@ -4,6 +4,7 @@
 use highwater_base::disk::{BootDisk, DiskError, FileId};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
+use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, Epoch, Offset};
 
 use super::walk::{Found, Step, Trust, Walk};
@@ -250,7 +251,8 @@ impl Walk<'_> {
         loop {
             let position = segment.end_position;
             let valid = self.next_batch(&mut batches, found, position)?;
-            if let Some(header) = valid {
+            if let Some((header, marker)) = valid {
+                self.replay_batch(&header, marker);
                 self.take_batch(segment, &header, position, interval_bytes);
                 continue;
             }
@@ -335,7 +337,7 @@ impl Walk<'_> {
         segment.end_position += header.total_bytes() as u64;
         segment.next_offset = header.next_offset();
         segment.max_timestamp = before.max(header.max_timestamp);
-        self.replay_batch(header);
+
         self.expected = header.next_offset();
         if self.expected > self.durable {
             self.distrust_clean_stop();
@@ -349,12 +351,12 @@ impl Walk<'_> {
         batches: &mut BatchScan<'_>,
         found: &Found,
         position: u64,
-    ) -> Result<Option<BatchHeader>, RecoverError> {
+    ) -> Result<Option<(BatchHeader, Option<Marker>)>, RecoverError> {
         let batch = batches.batch_at(&*self.boot, position, found.epoch);
         let batch = batch.map_err(at(&found.path))?;
-        let header = batch.map(|(header, _)| header);
+        let found = batch.map(|(header, batch)| (header, Marker::parse(&header, batch)));
         let anywhere = mutant("S25");
-        Ok(header.filter(|header| header.base_offset == self.expected.0 || anywhere))
+        Ok(found.filter(|(header, _)| header.base_offset == self.expected.0 || anywhere))
     }
 
     fn is_blank(&self, found: &Found, position: u64) -> Result<bool, RecoverError> {

@@ -3,6 +3,7 @@
 
 use highwater_base::disk::BootDisk;
 use highwater_base::mutants::mutant;
+use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, ClusterId, Epoch, Offset};
 
 use super::{RecoverError, RecoveryReport, at};
@@ -13,6 +14,7 @@ use crate::producer_state::ProducerTable;
 use crate::segment::{
     HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, Stage, segment_path, sidecar_paths,
 };
+use crate::transactions::Event;
 use crate::truncate::quarantine::Quarantine;
 use crate::{LedgerImage, PartitionKey, PartitionMarks, sidecar};
 
@@ -298,10 +300,10 @@ impl Walk<'_> {
         let (mut position, mut end) = (HEADER_BLOCK_BYTES, None);
         while position < size_bytes {
             let found = batches.batch_at(&*self.boot, position, epoch);
-            let Some((header, _)) = found.map_err(at(path))? else {
+            let Some((header, batch)) = found.map_err(at(path))? else {
                 break;
             };
-            self.replay_batch(&header);
+            self.replay_batch(&header, Marker::parse(&header, batch));
             position += header.total_bytes() as u64;
             end = Some(header.next_offset());
         }
@@ -309,10 +311,14 @@ impl Walk<'_> {
     }
 
     /// Notes what a batch tells of its producer, unless the snapshot knows.
-    pub(super) fn replay_batch(&mut self, header: &BatchHeader) {
+    pub(super) fn replay_batch(&mut self, header: &BatchHeader, marker: Option<Marker>) {
         if header.is_idempotent() && header.base_offset >= self.replay_from.0 {
             let base = Offset(header.base_offset);
             self.producers.replay(header, base, self.now_ms);
+            if let Some(event) = Event::of(header, marker, base, self.now_ms) {
+                let known = self.log.holes.replayed_upto(self.committed);
+                self.producers.note_event(event).apply_before(known);
+            }
         }
     }
 
@@ -427,6 +433,11 @@ impl Walk<'_> {
             }
         }
         self.log.holes.declare(from, to);
+        if to > self.replay_from && !mutant("T07") {
+            self.log
+                .holes
+                .note_unreplayed(from.max(self.replay_from), to);
+        }
         if to > self.replay_from && self.log.ends.quorum() == Quorum::OfSeveral && !mutant("S80") {
             self.log.holes.note_unseen(to);
         }

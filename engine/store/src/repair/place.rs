@@ -16,6 +16,7 @@ use crate::index::{IndexEntry, SparseIndex};
 use crate::log::{Hole, Log, LogEnd};
 use crate::segment::{FileState, HEADER_BLOCK_BYTES, Segment, Stage, block_ceil, block_floor};
 use crate::stretch::Boundary;
+use crate::transactions::Event;
 
 /// Where batches are missing.
 #[derive(Clone, Copy, Debug)]
@@ -229,10 +230,11 @@ impl Log {
             self.ends.relocate(LogEnd { offset, ..before }, now);
         }
         self.epochs.note(place.epoch, place.at.1);
+        self.replay_producers(repair, now_ms);
         self.holes.fill(place.at.1, end.1);
         self.note_hole_behind(place.segment_base, end);
         self.positions = Default::default();
-        self.replay_producers(&repair.headers, now_ms);
+        self.note_committed();
         true
     }
 
@@ -253,12 +255,27 @@ impl Log {
     }
 
     /// Producers whose last batches recovery did not find are known by them again.
-    fn replay_producers(&mut self, headers: &[BatchHeader], now_ms: Timestamp) {
-        for header in headers.iter().filter(|header| header.is_idempotent()) {
+    fn replay_producers(&mut self, repair: &Repair, now_ms: Timestamp) {
+        for (header, marker) in repair
+            .headers
+            .iter()
+            .zip(&repair.markers)
+            .filter(|it| it.0.is_idempotent())
+        {
             let producers = self.producers.get_or_insert_default();
             // A table that an append has created since the last commit knows no committed end yet.
             producers.commit(self.ends.committed().offset);
             producers.note_found_again(header, now_ms);
+            let is_new = self
+                .holes
+                .unreplayed()
+                .iter()
+                .any(|it| it.from < header.next_offset().0 && header.base_offset < it.to);
+            if let Some(event) =
+                Event::of(header, *marker, Offset(header.base_offset), now_ms).filter(|_| is_new)
+            {
+                producers.note_event(event);
+            }
         }
     }
 }

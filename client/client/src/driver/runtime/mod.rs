@@ -19,6 +19,7 @@ pub use on_monoio::Monoio;
 pub use on_tokio::Tokio;
 
 use std::future::Future;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -50,6 +51,12 @@ pub trait Runtime: Copy + std::fmt::Debug + 'static {
     #[must_use]
     fn clock() -> Clock {
         Clock::start()
+    }
+
+    /// Bits for ids that no other client may have. A simulation repeats them.
+    #[must_use]
+    fn unique_bits() -> u64 {
+        RandomState::new().hash_one(())
     }
 
     /// `None` when `limit` passed first; the future is dropped then.

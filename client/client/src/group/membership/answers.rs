@@ -24,7 +24,7 @@ impl Membership {
         expected
     }
 
-    fn calm(&mut self) {
+    pub(super) fn calm(&mut self) {
         self.backoff_ms = 0;
         self.trouble = None;
     }
@@ -35,7 +35,7 @@ impl Membership {
         self.trouble = Some(error);
     }
 
-    fn fail(&mut self, error: ClientError) {
+    pub(super) fn fail(&mut self, error: ClientError) {
         self.forget_member();
         self.outstanding = None;
         self.stage = Stage::Ended;
@@ -253,7 +253,7 @@ impl Membership {
     }
 
     /// The error of a heartbeat or a commit concerns the member, whatever it does at the moment.
-    fn member_failed(&mut self, now: Now, error: ClientError) {
+    pub(super) fn member_failed(&mut self, now: Now, error: ClientError) {
         match reaction(&error) {
             Reaction::Retry => {}
             Reaction::FindCoordinator if !self.coordinator_known => {}

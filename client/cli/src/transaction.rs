@@ -1,0 +1,402 @@
+//! `highwater transaction`: what is open, and how to end it.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use highwater_client::calls::{
+    AbortInPartition, DescribeProducers, DescribeTransaction, DescribedTransaction,
+    InitTransactions, ListTransactions, ListedTransaction, Target,
+};
+use highwater_client::driver::on_tokio::Client;
+use highwater_client::group::TopicPartition;
+use highwater_client::{ClientError, ErrorKind};
+use serde_json::{Value, json};
+
+use crate::CommandError;
+use crate::arguments::Common;
+use crate::confirmation::Confirmation;
+use crate::loss::{Loss, accept};
+use crate::output::{Lean, Table, age, or_dash, print_either, warn};
+
+pub(crate) const HELP: &str = "Examples:
+  highwater transaction list --state Ongoing
+  highwater transaction list --topic orders        what holds back read_committed consumers
+  highwater transaction describe billing-1
+  highwater transaction abort billing-1";
+
+const STATES: [&str; 6] = [
+    "Empty",
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "CompleteCommit",
+    "CompleteAbort",
+];
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub enum TransactionCommand {
+    /// List transactional ids, or the open transactions of a topic.
+    #[command(after_help = "Examples:
+  highwater transaction list --state Ongoing
+  highwater transaction list --topic orders")]
+    List {
+        #[command(flatten)]
+        common: Common,
+        /// Only ids in this state.
+        #[arg(long, value_name = "STATE", ignore_case = true, value_parser = STATES)]
+        state: Vec<String>,
+        /// Ask the partitions of this topic, which also shows transactions that no coordinator knows.
+        #[arg(long, conflicts_with = "state")]
+        topic: Option<String>,
+    },
+    /// Show the state and the partitions of a transactional id.
+    #[command(after_help = "Examples:
+  highwater transaction describe billing-1")]
+    Describe {
+        #[command(flatten)]
+        common: Common,
+        /// The transactional id.
+        id: String,
+    },
+    /// Abort an open transaction. Its producer has to start again.
+    #[command(after_help = "Examples:
+  highwater transaction abort billing-1
+  highwater transaction abort --topic orders --partition 0 --start-offset 4711")]
+    Abort(AbortArguments),
+    /// Resume transactions after data loss in __transaction_state. Those that were open may be torn.
+    #[command(after_help = "Examples:
+  highwater transaction accept-loss --execute")]
+    AcceptLoss {
+        #[command(flatten)]
+        common: Common,
+        /// Accept the loss; without this, only describe the consequences.
+        #[arg(long)]
+        execute: bool,
+    },
+}
+
+/// Of `transaction abort`.
+#[derive(Debug, Args)]
+pub struct AbortArguments {
+    #[command(flatten)]
+    common: Common,
+    /// The transactional id. Its coordinator aborts the transaction in all partitions.
+    #[arg(required_unless_present = "topic", conflicts_with = "topic")]
+    id: Option<String>,
+    /// Abort a hanging transaction, which no coordinator knows, in one partition of this topic.
+    #[arg(long, requires_all = ["partition", "start_offset"])]
+    topic: Option<String>,
+    /// The partition of the hanging transaction.
+    #[arg(long, value_name = "N", requires = "topic")]
+    partition: Option<i32>,
+    /// Its first offset, as `transaction list --topic` shows it.
+    #[arg(long, value_name = "OFFSET", requires = "topic")]
+    start_offset: Option<i64>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+pub(crate) async fn run(command: TransactionCommand) -> Result<(), CommandError> {
+    match command {
+        TransactionCommand::List {
+            common,
+            topic: Some(topic),
+            ..
+        } => list_open(&common, &topic).await,
+        TransactionCommand::List { common, state, .. } => list(&common, &state).await,
+        TransactionCommand::Describe { common, id } => describe(&common, &id).await,
+        TransactionCommand::Abort(arguments) => abort(arguments).await,
+        TransactionCommand::AcceptLoss {
+            common,
+            execute: true,
+        } => {
+            let loss = Loss {
+                topic: "__transaction_state",
+                partitions: &[],
+                records: "transactions",
+                without_topic: "producers have to start again",
+                json: common.json,
+            };
+            accept(&common.connect.connect().await?, &loss).await
+        }
+        TransactionCommand::AcceptLoss { common, .. } => {
+            let text = "Nothing was changed. In corrupt partitions of __transaction_state, --execute ends \
+                        the transactions whose last record may be lost, and their producers have to start \
+                        again. Then look for hanging ones with `highwater transaction list --topic`\n";
+            Ok(print_either(
+                common.json,
+                &json!({"executed": false}),
+                text,
+            )?)
+        }
+    }
+}
+
+/// Of all brokers, by id.
+async fn listed(
+    client: &Client,
+    states: Vec<String>,
+) -> Result<BTreeMap<String, ListedTransaction>, ClientError> {
+    client.refresh(Some(Vec::new())).await?;
+    let (call, mut found) = (ListTransactions { states }, BTreeMap::new());
+    for broker in client.with_metadata(|it| Vec::from_iter(it.brokers().map(|it| it.id))) {
+        // A broker that has just gone down is still listed, and others have its ids.
+        match client.call(Target::Broker(broker), &call).await {
+            Err(error) if error.code().is_none() && error.kind() == ErrorKind::Retriable => {
+                warn(&format!("broker {broker} is left out: {error}"))
+            }
+            rows => found.extend(rows?.into_iter().map(|it| (it.id.clone(), it))),
+        }
+    }
+    Ok(found)
+}
+
+async fn described(client: &Client, id: &str) -> Result<DescribedTransaction, ClientError> {
+    client
+        .call_transaction_coordinator(id, &DescribeTransaction { id: id.to_owned() })
+        .await
+}
+
+/// The transactional id whose coordinator is going to end a producer's transaction in a partition.
+async fn owner(
+    client: &Client,
+    open: &BTreeMap<String, ListedTransaction>,
+    (producer_id, at): (i64, &TopicPartition),
+) -> Result<Option<String>, ClientError> {
+    let Some(it) = open.values().find(|it| it.producer_id == producer_id) else {
+        return Ok(None);
+    };
+    Ok(described(client, &it.id)
+        .await?
+        .partitions
+        .contains(at)
+        .then(|| it.id.clone()))
+}
+
+fn open_states() -> Vec<String> {
+    STATES[1..4].iter().map(ToString::to_string).collect()
+}
+
+async fn list(common: &Common, states: &[String]) -> Result<(), CommandError> {
+    let states = STATES
+        .iter()
+        .filter(|name| states.iter().any(|it| it.eq_ignore_ascii_case(name)))
+        .map(ToString::to_string)
+        .collect();
+    let (mut table, mut rows) = (
+        Table::new(&[
+            ("TRANSACTIONAL ID", Lean::Left),
+            ("PRODUCER", Lean::Right),
+            ("STATE", Lean::Left),
+        ]),
+        Vec::new(),
+    );
+    for it in listed(&common.connect.connect().await?, states)
+        .await?
+        .into_values()
+    {
+        rows.push(
+            json!({"transactional_id": it.id, "producer_id": it.producer_id, "state": it.state}),
+        );
+        table.row(vec![it.id, it.producer_id.to_string(), it.state]);
+    }
+    Ok(print_either(
+        common.json,
+        &Value::Array(rows),
+        &table.render(),
+    )?)
+}
+
+async fn list_open(common: &Common, topic: &str) -> Result<(), CommandError> {
+    let client = common.connect.connect().await?;
+    let mut table = Table::new(&[
+        ("PARTITION", Lean::Right),
+        ("START OFFSET", Lean::Right),
+        ("PRODUCER", Lean::Right),
+        ("LAST RECORD", Lean::Right),
+        ("TRANSACTIONAL ID", Lean::Left),
+    ]);
+    let (open, mut rows) = (listed(&client, open_states()).await?, Vec::new());
+    for partition in 0..client.topic_partitions(topic).await? {
+        let call = DescribeProducers {
+            partition: TopicPartition::new(topic, partition),
+        };
+        for it in client
+            .call_leader(topic, partition, &call)
+            .await?
+            .into_iter()
+            .filter(|it| it.open_from.is_some())
+        {
+            let id = owner(&client, &open, (it.producer.id, &call.partition)).await?;
+            rows.push(json!({
+                "partition": partition,
+                "start_offset": it.open_from,
+                "producer_id": it.producer.id,
+                "last_timestamp_ms": it.last_timestamp_ms,
+                "transactional_id": id,
+            }));
+            table.row(vec![
+                partition.to_string(),
+                or_dash(it.open_from),
+                it.producer.id.to_string(),
+                age(client.now().wall_ms.saturating_sub(it.last_timestamp_ms)),
+                or_dash(id),
+            ]);
+        }
+    }
+    Ok(print_either(
+        common.json,
+        &Value::Array(rows),
+        &table.render(),
+    )?)
+}
+
+async fn describe(common: &Common, id: &str) -> Result<(), CommandError> {
+    let client = common.connect.connect().await?;
+    let it = described(&client, id).await?;
+    let partitions = Vec::from_iter(
+        it.partitions
+            .iter()
+            .map(|at| json!({"topic": at.topic, "partition": at.partition})),
+    );
+    let document = json!({
+        "transactional_id": id,
+        "state": it.state,
+        "producer_id": it.producer.id,
+        "producer_epoch": it.producer.epoch,
+        "timeout_ms": it.timeout_ms,
+        "started_ms": it.started_ms,
+        "partitions": partitions,
+    });
+    let mut table = Table::new(&[
+        ("STATE", Lean::Left),
+        ("PRODUCER", Lean::Right),
+        ("EPOCH", Lean::Right),
+        ("AGE", Lean::Right),
+        ("TIMEOUT", Lean::Right),
+        ("PARTITIONS", Lean::Left),
+    ]);
+    table.row(vec![
+        it.state,
+        it.producer.id.to_string(),
+        it.producer.epoch.to_string(),
+        or_dash(
+            it.started_ms
+                .map(|ms| age(client.now().wall_ms.saturating_sub(ms))),
+        ),
+        age(it.timeout_ms.into()),
+        Vec::from_iter(it.partitions.iter().map(ToString::to_string)).join(", "),
+    ]);
+    Ok(print_either(common.json, &document, &table.render())?)
+}
+
+async fn abort(arguments: AbortArguments) -> Result<(), CommandError> {
+    let (client, confirmation) = (
+        arguments.common.connect.connect().await?,
+        arguments.confirmation,
+    );
+    let is_done = match (
+        arguments.id,
+        arguments
+            .topic
+            .zip(arguments.partition)
+            .zip(arguments.start_offset),
+    ) {
+        (_, Some(((topic, partition), offset))) => {
+            abort_hanging(
+                &client,
+                TopicPartition { topic, partition },
+                offset,
+                confirmation,
+            )
+            .await?
+        }
+        (id, None) => {
+            let id = id.expect("clap requires an id or a topic");
+            let it = described(&client, &id).await?;
+            if it.state != "Ongoing" {
+                return Err(CommandError::Nothing(format!(
+                    "{id:?} has no undecided transaction; its state is {}",
+                    it.state
+                )));
+            }
+            let is_allowed = confirmation.allows(&format!(
+                "abort the transaction of {id:?} and fence its producer"
+            ))?;
+            if is_allowed {
+                client
+                    .call_transaction_coordinator(
+                        &id,
+                        &InitTransactions {
+                            id: id.clone(),
+                            timeout_ms: 1,
+                            resumes: None,
+                        },
+                    )
+                    .await?;
+            }
+            is_allowed
+        }
+    };
+    let text = if is_done {
+        "Aborted the transaction\n"
+    } else {
+        "Would abort the transaction\n"
+    };
+    Ok(print_either(
+        arguments.common.json,
+        &json!({"executed": is_done}),
+        text,
+    )?)
+}
+
+async fn abort_hanging(
+    client: &Client,
+    at: TopicPartition,
+    offset: i64,
+    confirmation: Confirmation,
+) -> Result<bool, CommandError> {
+    let is_allowed =
+        confirmation.allows(&format!("abort the transaction at offset {offset} of {at}"))?;
+    let find = async || {
+        let producers = client
+            .call_leader(
+                &at.topic,
+                at.partition,
+                &DescribeProducers {
+                    partition: at.clone(),
+                },
+            )
+            .await?;
+        producers
+            .into_iter()
+            .find(|it| it.open_from == Some(offset))
+            .ok_or_else(|| {
+                CommandError::Nothing(format!(
+                    "no open transaction begins at offset {offset} of {at}"
+                ))
+            })
+    };
+    let producer_id = find().await?.producer.id;
+    if let Some(id) = owner(
+        client,
+        &listed(client, open_states()).await?,
+        (producer_id, &at),
+    )
+    .await?
+    {
+        return Err(CommandError::Failed(format!(
+            "it does not hang, and aborting one partition would tear it; abort {id:?} instead"
+        )));
+    }
+    // If it has ended by itself meanwhile, the marker would hit the producer's next transaction.
+    let call = AbortInPartition {
+        partition: at.clone(),
+        open: find().await?,
+    };
+    if is_allowed {
+        client.call_leader(&at.topic, at.partition, &call).await?;
+    }
+    Ok(is_allowed)
+}

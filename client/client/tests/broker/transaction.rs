@@ -1,0 +1,106 @@
+//! Transactions, and a member of the consumer protocol that reads them.
+
+use std::time::Duration;
+
+use highwater_client::calls::{CommittedOffset, OffsetSpec};
+use highwater_client::driver::any_runtime::{GroupConsumer, TransactionalProducer};
+use highwater_client::driver::{
+    GroupConsumerSettings, GroupOptions, GroupProtocol, Rebalance, Runtime, TransactionSettings,
+};
+use highwater_client::group::{GroupSettings, TopicPartition};
+use highwater_client::{Isolation, RecordToSend, TransactionProtocol};
+
+use crate::suite::{Suite, values};
+
+const WAIT: Duration = Duration::from_millis(100);
+
+fn member<R: Runtime>(suite: &Suite<R>, topic: &str) -> GroupConsumer<R> {
+    let settings = GroupConsumerSettings {
+        group: GroupSettings::new(topic),
+        consumer: Default::default(),
+        start: OffsetSpec::Beginning,
+        commit_interval_ms: None,
+    };
+    let options = GroupOptions::new(
+        GroupProtocol::Consumer { assignor: None },
+        Isolation::ReadCommitted,
+    );
+    GroupConsumer::subscribe_with(&suite.client, settings, options, &[topic.to_owned()])
+}
+
+async fn reads<R: Runtime>(suite: &Suite<R>, member: &GroupConsumer<R>, wanted: &[&str]) {
+    let mut read = Vec::new();
+    suite
+        .until("all is read", async || {
+            read.extend(
+                member
+                    .poll(WAIT)
+                    .await
+                    .unwrap()
+                    .iter()
+                    .flat_map(|it| values(&it.records)),
+            );
+            read.len() >= wanted.len()
+        })
+        .await;
+    assert_eq!(read, wanted);
+}
+
+pub async fn only_committed_records_are_read<R: Runtime>(suite: Suite<R>) {
+    let topic = suite.topic("transactions", 1).await;
+    for protocol in [TransactionProtocol::V1, TransactionProtocol::V2] {
+        let mut settings = TransactionSettings::new(&topic);
+        settings.protocol = Some(protocol);
+        let mut producer =
+            TransactionalProducer::start(&suite.client, settings, Default::default(), |_| ())
+                .await
+                .unwrap();
+        for value in ["aborted", "committed", "open"] {
+            producer
+                .send(
+                    &topic,
+                    &RecordToSend {
+                        value: Some(value.as_bytes()),
+                        ..RecordToSend::default()
+                    },
+                )
+                .await
+                .unwrap();
+            producer.flush().await;
+            match value {
+                "aborted" => producer.abort().await.unwrap(),
+                "committed" => producer.commit().await.unwrap(),
+                _ => {}
+            }
+        }
+    }
+    reads(&suite, &member(&suite, &topic), &["committed", "committed"]).await;
+}
+
+pub async fn a_callback_pauses_and_a_chosen_offset_is_committed<R: Runtime>(suite: Suite<R>) {
+    let topic = suite.topic("paused", 1).await;
+    suite.fill(&topic, 0, &["a", "b"]).await;
+    let (first, at, mut polls) = (member(&suite, &topic), TopicPartition::new(&topic, 0), 0);
+    let mut is_assigned = false;
+    suite
+        .until("it has polled a paused partition", async || {
+            let pause = async |event| {
+                if let Rebalance::Assigned(all) = event {
+                    all.iter().for_each(|it| first.pause(it));
+                    is_assigned |= !all.is_empty();
+                }
+            };
+            assert!(first.poll_with(WAIT, pause).await.unwrap().is_none());
+            polls += u32::from(is_assigned);
+            polls == 3
+        })
+        .await;
+    first.resume(&at);
+    reads(&suite, &first, &["a", "b"]).await;
+    first
+        .commit_offsets([(at, CommittedOffset::at(1))].into())
+        .await
+        .unwrap();
+    first.close().await.unwrap();
+    reads(&suite, &member(&suite, &topic), &["b"]).await;
+}

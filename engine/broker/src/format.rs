@@ -1,0 +1,63 @@
+//! When the data directory gets the format that earlier releases reject: before its first compacted topic,
+//! transaction or group of KIP-848. They would serve aborted records, and drop the records of such groups.
+
+use highwater_base::CoreId;
+use highwater_base::disk::DiskError;
+use highwater_meta::image::Image;
+use highwater_meta::record::MetadataRecord;
+use highwater_port::Outbox;
+use highwater_transactions::STATE_TOPIC;
+
+use crate::message::Message;
+use crate::shard::core::Core;
+
+/// Whether a record of the metadata needs the format.
+pub fn is_needed_by(record: &MetadataRecord, image: &Image) -> bool {
+    matches!(record, MetadataRecord::GroupConfig { .. })
+        || matches!(record, MetadataRecord::Topic { name, .. } if name == STATE_TOPIC)
+        || may_compact(record, image)
+}
+
+/// The same for all of the metadata.
+pub fn is_needed_in(image: &Image) -> bool {
+    image.topic_by_name(STATE_TOPIC).is_some()
+        || image.group_settings.groups().len() > 0
+        || image.defaults().compacts
+        || image.topics_by_name().any(|topic| topic.config.compacts)
+}
+
+/// Whether a record may make a topic compacted.
+fn may_compact(record: &MetadataRecord, image: &Image) -> bool {
+    let config = if let MetadataRecord::Topic { name, config, .. } = record {
+        (!highwater_meta::image::is_internal(name)).then_some(config)
+    } else if let MetadataRecord::TopicConfig { topic_id, config } = record {
+        let topic = image.topic(highwater_base::TopicId(*topic_id));
+        topic
+            .is_none_or(|it| !highwater_meta::image::is_internal(&it.name))
+            .then_some(config)
+    } else if let MetadataRecord::BrokerConfig { config, .. } = record {
+        Some(config)
+    } else {
+        None
+    };
+    let mut values = config.into_iter().flatten().map(|(_, value)| value);
+    values.any(|value| {
+        value
+            .split(|it: char| !it.is_alphanumeric())
+            .any(|word| word == "compact")
+    })
+}
+
+/// Only core 0 writes the superblock. Every core gets [`Message::FormatRaised`].
+pub fn request(out: &mut Outbox<Message>) {
+    out.mail(CoreId(0), Message::RaiseFormat);
+}
+
+/// On core 0: the write has ended.
+pub fn announce(core: &Core, result: Result<(), DiskError>, out: &mut Outbox<Message>) {
+    if let Err(error) = result {
+        tracing::error!(%error, "cannot update the superblock; retrying");
+    }
+    (0..core.cores as u16)
+        .for_each(|to| out.mail(CoreId(to), Message::FormatRaised(result.is_ok())));
+}

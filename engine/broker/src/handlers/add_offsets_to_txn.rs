@@ -1,0 +1,89 @@
+//! AddOffsetsToTxn (key 25): adds a group's partition of `__consumer_offsets` to a transaction.
+
+use std::sync::Arc;
+
+use highwater_base::transaction::ProducerEpoch;
+use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::ChangeOutcome;
+use highwater_port::Outbox;
+use highwater_transactions::{Action, Response};
+use highwater_wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use highwater_wire::{DecodeError, EncodeError};
+
+use super::transaction_requests::{ask, result_of};
+use crate::coordinator::requests::ClientRequest;
+use crate::gather::Replies;
+use crate::groups::Groups;
+use crate::message::Message;
+use crate::request::{Arrived, HeldRequest};
+use crate::shard::Shard;
+use crate::shard::core::Core;
+
+/// First version that knows PRODUCER_FENCED.
+const FENCED_FROM: i16 = 2;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(AddOffsetsToTxnRequest::parse)?;
+    let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
+    if let Some(change) = Groups::missing_topic(&shard.core) {
+        shard
+            .owners
+            .metadata
+            .changes
+            .request(arrived, encode_retry, change, out);
+        return Ok(());
+    }
+    let action =
+        Groups::locate(&shard.core, decoded.group_id).map(|(topic, partition)| Action::Add {
+            producer,
+            partitions: [(
+                (Arc::clone(&topic.name), topic.id),
+                [partition as i32].into(),
+            )]
+            .into(),
+            metadata_end: shard.core.image.applied_end,
+        });
+    ask(
+        shard,
+        now,
+        ClientRequest::new(arrived.hold_with(Vec::new()), encode),
+        (
+            decoded.transactional_id,
+            action.ok_or(ErrorCode::CoordinatorNotAvailable),
+        ),
+        out,
+    );
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Replies<Response>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let response = AddOffsetsToTxnResponse {
+        error_code: result_of(held, replies, FENCED_FROM).0,
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+/// The topic had to be created first.
+fn encode_retry(
+    _core: &Core,
+    held: &HeldRequest,
+    _outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let response = AddOffsetsToTxnResponse {
+        error_code: ErrorCode::CoordinatorLoadInProgress.code(),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

@@ -1,0 +1,109 @@
+//! AddPartitionsToTxn (key 24): adds all of the partitions to a transaction, or none. Kafka's brokers use
+//! versions from 4 on among themselves.
+
+use std::sync::Arc;
+
+use highwater_base::transaction::ProducerEpoch;
+use highwater_base::{ErrorCode, Now};
+use highwater_port::Outbox;
+use highwater_transactions::{Action, Response, TopicPartitions};
+use highwater_wire::add_partitions_to_txn::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    AddPartitionsToTxnTopicResult,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::group_requests::check_group_entries;
+use super::transaction_requests::{ask, result_of};
+use crate::coordinator::requests::ClientRequest;
+use crate::gather::Replies;
+use crate::message::Message;
+use crate::request::{Arrived, HeldRequest};
+use crate::shard::Shard;
+use crate::shard::core::Core;
+
+/// First version that knows PRODUCER_FENCED.
+const FENCED_FROM: i16 = 2;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(AddPartitionsToTxnRequest::parse)?;
+    check_group_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
+    let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
+    let (mut request, mut partitions) = (
+        ClientRequest::new(arrived.hold(), encode),
+        TopicPartitions::new(),
+    );
+    for topic in decoded.topics {
+        let entry = shard.core.table.by_name(topic.name);
+        for number in topic.partitions {
+            request
+                .refused
+                .push(match entry.filter(|it| it.has_partition(number)) {
+                    None => ErrorCode::UnknownTopicOrPartition,
+                    Some(entry) if entry.is_internal => ErrorCode::TopicAuthorizationFailed,
+                    Some(entry) => {
+                        partitions
+                            .entry((Arc::clone(&entry.name), entry.id))
+                            .or_default()
+                            .insert(number);
+                        ErrorCode::None
+                    }
+                });
+        }
+    }
+    let action = match request.refused.iter().all(|it| *it == ErrorCode::None) {
+        true => Ok(Action::Add {
+            producer,
+            partitions,
+            metadata_end: shard.core.image.applied_end,
+        }),
+        false => Err(ErrorCode::OperationNotAttempted),
+    };
+    ask(shard, now, request, (decoded.transactional_id, action), out);
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Replies<Response>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(AddPartitionsToTxnRequest::parse);
+    let (common, _) = result_of(held, replies, FENCED_FROM);
+    let mut codes = replies.refused.iter().map(|it| {
+        if *it == ErrorCode::None {
+            common
+        } else {
+            it.code()
+        }
+    });
+    let row = |(partition_index, partition_error_code)| AddPartitionsToTxnPartitionResult {
+        partition_index,
+        partition_error_code,
+    };
+    let rows: Vec<Vec<_>> = decoded
+        .topics
+        .iter()
+        .map(|it| it.partitions.iter().zip(&mut codes).map(row).collect())
+        .collect();
+    let topics: Vec<_> = decoded
+        .topics
+        .iter()
+        .zip(&rows)
+        .map(|(it, rows)| AddPartitionsToTxnTopicResult {
+            name: it.name,
+            results_by_partition: rows.into(),
+        })
+        .collect();
+    let response = AddPartitionsToTxnResponse {
+        results_by_topic: Array::from(&topics),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

@@ -1,0 +1,139 @@
+//! ConsumerGroupHeartbeat (key 68): all of the membership of KIP-848.
+
+use highwater_base::{ErrorCode, Now};
+use highwater_groups::{ConsumerHeartbeat, GroupAnswer, GroupRequest, by_topic};
+use highwater_port::Outbox;
+use highwater_wire::consumer_group_heartbeat::{
+    AssignedTopicPartitions, Assignment, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+};
+use highwater_wire::{DecodeError, EncodeError};
+
+use super::group_requests::{answer_of, check_group_entries, mismatched, query_coordinator};
+use crate::coordinator::requests::ClientRequest;
+use crate::gather::Replies;
+use crate::message::Message;
+use crate::request::{Arrived, HeldRequest};
+use crate::shard::Shard;
+use crate::shard::core::Core;
+
+/// A message may quote texts of the request.
+const MESSAGE_BYTES_MAX: usize = 1024;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(ConsumerGroupHeartbeatRequest::parse)?;
+    let owned = decoded.topic_partitions;
+    check_group_entries(
+        owned
+            .into_iter()
+            .flatten()
+            .map(|it| 1 + it.partitions.len())
+            .chain(decoded.subscribed_topic_names.map(|it| it.len())),
+    )?;
+    let (core, request) = (
+        &shard.core,
+        ClientRequest::new(arrived.hold_with(Vec::new()), encode),
+    );
+    if arrived.request.version > 0 && decoded.member_id.is_empty() {
+        reject_without_member(&mut shard.core, arrived, out);
+        return Ok(());
+    }
+    let (interval_ms, session_timeout_ms) = core
+        .image
+        .consumer_timing_ms(&core.node.config, decoded.group_id);
+    let heartbeat = ConsumerHeartbeat {
+        group: decoded.group_id.to_owned(),
+        member: decoded.member_id.to_owned(),
+        epoch: decoded.member_epoch,
+        instance: decoded.instance_id.map(String::from),
+        rack: decoded.rack_id.map(String::from),
+        client_id: String::from_utf8_lossy(arrived.client_id()).into(),
+        client_host: core
+            .connections
+            .get(arrived.request.connection)
+            .map_or_else(String::new, |it| format!("/{}", it.peer)),
+        rebalance_timeout_ms: Some(decoded.rebalance_timeout_ms).filter(|ms| *ms >= 0),
+        topics: decoded
+            .subscribed_topic_names
+            .map(|it| it.iter().map(String::from).collect()),
+        pattern: decoded.subscribed_topic_regex.map(String::from),
+        assignor: decoded.server_assignor.map(String::from),
+        owned: owned.map(|all| {
+            all.iter()
+                .flat_map(|it| {
+                    it.partitions
+                        .iter()
+                        .map(move |number| (it.topic_id, number))
+                })
+                .collect()
+        }),
+        session_timeout_ms,
+        interval_ms,
+    };
+    query_coordinator(
+        shard,
+        now,
+        request,
+        decoded.group_id,
+        GroupRequest::ConsumerHeartbeat(Box::new(heartbeat)),
+        out,
+    );
+    Ok(())
+}
+
+fn reject_without_member(core: &mut Core, arrived: &Arrived<'_>, out: &mut Outbox<Message>) {
+    let response = ConsumerGroupHeartbeatResponse {
+        error_code: ErrorCode::InvalidRequest.code(),
+        error_message: Some("member_id must not be empty from version 1 on"),
+        ..Default::default()
+    };
+    core.respond(&arrived.request, out, |_, bytes| {
+        response.encode(arrived.request.version, bytes)
+    });
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Replies<GroupAnswer>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let GroupAnswer::ConsumerHeartbeat(result) = answer_of(replies) else {
+        mismatched(replies)
+    };
+    let lists = result
+        .as_ref()
+        .ok()
+        .and_then(|it| it.assignment.as_ref())
+        .map(by_topic);
+    let topics: Option<Vec<_>> = lists.as_ref().map(|all| {
+        all.iter()
+            .map(|(id, numbers)| AssignedTopicPartitions {
+                topic_id: *id,
+                partitions: numbers.into(),
+            })
+            .collect()
+    });
+    let response = match result {
+        Ok(it) => ConsumerGroupHeartbeatResponse {
+            member_id: Some(&it.member),
+            member_epoch: it.epoch,
+            heartbeat_interval_ms: it.interval_ms,
+            assignment: topics.as_ref().map(|it| Assignment {
+                topic_partitions: it.into(),
+            }),
+            ..Default::default()
+        },
+        Err(it) => ConsumerGroupHeartbeatResponse {
+            error_code: it.code.code(),
+            error_message: Some(&it.message[..it.message.floor_char_boundary(MESSAGE_BYTES_MAX)]),
+            ..Default::default()
+        },
+    };
+    response.encode(held.request.version, bytes)
+}

@@ -1,0 +1,104 @@
+//! DescribeTransactions (key 65): the coordinator's record of each transactional id, once.
+
+use std::collections::BTreeSet;
+
+use highwater_base::Now;
+use highwater_port::Outbox;
+use highwater_transactions::{Action, Request, Response};
+use highwater_wire::describe_transactions::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::group_requests::check_group_entries;
+use crate::coordinator::requests::ClientRequest;
+use crate::gather::Replies;
+use crate::message::Message;
+use crate::request::{Arrived, HeldRequest};
+use crate::shard::Shard;
+use crate::shard::core::Core;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(DescribeTransactionsRequest::parse)?;
+    check_group_entries([decoded.transactional_ids.len()].into_iter())?;
+    let parts = BTreeSet::from_iter(decoded.transactional_ids)
+        .into_iter()
+        .map(|id| (id.to_owned(), Request::new(id, Action::Describe)))
+        .collect();
+    shard.transactions.query(
+        &mut shard.core,
+        now,
+        ClientRequest::new(arrived.hold(), encode),
+        parts,
+        out,
+    );
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Replies<Response>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(DescribeTransactionsRequest::parse);
+    let records = Vec::from_iter(replies.iter().map(|it| match it {
+        Response::Described(record) => Ok(record),
+        Response::Rejected(code) => Err(code.code()),
+        Response::Granted(_) | Response::Listed(_) => {
+            unreachable!("the response to another request")
+        }
+    }));
+    let lists: Vec<Vec<_>> = records
+        .iter()
+        .map(|record| {
+            record
+                .iter()
+                .flat_map(|it| &it.partitions)
+                .map(|((name, _), numbers)| (name, Vec::from_iter(numbers.iter().copied())))
+                .collect()
+        })
+        .collect();
+    let topics: Vec<Vec<_>> = lists
+        .iter()
+        .map(|it| {
+            it.iter()
+                .map(|(topic, numbers)| TopicData {
+                    topic,
+                    partitions: numbers.into(),
+                })
+                .collect()
+        })
+        .collect();
+    let states: Vec<_> = BTreeSet::from_iter(decoded.transactional_ids)
+        .into_iter()
+        .zip(records.iter().zip(&topics))
+        .map(|(transactional_id, (record, topics))| match *record {
+            Ok(it) => TransactionState {
+                error_code: 0,
+                transactional_id,
+                transaction_state: it.state.name(),
+                transaction_timeout_ms: it.timeout_ms,
+                transaction_start_time_ms: it.started_ms,
+                producer_id: it.producer.id,
+                producer_epoch: it.producer.epoch,
+                topics: topics.into(),
+            },
+            Err(error_code) => TransactionState {
+                error_code,
+                transactional_id,
+                ..Default::default()
+            },
+        })
+        .collect();
+    let response = DescribeTransactionsResponse {
+        transaction_states: Array::from(&states),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

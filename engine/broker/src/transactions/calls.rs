@@ -1,0 +1,272 @@
+//! The calls of this core that have no result yet, and the way of a call or reply to another core.
+//!
+//! A call goes to the node and leader epoch that the metadata names, over any link that this core has to
+//! that node; the core that receives it passes it on. It is repeated after silence, after an error, and at
+//! once when the metadata names another leader. Waiting requests and prepared transactions bound the calls.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_base::transaction::ProducerEpoch;
+use highwater_base::{CoreId, ErrorCode, NodeId, Now, PartitionIndex};
+use highwater_port::Outbox;
+use highwater_store::LogId;
+use highwater_transactions::call::{Address, Body, Call, Envelope};
+use highwater_transactions::guard::Stamp;
+
+use crate::message::Message;
+use crate::shard::core::{Core, INITIAL_EPOCH};
+
+/// How long a call waits for its reply, and the longest pause after an error.
+const SILENCE_MS: u64 = 500;
+const BACKOFF_MS_MAX: u64 = 64;
+
+/// Where a reply goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Caller {
+    pub node: NodeId,
+    pub core: CoreId,
+    pub ticket: u64,
+}
+
+/// What waits for the result.
+#[derive(Clone, Debug)]
+pub enum Purpose {
+    Verify {
+        log: LogId,
+        producer: ProducerEpoch,
+        until_ns: u64,
+    },
+    /// See [`highwater_transactions::MarkerOrder`].
+    Mark {
+        id: Arc<str>,
+        from: u32,
+        metadata_end: u64,
+    },
+}
+
+#[derive(Debug)]
+struct Outstanding {
+    to: Address,
+    call: Call,
+    purpose: Purpose,
+    /// With the leader epoch.
+    sent_to: Option<(NodeId, i32)>,
+    due_ns: u64,
+    backoff_ms: u64,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Calls {
+    outstanding: BTreeMap<u64, Outstanding>,
+    /// Time and ticket.
+    due: BTreeSet<(u64, u64)>,
+    next_ticket: u64,
+    encoded: Vec<u8>,
+    /// In simulations: envelopes with their destinations, which the simulator delivers as it likes.
+    pub intercepted: Option<Vec<(NodeId, Vec<u8>)>>,
+}
+
+impl Calls {
+    /// Tickets start at random, because a reply may reach the next process.
+    pub fn new(seed: u64) -> Calls {
+        Calls {
+            outstanding: BTreeMap::new(),
+            due: BTreeSet::new(),
+            next_ticket: seed / 2,
+            encoded: Vec::new(),
+            intercepted: None,
+        }
+    }
+
+    /// The call leaves at the end of the turn.
+    pub fn begin(&mut self, to: Address, call: Call, purpose: Purpose) -> u64 {
+        self.next_ticket += 1;
+        self.outstanding.insert(
+            self.next_ticket,
+            Outstanding {
+                to,
+                call,
+                purpose,
+                sent_to: None,
+                due_ns: 0,
+                backoff_ms: 1,
+            },
+        );
+        self.due.insert((0, self.next_ticket));
+        self.next_ticket
+    }
+
+    #[inline]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        if self.due.is_empty() {
+            None
+        } else {
+            self.due.first().map(|it| it.0)
+        }
+    }
+
+    pub(super) fn next_due(&self, now: Now) -> Option<(u64, Address, &Purpose)> {
+        let (_, ticket) = self.due.first().filter(|it| now.reached(it.0))?;
+        self.outstanding
+            .get(ticket)
+            .map(|it| (*ticket, it.to, &it.purpose))
+    }
+
+    pub(super) fn purpose(&self, ticket: u64) -> Option<&Purpose> {
+        self.outstanding.get(&ticket).map(|it| &it.purpose)
+    }
+
+    pub(super) fn end(&mut self, ticket: u64) -> Option<Purpose> {
+        let ended = self.outstanding.remove(&ticket)?;
+        self.due.remove(&(ended.due_ns, ticket));
+        Some(ended.purpose)
+    }
+
+    pub(super) fn back_off(&mut self, now: Now, ticket: u64) {
+        if let Some(call) = self.outstanding.get_mut(&ticket) {
+            call.backoff_ms = BACKOFF_MS_MAX.min(2 * call.backoff_ms);
+            let at_ns = now.plus_ms(call.backoff_ms);
+            self.set_due(ticket, at_ns);
+        }
+    }
+
+    pub(super) fn cancel_markers_of(&mut self, partition: u32) {
+        for ticket in
+            self.tickets(|it| matches!(it.purpose, Purpose::Mark { from, .. } if from == partition))
+        {
+            self.end(ticket);
+        }
+    }
+
+    /// There is a new link to a node.
+    pub fn resend_to(&mut self, node: NodeId) {
+        for ticket in self.tickets(|it| it.sent_to.is_some_and(|to| to.0 == node)) {
+            self.set_due(ticket, 0);
+        }
+    }
+
+    fn tickets(&self, is_chosen: impl Fn(&Outstanding) -> bool) -> Vec<u64> {
+        self.outstanding
+            .iter()
+            .filter(|it| is_chosen(it.1))
+            .map(|it| *it.0)
+            .collect()
+    }
+
+    fn set_due(&mut self, ticket: u64, at_ns: u64) {
+        let call = self
+            .outstanding
+            .get_mut(&ticket)
+            .expect("the call is outstanding");
+        self.due
+            .remove(&(std::mem::replace(&mut call.due_ns, at_ns), ticket));
+        self.due.insert((at_ns, ticket));
+    }
+}
+
+impl Core {
+    fn leader_of(&self, (topic, partition): Address) -> Option<(NodeId, i32)> {
+        if self.cluster.is_none() {
+            return Some((self.node_id(), INITIAL_EPOCH.as_leader_epoch()));
+        }
+        let placed = self
+            .image
+            .cluster
+            .partition((topic, PartitionIndex(partition)))?;
+        Some((placed.leader?.node, placed.epoch.as_leader_epoch()))
+    }
+
+    /// The metadata has changed.
+    pub fn redirect_calls(&mut self) {
+        for ticket in self.calls.tickets(|it| it.sent_to != self.leader_of(it.to)) {
+            self.calls.set_due(ticket, 0);
+        }
+    }
+
+    pub(super) fn send_call(&mut self, now: Now, ticket: u64, out: &mut Outbox<Message>) {
+        let Outstanding { to, ref call, .. } = self.calls.outstanding[&ticket];
+        let (leader, call, core) = (self.leader_of(to), call.clone(), self.id);
+        self.calls
+            .outstanding
+            .entry(ticket)
+            .and_modify(|it| it.sent_to = leader);
+        match leader.is_some_and(|(node, leader_epoch)| {
+            self.transmit(
+                node,
+                Envelope {
+                    core,
+                    ticket,
+                    body: Body::Call {
+                        to,
+                        leader_epoch,
+                        call,
+                    },
+                },
+                out,
+            )
+        }) {
+            true => self.calls.set_due(ticket, now.plus_ms(SILENCE_MS)),
+            false => self.calls.back_off(now, ticket),
+        }
+    }
+
+    pub(super) fn reply_to_call(
+        &mut self,
+        Caller { node, core, ticket }: Caller,
+        result: Result<Stamp, ErrorCode>,
+        out: &mut Outbox<Message>,
+    ) {
+        self.transmit(
+            node,
+            Envelope {
+                core,
+                ticket,
+                body: Body::Reply(result),
+            },
+            out,
+        );
+    }
+
+    /// The core of this node that an envelope is for; this one if there is no such core.
+    pub(super) fn destination(&self, envelope: &Envelope) -> CoreId {
+        let core = match envelope.body {
+            Body::Call {
+                to: (topic, partition),
+                ..
+            } => self
+                .image
+                .topic(topic)
+                .filter(|it| (partition as u32) < it.partitions)
+                .and_then(|it| self.image.core_of(it, partition as u32, self.cores)),
+            Body::Reply(_) => Some(envelope.core),
+        };
+        core.filter(|it| usize::from(it.0) < self.cores)
+            .unwrap_or(self.id)
+    }
+
+    fn transmit(&mut self, node: NodeId, envelope: Envelope, out: &mut Outbox<Message>) -> bool {
+        if !self.stop.is_active() {
+            return false;
+        }
+        if let Some(intercepted) = &mut self.calls.intercepted {
+            let mut bytes = Vec::new();
+            envelope.encode(&mut bytes);
+            intercepted.push((node, bytes));
+            return true;
+        }
+        if node == self.node_id() {
+            out.mail(
+                self.destination(&envelope),
+                Message::Call(node, Box::new(envelope)),
+            );
+            return true;
+        }
+        self.calls.encoded.clear();
+        envelope.encode(&mut self.calls.encoded);
+        self.replicator
+            .as_mut()
+            .is_some_and(|it| it.call(node, &self.calls.encoded))
+    }
+}

@@ -1,0 +1,169 @@
+//! Which transactional producers may write to the logs that this core leads.
+//!
+//! A producer has an entry only while a verification waits, or its transaction is verified or open.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use highwater_base::mutants::mutant;
+use highwater_base::transaction::{Claim, ProducerEpoch};
+use highwater_base::{Epoch, ErrorCode, Now, TopicId};
+use highwater_store::LogId;
+use highwater_transactions::call::Call;
+use highwater_transactions::guard::{Guard, Stamp};
+
+use super::Transactions;
+use super::calls::Purpose;
+use super::markers::Uncommitted;
+use crate::shard::core::Core;
+
+/// How long writes wait for a verification: longer than a failover, and than the coordinator holds a call.
+const VERIFICATION_MS: u64 = 2000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Granted,
+    Unverified,
+    /// The log has a later epoch of the producer.
+    Fenced,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    guard: Guard,
+    leader_epoch: Epoch,
+    /// The verifications that wait, by producer epoch.
+    tickets: BTreeMap<i16, u64>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Guards {
+    entries: BTreeMap<(LogId, i64), Entry>,
+    pub(super) markers: BTreeMap<LogId, VecDeque<Uncommitted>>,
+}
+
+impl Guards {
+    pub fn are_of_other_epoch(&self, log: LogId, epoch: Epoch) -> bool {
+        self.entries
+            .range((log, i64::MIN)..=(log, i64::MAX))
+            .any(|it| it.1.leader_epoch != epoch)
+    }
+
+    /// Returns the verifications that wait.
+    pub(super) fn forget(&mut self, log: LogId) -> Vec<u64> {
+        self.entries
+            .extract_if((log, i64::MIN)..=(log, i64::MAX), |_, _| true)
+            .flat_map(|it| it.1.tickets.into_values())
+            .collect()
+    }
+}
+
+impl Core {
+    pub fn access(&self, log: LogId, producer: ProducerEpoch) -> Access {
+        let status = self.store.producer_status(log, producer.id);
+        let verified = || {
+            self.guards
+                .entries
+                .get(&(log, producer.id))?
+                .guard
+                .verified()
+        };
+        if producer.epoch < status.epoch {
+            Access::Fenced
+        } else if status.open_epoch == Some(producer.epoch)
+            || verified() == Some(producer.epoch)
+            || mutant("T09")
+        {
+            Access::Granted
+        } else {
+            Access::Unverified
+        }
+    }
+
+    /// Asks the coordinator, unless that is under way.
+    pub fn verify(&mut self, now: Now, log: LogId, claim: Claim) {
+        let producer = claim.producer;
+        if self.with_guard(log, producer.id, |entry, _| {
+            entry.tickets.contains_key(&producer.epoch)
+        }) {
+            return;
+        }
+        let to = Transactions::locate(self, &claim.transactional_id)
+            .map_or((TopicId::ZERO, 0), |(topic, partition)| {
+                (topic.id, partition as i32)
+            });
+        let key = self.store.key(log).expect("the log is led here");
+        let call = Call::Verify {
+            claim,
+            partition: (key.topic_id, key.partition.0),
+        };
+        let ticket = self.calls.begin(
+            to,
+            call,
+            Purpose::Verify {
+                log,
+                producer,
+                until_ns: now.plus_ms(VERIFICATION_MS),
+            },
+        );
+        self.with_guard(log, producer.id, |entry, _| {
+            entry.tickets.insert(producer.epoch, ticket)
+        });
+    }
+
+    /// The verdict for the writes that have waited for this result.
+    pub(super) fn conclude_verification(
+        &mut self,
+        log: LogId,
+        producer: ProducerEpoch,
+        result: Result<Stamp, ErrorCode>,
+    ) -> Result<(), ErrorCode> {
+        let leads = self.check_leads(log).is_ok();
+        self.with_guard(log, producer.id, |entry, logged_epoch| {
+            entry.tickets.remove(&producer.epoch);
+            let counts = result
+                .map(|stamp| leads && entry.guard.verify(stamp, producer.epoch, logged_epoch))?;
+            counts
+                .then_some(())
+                .ok_or(ErrorCode::CoordinatorNotAvailable)
+        })
+    }
+
+    /// Whether a marker is not a late one.
+    pub(super) fn admit_marker(&mut self, log: LogId, producer_id: i64, stamp: Stamp) -> bool {
+        self.with_guard(log, producer_id, |entry, logged_epoch| {
+            entry.guard.mark(stamp, logged_epoch)
+        })
+    }
+
+    /// A marker has ended the transaction. The next batch needs a verification even after an operator's.
+    pub(super) fn release_guard(&mut self, log: LogId, producer_id: i64) {
+        self.with_guard(log, producer_id, |entry, _| entry.guard.revoke());
+    }
+
+    fn with_guard<R>(
+        &mut self,
+        log: LogId,
+        producer_id: i64,
+        act: impl FnOnce(&mut Entry, i32) -> R,
+    ) -> R {
+        let (status, leader_epoch) = (
+            self.store.producer_status(log, producer_id),
+            self.store.epoch(log),
+        );
+        let entry = self
+            .guards
+            .entries
+            .entry((log, producer_id))
+            .or_insert_with(|| Entry {
+                leader_epoch,
+                ..Entry::default()
+            });
+        let result = act(entry, status.coordinator_epoch);
+        let is_open = status.open_epoch.is_some() && entry.guard != Guard::default();
+        if entry.tickets.is_empty() && entry.guard.verified().is_none() && !is_open {
+            self.guards.entries.remove(&(log, producer_id));
+        }
+        result
+    }
+}

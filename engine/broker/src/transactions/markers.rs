@@ -1,0 +1,147 @@
+//! Appends markers, and reports each to its sender when it is committed.
+
+use highwater_base::transaction::{MARKER_BYTES, Marker};
+use highwater_base::{ErrorCode, Offset};
+use highwater_store::LogId;
+use highwater_transactions::guard::Stamp;
+
+use super::calls::Caller;
+use crate::message::{QueryResult, ReplyTo};
+use crate::shard::context::Context;
+use crate::shard::core::Tenant;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sender {
+    Coordinator(Caller),
+    Operator(ReplyTo),
+}
+
+#[derive(Debug)]
+pub struct Uncommitted {
+    end: Offset,
+    sender: Sender,
+}
+
+/// A coordinator's marker is appended even where nothing is open, because it carries both epochs.
+pub(super) fn mark(
+    cx: &mut Context<'_>,
+    log: LogId,
+    (marker, stamp): (Marker, Stamp),
+    caller: Caller,
+) {
+    let (sender, producer) = (Sender::Coordinator(caller), marker.producer);
+    if cx
+        .core
+        .guards
+        .markers
+        .get(&log)
+        .is_some_and(|all| all.iter().any(|it| it.sender == sender))
+    {
+        // A repetition; the reply follows.
+    } else if !cx.core.admit_marker(log, producer.id, stamp) {
+        reply(cx, sender, Err(ErrorCode::TransactionCoordinatorFenced));
+    } else if producer.epoch < cx.core.store.producer_status(log, producer.id).epoch {
+        // No batch of a later epoch is appended while the transaction is open.
+        reply(cx, sender, Ok(()));
+    } else {
+        append(cx, log, marker, sender);
+    }
+}
+
+/// KIP-664. The marker raises neither epoch, so a wrong number cannot lock out producer or coordinator.
+pub fn abort_for_operator(cx: &mut Context<'_>, log: LogId, marker: Marker, reply_to: ReplyTo) {
+    let (sender, status) = (
+        Sender::Operator(reply_to),
+        cx.core.store.producer_status(log, marker.producer.id),
+    );
+    let error = match status.open_epoch {
+        None => ErrorCode::InvalidTxnState,
+        Some(epoch) if epoch != marker.producer.epoch => ErrorCode::InvalidProducerEpoch,
+        Some(_) if marker.coordinator_epoch < status.coordinator_epoch => {
+            ErrorCode::TransactionCoordinatorFenced
+        }
+        Some(_) => {
+            let (topic, partition) = cx.core.name_of(log);
+            tracing::warn!(
+                topic,
+                partition,
+                producer_id = marker.producer.id,
+                "an operator aborts a transaction"
+            );
+            return append(
+                cx,
+                log,
+                Marker {
+                    coordinator_epoch: status.coordinator_epoch,
+                    ..marker
+                },
+                sender,
+            );
+        }
+    };
+    reply(cx, sender, Err(error));
+}
+
+fn append(cx: &mut Context<'_>, log: LogId, marker: Marker, sender: Sender) {
+    if cx.core.check_leads(log).is_err() || !cx.core.may_append(log) {
+        return reply(cx, sender, Err(ErrorCode::NotLeaderOrFollower));
+    }
+    let (header, batch) = marker.encode(cx.now.wall_ms);
+    let Ok(appended) = cx.core.store.append(log, cx.now, &header, &batch, None) else {
+        return reply(cx, sender, Err(ErrorCode::KafkaStorageError));
+    };
+    cx.core.note_appended(log);
+    cx.core.logs[log].meter.count_in(1, MARKER_BYTES);
+    cx.core.meters.total.count_in(1, MARKER_BYTES);
+    cx.core.release_guard(log, marker.producer.id);
+    cx.core
+        .guards
+        .markers
+        .entry(log)
+        .or_default()
+        .push_back(Uncommitted {
+            end: appended.next_offset,
+            sender,
+        });
+    if let Tenant::Offsets(partition) = cx.core.logs[log].tenant
+        && let Some(write) = cx.groups.coordinator.marker_appended(partition, marker)
+    {
+        cx.groups.adopt_write(partition, write, &appended);
+    }
+}
+
+/// The log is committed up to an offset.
+#[inline]
+pub fn acknowledge(cx: &mut Context<'_>, log: LogId, committed: Offset) {
+    while !cx.core.guards.markers.is_empty()
+        && let Some(markers) = cx.core.guards.markers.get_mut(&log)
+        && let Some(marker) = markers.pop_front_if(|it| it.end <= committed)
+    {
+        if markers.is_empty() {
+            cx.core.guards.markers.remove(&log);
+        }
+        reply(cx, marker.sender, Ok(()));
+    }
+}
+
+/// The uncommitted markers of a log may be lost.
+pub fn fail(cx: &mut Context<'_>, log: LogId, code: ErrorCode) {
+    for marker in cx.core.guards.markers.remove(&log).unwrap_or_default() {
+        reply(cx, marker.sender, Err(code));
+    }
+}
+
+fn reply(cx: &mut Context<'_>, sender: Sender, result: Result<(), ErrorCode>) {
+    match sender {
+        Sender::Coordinator(caller) => {
+            cx.core
+                .reply_to_call(caller, result.map(|()| Stamp::default()), cx.out)
+        }
+        Sender::Operator(reply_to) => cx.queries.reply(
+            cx.core,
+            reply_to,
+            QueryResult::Error(result.err().unwrap_or(ErrorCode::None)),
+            cx.out,
+        ),
+    }
+}

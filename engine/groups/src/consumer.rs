@@ -1,0 +1,262 @@
+//! Groups of the consumer protocol (KIP-848), in which the coordinator assigns the partitions.
+//!
+//! A change of members, subscriptions or topics raises the *group epoch*. `assigning` then computes a
+//! *target* for every member, and each `member` converges to its own with its `heartbeat`s. A partition
+//! passes to its next owner only when the previous one has given it up, so the others never pause.
+//!
+//! Memory is ahead of the log (`records`), and a response with news waits for the commit. `classic` serves
+//! members of the old protocol while a group migrates, and `hosting` keeps all this inside a `Group`.
+
+mod assigning;
+mod assignors;
+mod classic;
+mod heartbeat;
+mod hosting;
+mod member;
+pub(crate) mod messages;
+pub(crate) mod records;
+pub(crate) mod topics;
+mod views;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{ErrorCode, Now, Timestamp};
+
+use self::member::{Member, Owners, Profile, Subscription};
+use self::messages::Rejection;
+use self::topics::Partitions;
+use crate::MemberIdentity;
+use crate::turn::Turn;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct ConsumerGroup {
+    epoch: i32,
+    /// The group epoch for which the targets were computed.
+    assignment_epoch: i32,
+    /// When the group epoch was last raised.
+    changed_ms: Timestamp,
+    /// Of the subscribed topics, and the version of all topics in which that was last checked.
+    topics_hash: i64,
+    topics_version: Option<u64>,
+    members: BTreeMap<Arc<str>, Member>,
+    instances: BTreeMap<String, Arc<str>>,
+    /// Members with equal subscriptions share one.
+    subscriptions: BTreeSet<Arc<Subscription>>,
+    owners: Owners,
+    /// Of all profiles, against `group_bytes_max`.
+    bytes: usize,
+    job: Option<Box<assigning::Job>>,
+    /// No member expires before.
+    expires_ns: u64,
+    /// After a failed write, timers rest until then.
+    rests_until_ns: u64,
+    /// The kind and the member of each record that this step has changed.
+    unsaved: BTreeSet<(i16, Arc<str>)>,
+}
+
+impl ConsumerGroup {
+    fn new(now: Now, epoch: i32) -> ConsumerGroup {
+        let unsaved = [records::GROUP_EPOCH, records::ASSIGNMENT_EPOCH]
+            .map(|kind| (kind, Arc::from("")))
+            .into();
+        ConsumerGroup {
+            epoch,
+            assignment_epoch: epoch,
+            changed_ms: now.wall_ms,
+            unsaved,
+            ..ConsumerGroup::default()
+        }
+    }
+
+    fn save(&mut self, kind: i16, member: &str) {
+        self.unsaved.insert((kind, Arc::from(member)));
+    }
+
+    fn raise_epoch(&mut self, now: Now) {
+        (self.epoch, self.changed_ms) = (self.epoch.saturating_add(1), now.wall_ms);
+        self.save(records::GROUP_EPOCH, "");
+    }
+
+    fn insert(&mut self, id: &str, mut member: Member) {
+        let (id, profile) = (Arc::<str>::from(id), &mut member.profile);
+        match self.subscriptions.get(&profile.subscription) {
+            Some(shared) => profile.subscription = Arc::clone(shared),
+            None => drop(self.subscriptions.insert(Arc::clone(&profile.subscription))),
+        }
+        self.instances
+            .extend(profile.instance.clone().map(|it| (it, Arc::clone(&id))));
+        self.bytes += id.len() + profile.bytes();
+        self.owners.add(member.held());
+        self.expires_ns = self.expires_ns.min(member.deadline_ns());
+        records::OF_MEMBER
+            .into_iter()
+            .for_each(|kind| self.save(kind, &id));
+        assert!(
+            self.members.insert(id, member).is_none(),
+            "a member is inserted once"
+        );
+    }
+
+    fn take(&mut self, id: &str) -> Option<Member> {
+        let member = self.members.remove(id)?;
+        if let Some(instance) = &member.profile.instance {
+            self.instances.remove(instance);
+        }
+        self.bytes -= id.len() + member.profile.bytes();
+        self.owners.remove(member.held());
+        records::OF_MEMBER
+            .into_iter()
+            .for_each(|kind| self.save(kind, id));
+        Some(member)
+    }
+
+    fn remove(&mut self, now: Now, id: &str) {
+        if self.take(id).is_some() {
+            self.raise_epoch(now);
+        }
+    }
+
+    /// Gives a member its profile. It has the partitions of `former`, which is itself or its predecessor.
+    fn admit(
+        &mut self,
+        turn: &Turn<'_>,
+        (former, id): (&str, &str),
+        profile: Profile,
+    ) -> Result<(), Rejection> {
+        let known = self.members.get(former).map(|it| &it.profile);
+        if former == id && known == Some(&profile) {
+            return Ok(());
+        }
+        let (config, bytes) = (
+            turn.config,
+            self.bytes + id.len() + profile.bytes()
+                - known.map_or(0, |it| former.len() + it.bytes()),
+        );
+        if known.is_none() && self.members.len() >= config.group_members_max
+            || bytes > config.group_bytes_max.max(self.bytes)
+        {
+            let message = format!(
+                "the group is full: group_members_max is {} and group_bytes_max {}",
+                config.group_members_max, config.group_bytes_max
+            );
+            return Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message));
+        }
+        if known.is_none_or(|it| {
+            (&it.subscription, it.assignor) != (&profile.subscription, profile.assignor)
+        }) {
+            self.raise_epoch(turn.now);
+        }
+        if former != id {
+            self.remove(turn.now, id);
+            self.job = None;
+            self.topics_version = None;
+        }
+        let member = Member {
+            profile,
+            ..self.take(former).unwrap_or_default()
+        };
+        self.insert(id, member);
+        Ok(())
+    }
+
+    /// A member is alive, and takes its next step towards its target. Returns whether that changed it.
+    fn reconcile(
+        &mut self,
+        now: Now,
+        id: &str,
+        (epoch, owned): (i32, Option<&Partitions>),
+    ) -> bool {
+        let member = self.members.get_mut(id).expect("it was admitted");
+        let has_changed = member.reconcile(now, self.assignment_epoch, owned, &mut self.owners);
+        if has_changed {
+            member.previous_epoch = epoch;
+            self.save(records::CURRENT, id);
+        }
+        self.renew(now, id);
+        has_changed
+    }
+
+    fn renew(&mut self, now: Now, id: &str) {
+        if let Some(member) = self.members.get_mut(id) {
+            member.renew_session(now);
+            self.expires_ns = self.expires_ns.min(member.deadline_ns());
+        }
+    }
+
+    /// Whether a request names a member, and the one that has its instance id.
+    fn identify(&self, id: &str, instance: Option<&str>) -> Result<&Member, ErrorCode> {
+        match instance.map(|it| self.instances.get(it)) {
+            Some(None) => Err(ErrorCode::UnknownMemberId),
+            Some(Some(owner)) if **owner != *id => Err(ErrorCode::FencedInstanceId),
+            Some(Some(_)) | None => self.members.get(id).ok_or(ErrorCode::UnknownMemberId),
+        }
+    }
+
+    fn validate_epoch(
+        &self,
+        id: &str,
+        instance: Option<&str>,
+        epoch: i32,
+    ) -> Result<&Member, ErrorCode> {
+        match self.identify(id, instance)? {
+            member if member.epoch == epoch || mutant("T25") => Ok(member),
+            member if member.is_classic() => Err(ErrorCode::IllegalGeneration),
+            _ => Err(ErrorCode::StaleMemberEpoch),
+        }
+    }
+
+    pub fn validate_commit(&self, identity: &MemberIdentity) -> Result<(), ErrorCode> {
+        if identity.generation < 0 && self.members.is_empty() {
+            return Ok(());
+        }
+        self.validate_epoch(
+            &identity.member,
+            identity.instance.as_deref(),
+            identity.generation,
+        )
+        .map(drop)
+    }
+
+    pub fn validate_fetch(&self, (id, epoch): (&str, i32)) -> Result<(), ErrorCode> {
+        if epoch < 0 {
+            Ok(())
+        } else {
+            self.validate_epoch(id, None, epoch).map(drop)
+        }
+    }
+
+    /// Removes the members whose time is over, and goes on with the assignment.
+    pub fn fire(&mut self, turn: &mut Turn<'_>) {
+        let now = turn.now;
+        if now.reached(self.expires_ns) {
+            let expired = self
+                .members
+                .iter()
+                .filter(|it| now.reached(it.1.deadline_ns()));
+            for id in Vec::from_iter(expired.map(|it| Arc::clone(it.0))) {
+                turn.counters.member_expirations += 1;
+                self.remove(now, &id);
+            }
+            self.expires_ns = self
+                .members
+                .values()
+                .map(Member::deadline_ns)
+                .min()
+                .unwrap_or(u64::MAX);
+        }
+        self.assign(turn);
+    }
+
+    fn wake_ns(&self, now: Now) -> u64 {
+        let is_assigning = self.job.is_some() || self.assignment_epoch < self.epoch;
+        let slice_ns = if is_assigning {
+            now.monotonic_ns + assigning::PAUSE_NS
+        } else {
+            u64::MAX
+        };
+        self.expires_ns.min(slice_ns).max(self.rests_until_ns)
+    }
+}

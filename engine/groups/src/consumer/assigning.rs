@@ -1,0 +1,254 @@
+//! Computes the targets of a group in slices, between which the core serves other requests.
+//!
+//! A job works on the members as they were when it began. It resolves their subscriptions to topics, runs
+//! the assignor unless nothing has changed, and replaces the targets that differ in one step.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use highwater_base::TopicId;
+use highwater_wire::pattern::Pattern;
+
+use super::assignors::{Assignor, Plan, Topic};
+use super::member::Subscription;
+use super::topics::{Partitions, Topics};
+use super::{ConsumerGroup, records};
+use crate::turn::Turn;
+
+/// The work of one slice, in units of about 20 ns, and the time between two slices.
+const SLICE_WORK: usize = 2000;
+pub(super) const PAUSE_NS: u64 = 500_000;
+/// The work of looking up or matching one name.
+const NAME_COST: usize = 8;
+
+#[derive(Debug)]
+enum Phase {
+    /// Reads the subscription of this member.
+    Resolving(usize),
+    /// Matches its pattern against the topics after this one.
+    Matching(usize, Pattern, Option<Arc<str>>),
+    Adding,
+    Planning,
+    /// Compares the new target of this member with the old one.
+    Comparing(usize),
+    Done,
+}
+
+#[derive(Debug)]
+pub(super) struct Job {
+    epoch: i32,
+    phase: Phase,
+    members: Vec<(Arc<str>, Arc<Subscription>, Arc<Partitions>)>,
+    /// The index of each shared subscription, by its address.
+    subscriptions: BTreeMap<usize, usize>,
+    topic_ids: Vec<TopicId>,
+    topics: BTreeMap<TopicId, usize>,
+    topics_hash: i64,
+    /// The hash with which nothing has to be assigned.
+    unchanged_hash: Option<i64>,
+    plan: Plan,
+    targets: Vec<(Arc<str>, Partitions)>,
+}
+
+impl Job {
+    /// Returns the work done.
+    fn step(&mut self, topics: &Topics) -> usize {
+        let (phase, work) = match std::mem::replace(&mut self.phase, Phase::Done) {
+            Phase::Resolving(at) if at < self.members.len() => self.resolve(at, topics),
+            Phase::Resolving(_) if self.unchanged_hash == Some(self.topics_hash) => {
+                (Phase::Done, 0)
+            }
+            Phase::Resolving(_) => (Phase::Adding, 0),
+            Phase::Matching(at, pattern, last) => {
+                let after = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+                match topics
+                    .by_name
+                    .range::<str, _>((after, Bound::Unbounded))
+                    .next()
+                {
+                    Some((name, topic)) => {
+                        if pattern.matches(name) {
+                            self.subscribe(*topic);
+                        }
+                        (
+                            Phase::Matching(at, pattern, Some(Arc::clone(name))),
+                            2 * NAME_COST,
+                        )
+                    }
+                    None => (Phase::Resolving(at + 1), 0),
+                }
+            }
+            Phase::Adding => match self.members.get(self.plan.shares.len()) {
+                Some((_, subscription, target)) => {
+                    let former = target
+                        .iter()
+                        .filter_map(|(id, partition)| Some((*self.topics.get(id)?, *partition)));
+                    self.plan.add_member(
+                        self.subscriptions[&Arc::as_ptr(subscription).addr()],
+                        former,
+                    );
+                    (Phase::Adding, NAME_COST + 2 * target.len())
+                }
+                None => (Phase::Planning, 0),
+            },
+            Phase::Planning => self
+                .plan
+                .step()
+                .map_or((Phase::Comparing(0), 0), |work| (Phase::Planning, work)),
+            Phase::Comparing(at) if at < self.members.len() => {
+                let (partitions, (id, _, former)) = (
+                    std::mem::take(&mut self.plan.shares[at].partitions),
+                    &self.members[at],
+                );
+                let target =
+                    Partitions::from_iter(partitions.iter().map(|it| (self.topic_ids[it.0], it.1)));
+                if target != **former {
+                    self.targets.push((Arc::clone(id), target));
+                }
+                (Phase::Comparing(at + 1), NAME_COST + 2 * partitions.len())
+            }
+            Phase::Comparing(_) | Phase::Done => (Phase::Done, 0),
+        };
+        self.phase = phase;
+        work
+    }
+
+    fn resolve(&mut self, at: usize, topics: &Topics) -> (Phase, usize) {
+        let (subscription, next) = (Arc::clone(&self.members[at].1), self.subscriptions.len());
+        if *self
+            .subscriptions
+            .entry(Arc::as_ptr(&subscription).addr())
+            .or_insert(next)
+            < next
+        {
+            return (Phase::Resolving(at + 1), 1);
+        }
+        subscription
+            .topics
+            .iter()
+            .filter_map(|name| topics.by_name.get(name.as_str()))
+            .for_each(|topic| self.subscribe(*topic));
+        let work = NAME_COST * subscription.topics.len();
+        match Some(&subscription.pattern)
+            .filter(|it| !it.is_empty())
+            .and_then(|it| Pattern::new(it).ok())
+        {
+            Some(pattern) => (Phase::Matching(at, pattern, None), work + SLICE_WORK / 2),
+            None => (Phase::Resolving(at + 1), work),
+        }
+    }
+
+    /// The last subscription has this topic.
+    fn subscribe(&mut self, (id, partitions): (TopicId, u32)) {
+        let index = *self.topics.entry(id).or_insert_with(|| {
+            // Ids are random, and a sum does not depend on the order.
+            let bits = u128::from_le_bytes(id.0);
+            self.topics_hash = self
+                .topics_hash
+                .wrapping_add(((bits ^ (bits >> 64)) as i64 | 1).wrapping_mul(partitions.into()));
+            self.topic_ids.push(id);
+            self.plan.topics.push(Topic {
+                is_taken: vec![false; partitions as usize],
+                subscriptions: Vec::new(),
+            });
+            self.topic_ids.len() - 1
+        });
+        let (subscriptions, last) = (
+            &mut self.plan.topics[index].subscriptions,
+            self.subscriptions.len() - 1,
+        );
+        if subscriptions.last() != Some(&last) {
+            subscriptions.push(last);
+        }
+    }
+}
+
+impl ConsumerGroup {
+    /// The one that most members name.
+    pub(super) fn assignor(&self) -> Assignor {
+        let votes = self
+            .members
+            .values()
+            .filter_map(|it| it.profile.assignor)
+            .map(|it| if it == Assignor::Range { 1 } else { -1 });
+        if votes.sum::<i32>() > 0 {
+            Assignor::Range
+        } else {
+            Assignor::Uniform
+        }
+    }
+
+    /// Does one slice, if the targets may be out of date.
+    pub(super) fn assign(&mut self, turn: &mut Turn<'_>) {
+        if self.job.is_none()
+            && (self.assignment_epoch < self.epoch
+                || self.topics_version != Some(turn.topics.version))
+        {
+            self.topics_version = Some(turn.topics.version);
+            self.subscriptions.retain(|it| Arc::strong_count(it) > 1);
+            self.job = Some(Box::new(self.new_job()));
+        }
+        let mut work = 0;
+        while let Some(job) = self
+            .job
+            .as_mut()
+            .filter(|it| work < SLICE_WORK && !matches!(it.phase, Phase::Done))
+        {
+            work += job.step(turn.topics);
+        }
+        if let Some(job) = self.job.take_if(|it| matches!(it.phase, Phase::Done))
+            && job.unchanged_hash != Some(job.topics_hash)
+        {
+            self.publish(turn, *job);
+        }
+    }
+
+    fn new_job(&self) -> Job {
+        let (assignor, mut members) = (self.assignor(), Vec::from_iter(&self.members));
+        if assignor == Assignor::Range && !self.instances.is_empty() {
+            // A static member keeps its range when its member id changes.
+            members.sort_by_key(|(id, member)| member.profile.instance.as_deref().unwrap_or(id));
+        }
+        Job {
+            epoch: self.epoch,
+            phase: Phase::Resolving(0),
+            members: members
+                .into_iter()
+                .map(|(id, it)| {
+                    (
+                        Arc::clone(id),
+                        Arc::clone(&it.profile.subscription),
+                        Arc::clone(&it.target),
+                    )
+                })
+                .collect(),
+            subscriptions: BTreeMap::new(),
+            topic_ids: Vec::new(),
+            topics: BTreeMap::new(),
+            topics_hash: 0,
+            unchanged_hash: (self.assignment_epoch == self.epoch).then_some(self.topics_hash),
+            plan: Plan::new(assignor),
+            targets: Vec::new(),
+        }
+    }
+
+    fn publish(&mut self, turn: &mut Turn<'_>, job: Job) {
+        self.assignment_epoch = job.epoch;
+        if job.unchanged_hash.is_some() {
+            // Only the topics had changed.
+            self.assignment_epoch = job.epoch.saturating_add(1);
+            self.raise_epoch(turn.now);
+        }
+        self.topics_hash = job.topics_hash;
+        self.save(records::GROUP_EPOCH, "");
+        self.save(records::ASSIGNMENT_EPOCH, "");
+        for (id, target) in job.targets {
+            if let Some(member) = self.members.get_mut(&id) {
+                member.target = Arc::new(target);
+                self.save(records::TARGET, &id);
+            }
+        }
+        turn.counters.rebalances_completed += 1;
+    }
+}

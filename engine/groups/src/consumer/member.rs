@@ -1,0 +1,183 @@
+//! One member, and the steps by which it reaches its target:
+//!
+//! 1. It gives up the partitions that the target lacks, and keeps its epoch until it has.
+//! 2. It gets the target's epoch, and each new partition as soon as no other member holds that.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{Now, TopicId};
+
+use super::assignors::Assignor;
+use super::topics::Partitions;
+use crate::Protocol;
+
+/// The epoch of a static member that has left and keeps its partitions.
+pub(super) const AWAY: i32 = -2;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Subscription {
+    pub topics: BTreeSet<String>,
+    /// Empty for none.
+    pub pattern: String,
+}
+
+/// What a member has announced.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Profile {
+    pub instance: Option<String>,
+    pub rack: Option<String>,
+    pub client_id: String,
+    pub client_host: String,
+    pub subscription: Arc<Subscription>,
+    pub rebalance_timeout_ms: i32,
+    pub assignor: Option<Assignor>,
+    pub session_timeout_ms: i32,
+    /// Only a member of the classic protocol has any.
+    pub protocols: Vec<Protocol>,
+}
+
+impl Profile {
+    pub fn bytes(&self) -> usize {
+        let texts = [
+            &self.client_id,
+            &self.client_host,
+            &self.subscription.pattern,
+        ]
+        .into_iter()
+        .chain(&self.instance)
+        .chain(&self.rack)
+        .chain(&self.subscription.topics);
+        texts
+            .map(String::len)
+            .chain(
+                self.protocols
+                    .iter()
+                    .map(|it| it.name.len() + it.metadata.len()),
+            )
+            .sum()
+    }
+}
+
+/// How many members hold each partition. Only a classic leader can have given one to several.
+#[derive(Debug, Default)]
+pub(super) struct Owners(BTreeMap<(TopicId, i32), u32>);
+
+impl Owners {
+    pub fn add<'a>(&mut self, partitions: impl IntoIterator<Item = &'a (TopicId, i32)>) {
+        partitions
+            .into_iter()
+            .for_each(|it| *self.0.entry(*it).or_default() += 1);
+    }
+
+    pub fn remove<'a>(&mut self, partitions: impl IntoIterator<Item = &'a (TopicId, i32)>) {
+        for partition in partitions {
+            let count = self.0.get_mut(partition).expect("a member holds it");
+            *count -= 1;
+            if *count == 0 {
+                self.0.remove(partition);
+            }
+        }
+    }
+
+    fn is_free(&self, partition: &(TopicId, i32)) -> bool {
+        !self.0.contains_key(partition) || mutant("T23")
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Member {
+    pub profile: Profile,
+    pub epoch: i32,
+    /// The epoch that it has if it missed the last response.
+    pub previous_epoch: i32,
+    pub target: Arc<Partitions>,
+    pub assigned: Partitions,
+    /// What it was told to give up, and may still use.
+    pub revoking: Partitions,
+    pub session_ends_ns: u64,
+    /// By then it has to give those up or, in the classic protocol, to join again.
+    pub rebalance_ends_ns: Option<u64>,
+}
+
+impl Member {
+    pub fn is_classic(&self) -> bool {
+        !self.profile.protocols.is_empty()
+    }
+
+    pub fn held(&self) -> impl Iterator<Item = &(TopicId, i32)> {
+        self.assigned.iter().chain(&self.revoking)
+    }
+
+    pub fn has_converged(&self, target_epoch: i32) -> bool {
+        self.epoch == target_epoch
+            && self.revoking.is_empty()
+            && self.assigned.len() == self.target.len()
+    }
+
+    /// Whether it can do more than wait for other members.
+    pub fn can_advance(&self, target_epoch: i32, owners: &Owners) -> bool {
+        self.epoch != target_epoch
+            || !self.revoking.is_empty()
+            || !self.has_converged(target_epoch)
+                && self
+                    .target
+                    .difference(&self.assigned)
+                    .any(|it| owners.is_free(it))
+    }
+
+    pub fn deadline_ns(&self) -> u64 {
+        self.session_ends_ns
+            .min(self.rebalance_ends_ns.unwrap_or(u64::MAX))
+    }
+
+    pub fn renew_session(&mut self, now: Now) {
+        self.session_ends_ns = now.plus_ms(self.profile.session_timeout_ms.max(1) as u64);
+        if !self.revoking.is_empty() {
+            self.begin_rebalance(now);
+        }
+    }
+
+    pub fn begin_rebalance(&mut self, now: Now) {
+        self.rebalance_ends_ns
+            .get_or_insert(now.plus_ms(self.profile.rebalance_timeout_ms.max(1) as u64));
+    }
+
+    /// `owned` is what the member says that it uses. Returns whether anything has changed.
+    pub fn reconcile(
+        &mut self,
+        now: Now,
+        target_epoch: i32,
+        owned: Option<&Partitions>,
+        owners: &mut Owners,
+    ) -> bool {
+        let may_use = |partitions: &Partitions| {
+            !partitions.is_empty() && owned.is_none_or(|it| !it.is_disjoint(partitions))
+        };
+        if !self.can_advance(target_epoch, owners) || may_use(&self.revoking) {
+            return false;
+        }
+        owners.remove(&self.revoking);
+        self.revoking = self
+            .assigned
+            .extract_if(.., |it| !self.target.contains(it))
+            .collect();
+        self.rebalance_ends_ns = None;
+        if may_use(&self.revoking) {
+            self.begin_rebalance(now);
+            return true;
+        }
+        owners.remove(&std::mem::take(&mut self.revoking));
+        let free = Vec::from_iter(
+            self.target
+                .difference(&self.assigned)
+                .filter(|it| owners.is_free(it))
+                .copied(),
+        );
+        owners.add(&free);
+        self.assigned.extend(free);
+        self.epoch = target_epoch;
+        true
+    }
+}

@@ -1,0 +1,82 @@
+//! The requests and responses of KIP-848, free of API versions.
+
+use highwater_base::ErrorCode;
+
+use super::topics::Partitions;
+
+/// ConsumerGroupHeartbeat. A field that is `None` has not changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerHeartbeat {
+    pub group: String,
+    /// Empty if a member of version 0 joins.
+    pub member: String,
+    /// 0 to join, -1 to leave, -2 for a static member that will return.
+    pub epoch: i32,
+    pub instance: Option<String>,
+    pub rack: Option<String>,
+    pub client_id: String,
+    pub client_host: String,
+    pub rebalance_timeout_ms: Option<i32>,
+    pub topics: Option<Vec<String>>,
+    /// Empty for none.
+    pub pattern: Option<String>,
+    pub assignor: Option<String>,
+    pub owned: Option<Partitions>,
+    /// From the settings of the group.
+    pub session_timeout_ms: i32,
+    pub interval_ms: i32,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerHeartbeatAnswer {
+    pub member: String,
+    pub epoch: i32,
+    pub interval_ms: i32,
+    /// `None` if the member knows it.
+    pub assignment: Option<Partitions>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejection {
+    pub code: ErrorCode,
+    pub message: String,
+}
+
+impl Rejection {
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Rejection {
+        Rejection {
+            code,
+            message: message.into(),
+        }
+    }
+}
+
+impl From<ErrorCode> for Rejection {
+    fn from(code: ErrorCode) -> Rejection {
+        Rejection::new(code, code.message())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribedConsumerGroup {
+    pub state: &'static str,
+    pub epoch: i32,
+    pub assignment_epoch: i32,
+    pub assignor: &'static str,
+    pub members: Vec<DescribedConsumer>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DescribedConsumer {
+    pub member: String,
+    pub instance: Option<String>,
+    pub rack: Option<String>,
+    pub epoch: i32,
+    pub client_id: String,
+    pub client_host: String,
+    pub topics: Vec<String>,
+    pub pattern: String,
+    pub assigned: Partitions,
+    pub target: Partitions,
+    pub is_classic: bool,
+}

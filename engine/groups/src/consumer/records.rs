@@ -1,0 +1,286 @@
+//! A group as records of `__consumer_offsets`, in version 0 of Kafka's `ConsumerGroup*` keys and values.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_base::{Now, TopicId};
+use highwater_wire::stored::{self, OWN_TAG, put_list, put_text};
+use highwater_wire::writer::{Fixed, TagWriter, put_count, put_no_tags};
+use highwater_wire::{DecodeError, Reader};
+
+use super::ConsumerGroup;
+use super::assignors::Assignor;
+use super::member::{Member, Profile, Subscription};
+use super::topics::{Partitions, by_topic};
+use crate::Protocol;
+use crate::log_records::{Key, decode_key};
+
+/// The kinds of keys.
+pub(crate) const GROUP_EPOCH: i16 = 3;
+pub(crate) const MEMBER: i16 = 5;
+pub(crate) const ASSIGNMENT_EPOCH: i16 = 6;
+pub(crate) const TARGET: i16 = 7;
+pub(crate) const CURRENT: i16 = 8;
+pub(super) const OF_MEMBER: [i16; 3] = [MEMBER, TARGET, CURRENT];
+
+#[derive(Debug)]
+enum Value {
+    GroupEpoch {
+        epoch: i32,
+        topics_hash: i64,
+        changed_ms: i64,
+    },
+    AssignmentEpoch(i32),
+    Member(Profile),
+    Target(Partitions),
+    Current {
+        epoch: i32,
+        previous_epoch: i32,
+        assigned: Partitions,
+        revoking: Partitions,
+    },
+}
+
+pub(super) fn key(kind: i16, group: &str, member: &str) -> Vec<u8> {
+    stored::key(
+        kind,
+        &[group, member][..1 + usize::from(OF_MEMBER.contains(&kind))],
+    )
+}
+
+fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
+    put_list(out, by_topic(partitions), |out, (topic, numbers)| {
+        topic.put(out);
+        put_list(out, numbers, |out, it| it.put(out));
+        put_no_tags(out);
+    });
+}
+
+fn read_partitions(reader: &mut Reader<'_>) -> Result<Partitions, DecodeError> {
+    let topics: Vec<Vec<_>> = stored::list(reader, |reader| {
+        let topic: TopicId = reader.fixed("topic id")?;
+        let partitions = stored::list(reader, |reader| {
+            Ok((topic, reader.fixed::<i32>("partition")?))
+        })?;
+        reader.skip_tags().map(|()| partitions)
+    })?;
+    Ok(topics.into_iter().flatten().collect())
+}
+
+impl Profile {
+    fn encode(&self, out: &mut Vec<u8>, tags: &mut TagWriter) {
+        for text in [
+            self.instance.as_ref(),
+            self.rack.as_ref(),
+            Some(&self.client_id),
+            Some(&self.client_host),
+        ] {
+            put_text(out, text.map(String::as_str));
+        }
+        put_list(out, &self.subscription.topics, |out, it| {
+            put_text(out, it.as_str())
+        });
+        put_text(out, self.subscription.pattern.as_str());
+        self.rebalance_timeout_ms.put(out);
+        put_text(out, self.assignor.map(Assignor::name));
+        if self.protocols.is_empty() {
+            self.session_timeout_ms.put(tags.begin(OWN_TAG));
+        } else {
+            let classic = tags.begin(0);
+            true.put(classic);
+            self.session_timeout_ms.put(classic);
+            put_list(classic, &self.protocols, |out, it| {
+                put_text(out, it.name.as_str());
+                put_count(out, it.metadata.len(), true);
+                out.extend_from_slice(&it.metadata);
+                put_no_tags(out);
+            });
+            put_no_tags(classic);
+        }
+        tags.end();
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Profile, DecodeError> {
+        let optional = |reader: &mut Reader<'_>| {
+            reader
+                .nullable_string(true, true, "text")
+                .map(|it| it.map(String::from))
+        };
+        let text = |reader: &mut Reader<'_>| optional(reader).map(Option::unwrap_or_default);
+        let mut profile = Profile {
+            instance: optional(reader)?,
+            rack: optional(reader)?,
+            client_id: text(reader)?,
+            client_host: text(reader)?,
+            subscription: Arc::new(Subscription {
+                topics: stored::list(reader, text)?,
+                pattern: text(reader)?,
+            }),
+            rebalance_timeout_ms: reader.fixed("rebalance timeout")?,
+            assignor: Assignor::named(&text(reader)?),
+            ..Profile::default()
+        };
+        stored::tagged(reader, |tag, field| {
+            let is_classic = tag == 0 && field.fixed::<bool>("presence")?;
+            if is_classic || tag == OWN_TAG {
+                profile.session_timeout_ms = field.fixed("session timeout")?;
+            }
+            if is_classic {
+                profile.protocols = stored::list(field, |field| {
+                    let protocol = Protocol {
+                        name: text(field)?,
+                        metadata: field.bytes(true, "metadata")?.to_vec(),
+                    };
+                    field.skip_tags().map(|()| protocol)
+                })?;
+            }
+            Ok(())
+        })?;
+        Ok(profile)
+    }
+}
+
+impl Value {
+    fn decode(kind: i16, bytes: &[u8]) -> Result<Value, DecodeError> {
+        let reader = &mut stored::of_version(bytes, 0)?;
+        Ok(match kind {
+            GROUP_EPOCH => {
+                let (epoch, mut topics_hash, mut changed_ms) = (reader.fixed("epoch")?, 0, -1);
+                stored::tagged(reader, |tag, field| {
+                    match tag {
+                        0 => topics_hash = field.fixed("hash")?,
+                        OWN_TAG => changed_ms = field.fixed("time")?,
+                        _ => {}
+                    }
+                    Ok(())
+                })?;
+                Value::GroupEpoch {
+                    epoch,
+                    topics_hash,
+                    changed_ms,
+                }
+            }
+            ASSIGNMENT_EPOCH => Value::AssignmentEpoch(reader.fixed("epoch")?),
+            MEMBER => Value::Member(Profile::decode(reader)?),
+            TARGET => Value::Target(read_partitions(reader)?),
+            CURRENT => {
+                let (epoch, previous_epoch) =
+                    (reader.fixed("epoch")?, reader.fixed("previous epoch")?);
+                reader.fixed::<i8>("state")?;
+                Value::Current {
+                    epoch,
+                    previous_epoch,
+                    assigned: read_partitions(reader)?,
+                    revoking: read_partitions(reader)?,
+                }
+            }
+            _ => return Err(stored::unknown("kind of key", kind)),
+        })
+    }
+}
+
+/// The value of a record with a [`Key::Consumer`], for people.
+///
+/// # Errors
+/// The bytes are no value of this kind.
+pub fn describe(kind: i16, value: &[u8]) -> Result<String, DecodeError> {
+    Value::decode(kind, value).map(|it| format!("{it:?}"))
+}
+
+impl ConsumerGroup {
+    /// The value of one record; `None` if its member is gone.
+    pub(super) fn encode(&self, kind: i16, member: &str) -> Option<Vec<u8>> {
+        let (mut bytes, mut tags, member) =
+            (vec![0, 0], TagWriter::default(), self.members.get(member));
+        let out = &mut bytes;
+        match kind {
+            GROUP_EPOCH => {
+                self.epoch.put(out);
+                for (tag, number) in [(0, self.topics_hash), (OWN_TAG, self.changed_ms)] {
+                    number.put(tags.begin(tag));
+                    tags.end();
+                }
+            }
+            ASSIGNMENT_EPOCH => self.assignment_epoch.put(out),
+            MEMBER => member?.profile.encode(out, &mut tags),
+            TARGET => put_partitions(out, &member?.target),
+            _ => {
+                let member = member?;
+                member.epoch.put(out);
+                member.previous_epoch.put(out);
+                // Kafka's states: stable, unrevoked partitions, unreleased partitions.
+                out.push(if member.has_converged(member.epoch) {
+                    0
+                } else {
+                    1 + u8::from(member.revoking.is_empty())
+                });
+                put_partitions(out, &member.assigned);
+                put_partitions(out, &member.revoking);
+            }
+        }
+        tags.finish(out);
+        Some(bytes)
+    }
+
+    /// The group that these keys and values describe, in any order. A member without all of its records
+    /// is removed, and joins again.
+    pub(super) fn decode<'a>(
+        now: Now,
+        records: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    ) -> ConsumerGroup {
+        let (mut group, mut members) = (
+            ConsumerGroup::new(now, 1),
+            BTreeMap::<&str, (Member, usize)>::new(),
+        );
+        for (key, value) in records {
+            let Ok(Key::Consumer { kind, member, .. }) = decode_key(key) else {
+                continue;
+            };
+            let (member, found) = members.entry(member).or_default();
+            match Value::decode(kind, value) {
+                Ok(Value::GroupEpoch {
+                    epoch,
+                    topics_hash,
+                    changed_ms,
+                }) => {
+                    (group.epoch, group.topics_hash, group.changed_ms) =
+                        (epoch, topics_hash, changed_ms)
+                }
+                Ok(Value::AssignmentEpoch(epoch)) => group.assignment_epoch = epoch,
+                Ok(Value::Member(profile)) => member.profile = profile,
+                Ok(Value::Target(target)) => member.target = Arc::new(target),
+                Ok(Value::Current {
+                    epoch,
+                    previous_epoch,
+                    assigned,
+                    revoking,
+                }) => {
+                    (
+                        member.epoch,
+                        member.previous_epoch,
+                        member.assigned,
+                        member.revoking,
+                    ) = (epoch, previous_epoch, assigned, revoking)
+                }
+                Err(_) => continue,
+            }
+            *found += 1;
+        }
+        members.remove("");
+        group.epoch = group.epoch.max(group.assignment_epoch);
+        let incomplete = Vec::from_iter(
+            members
+                .iter()
+                .filter(|(_, it)| it.1 < OF_MEMBER.len())
+                .map(|it| *it.0),
+        );
+        for (id, (mut member, _)) in members {
+            member.renew_session(now);
+            group.insert(id, member);
+            group.unsaved.clear();
+        }
+        group.unsaved.clear();
+        incomplete.into_iter().for_each(|id| group.remove(now, id));
+        group
+    }
+}

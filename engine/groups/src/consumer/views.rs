@@ -1,0 +1,115 @@
+//! What administrators and metrics see of a group.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use highwater_base::ErrorCode;
+use highwater_wire::pattern::Pattern;
+
+use super::ConsumerGroup;
+use super::messages::{DescribedConsumer, DescribedConsumerGroup, Rejection};
+use crate::damage::INCOMPLETE;
+use crate::{Coordinator, GroupState, MemberSummary};
+
+impl ConsumerGroup {
+    /// The classic state that corresponds to it, and its own name.
+    pub fn state(&self) -> (GroupState, &'static str) {
+        if self.members.is_empty() {
+            (GroupState::Empty, "Empty")
+        } else if self.assignment_epoch < self.epoch {
+            (GroupState::PreparingRebalance, "Assigning")
+        } else if self
+            .members
+            .values()
+            .all(|it| it.has_converged(self.assignment_epoch))
+        {
+            (GroupState::Stable, "Stable")
+        } else {
+            (GroupState::CompletingRebalance, "Reconciling")
+        }
+    }
+
+    pub fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    pub fn summaries(&self) -> impl Iterator<Item = MemberSummary<'_>> {
+        self.members.iter().map(|(member, it)| MemberSummary {
+            member,
+            instance: it.profile.instance.as_deref(),
+            client_id: &it.profile.client_id,
+            client_host: &it.profile.client_host,
+        })
+    }
+
+    /// The topics that members name, and those of `candidates` that their patterns match.
+    pub fn subscribed_among<'a>(
+        &'a self,
+        candidates: impl Iterator<Item = &'a str>,
+    ) -> BTreeSet<&'a str> {
+        let in_use = self
+            .subscriptions
+            .iter()
+            .filter(|it| Arc::strong_count(it) > 1);
+        let patterns = Vec::from_iter(
+            in_use
+                .clone()
+                .filter(|it| !it.pattern.is_empty())
+                .filter_map(|it| Pattern::new(&it.pattern).ok()),
+        );
+        in_use
+            .flat_map(|it| &it.topics)
+            .map(String::as_str)
+            .chain(candidates.filter(|name| patterns.iter().any(|it| it.matches(name))))
+            .collect()
+    }
+}
+
+impl Coordinator {
+    pub(crate) fn describe_consumers(
+        &self,
+        index: u32,
+        id: &str,
+    ) -> Result<DescribedConsumerGroup, Rejection> {
+        let here = &self.partitions[&index];
+        let group = match here
+            .groups
+            .get(id)
+            .filter(|it| !it.is_unknown())
+            .map(|it| &it.consumers)
+        {
+            Some(Some(group)) => group,
+            Some(None) => {
+                return Err(Rejection::new(
+                    ErrorCode::GroupIdNotFound,
+                    "it is a classic group, not a consumer group",
+                ));
+            }
+            None if here.may_lack_groups() => return Err(INCOMPLETE.into()),
+            None => return Err(ErrorCode::GroupIdNotFound.into()),
+        };
+        let members = group.members.iter().map(|(id, it)| {
+            let profile = it.profile.clone();
+            DescribedConsumer {
+                member: id.to_string(),
+                instance: profile.instance,
+                rack: profile.rack,
+                epoch: it.epoch,
+                client_id: profile.client_id,
+                client_host: profile.client_host,
+                topics: profile.subscription.topics.iter().cloned().collect(),
+                pattern: profile.subscription.pattern.clone(),
+                assigned: it.assigned.clone(),
+                target: (*it.target).clone(),
+                is_classic: it.is_classic(),
+            }
+        });
+        Ok(DescribedConsumerGroup {
+            state: group.state().1,
+            epoch: group.epoch,
+            assignment_epoch: group.assignment_epoch,
+            assignor: group.assignor().name(),
+            members: members.collect(),
+        })
+    }
+}

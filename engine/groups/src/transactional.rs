@@ -1,0 +1,193 @@
+//! Offsets that are committed in a transaction (KIP-98, KIP-447). They are pending until its marker.
+//!
+//! Of two commits of one key the later record wins, not the later marker. Loading and serving both apply
+//! committed records in the order of the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_base::ErrorCode;
+use highwater_base::mutants::mutant;
+use highwater_base::transaction::{Marker, Outcome};
+
+use crate::group::Group;
+use crate::partition::{Partition, Phase, RecordKey, Records};
+use crate::{Coordinator, MemberIdentity, StoredOffset, WriteId};
+
+/// A transactional batch.
+#[derive(Debug)]
+pub(crate) enum Transactional {
+    /// With the producer id.
+    Offsets(i64, Vec<(RecordKey, StoredOffset)>),
+    Marker(Marker),
+}
+
+/// The pending offsets of one partition.
+#[derive(Debug, Default)]
+pub(crate) struct PendingOffsets {
+    /// With their producer ids, in the order of the log.
+    by_key: BTreeMap<RecordKey, Vec<(i64, StoredOffset)>>,
+    by_producer: BTreeMap<i64, BTreeSet<RecordKey>>,
+    /// How many transactional records of a key are not committed yet.
+    writing: BTreeMap<RecordKey, usize>,
+}
+
+impl PendingOffsets {
+    /// Whether a transaction may still change the key.
+    pub fn has(&self, key: &RecordKey) -> bool {
+        self.by_key.contains_key(key) || self.writing.contains_key(key)
+    }
+
+    /// All such keys, some of them twice.
+    pub fn keys(&self) -> impl Iterator<Item = &RecordKey> {
+        self.by_key.keys().chain(self.writing.keys())
+    }
+
+    /// The same for one group.
+    pub fn keys_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a RecordKey> {
+        let first = RecordKey::Offset {
+            group: group.into(),
+            topic: "".into(),
+            partition: i32::MIN,
+        };
+        let is_its = move |key: &&RecordKey| **key.group() == *group;
+        self.by_key
+            .range(&first..)
+            .map(|it| it.0)
+            .take_while(is_its)
+            .chain(
+                self.writing
+                    .range(&first..)
+                    .map(|it| it.0)
+                    .take_while(is_its),
+            )
+    }
+
+    pub fn begin_write(&mut self, key: &RecordKey) {
+        *self.writing.entry(key.clone()).or_default() += 1;
+    }
+
+    /// A write is committed, or has failed.
+    pub fn end_write(&mut self, write: &Transactional) {
+        let Transactional::Offsets(_, offsets) = write else {
+            return;
+        };
+        for (key, _) in offsets {
+            let count = self.writing.get_mut(key).expect("its write has begun");
+            *count -= 1;
+            if *count == 0 {
+                self.writing.remove(key);
+            }
+        }
+    }
+
+    /// The key has a later record outside of any transaction.
+    pub fn supersede(&mut self, key: &RecordKey) {
+        self.by_key.remove(key);
+    }
+
+    /// Returns the offset that becomes visible.
+    fn resolve(&mut self, key: &RecordKey, marker: Marker) -> Option<StoredOffset> {
+        let pending = self.by_key.get_mut(key)?;
+        let at = pending.iter().position(|it| it.0 == marker.producer.id)?;
+        let commits = marker.outcome == Outcome::Commit || mutant("T22");
+        let offset = pending.drain(if commits { 0 } else { at }..=at).next_back();
+        if pending.is_empty() {
+            self.by_key.remove(key);
+        }
+        offset.filter(|_| commits).map(|it| it.1)
+    }
+}
+
+impl Records {
+    /// Tombstones for pending offsets, which a marker then no longer brings back.
+    pub(crate) fn remove_pending<'a>(&mut self, keys: impl Iterator<Item = &'a RecordKey>) {
+        for key in keys {
+            if let RecordKey::Offset {
+                group,
+                topic,
+                partition,
+            } = key
+            {
+                self.offset(group, topic, *partition, None);
+            }
+        }
+    }
+}
+
+impl Partition {
+    /// The next committed batch of the log is this one.
+    pub(crate) fn apply_transactional(&mut self, batch: Transactional) {
+        match batch {
+            Transactional::Offsets(producer, offsets) => {
+                for (key, offset) in offsets {
+                    self.pending_offsets
+                        .by_producer
+                        .entry(producer)
+                        .or_default()
+                        .insert(key.clone());
+                    let pending = self.pending_offsets.by_key.entry(key).or_default();
+                    pending.retain(|it| it.0 != producer);
+                    pending.push((producer, offset));
+                }
+            }
+            Transactional::Marker(marker) => {
+                for key in self
+                    .pending_offsets
+                    .by_producer
+                    .remove(&marker.producer.id)
+                    .unwrap_or_default()
+                {
+                    if let (
+                        Some(offset),
+                        RecordKey::Offset {
+                            group,
+                            topic,
+                            partition,
+                        },
+                    ) = (self.pending_offsets.resolve(&key, marker), &key)
+                    {
+                        let topic = self.note_topic(topic, group);
+                        self.group_or_new(group)
+                            .offsets
+                            .entry(topic)
+                            .or_default()
+                            .entry(*partition)
+                            .or_default()
+                            .set_durable(offset);
+                        self.note_last(|| key.clone());
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// A producer need not name a member. One that it names may commit during a rebalance too.
+pub(crate) fn validate_member(
+    group: Option<&Group>,
+    identity: &MemberIdentity,
+) -> Result<(), ErrorCode> {
+    let checked = match group {
+        _ if identity.generation < 0 && identity.member.is_empty() => Ok(()),
+        None => Err(ErrorCode::IllegalGeneration),
+        Some(group) => group.validate_commit(identity),
+    };
+    match checked {
+        Err(ErrorCode::StaleMemberEpoch) => Err(ErrorCode::IllegalGeneration),
+        Err(ErrorCode::RebalanceInProgress) => Ok(()),
+        other => other,
+    }
+}
+
+impl Coordinator {
+    /// The host has appended a marker, and reports its commit or failure as that of the returned write.
+    /// `None` for a partition that will find the marker while it loads.
+    pub fn marker_appended(&mut self, partition: u32, marker: Marker) -> Option<WriteId> {
+        Some(
+            self.partitions
+                .get_mut(&partition)
+                .filter(|it| it.phase == Phase::Active)?
+                .note_marker(marker),
+        )
+    }
+}

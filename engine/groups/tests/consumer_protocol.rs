@@ -1,0 +1,168 @@
+//! Groups of KIP-848: ownership, epochs and convergence through lost responses and failovers.
+
+mod harness;
+
+use std::sync::Arc;
+
+use harness::{GROUP, World, config};
+use highwater_base::prng::Prng;
+use highwater_base::{ErrorCode, TopicId};
+use highwater_groups::{
+    ConsumerHeartbeat, GroupAnswer, GroupRequest, Partitions, Ticket, describe_consumer_record,
+};
+
+#[derive(Default)]
+struct Member {
+    id: usize,
+    epoch: i32,
+    owned: Partitions,
+    assignor: Option<String>,
+    waits_for: Option<Ticket>,
+}
+
+impl Member {
+    fn send(&mut self, world: &mut World) {
+        let by_pattern = self.id % 3 == 2;
+        self.waits_for = Some(world.send(GroupRequest::ConsumerHeartbeat(Box::new(
+            ConsumerHeartbeat {
+                group: GROUP.into(),
+                member: self.id.to_string(),
+                epoch: self.epoch,
+                rebalance_timeout_ms: Some(60_000),
+                topics: (!by_pattern).then(|| vec!["topic".into()]),
+                pattern: by_pattern.then(|| "top.*".into()),
+                assignor: self.assignor.clone(),
+                owned: Some(self.owned.clone()),
+                session_timeout_ms: 45_000,
+                interval_ms: 5000,
+                ..Default::default()
+            },
+        ))));
+    }
+
+    fn receive(&mut self, world: &mut World) {
+        let Some(GroupAnswer::ConsumerHeartbeat(response)) =
+            self.waits_for.and_then(|it| world.answers.remove(&it))
+        else {
+            return;
+        };
+        match response {
+            Ok(it) => {
+                assert!(it.epoch >= self.epoch, "epochs never fall");
+                (self.epoch, self.owned) = (it.epoch, it.assignment.unwrap());
+            }
+            Err(it) => assert_eq!(
+                it.code,
+                ErrorCode::CoordinatorNotAvailable,
+                "{}",
+                it.message
+            ),
+        }
+    }
+}
+
+fn set_partitions(world: &mut World, count: u32) {
+    world
+        .coordinator
+        .set_topic(&Arc::from("topic"), Some((TopicId([1; 16]), count)));
+}
+
+fn count_owned(members: &[Member]) -> usize {
+    let all = Vec::from_iter(members.iter().flat_map(|it| it.owned.iter().copied()));
+    assert_eq!(
+        Partitions::from_iter(all.clone()).len(),
+        all.len(),
+        "a partition has two owners"
+    );
+    all.len()
+}
+
+fn converge(world: &mut World, members: &mut [Member], partitions: usize) {
+    for at in (0..members.len()).cycle().take(8 * members.len()) {
+        members[at].send(world);
+        world.flush();
+        members[at].receive(world);
+        world.pass_ms(10);
+        count_owned(members);
+    }
+    assert_eq!(count_owned(members), partitions);
+    let fair = partitions / members.len()..=partitions.div_ceil(members.len());
+    assert!(members.iter().all(|it| fair.contains(&it.owned.len())));
+}
+
+#[test]
+fn no_partition_has_two_owners_and_the_group_converges() {
+    for seed in 0..200 {
+        let (mut prng, mut world, mut partitions) = (Prng::new(seed), World::new(config()), 7);
+        let new = |id| Member {
+            id,
+            assignor: (seed % 2 == 0).then(|| "range".into()),
+            ..Member::default()
+        };
+        let mut members = Vec::from_iter((0..5).map(new));
+        for _ in 0..400 {
+            set_partitions(&mut world, partitions);
+            let member = &mut members[prng.below(5) as usize];
+            match prng.below(40) {
+                0 => world.restart(),
+                1 => world.fail(ErrorCode::CoordinatorNotAvailable),
+                2 => partitions += 1,
+                3 => {
+                    member.epoch = -1;
+                    member.send(&mut world);
+                    *member = new(member.id);
+                }
+                4..8 => world.pass_ms(20),
+                8..16 => world.durable_one(),
+                16..26 => member.send(&mut world),
+                _ => member.receive(&mut world),
+            }
+            count_owned(&members);
+        }
+        set_partitions(&mut world, partitions);
+        converge(&mut world, &mut members, partitions as usize);
+    }
+}
+
+#[test]
+fn a_join_moves_only_its_share_and_fences_the_old_epoch() {
+    let (mut world, mut members) = (
+        World::new(config()),
+        Vec::from_iter((0..10).map(|id| Member {
+            id,
+            ..Member::default()
+        })),
+    );
+    set_partitions(&mut world, 900);
+    converge(&mut world, &mut members[..9], 900);
+    let (epoch, before) = (
+        members[0].epoch,
+        Vec::from_iter(members[..9].iter().map(|it| it.owned.clone())),
+    );
+    converge(&mut world, &mut members, 900);
+    assert!(
+        members
+            .iter()
+            .zip(&before)
+            .all(|(it, before)| it.owned.is_subset(before))
+    );
+    assert_eq!(world.commit("0", epoch, 1), ErrorCode::StaleMemberEpoch);
+    assert_eq!(world.commit("0", members[0].epoch, 1), ErrorCode::None);
+    world.pass_ms(46_000);
+    assert_eq!(
+        world.commit("0", members[0].epoch, 2),
+        ErrorCode::UnknownMemberId
+    );
+}
+
+#[test]
+fn random_values_are_decoded_or_rejected() {
+    let mut prng = Prng::new(1);
+    let decoded = (0..50_000).filter(|_| {
+        let bytes = Vec::from_iter(
+            (0..prng.below(40)).map(|_| [0, 0, 0, 1, 2, 255][prng.below(6) as usize]),
+        );
+        describe_consumer_record(prng.below(10) as i16, &bytes).is_ok()
+    });
+    assert!((1..25_000).contains(&decoded.count()));
+}

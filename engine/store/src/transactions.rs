@@ -1,0 +1,269 @@
+//! The open and the aborted transactions of one partition. They follow from its batches alone.
+//!
+//! Each transactional batch is first a *pending* event. It is applied when it is committed and recovery has
+//! missed no batch before it. So a truncation only drops events, a repair only inserts them, and consumers
+//! never see the effect of a marker that may be lost, or that follows one hidden in a hole.
+
+pub(crate) mod queries;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use highwater_base::limits::{
+    ABORTED_TRANSACTIONS_PER_PARTITION_MAX, OPEN_TRANSACTIONS_PER_PARTITION_MAX,
+};
+use highwater_base::mutants::mutant;
+use highwater_base::record_batch::BatchHeader;
+use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
+use highwater_base::{Offset, Timestamp};
+
+/// A transaction without a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct OpenTransaction {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    /// When this replica appended or recovered its first batch.
+    pub since_ms: Timestamp,
+    pub epoch: i16,
+}
+
+/// The batches of one producer between two offsets are aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct AbortedRange {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub marker_offset: i64,
+    /// No range with a later marker begins before this offset.
+    stable_offset: i64,
+}
+
+/// A transactional batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Event {
+    pub offset: Offset,
+    producer: ProducerEpoch,
+    at_ms: Timestamp,
+    marker: Option<Marker>,
+}
+
+impl Event {
+    /// `None` for other batches.
+    pub fn of(
+        header: &BatchHeader,
+        marker: Option<Marker>,
+        offset: Offset,
+        at_ms: Timestamp,
+    ) -> Option<Event> {
+        let is_event = header.is_transactional() && header.is_control() == marker.is_some();
+        is_event.then(|| Event {
+            offset,
+            producer: ProducerEpoch::of(header),
+            at_ms,
+            marker,
+        })
+    }
+}
+
+/// The state in a snapshot of producers.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+pub(crate) struct TransactionsImage {
+    open: Vec<OpenTransaction>,
+    aborted: Vec<AbortedRange>,
+    coordinator_epochs: Vec<(i64, i32)>,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Transactions {
+    /// By producer id.
+    open: BTreeMap<i64, OpenTransaction>,
+    /// Their first offsets and producer ids.
+    oldest: BTreeSet<(i64, i64)>,
+    /// In the order of their markers.
+    aborted: VecDeque<AbortedRange>,
+    /// Of the last marker of each producer.
+    coordinator_epochs: BTreeMap<i64, i32>,
+    /// In the order of the log.
+    pending: VecDeque<Event>,
+}
+
+impl Transactions {
+    pub fn from_image(image: TransactionsImage) -> Transactions {
+        let open = BTreeMap::from_iter(image.open.into_iter().map(|it| (it.producer_id, it)));
+        Transactions {
+            oldest: open
+                .values()
+                .map(|it| (it.first_offset, it.producer_id))
+                .collect(),
+            open,
+            aborted: image.aborted.into(),
+            coordinator_epochs: BTreeMap::from_iter(image.coordinator_epochs),
+            pending: VecDeque::new(),
+        }
+    }
+
+    /// The state at the end of the log.
+    pub fn image(&self) -> TransactionsImage {
+        let mut all = self.clone();
+        all.apply_before(Offset(i64::MAX));
+        if mutant("T04") {
+            all.aborted.clear();
+        }
+        TransactionsImage {
+            open: all.open.into_values().collect(),
+            aborted: all.aborted.into(),
+            coordinator_epochs: Vec::from_iter(all.coordinator_epochs),
+        }
+    }
+
+    /// What a replica that is reset cannot derive from the batches that it gets.
+    pub fn keep_only_coordinator_epochs(&mut self) {
+        *self = Transactions {
+            coordinator_epochs: std::mem::take(&mut self.coordinator_epochs),
+            ..Transactions::default()
+        };
+    }
+
+    pub fn note(&mut self, event: Event) {
+        if let Err(at) = self
+            .pending
+            .binary_search_by_key(&event.offset, |it| it.offset)
+        {
+            self.pending.insert(at, event);
+        }
+    }
+
+    /// The log is truncated.
+    pub fn cut(&mut self, from: Offset) {
+        self.pending
+            .retain(|it| it.offset < from || it.marker.is_some() && mutant("T02"));
+    }
+
+    /// All batches before `end` are known and committed.
+    pub fn apply_before(&mut self, end: Offset) {
+        while let Some(event) = self
+            .pending
+            .pop_front_if(|it| it.offset < end || mutant("T01"))
+        {
+            let ProducerEpoch {
+                id: producer_id,
+                epoch,
+            } = event.producer;
+            if let Some(marker) = event.marker {
+                let known = self.coordinator_epochs.entry(producer_id).or_insert(-1);
+                *known = marker.coordinator_epoch.max(*known);
+                self.end(producer_id, marker.outcome, event.offset);
+            } else {
+                self.open.entry(producer_id).or_insert_with(|| {
+                    self.oldest.insert((event.offset.0, producer_id));
+                    OpenTransaction {
+                        producer_id,
+                        first_offset: event.offset.0,
+                        since_ms: event.at_ms,
+                        epoch,
+                    }
+                });
+            }
+        }
+    }
+
+    fn end(&mut self, producer_id: i64, outcome: Outcome, at: Offset) {
+        let Some(OpenTransaction { first_offset, .. }) = self.open.remove(&producer_id) else {
+            return;
+        };
+        self.oldest.remove(&(first_offset, producer_id));
+        if outcome == Outcome::Abort {
+            let stable_offset = self.oldest.first().map_or(at.0, |it| it.0);
+            self.aborted.push_back(AbortedRange {
+                producer_id,
+                first_offset,
+                marker_offset: at.0,
+                stable_offset,
+            });
+        }
+    }
+
+    /// Markers before `offset` may be lost for good. The batches that they would decide count as aborted,
+    /// and later batches of their producers open new transactions.
+    pub fn abort_before(&mut self, offset: Offset) {
+        self.apply_before(offset);
+        while let Some(&(_, producer_id)) = self.oldest.first() {
+            self.end(producer_id, Outcome::Abort, offset.plus(-1));
+        }
+    }
+
+    /// Forgets ranges that end before the log start.
+    pub fn trim(&mut self, start: Offset) {
+        self.aborted.drain(
+            ..self
+                .aborted
+                .partition_point(|it| it.marker_offset < start.0),
+        );
+    }
+
+    pub fn retain_producers(&mut self, is_known: impl Fn(i64) -> bool) {
+        self.coordinator_epochs.retain(|id, _| is_known(*id));
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty()
+            && self.aborted.is_empty()
+            && self.pending.is_empty()
+            && self.coordinator_epochs.is_empty()
+    }
+
+    /// Whether another transaction may begin.
+    pub fn has_room(&self) -> bool {
+        self.open.len() < OPEN_TRANSACTIONS_PER_PARTITION_MAX
+            && self.aborted.len() < ABORTED_TRANSACTIONS_PER_PARTITION_MAX
+    }
+
+    /// The epoch of the transaction that a producer has open at the end of the log.
+    pub fn open_epoch(&self, producer_id: i64) -> Option<i16> {
+        match self
+            .pending
+            .iter()
+            .rfind(|it| it.producer.id == producer_id)
+        {
+            Some(last) => last.marker.is_none().then_some(last.producer.epoch),
+            None => self.open.get(&producer_id).map(|it| it.epoch),
+        }
+    }
+
+    /// Of the producer's last marker in the log; -1 without one.
+    fn coordinator_epoch(&self, producer_id: i64) -> i32 {
+        let markers = self
+            .pending
+            .iter()
+            .filter_map(|it| it.marker)
+            .filter(|it| it.producer.id == producer_id);
+        markers
+            .map(|it| it.coordinator_epoch)
+            .chain(self.coordinator_epochs.get(&producer_id).copied())
+            .max()
+            .unwrap_or(-1)
+    }
+
+    /// The first batch whose outcome is not known.
+    fn first_undecided(&self) -> Option<Offset> {
+        self.oldest
+            .first()
+            .map(|it| Offset(it.0))
+            .or(self.pending.front().map(|it| it.offset))
+    }
+
+    /// The ranges that overlap the offsets `from..to`.
+    fn aborted_in(&self, from: Offset, to: Offset) -> impl Iterator<Item = &AbortedRange> {
+        let first = self.aborted.partition_point(|it| it.marker_offset < from.0);
+        let last = self.aborted.partition_point(|it| it.stable_offset < to.0);
+        let candidates = self
+            .aborted
+            .range(first..(last + 1).clamp(first, self.aborted.len()));
+        candidates
+            .filter(move |it| it.first_offset < to.0 && (it.marker_offset < to.0 || !mutant("T03")))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,140 @@
+//! The transactions of a log, as the rest of the store and its host see them.
+
+use highwater_base::transaction::ProducerEpoch;
+use highwater_base::{Offset, Timestamp};
+
+use super::{AbortedRange, OpenTransaction, Transactions};
+use crate::log::{Log, LogId};
+use crate::store::Store;
+
+/// What the end of a log says about one producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerStatus {
+    /// Its latest epoch; -1 if it is unknown.
+    pub epoch: i16,
+    /// The epoch of its open transaction.
+    pub open_epoch: Option<i16>,
+    /// Of its last marker; -1 without one.
+    pub coordinator_epoch: i32,
+}
+
+/// A row of DescribeProducers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DescribedProducer {
+    pub producer: ProducerEpoch,
+    pub last_sequence: i32,
+    pub last_timestamp: Timestamp,
+    pub coordinator_epoch: i32,
+    pub open_since: Option<Offset>,
+}
+
+impl Log {
+    #[inline]
+    fn transactions(&self) -> Option<&Transactions> {
+        self.producers.as_ref()?.transactions.as_deref()
+    }
+
+    pub(crate) fn transactions_mut(&mut self) -> Option<&mut Transactions> {
+        self.producers.as_mut()?.transactions.as_deref_mut()
+    }
+
+    /// Follows the log start, before the holes do.
+    pub(crate) fn trim_transactions(&mut self) {
+        let start = self.ends.start();
+        let is_hole_deleted = self.holes.replayed_upto(start) < start;
+        if let Some(transactions) = self.transactions_mut() {
+            if is_hole_deleted {
+                transactions.abort_before(start);
+            }
+            transactions.trim(start);
+        }
+    }
+}
+
+impl Store {
+    /// The last stable offset: every transaction with a batch before it has a committed marker.
+    #[must_use]
+    #[inline]
+    pub fn stable_end(&self, log: LogId) -> Offset {
+        let state = &self.logs[log];
+        let committed = state.ends.committed().offset;
+        let undecided = state.transactions().and_then(Transactions::first_undecided);
+        undecided.map_or(committed, |it| it.max(state.ends.start()).min(committed))
+    }
+
+    /// The aborted transactions that overlap the stable offsets `from..to`.
+    pub fn aborted_in(
+        &self,
+        log: LogId,
+        from: Offset,
+        to: Offset,
+    ) -> impl Iterator<Item = &AbortedRange> {
+        self.logs[log]
+            .transactions()
+            .into_iter()
+            .flat_map(move |it| it.aborted_in(from, to))
+    }
+
+    /// How many aborted transactions the log retains.
+    #[must_use]
+    #[inline]
+    pub fn aborted_count(&self, log: LogId) -> usize {
+        self.logs[log]
+            .transactions()
+            .map_or(0, |it| it.aborted.len())
+    }
+
+    /// The transactions that hold back the last stable offset, oldest first.
+    pub fn open_transactions(&self, log: LogId) -> impl Iterator<Item = &OpenTransaction> {
+        self.logs[log]
+            .transactions()
+            .into_iter()
+            .flat_map(|it| it.oldest.iter().map(|(_, id)| &it.open[id]))
+    }
+
+    #[must_use]
+    pub fn producer_status(&self, log: LogId, producer_id: i64) -> ProducerStatus {
+        let (table, transactions) = (
+            self.logs[log].producers.as_ref(),
+            self.logs[log].transactions(),
+        );
+        ProducerStatus {
+            epoch: table.and_then(|it| it.epoch_of(producer_id)).unwrap_or(-1),
+            open_epoch: transactions.and_then(|it| it.open_epoch(producer_id)),
+            coordinator_epoch: transactions.map_or(-1, |it| it.coordinator_epoch(producer_id)),
+        }
+    }
+
+    /// All producers that the log remembers, by id.
+    #[must_use]
+    pub fn describe_producers(&self, log: LogId) -> Vec<DescribedProducer> {
+        let transactions = self.logs[log].transactions();
+        let producers = self.logs[log].producers.iter().flat_map(|it| it.snapshot());
+        producers
+            .filter(|it| it.producer_id >= 0)
+            .map(|it| {
+                let last = it.window().last().filter(|last| last.epoch == it.epoch);
+                let open = transactions.and_then(|all| all.open.get(&it.producer_id));
+                DescribedProducer {
+                    producer: ProducerEpoch::new(it.producer_id, it.epoch),
+                    last_sequence: last.map_or(-1, |last| last.last_sequence),
+                    last_timestamp: last.map_or(it.last_used_ms, |last| last.max_timestamp),
+                    coordinator_epoch: transactions
+                        .map_or(-1, |all| all.coordinator_epoch(it.producer_id)),
+                    open_since: open.map(|open| Offset(open.first_offset)),
+                }
+            })
+            .collect()
+    }
+
+    /// An operator accepts that the holes stay. Transactions whose markers they may hide are aborted.
+    pub fn abort_transactions_at_holes(&mut self, log: LogId) {
+        let state = &mut self.logs[log];
+        for hole in state.holes.take_unreplayed() {
+            if let Some(transactions) = state.transactions_mut() {
+                transactions.abort_before(Offset(hole.to));
+            }
+        }
+        state.note_committed();
+    }
+}

@@ -1,0 +1,205 @@
+//! The transaction coordinator of one core.
+//!
+//! `requests` applies the rules, `completion` gets markers written and handles timeouts, and `leadership`
+//! loads and gives up partitions. The host calls [`Coordinator::end_turn`] and performs the [`Order`]s.
+
+mod completion;
+mod leadership;
+mod requests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+use highwater_base::coordinator::{Ticket, WriteId};
+use highwater_base::partitioning::partition_of_key;
+use highwater_base::{Now, Offset};
+
+use crate::Output;
+use crate::call::{Address, Call};
+use crate::partition::{Entry, Partition};
+use crate::request::{Request, Response};
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Of `__transaction_state`.
+    pub partitions: u32,
+    /// `transaction.max.timeout.ms`
+    pub timeout_max_ms: i64,
+    /// `transactional.id.expiration.ms`
+    pub id_expiration_ms: i64,
+    /// Transactional ids of this core.
+    pub ids_max: usize,
+    /// [`crate::EPOCH_MAX`], but for tests.
+    pub epoch_max: i16,
+    /// A log with fewer records is not rewritten.
+    pub rewrite_records_min: usize,
+}
+
+/// A marker for one partition.
+#[derive(Clone, Debug)]
+pub struct MarkerOrder {
+    pub id: Arc<str>,
+    /// The coordinator's own partition.
+    pub from: u32,
+    pub to: Address,
+    /// See [`crate::Record::metadata_end`].
+    pub metadata_end: u64,
+    pub call: Call,
+}
+
+/// What the coordinator needs beside its log.
+#[derive(Clone, Debug)]
+pub enum Order {
+    /// Repeat the call until it succeeds or its topic is deleted, then call [`Coordinator::marked`].
+    Mark(MarkerOrder),
+    /// Drop the calls of this partition. Sent to a later leader, one could end a later transaction.
+    Cancel(u32),
+}
+
+/// Counted since the process began.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Totals {
+    pub committed: u64,
+    pub aborted: u64,
+    pub timed_out: u64,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Coordinator {
+    pub config: Config,
+    partitions: BTreeMap<u32, Partition>,
+    /// Partitions that may have something to write in this turn.
+    unflushed: BTreeSet<u32>,
+    /// Requests that wait for markers or producer ids, oldest first.
+    held: VecDeque<requests::Held>,
+    unconfirmed: VecDeque<(Ticket, Request)>,
+    timeouts: BTreeSet<(u64, Arc<str>)>,
+    expiry: completion::Expiry,
+    producer_ids: Range<i64>,
+    is_refilling: bool,
+    wants_ids: bool,
+    orders: VecDeque<Order>,
+    totals: Totals,
+}
+
+impl Coordinator {
+    #[must_use]
+    pub fn new(config: Config) -> Coordinator {
+        Coordinator {
+            config,
+            partitions: BTreeMap::new(),
+            unflushed: BTreeSet::new(),
+            held: VecDeque::new(),
+            unconfirmed: VecDeque::new(),
+            timeouts: BTreeSet::new(),
+            expiry: completion::Expiry::default(),
+            producer_ids: 0..0,
+            is_refilling: false,
+            wants_ids: false,
+            orders: VecDeque::new(),
+            totals: Totals::default(),
+        }
+    }
+
+    /// Whether [`Coordinator::end_turn`] or [`Coordinator::pop_order`] has something.
+    #[must_use]
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.unflushed.is_empty() || !self.orders.is_empty()
+    }
+
+    /// Writes what has changed.
+    pub fn end_turn(&mut self, now: Now, out: &mut Vec<Output>) {
+        while let Some(index) = self.unflushed.pop_first() {
+            if let Some(partition) = self.partitions.get_mut(&index) {
+                partition.flush(now, out);
+            }
+        }
+    }
+
+    /// Whether the host has to get a block of producer ids, and call [`Coordinator::supply`].
+    #[inline]
+    pub fn take_id_request(&mut self) -> bool {
+        std::mem::take(&mut self.wants_ids)
+    }
+
+    pub fn pop_order(&mut self) -> Option<Order> {
+        self.orders.pop_front()
+    }
+
+    /// A request that the host has to pass in again after it has confirmed its leadership.
+    pub fn pop_unconfirmed(&mut self) -> Option<(Ticket, Request)> {
+        self.unconfirmed.pop_front()
+    }
+
+    /// A write is committed at `offset`.
+    pub fn committed(
+        &mut self,
+        now: Now,
+        index: u32,
+        (write, offset): (WriteId, Offset),
+        out: &mut Vec<Output>,
+    ) {
+        let Some(partition) = self.partitions.get_mut(&index) else {
+            return;
+        };
+        let done = partition.commit(write, offset);
+        for (ticket, mut response) in done.responses {
+            if let Response::Granted(grant) = &mut response {
+                grant.stamp.offset = offset;
+            }
+            out.push(Output::Answer(ticket, response));
+        }
+        done.ids
+            .iter()
+            .for_each(|id| self.send_markers(now, id, out));
+        let records_min = self.config.rewrite_records_min;
+        self.partition_mut(index)
+            .step_rewrite((write, offset), records_min, out);
+    }
+
+    #[must_use]
+    pub fn totals(&self) -> Totals {
+        self.totals
+    }
+
+    /// Transactional ids in memory.
+    #[must_use]
+    pub fn id_count(&self) -> usize {
+        self.partitions.values().map(|it| it.entries.len()).sum()
+    }
+
+    fn index_of(&self, id: &str) -> u32 {
+        partition_of_key(id, self.config.partitions)
+    }
+
+    /// A partition that is led here, to change it.
+    fn partition_mut(&mut self, index: u32) -> &mut Partition {
+        self.unflushed.insert(index);
+        self.partitions
+            .get_mut(&index)
+            .expect("the partition is led here")
+    }
+
+    fn entry_mut(&mut self, id: &str) -> Option<&mut Entry> {
+        self.partitions
+            .get_mut(&self.index_of(id))?
+            .entries
+            .get_mut(id)
+    }
+
+    /// The record of an id has changed, or is gone.
+    fn changed(&mut self, now: Now, id: &Arc<str>, out: &mut Vec<Output>) {
+        if let Some(entry) = self.entry_mut(id) {
+            entry.record.updated_ms = now.wall_ms;
+        }
+        self.set_timeout(now, id);
+        let partition = self.partition_mut(self.index_of(id));
+        partition.write(id);
+        if partition.is_write_full() {
+            partition.flush(now, out);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Loading a partition, giving it up, and going on after part of its log is lost.
+
+use std::sync::Arc;
+
+use highwater_base::mutants::mutant;
+use highwater_base::partitioning::partition_of_key;
+use highwater_base::record_batch::BatchHeader;
+use highwater_base::{ErrorCode, Now, Offset};
+
+use super::{Coordinator, Order};
+use crate::Output;
+use crate::partition::{Partition, Phase};
+use crate::record::State;
+use crate::request::Response;
+
+impl Coordinator {
+    pub fn begin_loading(&mut self, index: u32) {
+        self.partitions
+            .insert(index, Partition::new(index, Phase::Loading));
+    }
+
+    /// The partition could not be recovered.
+    pub fn set_offline(&mut self, index: u32) {
+        self.partitions
+            .insert(index, Partition::new(index, Phase::Unavailable));
+    }
+
+    pub fn load(&mut self, index: u32, header: &BatchHeader, batch: &[u8]) {
+        self.partition_mut(index).load(header, batch);
+    }
+
+    /// Records that end at `to` cannot be read.
+    pub fn lose(&mut self, index: u32, to: Offset) {
+        self.partition_mut(index).lost_upto = Some(to);
+    }
+
+    /// With lost records the partition serves nothing and aborts nothing: they may have decided a commit.
+    pub fn finish_loading(
+        &mut self,
+        now: Now,
+        index: u32,
+        leader_epoch: i32,
+        out: &mut Vec<Output>,
+    ) {
+        let partition = self.partition_mut(index);
+        (partition.leader_epoch, partition.phase) = (leader_epoch, Phase::Unavailable);
+        if partition.lost_upto.is_none() || mutant("T21") {
+            self.activate(now, index, out);
+        }
+    }
+
+    fn activate(&mut self, now: Now, index: u32, out: &mut Vec<Output>) {
+        let partition = self.partition_mut(index);
+        partition.phase = Phase::Active;
+        let open = partition
+            .entries
+            .iter()
+            .filter(|it| it.1.record.state.is_open());
+        for id in Vec::from_iter(open.map(|it| Arc::clone(it.0))) {
+            self.set_timeout(now, &id);
+            if !mutant("T16") {
+                self.send_markers(now, &id, out);
+            }
+        }
+    }
+
+    /// Waiting requests get NOT_COORDINATOR, because their writes may still be committed.
+    pub fn resign(&mut self, now: Now, index: u32, out: &mut Vec<Output>) {
+        let Some(partition) = self.partitions.remove(&index) else {
+            return;
+        };
+        self.timeouts
+            .retain(|(_, id)| !partition.entries.contains_key(id));
+        out.extend(
+            partition
+                .into_tickets()
+                .map(|it| Output::Answer(it, Response::Rejected(ErrorCode::NotCoordinator))),
+        );
+        self.orders.push_back(Order::Cancel(index));
+        let partitions = self.config.partitions;
+        self.retry_held(now, |id| partition_of_key(id, partitions) == index, out);
+    }
+
+    /// The partitions that lack records.
+    pub fn corrupt_partitions(&self) -> impl Iterator<Item = u32> {
+        self.partitions
+            .values()
+            .filter(|it| it.lost_upto.is_some())
+            .map(|it| it.index)
+    }
+
+    /// Records that were loaded have become corrupt: memory has all that counts.
+    pub fn rewrite(&mut self, index: u32) {
+        if self
+            .partitions
+            .get(&index)
+            .is_some_and(|it| it.phase == Phase::Active)
+        {
+            self.partition_mut(index).begin_rewrite();
+        }
+    }
+
+    /// Ids without a record after the loss end their transactions, and then start over with new producer
+    /// ids: partitions may know later epochs of the old ones.
+    ///
+    /// # Errors
+    /// The partition is not loaded here, or lacks nothing.
+    pub fn accept_loss(
+        &mut self,
+        now: Now,
+        index: u32,
+        out: &mut Vec<Output>,
+    ) -> Result<(), ErrorCode> {
+        let partition = self
+            .partitions
+            .get_mut(&index)
+            .ok_or(ErrorCode::NotCoordinator)?;
+        let lost_upto = match (partition.phase, partition.lost_upto) {
+            (Phase::Loading, _) => return Err(ErrorCode::CoordinatorLoadInProgress),
+            (_, None) => return Err(ErrorCode::PolicyViolation),
+            (Phase::Active, Some(_)) => Offset::ZERO,
+            (Phase::Unavailable, Some(upto)) => upto,
+        };
+        let mut fenced = Vec::new();
+        partition.entries.retain(|id, entry| {
+            entry.is_uncertain |= entry.offset < lost_upto;
+            if entry.is_uncertain && entry.record.state == State::Ongoing {
+                entry.record.fence(None);
+                fenced.push(Arc::clone(id));
+            }
+            !entry.is_uncertain || entry.record.state.is_open()
+        });
+        partition.begin_rewrite();
+        fenced.iter().for_each(|id| self.changed(now, id, out));
+        self.activate(now, index, out);
+        Ok(())
+    }
+
+    /// The log durably starts at `start`.
+    pub fn start_moved(&mut self, index: u32, start: Offset) {
+        if let Some(partition) = self
+            .partitions
+            .get_mut(&index)
+            .filter(|it| it.phase == Phase::Active)
+        {
+            partition.lost_upto.take_if(|upto| *upto <= start);
+        }
+    }
+}

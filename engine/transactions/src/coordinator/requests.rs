@@ -1,0 +1,260 @@
+//! When a request is answered.
+//!
+//! * After a change, when that is committed.
+//! * Without one, when the leadership is confirmed: a replaced coordinator must neither fence a healthy
+//!   producer nor take a new commit for the retry of an old one. A verification has its stamp instead.
+//! * During the markers of the previous transaction it is held, which spares the client a backoff.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use highwater_base::coordinator::Ticket;
+use highwater_base::limits::TRANSACTIONAL_ID_BYTES_MAX;
+use highwater_base::mutants::mutant;
+use highwater_base::{ErrorCode, Now, Offset};
+
+use super::Coordinator;
+use crate::Output;
+use crate::guard::Stamp;
+use crate::partition::{Entry, Partition, Phase};
+use crate::record::Record;
+use crate::request::{Action, Filter, Grant, Request, Response};
+use crate::rules::{Applied, Rules, WAIT};
+
+/// After this time, or beyond this number, a request gets CONCURRENT_TRANSACTIONS instead of being held.
+const HOLD_MS: u64 = 1000;
+const HELD_MAX: usize = 10_000;
+
+#[derive(Debug)]
+pub(super) struct Held {
+    pub until_ns: u64,
+    pub ticket: Ticket,
+    pub id: Arc<str>,
+    action: Action,
+}
+
+fn check_active(partition: &Partition) -> Result<(), ErrorCode> {
+    match partition.phase {
+        Phase::Active => Ok(()),
+        Phase::Loading => Err(ErrorCode::CoordinatorLoadInProgress),
+        Phase::Unavailable => Err(ErrorCode::CoordinatorNotAvailable),
+    }
+}
+
+impl Filter {
+    fn passes(&self, now: Now, id: &str, record: &Record) -> bool {
+        self.states
+            .as_ref()
+            .is_none_or(|it| it.contains(&record.state))
+            && (self.producer_ids.is_empty()
+                || self.producer_ids.binary_search(&record.producer.id).is_ok())
+            && self
+                .running_for_ms
+                .is_none_or(|ms| now.wall_ms.saturating_sub(record.started_ms) > ms)
+            && self.pattern.as_ref().is_none_or(|it| it.matches(id))
+    }
+}
+
+impl Coordinator {
+    pub fn handle(&mut self, now: Now, ticket: Ticket, request: Request, out: &mut Vec<Output>) {
+        let (id, action, is_confirmed) = match request {
+            Request::One {
+                id,
+                action,
+                is_confirmed,
+            } => (id, action, is_confirmed || mutant("T20")),
+            Request::List(filter) => {
+                return out.push(Output::Answer(
+                    ticket,
+                    self.list(now, &filter).unwrap_or_else(Response::Rejected),
+                ));
+            }
+        };
+        if let Err(code) = self.validate(&id, &action) {
+            return out.push(Output::Answer(ticket, Response::Rejected(code)));
+        }
+        let applied = self.apply(now, &id, &action);
+        if let Ok(Applied::Changed | Applied::Fenced) = applied {
+            self.changed(now, &id, out);
+            if mutant("T14") {
+                self.send_markers(now, &id, out);
+            }
+        }
+        self.order_producer_ids();
+        match applied {
+            Ok(Applied::Fenced) | Err(WAIT) if self.held.len() < HELD_MAX => {
+                self.held.push_back(Held {
+                    until_ns: now.plus_ms(HOLD_MS),
+                    ticket,
+                    id,
+                    action,
+                })
+            }
+            Ok(Applied::Fenced) | Err(WAIT) => {
+                out.push(Output::Answer(ticket, Response::Rejected(WAIT)))
+            }
+            Ok(Applied::Changed) => self.respond(ticket, &id, Ok(&action), out),
+            Ok(Applied::Unchanged) if matches!(action, Action::Verify { .. }) => {
+                self.respond(ticket, &id, Ok(&action), out)
+            }
+            Ok(Applied::Unchanged) | Err(_) if is_confirmed => {
+                self.respond(ticket, &id, applied.map(|_| &action), out)
+            }
+            Ok(Applied::Unchanged) | Err(_) => self.unconfirmed.push_back((
+                ticket,
+                Request::One {
+                    id,
+                    action,
+                    is_confirmed: true,
+                },
+            )),
+        }
+    }
+
+    /// The client has disconnected. Its held request must not fence the producer that replaces it.
+    pub fn forget(&mut self, ticket: Ticket) {
+        self.held.retain(|it| it.ticket != ticket);
+    }
+
+    /// Unused producer ids; none if the controller could not grant any.
+    pub fn supply(&mut self, now: Now, ids: Range<i64>, out: &mut Vec<Output>) {
+        (self.producer_ids, self.is_refilling) = (ids, false);
+        if !self.producer_ids.is_empty() {
+            self.retry_held(now, |_| true, out);
+        }
+    }
+
+    pub(super) fn retry_held(
+        &mut self,
+        now: Now,
+        is_chosen: impl Fn(&str) -> bool,
+        out: &mut Vec<Output>,
+    ) {
+        let mut at = 0;
+        for _ in 0..self.held.len() {
+            if !is_chosen(&self.held[at].id) {
+                at += 1;
+            } else if let Some(Held {
+                ticket, id, action, ..
+            }) = self.held.remove(at)
+            {
+                self.handle(
+                    now,
+                    ticket,
+                    Request::One {
+                        id,
+                        action,
+                        is_confirmed: false,
+                    },
+                    out,
+                );
+            }
+        }
+    }
+
+    /// The next id is at hand before a transaction exhausts its epochs.
+    fn order_producer_ids(&mut self) {
+        if self.producer_ids.is_empty() && !std::mem::replace(&mut self.is_refilling, true) {
+            self.wants_ids = true;
+        }
+    }
+
+    fn validate(&self, id: &str, action: &Action) -> Result<(), ErrorCode> {
+        if !(1..=TRANSACTIONAL_ID_BYTES_MAX).contains(&id.len()) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if let Action::Init { timeout_ms, .. } = *action
+            && !(1..=self.config.timeout_max_ms).contains(&timeout_ms.into())
+        {
+            return Err(ErrorCode::InvalidTransactionTimeout);
+        }
+        check_active(
+            self.partitions
+                .get(&self.index_of(id))
+                .ok_or(ErrorCode::NotCoordinator)?,
+        )
+    }
+
+    fn apply(&mut self, now: Now, id: &Arc<str>, action: &Action) -> Result<Applied, ErrorCode> {
+        let (index, is_full) = (
+            self.index_of(id),
+            matches!(action, Action::Init { .. }) && self.id_count() >= self.config.ids_max,
+        );
+        let entries = &mut self
+            .partitions
+            .get_mut(&index)
+            .expect("it is active")
+            .entries;
+        let mut rules = Rules {
+            now_ms: now.wall_ms,
+            epoch_max: self.config.epoch_max,
+            producer_ids: &mut self.producer_ids,
+        };
+        match (entries.get_mut(id), action) {
+            (Some(entry), _) => rules.apply(&mut entry.record, action),
+            (None, Action::Init { .. }) if is_full => Err(ErrorCode::PolicyViolation),
+            (
+                None,
+                Action::Init {
+                    timeout_ms,
+                    resumes,
+                },
+            ) => {
+                let record = Record {
+                    former: *resumes,
+                    ..rules.create(*timeout_ms)?
+                };
+                entries.insert(Arc::clone(id), Entry::new(record, Offset::ZERO));
+                Ok(Applied::Changed)
+            }
+            (None, Action::Describe) => Err(ErrorCode::TransactionalIdNotFound),
+            (None, Action::Add { .. } | Action::Verify { .. } | Action::End { .. }) => {
+                Err(ErrorCode::InvalidProducerIdMapping)
+            }
+        }
+    }
+
+    /// Responds once the record of the id is committed.
+    fn respond(
+        &mut self,
+        ticket: Ticket,
+        id: &str,
+        result: Result<&Action, ErrorCode>,
+        out: &mut Vec<Output>,
+    ) {
+        let partition = self.partition_mut(self.index_of(id));
+        let entry = partition.entries.get(id);
+        let response = match (result, entry) {
+            (Err(code), _) => Response::Rejected(code),
+            (Ok(Action::Describe), Some(entry)) => {
+                Response::Described(Box::new(entry.record.clone()))
+            }
+            (Ok(_), Some(entry)) => Response::Granted(Grant {
+                producer: entry.record.current(),
+                stamp: Stamp {
+                    epoch: partition.leader_epoch,
+                    offset: entry.offset,
+                },
+            }),
+            (Ok(_), None) => unreachable!("an action succeeds only with a record"),
+        };
+        match entry.and_then(|it| it.write).filter(|_| !mutant("T10")) {
+            Some(write) => partition.respond_after(write, ticket, response),
+            None => out.push(Output::Answer(ticket, response)),
+        }
+    }
+
+    fn list(&self, now: Now, filter: &Filter) -> Result<Response, ErrorCode> {
+        self.partitions.values().try_for_each(check_active)?;
+        let entries = self
+            .partitions
+            .values()
+            .flat_map(|it| &it.entries)
+            .filter(|(id, it)| filter.passes(now, id, &it.record));
+        Ok(Response::Listed(
+            entries
+                .map(|(id, it)| (Arc::clone(id), it.record.producer.id, it.record.state))
+                .collect(),
+        ))
+    }
+}

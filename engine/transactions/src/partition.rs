@@ -1,0 +1,248 @@
+//! One partition of `__transaction_state`: its records in memory, and the writes that follow them.
+//!
+//! Memory is ahead of the log. The ids that changed in a turn are written together at its end, and nothing
+//! that depends on a change leaves before that write is committed. After a failed write the partition is
+//! loaded again. The log stays short because all records are written again from time to time.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use highwater_base::coordinator::{Ticket, WriteId};
+use highwater_base::record_batch::{BatchHeader, HEADER_BYTES};
+use highwater_base::{Now, Offset};
+use highwater_wire::records::{RecordBatchBuilder, RecordIterator};
+
+use crate::Output;
+use crate::record::{Record, decode_key, encode_key};
+use crate::request::Response;
+
+/// The log is rewritten when it has so many records for each live one, beyond a minimum.
+const RECORDS_PER_ID: usize = 4;
+/// Ids in one part of a rewrite, or in one step of the search for expired ones.
+pub(crate) const IDS_PER_STEP: usize = 256;
+/// A write is issued before the turn ends once its ids have so many partitions.
+const WRITE_PARTITIONS_ENOUGH: usize = 2000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    #[default]
+    Loading,
+    Active,
+    /// The log cannot be read, or lacks records that may have decided a transaction.
+    Unavailable,
+}
+
+/// One transactional id.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub record: Record,
+    /// The write with the record, until that is committed.
+    pub write: Option<WriteId>,
+    /// Where its last committed record is.
+    pub offset: Offset,
+    pub times_out_ns: Option<u64>,
+    /// Markers that were sent and are not committed yet.
+    pub markers_missing: Option<usize>,
+    /// Later records of it may be lost. It is removed when its transaction has ended.
+    pub is_uncertain: bool,
+}
+
+impl Entry {
+    pub fn new(record: Record, offset: Offset) -> Entry {
+        Entry {
+            record,
+            write: None,
+            offset,
+            times_out_ns: None,
+            markers_missing: None,
+            is_uncertain: false,
+        }
+    }
+}
+
+/// One batch, and the responses that wait for it.
+#[derive(Debug, Default)]
+pub(crate) struct Write {
+    pub ids: BTreeSet<Arc<str>>,
+    pub responses: Vec<(Ticket, Response)>,
+    partitions: usize,
+}
+
+#[derive(Debug)]
+struct Rewrite {
+    last_id: Option<Arc<str>>,
+    write: WriteId,
+    first_offset: Option<Offset>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Partition {
+    pub index: u32,
+    pub phase: Phase,
+    pub leader_epoch: i32,
+    pub entries: BTreeMap<Arc<str>, Entry>,
+    /// The end of the last records that are lost.
+    pub lost_upto: Option<Offset>,
+    /// The next write, and those that are issued. Their ids count up from `committed_writes`.
+    next: Write,
+    issued: VecDeque<Write>,
+    committed_writes: u64,
+    /// Records in the log.
+    records: usize,
+    rewrite: Option<Rewrite>,
+}
+
+impl Partition {
+    pub fn new(index: u32, phase: Phase) -> Partition {
+        Partition {
+            index,
+            phase,
+            ..Partition::default()
+        }
+    }
+
+    pub fn load(&mut self, header: &BatchHeader, batch: &[u8]) {
+        for record in RecordIterator::new(header, &batch[HEADER_BYTES..]) {
+            let decoded = record.and_then(|it| {
+                Ok((
+                    decode_key(it.key.unwrap_or_default())?,
+                    it.value.map(Record::decode).transpose()?,
+                ))
+            });
+            match decoded {
+                Ok((id, Some(record))) => drop(self.entries.insert(
+                    Arc::from(id),
+                    Entry::new(record, Offset(header.base_offset)),
+                )),
+                Ok((id, None)) => drop(self.entries.remove(id)),
+                Err(_) => self.lost_upto = Some(header.next_offset()),
+            }
+            self.records += 1;
+        }
+    }
+
+    fn next_id(&self) -> WriteId {
+        WriteId(self.committed_writes + self.issued.len() as u64)
+    }
+
+    /// Has the id's record written, or a tombstone if it has none.
+    pub fn write(&mut self, id: &Arc<str>) {
+        let (write, is_new) = (self.next_id(), self.next.ids.insert(Arc::clone(id)));
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.write = Some(write);
+            self.next.partitions += usize::from(is_new) * (1 + entry.record.partition_count());
+        }
+    }
+
+    pub fn is_write_full(&self) -> bool {
+        self.next.partitions >= WRITE_PARTITIONS_ENOUGH
+    }
+
+    pub fn respond_after(&mut self, write: WriteId, ticket: Ticket, response: Response) {
+        let issued = self
+            .issued
+            .get_mut((write.0 - self.committed_writes) as usize);
+        issued
+            .unwrap_or(&mut self.next)
+            .responses
+            .push((ticket, response));
+    }
+
+    /// Issues the next write, unless it is empty.
+    pub fn flush(&mut self, now: Now, out: &mut Vec<Output>) {
+        if self.next.ids.is_empty() {
+            return;
+        }
+        let mut batch = RecordBatchBuilder::new();
+        for id in &self.next.ids {
+            let value = self.entries.get(id).map(|it| it.record.encode());
+            batch.append(now.wall_ms, Some(&encode_key(id)), value.as_deref(), &[]);
+        }
+        out.push(Output::Append {
+            partition: self.index,
+            write: self.next_id(),
+            batch: batch.finish(),
+        });
+        self.records += self.next.ids.len();
+        self.issued.push_back(std::mem::take(&mut self.next));
+    }
+
+    /// The oldest write is committed.
+    pub fn commit(&mut self, id: WriteId, offset: Offset) -> Write {
+        assert_eq!(id.0, self.committed_writes, "writes commit in order");
+        self.committed_writes += 1;
+        let write = self.issued.pop_front().expect("it was issued");
+        for key in &write.ids {
+            if let Some(entry) = self.entries.get_mut(key).filter(|it| it.write == Some(id)) {
+                (entry.write, entry.offset) = (None, offset);
+            }
+        }
+        write
+    }
+
+    /// The requests that wait for writes.
+    pub fn into_tickets(self) -> impl Iterator<Item = Ticket> {
+        self.issued
+            .into_iter()
+            .chain([self.next])
+            .flat_map(|it| it.responses)
+            .map(|it| it.0)
+    }
+
+    /// The next ids of a walk over all of them.
+    pub fn ids_after(&self, last: Option<&str>) -> Vec<Arc<str>> {
+        let rest = self.entries.range::<str, _>((
+            last.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        ));
+        rest.take(IDS_PER_STEP).map(|it| Arc::clone(it.0)).collect()
+    }
+
+    /// Begins with a tombstone of the empty id, which no producer can have.
+    pub fn begin_rewrite(&mut self) {
+        self.records = 0;
+        self.write(&Arc::from(""));
+        self.rewrite = Some(Rewrite {
+            last_id: None,
+            write: self.next_id(),
+            first_offset: None,
+        });
+    }
+
+    /// After a commit: writes the next part of a rewrite, ends it, or begins one that is due.
+    pub fn step_rewrite(
+        &mut self,
+        committed: (WriteId, Offset),
+        records_min: usize,
+        out: &mut Vec<Output>,
+    ) {
+        if self.rewrite.is_none()
+            && self.records > records_min + RECORDS_PER_ID * self.entries.len()
+        {
+            self.begin_rewrite();
+        }
+        let Some(mut rewrite) = self.rewrite.take_if(|it| it.write == committed.0) else {
+            return;
+        };
+        let offset = *rewrite.first_offset.get_or_insert(committed.1);
+        let ids = self.ids_after(rewrite.last_id.as_deref());
+        if ids.is_empty() {
+            return out.push(Output::TruncateBefore {
+                partition: self.index,
+                offset,
+            });
+        }
+        for id in ids {
+            self.write(&id);
+            rewrite.last_id = Some(id);
+            if self.is_write_full() {
+                break;
+            }
+        }
+        self.rewrite = Some(Rewrite {
+            write: self.next_id(),
+            ..rewrite
+        });
+    }
+}
