@@ -22,7 +22,7 @@ impl Tags {
     ///
     /// # Errors
     /// Truncated or oversized fields.
-    #[inline]
+    #[inline(always)]
     pub fn next<'a>(
         &mut self,
         reader: &mut Reader<'a>,
@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A length prefix: `None` for null.
-    #[inline]
+    #[inline(always)]
     fn length(
         &mut self,
         short: bool,
@@ -385,7 +385,17 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Truncated fields.
+    #[inline]
     pub fn skip_tags(&mut self) -> Result<(), DecodeError> {
+        if let [0, ref rest @ ..] = *self.bytes {
+            self.bytes = rest;
+            return Ok(());
+        }
+        self.skip_present_tags()
+    }
+
+    #[cold]
+    fn skip_present_tags(&mut self) -> Result<(), DecodeError> {
         let mut tags = self.tags()?;
         while tags.next(self)?.is_some() {}
         Ok(())
