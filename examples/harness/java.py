@@ -20,19 +20,21 @@ JVM_OPTIONS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 HTTP_TIMEOUT_S = 30
 
 
-def fetch() -> None:
-    """Installs a JDK and Maven if they are missing, and downloads the jars once."""
+def fetch(pom: Path = POM) -> Path:
+    """Installs a JDK and Maven if they are missing, and returns the directory with the jars."""
     packages.run([ROOT / "scripts" / "interop" / "install.py", "java-tools"])
+    jars: Path = packages.CACHE / pom.parent.name
 
     def download() -> None:
-        packages.say(f"Maven: Kafka Streams, Connect and MirrorMaker into {JARS}")
-        shutil.rmtree(JARS, ignore_errors=True)
+        packages.say(f"Maven: the dependencies of {pom.relative_to(ROOT)} into {jars}")
+        shutil.rmtree(jars, ignore_errors=True)
         packages.run([
-            "mvn", "-B", "-q", "-Dstyle.color=never", "-f", POM, "dependency:copy-dependencies",
-            "-DincludeScope=runtime", f"-DoutputDirectory={JARS}",
+            "mvn", "-B", "-q", "-Dstyle.color=never", "-f", pom, "dependency:copy-dependencies",
+            "-DincludeScope=runtime", f"-DoutputDirectory={jars}",
         ])
 
-    packages.stamped("examples", packages.digest_of(POM.read_text()), download)
+    packages.stamped(jars.name, packages.digest_of(pom.read_text()), download)
+    return jars
 
 
 def configure(template: Path, directory: Path, overrides: Mapping[str, object]) -> Path:
