@@ -25,6 +25,11 @@ STANDALONE = """
 0 group describe g --state --json
 0 group describe live --members --json
 0 group accept-loss --json
+0 produce a --transactional-id x -m v
+0 transaction list --json
+0 transaction describe x --json
+0 transaction accept-loss --json
+3 transaction abort x --yes
 0 top -d 200ms --json
 0 cluster describe --json
 0 cluster log-dirs --json

@@ -74,6 +74,31 @@ class Member(ConsumerRebalanceListener):
         wait_for(self.consumer.stop())
 
 
+class Transactional:
+    """See transaction_checks.py."""
+
+    def __init__(self, bootstrap: str, topic: str) -> None:
+        self.topic = topic
+        wait_for(self.start(bootstrap))
+
+    async def start(self, bootstrap: str) -> None:
+        self.producer = AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=self.topic)
+        await self.producer.start()
+
+    def write(self, value: bytes, offset: int | None) -> None:
+        wait_for(self.producer.begin_transaction())
+        wait_for(self.producer.send_and_wait(self.topic, value, partition=0))
+        if offset is not None:
+            wait_for(self.producer.send_offsets_to_transaction(at(self.topic, offset), self.topic))
+
+    def end(self, commits: bool) -> None:
+        end = self.producer.commit_transaction if commits else self.producer.abort_transaction
+        wait_for(end())
+
+    def close(self) -> None:
+        wait_for(self.producer.stop())
+
+
 class Broker(AdminRequests):
     """The broker under test as this client sees it; every topic name gets the run's prefix."""
 
@@ -138,7 +163,8 @@ class Broker(AdminRequests):
 
     def consumer(self, reset="none", wait_ms=50):
         return Member(
-            bootstrap_servers=self.bootstrap, auto_offset_reset=reset, fetch_max_wait_ms=wait_ms
+            bootstrap_servers=self.bootstrap, auto_offset_reset=reset, fetch_max_wait_ms=wait_ms,
+            isolation_level="read_committed"
         )
 
     def read(self, topic, partitions=(0,), offset=START, at_least=0, reset="none"):
@@ -177,6 +203,9 @@ class Broker(AdminRequests):
         wait_for(self.assign(member.consumer, [TopicPartition(topic, 0)], END))
         equal(member.poll(100), [], "records before the end")
         return member
+
+    def transactional(self, topic: str) -> Transactional:
+        return Transactional(self.bootstrap, topic)
 
     def offset_at(self, topic, timestamp):
         at_time = {TopicPartition(topic, 0): timestamp}

@@ -78,6 +78,7 @@ BEHAVIOURS = (
     ("regex-subscription", "a topic created later is found, others are not", CLIENTS),
     ("fan-in", "three producers, one consumer: every record once", CLIENTS),
     ("fan-out", "three groups: each reads every record", CLIENTS),
+    ("transactions", "commit, abort, offsets, fencing and read_committed", CLIENTS),
     (LOG_VERIFY, "`highwater log verify` finds all that it stored whole (with --start)", CLIENTS),
 )
 
@@ -86,6 +87,7 @@ NO_ADMIN = "kcat sends no admin requests, nor commits on demand: it imports no s
 LIMITS = {("kcat", name): NO_ADMIN for name, _, clients in BEHAVIOURS if "kcat" not in clients}
 LIMITS["kcat", "pause-resume"] = "kcat pauses nothing (it imports no rd_kafka_pause_partitions)"
 LIMITS |= {
+    ("kafka-go", "transactions"): "its Writer has no transactional id (writer.go)",
     ("aiokafka", "alter-configs"): "no IncrementalAlterConfigs (admin/client.py)",
     ("aiokafka", "list-offsets"): "its consumer asks for no newest timestamp (consumer/fetcher.py)",
     ("aiokafka", "group-cooperative"): "no cooperative assignor (coordinator/assignors)",
@@ -110,11 +112,16 @@ QUICK = (
     "commit-sync",
     "crash-resume",
     "delete-group",
+    "transactions",
     "delete-topic",
     LOG_VERIFY,
 )
 
 NAMES = tuple(name for name, _, _ in BEHAVIOURS)
+
+# What --group-protocol consumer runs: the clients with KIP-848, and the behaviours of groups.
+CONSUMER_PROTOCOL = ("confluent", "rdkafka", "java", "franz-go")
+OF_GROUPS = NAMES[NAMES.index("group-two-rebalances"):]
 
 
 def owed_by(client):

@@ -4,6 +4,7 @@ import admin_checks
 import api_versions
 import data_checks
 import group_checks
+import transaction_checks
 from checks import arguments, delete_own_topics, run_all
 
 
@@ -17,6 +18,7 @@ def run(client, description, connect):
         **data_checks.checks(broker, served),
         **admin_checks.checks(broker),
         **group_checks.checks(broker),
+        **transaction_checks.checks(broker),
     }
     run_all(client, options.checks, functions)
     delete_own_topics(broker)

@@ -1,6 +1,8 @@
 """confluent-kafka: members of consumer groups and the requests about groups."""
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+import os
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka import ConsumerGroupTopicPartitions as GroupPartitions
 
 from checks import END, TIMEOUT_S, equal
@@ -65,6 +67,31 @@ class Member:
         self.consumer.close()
 
 
+class Transactional:
+    """See transaction_checks.py."""
+
+    def __init__(self, broker: Broker, topic: str) -> None:
+        self.topic, self.consumer = topic, broker.consumer(**{"group.id": topic})
+        self.producer = Producer(broker.config(**{"transactional.id": topic}))
+        self.producer.init_transactions(TIMEOUT_S)
+
+    def write(self, value: bytes, offset: int | None) -> None:
+        self.producer.begin_transaction()
+        self.producer.produce(self.topic, value, partition=0)
+        equal(self.producer.flush(TIMEOUT_S), 0, "unacknowledged records")
+        if offset is not None:
+            group = self.consumer.consumer_group_metadata()
+            offsets = [TopicPartition(self.topic, 0, offset)]
+            self.producer.send_offsets_to_transaction(offsets, group, TIMEOUT_S)
+
+    def end(self, commits: bool) -> None:
+        end = self.producer.commit_transaction if commits else self.producer.abort_transaction
+        end(TIMEOUT_S)
+
+    def close(self) -> None:
+        self.consumer.close()
+
+
 class GroupBroker(Broker):
     """The broker with what the group checks ask of it."""
 
@@ -94,7 +121,15 @@ class GroupBroker(Broker):
                 **more,
             }
         )
+        if os.environ.get("GROUP_PROTOCOL") == "consumer":
+            del config["session.timeout.ms"], config["heartbeat.interval.ms"]
+            del config["partition.assignment.strategy"]
+            assignor = "range" if strategy == "range" else "uniform"
+            config |= {"group.protocol": "consumer", "group.remote.assignor": assignor}
         return Member(config, topic)
+
+    def transactional(self, topic: str) -> Transactional:
+        return Transactional(self, topic)
 
     def committed(self, group, topic):
         asked = [GroupPartitions(group, [TopicPartition(topic, 0)])]
@@ -111,6 +146,10 @@ class GroupBroker(Broker):
 
     def groups(self):
         """Protocol types by group, as ListGroups tells them."""
+        if os.environ.get("GROUP_PROTOCOL") == "consumer":
+            # list_groups() uses DescribeGroups, which knows only classic groups.
+            listed = self.admin.list_consumer_groups().result(TIMEOUT_S).valid
+            return {group.group_id: group.type.name.lower() for group in listed}
         found = self.admin.list_groups(timeout=TIMEOUT_S)
         return {group.id: group.protocol_type for group in found}
 

@@ -8,6 +8,7 @@ member is a process of its own, killed by its parent. Topic and group have the s
 """
 
 import contextlib
+import os
 import subprocess
 import sys
 import threading
@@ -140,7 +141,9 @@ def membership(broker):
             with member_of(broker, topic, topic, instance="second") as second:
                 shared([first, second], topic, 4)
                 # Some clients own a partition a moment before they tell their listener.
-                eventually(lambda: first.assignments >= 2, "the first is told of it", [first])
+                # With KIP-848 a member that only loses partitions is assigned nothing.
+                wanted = 1 if os.environ.get("GROUP_PROTOCOL") == "consumer" else 2
+                eventually(lambda: first.assignments >= wanted, "the first is told of it", [first])
                 before, assignments = second.owned(), first.assignments
             # A static member that ends sends no LeaveGroup.
             with member_of(broker, topic, topic, instance="second") as second:

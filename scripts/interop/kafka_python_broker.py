@@ -110,6 +110,27 @@ class GroupMember(Member):
             self.polling.result()
 
 
+class Transactional:
+    """See transaction_checks.py."""
+
+    def __init__(self, bootstrap: str, topic: str) -> None:
+        self.topic = topic
+        self.producer = KafkaProducer(bootstrap_servers=bootstrap, transactional_id=topic)
+        self.producer.init_transactions()
+
+    def write(self, value: bytes, offset: int | None) -> None:
+        self.producer.begin_transaction()
+        self.producer.send(self.topic, value, partition=0).get(TIMEOUT_S)
+        if offset is not None:
+            self.producer.send_offsets_to_transaction(at(self.topic, offset), self.topic)
+
+    def end(self, commits: bool) -> None:
+        (self.producer.commit_transaction if commits else self.producer.abort_transaction)()
+
+    def close(self) -> None:
+        self.producer.close(1)
+
+
 class Broker(AdminRequests):
     """The broker under test as this client sees it; every topic name gets the run's prefix."""
 
@@ -156,6 +177,7 @@ class Broker(AdminRequests):
 
     def consumer(self, reset="none", wait_ms=50):
         config = {"auto_offset_reset": reset, "fetch_max_wait_ms": wait_ms}
+        config["isolation_level"] = "read_committed"
         return Member(bootstrap_servers=self.bootstrap, group_id=None, **config)
 
     def read(self, topic, partitions=(0,), offset=START, at_least=0, reset="none"):
@@ -188,6 +210,9 @@ class Broker(AdminRequests):
         expect(member.consumer.position(end, timeout_ms=TIMEOUT_S * 1000) is not None, "no end")
         equal(member.poll(100), [], "records before the end")
         return member
+
+    def transactional(self, topic: str) -> Transactional:
+        return Transactional(self.bootstrap, topic)
 
     def offset_at(self, topic, timestamp):
         at_time = {TopicPartition(topic, 0): timestamp}

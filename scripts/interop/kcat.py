@@ -16,7 +16,7 @@ import api_versions
 import kcat_groups
 from checks import LARGE_RECORD_BYTES, NO_LZ4, TIMEOUT_S, Read, Record, Skip, arguments
 from checks import compressible, delete_own_topics, equal, expect, incompressible, numbered
-from checks import run_all, verify, verify_compacted
+from checks import eventually, run_all, verify, verify_compacted
 from confluent_groups import GroupBroker
 from kit.protocol import Api
 
@@ -316,6 +316,17 @@ def checks(kcat, broker, served, scratch):
     }
 
 
+def transactions(kcat: Kcat, broker: GroupBroker) -> str:
+    topic = broker.create("transactions")
+    earlier = broker.transactional(topic)
+    earlier.write(b"fenced", None)
+    kcat.produce(topic, numbered(5), "-X", f"transactional.id={topic}")
+    earlier.close()
+    eventually(lambda: kcat.read(topic, partition=0), "the commit is visible")
+    verify(kcat.read(topic, partition=0), numbered(5), first_offset=2)
+    return "without offsets: kcat commits none in a transaction"
+
+
 def main():
     options = arguments(__doc__)
     kcat = Kcat(options.bootstrap, options.prefix)
@@ -325,6 +336,7 @@ def main():
         functions = {
             **checks(kcat, broker, served, Path(scratch)),
             **kcat_groups.checks(kcat, broker, FORMAT, parse),
+            "transactions": lambda: transactions(kcat, broker),
         }
         run_all("kcat", options.checks, functions)
     delete_own_topics(broker)

@@ -22,6 +22,7 @@ from pathlib import Path
 import api_versions
 import install
 import log_verify
+from behaviours import CONSUMER_PROTOCOL, OF_GROUPS
 from behaviours import BEHAVIOURS, CLIENTS, COMPACTED, LIMITS, LOG_VERIFY, NAMES, QUICK, QUIET
 from behaviours import owed_by
 from broker import Broker
@@ -39,6 +40,8 @@ CLIENT_LIMIT_S = 300
 # While nodes come and go a call may fail, as with any cluster: most clients leave it to the
 # program to ask for topics and groups again, and a producer without idempotence doubles records.
 TRIES_WHILE_DISTURBED = 4
+# With KIP-848 the broker sets what classic members set themselves.
+SESSIONS = ("group_consumer_session_timeout_ms=6000", "group_consumer_heartbeat_interval_ms=300")
 
 
 def options():
@@ -66,6 +69,10 @@ def options():
         help="meanwhile a node joins and leaves, partitions move, and nodes are restarted",
     )
     parser.add_argument("--clients", default=",".join(CLIENTS), help="default: %(default)s")
+    parser.add_argument(
+        "--group-protocol", choices=("classic", "consumer"), default="classic",
+        help="consumer: only the behaviours of groups, and the clients that have KIP-848",
+    )
     subset = parser.add_mutually_exclusive_group()
     subset.add_argument("--only", metavar="CHECK,CHECK", help="run these checks alone")
     subset.add_argument("--quick", action="store_true", help="the subset for CI")
@@ -77,6 +84,12 @@ def options():
     chosen.clients = chosen.clients.split(",")
     every = QUICK if chosen.quick else NAMES
     every = [name for name in every if name not in QUIET] if chosen.disturbance else every
+    os.environ["GROUP_PROTOCOL"] = chosen.group_protocol
+    if chosen.group_protocol == "consumer":
+        every = [name for name in every if name in OF_GROUPS]
+        chosen.clients = [
+            name for name in chosen.clients if name in CONSUMER_PROTOCOL or name not in CLIENTS
+        ]
     chosen.only = chosen.only.split(",") if chosen.only else list(every)
     for name, known in ((chosen.clients, CLIENTS), (chosen.only, NAMES)):
         unknown = sorted(set(name) - set(known))
@@ -386,7 +399,7 @@ def main():
         if is_verified:
             # The clients' programs look for it when they are done.
             os.environ["KEEP_TOPICS"] = "1"
-        with Broker(Path(chosen.start), report, is_cluster=chosen.cluster) as broker:
+        with Broker(Path(chosen.start), report, SESSIONS, chosen.cluster) as broker:
             if broker.start():
                 kind = chosen.disturbance
                 with broker.disturbed(kind) if kind else contextlib.nullcontext():

@@ -62,5 +62,5 @@ def verify_undamaged(binary, data_dir):
     """Fails if `log verify` finds damage in what a killed or stopped broker left; its report."""
     verified = log_verify(binary, data_dir)
     fine = verified.code == 0 and verified.told and not verified.damages
-    assert fine, f"log verify: {verified.damages or verified.said}"
+    assert fine, f"log verify: {verified.damages[:10] or verified.said}"
     return verified

@@ -141,6 +141,10 @@ def of_clusters(is_full: bool) -> list[Step]:
         Step("cluster-of-one", "a standalone node becomes a cluster", _chaos("cluster_of_one")),
         Step("compaction", "compacted topics with absent replicas and corruption",
              _chaos("compaction")),
+        Step("transactions", "error codes, restarts, corruption and commands of transactions",
+             _chaos("transactions")),
+        _full("exactly-once", "three clients copy a topic through 200 kills",
+              _chaos("exactly_once"), *needs.CONFLUENT, *needs.JAVA, needs.GO),
         Step("self-healing", "full disks, bad replicas, large batches", _chaos("self_healing")),
         Step("cluster-protocol", "connection limits and Kafka's responses",
              _chaos("cluster_protocol")),
@@ -167,6 +171,8 @@ def of_clients(is_full: bool) -> list[Step]:
         Step("python-clients", "librdkafka, kafka-python and aiokafka",
              f"{run} confluent,kafka-python,aiokafka", python),
         Step("java-client", "Kafka's Java client", f"{run} java", needs.JAVA),
+        _full("consumer-protocol", "librdkafka and Java with group.protocol=consumer",
+              f"{run} confluent,java --group-protocol consumer", *needs.CONFLUENT, *needs.JAVA),
         _full("kcat", "kcat", f"{run} kcat", needs.KCAT, *needs.CONFLUENT),
         _full("clients-epoll", "all of those clients without io_uring",
               f"{EPOLL} {run} kcat,confluent,kafka-python,aiokafka,java",
@@ -185,6 +191,8 @@ def of_clients(is_full: bool) -> list[Step]:
 def of_applications() -> list[Step]:
     titles = {
         "streams": "Kafka Streams restores its state",
+        "streams-exactly-once": "Kafka Streams counts exactly once",
+        "flink": "a Flink job counts exactly once",
         "connect": "Kafka Connect resumes after a restart",
         "mirror-maker": "MirrorMaker 2 migrates from Kafka",
     }

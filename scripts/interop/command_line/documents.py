@@ -34,6 +34,11 @@ group describe g
 group describe g --state
 group describe members --members
 group accept-loss
+transaction list
+transaction list --topic read
+transaction describe open
+transaction abort open --yes
+transaction accept-loss
 top -d 200ms
 group delete-offsets g --topic a:0 --yes
 group delete g --yes
@@ -100,14 +105,18 @@ def json_is_what_its_schema_says(args):
 
     with on_a_cluster(args) as (shell, cluster):
         shell.run("highwater topic create read -p 1 -r 1")
+        writer = shell.start("exec highwater produce read --transactional-id open "
+                             "-X transaction.timeout.ms=600000 < <(while sleep 1; do echo; done)")
         member = shell.start("exec highwater consume read --group members")
         try:
+            until(lambda: "open" in shell.output("highwater transaction list --topic read"), "open")
             until(lambda: "members Stable" in " ".join(
                 shell.output("highwater group list").split()), "a member has joined")
             for line in LINES.strip().splitlines():
                 validate(line)
         finally:
             member.kill()
+            writer.kill()
         # A throttled move lasts long enough to be listed and cancelled.
         shell.run("highwater partition move read 0 --to 1")
         shell.environment["HIGHWATER_BOOTSTRAP_SERVER"] = cluster[1].address

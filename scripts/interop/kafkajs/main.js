@@ -25,7 +25,7 @@ process.on('unhandledRejection', error => process.stderr.write(`unhandled: ${err
 async function main() {
   const broker = new Broker(values.bootstrap, values.prefix)
   await broker.admin.connect()
-  const parts = [require('./data'), require('./requests'), require('./groups')]
+  const parts = ['data', 'requests', 'groups', 'transactions'].map(name => require(`./${name}`))
   const checks = Object.assign({}, ...parts.map(part => part(broker)))
   await runAll(values.checks.split(','), checks)
   if (process.env.KEEP_TOPICS === undefined) await broker.deleteOwn()

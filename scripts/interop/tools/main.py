@@ -23,6 +23,7 @@ import steps_data
 import steps_groups
 import steps_perf
 import steps_topics
+import steps_transactions
 from compare import compare, listing
 from side import Side
 from step import File, Mark, Start, Step
@@ -34,6 +35,7 @@ SUITES = (
     *steps_configs.SUITES,
     *steps_data.SUITES,
     *steps_perf.SUITES,
+    *steps_transactions.SUITES,
 )
 # Apache Kafka's controller answers before its broker has applied a change.
 SETTLE_S = 0.2

@@ -16,7 +16,6 @@ OWN_FILE = ByDesign("Highwater has a configuration file of its own, with its own
 UNKNOWN_KEY = ByDesign("a key that nothing reads is refused, as a topic's is", "")
 NO_LOGGERS = ByDesign("there are no loggers to set one by one", "")
 NO_QUOTAS = ByDesign("there are no quotas: the requests are not served", "")
-NO_GROUP_CONFIGURATION = ByDesign("Highwater has the classic group protocol only", "")
 
 TOPIC = "--entity-type topics --entity-name cfg-one"
 TOPICS = (
@@ -155,8 +154,8 @@ OTHERS = (
     configs(
         "group, alter",
         "--alter --group cfg-group --add-config consumer.session.timeout.ms=50000",
-        by_design=NO_GROUP_CONFIGURATION,
     ),
+    configs("group, altered", "--describe --group cfg-group"),
 )
 
 USAGE = (

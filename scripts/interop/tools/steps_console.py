@@ -156,8 +156,6 @@ def internal(name, formatter, by_design=None):
     )
 
 
-CLASSIC_ONLY = ByDesign("Highwater has the classic group protocol only", "")
-
 CONSUMER = Suite(
     "console-consumer",
     [
@@ -306,7 +304,6 @@ CONSUMER = Suite(
             "--group c-new --from-beginning --command-property group.protocol=consumer",
             records=20,
             order=Order.SORTED,
-            by_design=CLASSIC_ONLY,
         ),
         internal(
             "committed offsets",

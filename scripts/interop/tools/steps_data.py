@@ -165,7 +165,7 @@ NODE = Suite(
             "api versions",
             "broker-api-versions",
             by_design=ByDesign(
-                "Highwater serves no transactions, access control or new group protocols",
+                "Highwater serves no access control, share groups or streams groups",
                 r"^ \w+\(\d+\): ",
             ),
         ),
@@ -173,12 +173,11 @@ NODE = Suite(
             "features",
             "features describe",
             by_design=ByDesign(
-                "a node alone has no levels of features; a cluster has one of its own",
+                "Highwater has fewer of Kafka's features, and one of its own",
                 r"^Feature: ",
             ),
         ),
         not_served("quorum", "metadata-quorum describe --status", "DescribeQuorum"),
-        not_served("transactions", "transactions list", "ListTransactions"),
         not_served("access lists", "acls --list", "DescribeAcls", code=1),
         Step(
             "leader election", "leader-election --election-type preferred --all-topic-partitions"

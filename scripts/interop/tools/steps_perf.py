@@ -42,7 +42,6 @@ PRODUCER = Suite(
         produces(
             "in transactions",
             "--num-records 10 --record-size 10 --throughput -1 --transactional-id perf-tx",
-            by_design=ByDesign("there are no transactions", ""),
         ),
     ],
 )

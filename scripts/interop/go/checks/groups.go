@@ -2,6 +2,7 @@ package checks
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -94,7 +95,11 @@ func (run *Run) groupCooperative() string {
 	revoked := first.Revoked()
 	slices.Sort(revoked)
 	equal(revoked, second.Owned(), "revoked from the first member")
-	equal(need(run.client.DescribeGroup(group)).Protocol, "cooperative-sticky", "assignor")
+	assignor := "cooperative-sticky"
+	if os.Getenv("GROUP_PROTOCOL") == "consumer" {
+		assignor = "uniform"
+	}
+	equal(need(run.client.DescribeGroup(group)).Protocol, assignor, "assignor")
 	return ""
 }
 
@@ -110,6 +115,10 @@ func (run *Run) groupStatic() string {
 	second := join("second")
 	shared(topic, 4, first, second)
 	owned, assignments := second.Owned(), first.Assignments()
+	if os.Getenv("GROUP_PROTOCOL") == "consumer" {
+		second.Close()
+		Skip("franz-go leaves without its instance id (leave848), which Kafka rejects too")
+	}
 	second.Crash()
 	second.Close()
 	second = join("second")

@@ -43,6 +43,7 @@ func Main(connect func(bootstrap []string) (Client, error)) {
 	run.addData(functions)
 	run.addAdmin(functions)
 	run.addGroups(functions)
+	functions["transactions"] = run.transactions
 	for _, name := range strings.Split(*names, ",") {
 		run.one(name, functions[name])
 	}

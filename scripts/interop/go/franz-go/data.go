@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"os"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -119,6 +120,7 @@ func (client *client) Read(topic string, from map[int32]int64) (checks.Reader, e
 	consumer, err := client.open(
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: offsets}),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 	)
 	return reader{consumer}, err
 }
@@ -145,6 +147,7 @@ func (client *client) Join(how checks.Join) (checks.Member, error) {
 		kgo.OnPartitionsRevoked(joined.taken),
 		kgo.OnPartitionsLost(joined.taken),
 	}
+	options = append(options, groupProtocol(os.Getenv("GROUP_PROTOCOL"))...)
 	if how.Pattern {
 		options = append(options, kgo.ConsumeRegex())
 	}
@@ -189,3 +192,10 @@ func (member *member) Resume(topic string, partition int32) {
 }
 
 func (member *member) Crash() { member.network.Cut() }
+
+func groupProtocol(name string) []kgo.Opt {
+	if name == "consumer" {
+		return []kgo.Opt{kgo.ServerSideBalancer()}
+	}
+	return nil
+}

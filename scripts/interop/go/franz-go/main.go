@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -15,6 +18,9 @@ import (
 )
 
 func main() {
+	if len(os.Args) == 5 && os.Args[1] == "copier" {
+		log.Fatal(copier(strings.Split(os.Args[2], ","), os.Args[3], os.Args[4]))
+	}
 	checks.Main(func(bootstrap []string) (checks.Client, error) {
 		client := &client{bootstrap: bootstrap}
 		general, err := client.open()
@@ -217,6 +223,17 @@ func (client *client) Groups() (map[string]string, error) {
 func (client *client) DescribeGroup(group string) (checks.Group, error) {
 	ctx, cancel := limited()
 	defer cancel()
+	if os.Getenv("GROUP_PROTOCOL") == "consumer" {
+		described, err := client.admin.DescribeConsumerGroups(ctx, group)
+		one := described[group]
+		found := checks.Group{State: one.State, ProtocolType: "consumer", Protocol: one.AssignorName}
+		for _, member := range one.Members {
+			owned := map[string][]int32{}
+			member.Assignment.Each(func(topic string, at int32) { owned[topic] = append(owned[topic], at) })
+			found.Members = append(found.Members, checks.Written(owned))
+		}
+		return found, errors.Join(err, one.Err)
+	}
 	described, err := client.admin.DescribeGroups(ctx, group)
 	if err != nil {
 		return checks.Group{}, err

@@ -100,6 +100,7 @@ type reader struct {
 func (client *client) Read(topic string, from map[int32]int64) (checks.Reader, error) {
 	config := client.config()
 	config.Consumer.Return.Errors = true
+	config.Consumer.IsolationLevel = sarama.ReadCommitted
 	consumer, err := sarama.NewConsumer(client.addresses, config)
 	if err != nil {
 		return nil, err

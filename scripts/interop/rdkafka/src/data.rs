@@ -6,10 +6,10 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::{Message, Offset, TopicPartitionList};
 
-use crate::broker::{
-    compressible, incompressible, now_ms, numbered, poll, verify, Broker, Record, LIMIT,
-};
 use crate::Outcome;
+use crate::broker::{
+    Broker, LIMIT, Record, compressible, incompressible, now_ms, numbered, poll, verify,
+};
 
 const KIB: usize = 1024;
 

@@ -5,8 +5,8 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_executor::block_on;
@@ -15,8 +15,8 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Reb
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::broker::{config, eventually, fails, numbered, only, poll, verify, Broker, LIMIT};
 use crate::Outcome;
+use crate::broker::{Broker, LIMIT, config, eventually, fails, numbered, only, poll, verify};
 
 /// Enough for a session to expire and all others to join again.
 const REBALANCE_LIMIT: Duration = Duration::from_secs(18);
@@ -24,6 +24,11 @@ const REBALANCE_LIMIT: Duration = Duration::from_secs(18);
 /// Runs the check of that name, if it is one of these.
 pub fn check(broker: &Broker, name: &str) -> Option<Outcome> {
     match name {
+        "list-groups" | "describe-group" if is_consumer_protocol() => {
+            return Some(Outcome::Skipped(
+                "fetch_group_list describes only classic groups",
+            ));
+        }
         "group-two-rebalances" => two_rebalances(broker),
         "group-cooperative" => cooperative(broker),
         "group-static" => static_member(broker),
@@ -74,6 +79,10 @@ impl ConsumerContext for Seen {
 
 type Member = BaseConsumer<Seen>;
 
+fn is_consumer_protocol() -> bool {
+    std::env::var("GROUP_PROTOCOL").is_ok_and(|it| it == "consumer")
+}
+
 fn join(bootstrap: &str, group: &str, topic: &str, more: &[(&str, &str)]) -> Member {
     let mut config = config(bootstrap, &[("group.id", group)]);
     config
@@ -83,6 +92,13 @@ fn join(bootstrap: &str, group: &str, topic: &str, more: &[(&str, &str)]) -> Mem
         .set("topic.metadata.refresh.interval.ms", "1000");
     for (name, value) in more {
         config.set(*name, *value);
+    }
+    if is_consumer_protocol() {
+        config
+            .set("group.protocol", "consumer")
+            .remove("session.timeout.ms")
+            .remove("heartbeat.interval.ms")
+            .remove("partition.assignment.strategy");
     }
     let member: Member = config
         .create_with_context(Seen::default())

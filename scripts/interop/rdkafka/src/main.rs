@@ -8,6 +8,7 @@ mod broker;
 mod data;
 mod groups;
 mod requests;
+mod transactions;
 
 use std::panic::{self, AssertUnwindSafe};
 use std::time::Instant;
@@ -56,6 +57,7 @@ fn run(broker: &Broker, name: &str) {
         data::check(broker, name)
             .or_else(|| requests::check(broker, name))
             .or_else(|| groups::check(broker, name))
+            .or_else(|| (name == "transactions").then(|| transactions::check(broker)))
             .expect("this client has no such check")
     }));
     let (status, note) = match outcome {

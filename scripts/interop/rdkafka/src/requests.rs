@@ -10,10 +10,10 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::broker::{
-    compressible, eventually, fails, now_ms, numbered, only, verify, Broker, Record, LIMIT,
-};
 use crate::Outcome;
+use crate::broker::{
+    Broker, LIMIT, Record, compressible, eventually, fails, now_ms, numbered, only, verify,
+};
 
 /// Runs the check of that name, if it is one of these.
 pub fn check(broker: &Broker, name: &str) -> Option<Outcome> {

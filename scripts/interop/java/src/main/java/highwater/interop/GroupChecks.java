@@ -100,7 +100,8 @@ final class GroupChecks {
                 shared(topic, 4, first, second);
                 // Only what moved was taken; what stayed was never given up in between.
                 equal(List.copyOf(first.revoked), second.owned(), "revoked from the first");
-                equal(describe(topic).partitionAssignor(), "cooperative-sticky", "assignor");
+                String assignor = Member.IS_CONSUMER_PROTOCOL ? "uniform" : "cooperative-sticky";
+                equal(describe(topic).partitionAssignor(), assignor, "assignor");
             }
         }
         return null;

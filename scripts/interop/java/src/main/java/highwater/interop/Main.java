@@ -24,6 +24,7 @@ final class Main {
             new DataChecks(broker).addTo(checks);
             new AdminChecks(broker).addTo(checks);
             new GroupChecks(broker).addTo(checks);
+            checks.put("transactions", () -> TransactionChecks.run(broker));
             for (String name : options.get("--checks").split(",")) {
                 Checks.run(name, checks);
             }

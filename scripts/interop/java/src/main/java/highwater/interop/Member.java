@@ -13,12 +13,14 @@ import org.apache.kafka.clients.consumer.CloseOptions.GroupMembershipOperation;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.TopicPartition;
 
 /** One member of a consumer group; it takes part in rebalances only while it is polled. */
 final class Member implements AutoCloseable, ConsumerRebalanceListener {
     /** The shortest session that brokers allow by default. */
     static final int SESSION_MS = 6000;
+    static final boolean IS_CONSUMER_PROTOCOL = "consumer".equals(System.getenv("GROUP_PROTOCOL"));
 
     final KafkaConsumer<byte[], byte[]> consumer;
     /** Whatever was ever taken from this member. */
@@ -35,6 +37,12 @@ final class Member implements AutoCloseable, ConsumerRebalanceListener {
                 "heartbeat.interval.ms", 300,
                 "metadata.max.age.ms", 1000));
         config.putAll(more);
+        if (IS_CONSUMER_PROTOCOL) {
+            config.keySet().removeAll(List.of("session.timeout.ms", "heartbeat.interval.ms"));
+            boolean isRange = config.remove("partition.assignment.strategy") == null;
+            config.put("group.remote.assignor", isRange ? "range" : "uniform");
+            config.put("group.protocol", "consumer");
+        }
         consumer = broker.consumer(config);
     }
 
@@ -50,7 +58,11 @@ final class Member implements AutoCloseable, ConsumerRebalanceListener {
 
     static Member join(Broker broker, String group, Pattern pattern) {
         Member member = new Member(broker, group, Map.of());
-        member.consumer.subscribe(pattern, member);
+        if (IS_CONSUMER_PROTOCOL) {
+            member.consumer.subscribe(new SubscriptionPattern(pattern.pattern()), member);
+        } else {
+            member.consumer.subscribe(pattern, member);
+        }
         return member;
     }
 
