@@ -11,7 +11,7 @@ from kit.binary import existing, target_dir
 
 from . import (
     builds, cluster_command, compaction, consume, durable, footprint, isolation, many_partitions,
-    omission, peers_command, report,
+    omission, peers_command, report, transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -122,6 +122,12 @@ def parse(arguments):
         description=compaction.HELP,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     ))
+    add_common(commands.add_parser(
+        "transactions",
+        help="commits and large groups, beside Apache Kafka",
+        description=transactions.HELP,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    ))
     for command in (floor, beside_kafka, omitting):
         add_common(command)
     add_common(isolated, rounds=5)
@@ -225,6 +231,9 @@ def judge(bench, options):
     elif options.command == "compaction":
         lines, failures = compaction.measure(bench, options), []
         keys, head = compaction.KEYS, compaction.HEAD
+    elif options.command == "transactions":
+        lines, failures = transactions.measure(bench, options), []
+        keys, head = transactions.KEYS, compaction.HEAD
     elif options.command == "cluster":
         lines, failures = cluster_command.measure(bench, options)
         keys, head = cluster_command.KEYS, cluster_command.HEAD
