@@ -56,6 +56,8 @@ pub struct ControlPlane {
     outlived_ns: Option<u64>,
     /// Who leads the metadata log, and since which term.
     leader: Option<(Epoch, NodeId)>,
+    /// A new controller drops reports until it is active, which its first order shows.
+    owes_reports: bool,
     /// Nodes whose processes are known to have ended.
     pub(crate) ended: Vec<NodeId>,
     pub(crate) choices: Vec<Choice>,
@@ -104,6 +106,7 @@ impl ControlPlane {
             leaving: None,
             outlived_ns: None,
             leader: None,
+            owes_reports: false,
             ended: Vec::new(),
             choices: Vec::new(),
             start_at: None,
@@ -261,6 +264,7 @@ impl ControlPlane {
     fn turn_to(&mut self, leader: (Epoch, NodeId), out: &mut Outbox) {
         self.leader = Some(leader);
         self.member.follow(Some(leader.1));
+        self.owes_reports = true;
         out.effects.push(Effect::ResendReports);
     }
 
@@ -295,7 +299,7 @@ impl ControlPlane {
             ControlMessage::Report(report) => {
                 self.handle_report(now, (store, cluster), report, out)
             }
-            ControlMessage::Order(order) => self.handle_order(order, out),
+            ControlMessage::Order(order) => self.handle_order(from, order, out),
         }
     }
 
@@ -351,7 +355,7 @@ impl ControlPlane {
                 }
                 Output::ElectedInDoubt(it) => self.doubts.add(now.wall_ms, it),
                 Output::Send(node, order) if node == self.me.node => {
-                    self.handle_order(order, out);
+                    self.handle_order(node, order, out);
                 }
                 Output::Send(node, order) => {
                     self.send(node, ControlMessage::Order(order), out);
@@ -366,7 +370,10 @@ impl ControlPlane {
         out.to_send.push(ToSend { to, log, sent });
     }
 
-    fn handle_order(&mut self, order: Order, out: &mut Outbox) {
+    fn handle_order(&mut self, from: NodeId, order: Order, out: &mut Outbox) {
+        if self.leader() == Some(from) && std::mem::take(&mut self.owes_reports) {
+            out.effects.push(Effect::ResendReports);
+        }
         self.member.receive(&order);
         if let Order::Fence(fences) = order {
             out.effects.push(Effect::Fence(fences));
