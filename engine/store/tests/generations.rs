@@ -301,3 +301,22 @@ fn a_raised_format_stays() {
     let stored = Superblock::open(disk).expect("it is intact");
     assert_eq!(stored.format_version, FORMAT_VERSION_COMPACTED);
 }
+
+#[test]
+fn a_snapshot_is_dropped_when_the_batches_up_to_the_base_are_lost() {
+    let (mut world, log) = world_with(spec(0, config()), 3);
+    compact(&mut world, log, 2);
+    world.outlast_removals();
+    write_draft(&mut world, log, 3);
+    world.disk.remove("marks").expect("it is there");
+    let segment = format!("{}/{:020}-0.log", directory(0), 2);
+    world.disk.damage(&segment, |bytes| bytes[4096..].fill(0));
+    world.disk.remove("journal").expect("it is there");
+    world
+        .disk
+        .remove(&generation_directory(&directory(0), id(2)))
+        .expect("it is there");
+    let log = restart(&mut world, Keep::All);
+    assert_eq!(world.store.generation_id(log), Some(id(3)));
+    assert_eq!(world.store.describe_producers(log), []);
+}

@@ -151,6 +151,13 @@ impl Walk<'_> {
             }
             break;
         }
+        if let Some(first) = found.first().filter(|_| kept == 0)
+            && self.expected.max(self.replay_from) < self.log_start
+            && !mutant("T26")
+        {
+            // Its snapshot may have an open transaction whose marker was in this segment.
+            self.lose_producers_before_start(first.epoch)?;
+        }
         self.remove_behind_end(found, kept)?;
         self.remove_what_ended()?;
         let found_end = self.expected.max(self.log_start);
@@ -247,6 +254,14 @@ impl Walk<'_> {
         }
         let (base, epoch) = (last.base_offset, last.epoch);
         self.log.segments.pop_from(base);
+        self.lose_producers_before_start(epoch)?;
+        let path = segment_path(&self.directory, base, epoch, "log");
+        self.remove_files(&path, base, epoch)
+    }
+
+    /// Batches before the log start are gone, and no replay has seen them.
+    fn lose_producers_before_start(&mut self, epoch: Epoch) -> Result<(), RecoverError> {
+        let start = self.log_start;
         if self.producers.saved.upto() < start {
             self.lose_producers(start);
             self.snapshot = None;
@@ -255,8 +270,7 @@ impl Walk<'_> {
                 self.save_producers((start, self.log.epochs.at(start).unwrap_or(epoch)))?;
             }
         }
-        let path = segment_path(&self.directory, base, epoch, "log");
-        self.remove_files(&path, base, epoch)
+        Ok(())
     }
 
     /// Saves what segments that go tell of producers, where no snapshot has it, beside the next one. Where
