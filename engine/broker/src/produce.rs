@@ -237,6 +237,15 @@ impl Produces {
                         core.unpacking.await_memory(now);
                         return false;
                     }
+                    // The batch is verified, so a later leader has the marker that this log lacks.
+                    Err(error @ AppendError::OpenTransaction(_))
+                        if header.is_transactional() && core.cluster.is_some() =>
+                    {
+                        Err(Refusal::new(
+                            ErrorCode::NotLeaderOrFollower,
+                            error.to_string(),
+                        ))
+                    }
                     appended => appended.map_err(|error| refusal_of(&error)),
                 }
             }

@@ -412,6 +412,13 @@ impl fmt::Display for World {
         for (place, shard) in self.machines.services().filter(|_| self.plan.prints) {
             writeln!(out, "{place:?}: {}", shard.describe_membership())?;
         }
+        for (place, shard) in self.machines.services() {
+            for (partition, log) in shard.replicated_logs() {
+                for open in shard.store().open_transactions(log) {
+                    writeln!(out, "{open:?} in {partition:?} of {place:?}")?;
+                }
+            }
+        }
         for (partition, replicas) in self.logs() {
             writeln!(out, "{partition:?}")?;
             for (place, ends) in replicas {

@@ -38,6 +38,12 @@ impl Shard {
         self.core.replicas_out_of_sync(topic)
     }
 
+    /// The id of a topic that this core knows.
+    #[must_use]
+    pub fn topic_id(&self, name: &str) -> Option<highwater_base::TopicId> {
+        self.core.topic_id_of(name).ok()
+    }
+
     /// Bytes of batches that consumers have read here of partitions that other nodes lead.
     #[must_use]
     pub fn follower_bytes_out(&self) -> u64 {

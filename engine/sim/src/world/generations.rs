@@ -248,7 +248,9 @@ impl World {
 
     /// Waits until no pass is due any more, and all replicas have the same generation.
     pub(super) fn settle_generations(&mut self) {
-        if self.shape.compacted.is_none() {
+        if self.shape.compacted.is_none()
+            && self.shape.transactions.is_none_or(|it| !it.is_compacted)
+        {
             return;
         }
         self.sightings.last_change_ns = self.now_ns();
