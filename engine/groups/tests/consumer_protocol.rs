@@ -49,7 +49,7 @@ impl Member {
         match response {
             Ok(it) => {
                 assert!(it.epoch >= self.epoch, "epochs never fall");
-                (self.epoch, self.owned) = (it.epoch, it.assignment.unwrap());
+                (self.epoch, self.owned) = (it.epoch, it.assignment.expect("it succeeds"));
             }
             Err(it) => assert_eq!(
                 it.code,

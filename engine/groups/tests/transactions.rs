@@ -34,7 +34,10 @@ fn ends_with(world: &mut World, outcome: Outcome, offset: i64) {
         outcome,
         coordinator_epoch: 0,
     };
-    let write = world.coordinator.marker_appended(0, marker).unwrap();
+    let write = world
+        .coordinator
+        .marker_appended(0, marker)
+        .expect("it succeeds");
     world
         .in_flight
         .push_back((write, marker.encode(0).1.to_vec()));

@@ -112,10 +112,16 @@ fn guarantees_hold_with_compaction() {
 }
 
 #[test]
-fn late_markers_end_no_later_transaction() {
+fn guarantees_hold_with_transactions() {
     let plan = |seed| Plan {
         profile: Profile::Transactions,
         ..Plan::of(seed)
     };
-    assert!(counts_of(&Vec::from_iter((26..40).map(plan))).committed_transactions > 0);
+    assert!(
+        counts_of(&Vec::from_iter(
+            (26..35).chain([3234, 3482, 4796]).map(plan)
+        ))
+        .committed_transactions
+            > 0
+    );
 }

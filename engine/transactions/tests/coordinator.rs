@@ -46,8 +46,8 @@ impl Host {
         };
         host.it.supply(host.now, 0..1000, &mut host.out);
         host.reload(None);
-        let producer = host.grant(INIT).unwrap();
-        host.grant(add(producer, 2)).unwrap();
+        let producer = host.grant(INIT).expect("it succeeds");
+        host.grant(add(producer, 2)).expect("it succeeds");
         (host, producer)
     }
 
@@ -57,7 +57,8 @@ impl Host {
         self.writing.clear();
         self.it.begin_loading(0);
         for (_, batch) in &self.log {
-            self.it.load(0, &BatchHeader::parse(batch).unwrap(), batch);
+            self.it
+                .load(0, &BatchHeader::parse(batch).expect("it succeeds"), batch);
         }
         lost_upto.into_iter().for_each(|to| self.it.lose(0, to));
         self.it.finish_loading(self.now, 0, 1, &mut self.out);
@@ -102,7 +103,7 @@ impl Host {
     fn ask(&mut self, id: &str, action: Action) -> Response {
         self.send(id, action);
         self.commit();
-        self.responses.pop().unwrap()
+        self.responses.pop().expect("it succeeds")
     }
 
     fn grant(&mut self, action: Action) -> Result<ProducerEpoch, ErrorCode> {
@@ -197,10 +198,12 @@ fn with_lost_records_nothing_is_served_or_aborted() {
         (host.markers(), host.grant(commit(producer))),
         (0, Err(ErrorCode::CoordinatorNotAvailable))
     );
-    host.it.accept_loss(host.now, 0, &mut host.out).unwrap();
+    host.it
+        .accept_loss(host.now, 0, &mut host.out)
+        .expect("it succeeds");
     host.commit();
     host.mark(2);
-    assert_ne!(host.grant(INIT).unwrap().id, producer.id);
+    assert_ne!(host.grant(INIT).expect("it succeeds").id, producer.id);
 }
 
 #[test]
@@ -208,12 +211,12 @@ fn retries_survive_exhausted_epochs_rewrites_and_reloads() {
     let (mut host, mut producer) = Host::open();
     host.ask("idle", INIT);
     for _ in 0..40 {
-        let next = host.grant(commit(producer)).unwrap();
+        let next = host.grant(commit(producer)).expect("it succeeds");
         host.reload(None);
         host.mark(2);
         assert_eq!(host.grant(commit(producer)), Ok(next));
         assert!(next > producer && next.epoch <= 3 && host.log.len() < 25);
-        producer = host.grant(add(next, 2)).unwrap();
+        producer = host.grant(add(next, 2)).expect("it succeeds");
     }
     assert_eq!(host.it.id_count(), 2);
 }
@@ -254,7 +257,10 @@ fn late_calls_are_ignored() {
 fn whatever_decodes_survives_a_round_trip() {
     let ((mut host, producer), mut prng) = (Host::open(), Prng::new(1));
     let (record, to) = (host.record(), (TopicId([1; 16]), 3));
-    assert_eq!(Record::decode(&record.encode()).unwrap(), record);
+    assert_eq!(
+        Record::decode(&record.encode()).expect("it succeeds"),
+        record
+    );
     let encode = |it: &Envelope| {
         let mut bytes = Vec::new();
         it.encode(&mut bytes);
@@ -286,7 +292,10 @@ fn whatever_decodes_survives_a_round_trip() {
                 call,
             },
         };
-        assert_eq!(Envelope::decode(&encode(&envelope)).unwrap(), envelope);
+        assert_eq!(
+            Envelope::decode(&encode(&envelope)).expect("it succeeds"),
+            envelope
+        );
         samples.push(encode(&envelope));
     }
     for mut bytes in samples.into_iter().cycle().take(30_000) {
@@ -294,10 +303,10 @@ fn whatever_decodes_survives_a_round_trip() {
         bytes[prng.below(length) as usize] = prng.next_u64() as u8;
         bytes.truncate(prng.below(4 * length) as usize);
         if let Ok(it) = Record::decode(&bytes) {
-            assert_eq!(Record::decode(&it.encode()).unwrap(), it);
+            assert_eq!(Record::decode(&it.encode()).expect("it succeeds"), it);
         }
         if let Ok(it) = Envelope::decode(&bytes) {
-            assert_eq!(Envelope::decode(&encode(&it)).unwrap(), it);
+            assert_eq!(Envelope::decode(&encode(&it)).expect("it succeeds"), it);
         }
     }
 }

@@ -36,7 +36,7 @@ async fn reads<R: Runtime>(suite: &Suite<R>, member: &GroupConsumer<R>, wanted: 
                 member
                     .poll(WAIT)
                     .await
-                    .unwrap()
+                    .expect("it succeeds")
                     .iter()
                     .flat_map(|it| values(&it.records)),
             );
@@ -54,7 +54,7 @@ pub async fn only_committed_records_are_read<R: Runtime>(suite: Suite<R>) {
         let mut producer =
             TransactionalProducer::start(&suite.client, settings, Default::default(), |_| ())
                 .await
-                .unwrap();
+                .expect("it succeeds");
         for value in ["aborted", "committed", "open"] {
             producer
                 .send(
@@ -65,11 +65,11 @@ pub async fn only_committed_records_are_read<R: Runtime>(suite: Suite<R>) {
                     },
                 )
                 .await
-                .unwrap();
+                .expect("it succeeds");
             producer.flush().await;
             match value {
-                "aborted" => producer.abort().await.unwrap(),
-                "committed" => producer.commit().await.unwrap(),
+                "aborted" => producer.abort().await.expect("it succeeds"),
+                "committed" => producer.commit().await.expect("it succeeds"),
                 _ => {}
             }
         }
@@ -90,7 +90,13 @@ pub async fn a_callback_pauses_and_a_chosen_offset_is_committed<R: Runtime>(suit
                     is_assigned |= !all.is_empty();
                 }
             };
-            assert!(first.poll_with(WAIT, pause).await.unwrap().is_none());
+            assert!(
+                first
+                    .poll_with(WAIT, pause)
+                    .await
+                    .expect("it succeeds")
+                    .is_none()
+            );
             polls += u32::from(is_assigned);
             polls == 3
         })
@@ -100,7 +106,7 @@ pub async fn a_callback_pauses_and_a_chosen_offset_is_committed<R: Runtime>(suit
     first
         .commit_offsets([(at, CommittedOffset::at(1))].into())
         .await
-        .unwrap();
-    first.close().await.unwrap();
+        .expect("it succeeds");
+    first.close().await.expect("it succeeds");
     reads(&suite, &member(&suite, &topic), &["b"]).await;
 }

@@ -232,3 +232,37 @@ pub fn forget_log(cx: &mut Context<'_>, log: LogId) {
         conclude(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use highwater_base::transaction::{Outcome, ProducerEpoch};
+
+    use super::*;
+    use crate::test_shard::{OTHER_CORE, TOPIC, TestShard};
+
+    #[test]
+    fn a_marker_for_another_leader_epoch_is_not_appended() {
+        let mut test = TestShard::new(Default::default());
+        test.create_topic(1, &[]);
+        let (log, producer) = (test.log(0), ProducerEpoch::new(1, 0));
+        let own = test.shard.store().epoch(log).as_leader_epoch();
+        for (leader_epoch, end) in [(own - 1, 0), (own + 1, 0), (own, 1)] {
+            let call = Call::Mark {
+                producer,
+                outcome: Outcome::Commit,
+                stamp: Stamp::default(),
+            };
+            let envelope = Envelope {
+                core: OTHER_CORE,
+                ticket: 1,
+                body: Body::Call {
+                    to: (TOPIC, 0),
+                    leader_epoch,
+                    call,
+                },
+            };
+            test.step(|shard, now, out| receive(&mut shard.split(now, out).1, NodeId(1), envelope));
+            assert_eq!(test.shard.store().log_end(log).0, end);
+        }
+    }
+}
