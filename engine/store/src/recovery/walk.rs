@@ -253,6 +253,10 @@ impl Walk<'_> {
             return Ok(());
         }
         let (base, epoch) = (last.base_offset, last.epoch);
+        if start < self.durable && self.log.epochs.last().is_none() {
+            // The marks have lost their epochs, and a log without any accepts no repair.
+            self.log.epochs.note(epoch, base);
+        }
         self.log.segments.pop_from(base);
         self.lose_producers_before_start(epoch)?;
         let path = segment_path(&self.directory, base, epoch, "log");
