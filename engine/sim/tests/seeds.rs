@@ -119,7 +119,9 @@ fn guarantees_hold_with_transactions() {
     };
     assert!(
         counts_of(&Vec::from_iter(
-            (26..35).chain([3234, 3482, 4796, 7938]).map(plan)
+            (26..35)
+                .chain([3234, 3482, 4796, 5072, 5088, 7938])
+                .map(plan)
         ))
         .committed_transactions
             > 0

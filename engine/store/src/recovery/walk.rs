@@ -253,8 +253,8 @@ impl Walk<'_> {
             return Ok(());
         }
         let (base, epoch) = (last.base_offset, last.epoch);
-        if start < self.durable && self.log.epochs.last().is_none() {
-            // The marks have lost their epochs, and a log without any accepts no repair.
+        if start < self.durable && self.log.epochs.last() < Some(epoch) {
+            // The marks have lost this epoch, and without it the log accepts no repair.
             self.log.epochs.note(epoch, base);
         }
         self.log.segments.pop_from(base);
@@ -268,6 +268,8 @@ impl Walk<'_> {
         let start = self.log_start;
         if self.producers.saved.upto() < start {
             self.lose_producers(start);
+            // The snapshot may have reached further, and a repair has to replay those batches.
+            self.replay_from = self.replay_from.min(start);
             self.snapshot = None;
             if self.producers.is_incomplete() {
                 // The next startup no longer finds this segment.
