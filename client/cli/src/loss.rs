@@ -21,7 +21,7 @@ pub(crate) struct Loss<'a> {
     pub json: bool,
 }
 
-/// There is no log of offsets: it was lost as a whole, or nobody has needed one yet.
+/// The internal topic does not exist: it was lost, or no client has needed it yet.
 async fn begin_anew(client: &Client, loss: &Loss<'_>) -> Result<(), CommandError> {
     let topic = loss.topic;
     let call = CreateTopic {

@@ -174,7 +174,7 @@ impl Shape {
                 is_compacted: prng.chance(1, 2),
             });
             shape.partitions = shape.partitions.min(2);
-            // Committers make the log of offsets long enough to be rewritten.
+            // Committers make `__consumer_offsets` long enough to be rewritten.
             shape
                 .clients
                 .retain(|it| matches!(it, Kind::Movers | Kind::Committers));

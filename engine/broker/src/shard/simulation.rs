@@ -8,7 +8,7 @@ use crate::message::Message;
 use crate::transactions::serving;
 
 impl Shard {
-    /// Epochs run out, and the log of transactions is rewritten, after so many steps.
+    /// Epochs run out, and `__transaction_state` is rewritten, after so many steps.
     pub fn shorten_transaction_cycles(&mut self, steps: i16) {
         let config = &mut self.transactions.coordinator.config;
         (config.epoch_max, config.rewrite_records_min) = (steps, steps as usize);

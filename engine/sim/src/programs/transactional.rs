@@ -27,8 +27,10 @@ use crate::shape::pick;
 
 const PAYMENTS: &str = "payments";
 const RECEIPTS: &str = "receipts";
+/// The transaction coordinator's log.
+pub const STATE_TOPIC: &str = "__transaction_state";
 /// The topics that only worlds with transactions have.
-pub const TOPICS: [&str; 3] = [PAYMENTS, RECEIPTS, "__transaction_state"];
+pub const TOPICS: [&str; 3] = [PAYMENTS, RECEIPTS, STATE_TOPIC];
 const PARTITIONS: [i32; 2] = [0, 1];
 const GROUP: &str = "processors";
 const SHORT_TIMEOUT_MS: i32 = 600;

@@ -18,6 +18,7 @@ use crate::client::auditor::Auditor;
 use crate::client::reader::Follower;
 use crate::durable::logs_of;
 use crate::oracle::records::{Records, Totals};
+use crate::programs::transactional::STATE_TOPIC;
 
 /// Within this time nodes delete what has expired.
 const RETENTION_LAG_MS: u64 = 500;
@@ -133,8 +134,8 @@ impl World {
             let [first_start, _, first_end] = leading.unwrap_or(&replicas[0]).1;
             // A former leader may have deleted expired records before any follower heard of it. The next
             // one has other segments or another clock, and deletes them after the end of the run.
-            // The log of transactions is likewise cut only after its next rewrite.
-            let is_rewritten = shards[0].topic_id("__transaction_state") == Some(partition.0);
+            // `__transaction_state` is likewise cut only after its next rewrite.
+            let is_rewritten = shards[0].topic_id(STATE_TOPIC) == Some(partition.0);
             let may_be_ahead = self.shape.retention_ms.is_some() || is_rewritten;
             let is_same = |(_, [start, committed, end]): &(Place, [Offset; 3])| {
                 (*start == first_start || (*start > first_start && may_be_ahead))
