@@ -23,6 +23,7 @@
 use highwater_base::crc::Crc32c;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::limits::FRAME_BYTES_MAX;
+use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{CRC_COVERED_FROM, HEADER_BYTES, LENGTH_PREFIX_BYTES};
 use highwater_base::zeros::is_zero;
 use highwater_base::{BatchHeader, Epoch, Offset};
@@ -185,6 +186,16 @@ impl Search<'_, '_> {
         let Some(length) = u64::try_from(length).ok().filter(|_| is_intact) else {
             return Ok(None);
         };
+        let field = |at: usize| {
+            i64::from(i32::from_be_bytes([
+                head[at],
+                head[at + 1],
+                head[at + 2],
+                head[at + 3],
+            ]))
+        };
+        // Its last offset delta and its record count. Either may be corrupt.
+        let spans = [field(23) + 1, field(57)];
         let position = start + LENGTH_PREFIX_BYTES as u64 + length;
         let batch = self.batches.batch_at(self.boot, position, damage.epoch)?;
         let Some(header) = batch.map(|(header, _)| header) else {
@@ -193,8 +204,13 @@ impl Search<'_, '_> {
         let base = Offset(header.base_offset);
         // No CRC covers its offset, and one that is damaged may end at a landmark by chance.
         let end = position + header.total_bytes() as u64;
+        // Zeros after it confirm no offset, so the last batch needs other evidence.
+        let is_confirmed = self.is_landmark(header.next_offset())
+            || spans.contains(&base.0.saturating_sub(damage.expected.0))
+            || mutant("T27");
         let next = self.batches.raw(self.boot, end, LENGTH_PREFIX_BYTES)?;
-        let fits_next = is_zero(next) || next.starts_with(&header.next_offset().0.to_be_bytes());
+        let fits_next = (is_zero(next) && is_confirmed)
+            || next.starts_with(&header.next_offset().0.to_be_bytes());
         let goes_on = fits_next
             && may_begin_at(damage, position, base)
             && self.chain(position, base)?.is_proven;

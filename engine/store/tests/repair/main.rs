@@ -693,8 +693,8 @@ fn a_batch_that_is_half_deleted_is_repaired_when_its_file_is_gone() {
     assert_eq!(world.consume(log, 3, 10_000).len() as i64, BATCHES - 1);
 }
 
-#[test]
-fn a_replica_without_marks_ends_before_its_corrupt_last_batch() {
+/// Recovers a replica that has lost its marks, after `corrupt` has changed its last segment.
+fn recovered_without_marks(corrupt: impl FnOnce(&mut [u8])) -> (Offset, bool) {
     let (mut world, _, _) = whole();
     world.shutdown();
     world.disk.remove("marks").expect("removed");
@@ -707,8 +707,7 @@ fn a_replica_without_marks_ends_before_its_corrupt_last_batch() {
     world
         .disk
         .damage(paths.last().expect("it has segments"), |bytes| {
-            let last = bytes.iter().rposition(|byte| *byte != 0);
-            bytes[last.expect("it holds batches") - 10] ^= 1;
+            corrupt(bytes)
         });
     // After a crash the batch would count as torn.
     let runs = highwater_store::superblock::Runs {
@@ -720,8 +719,31 @@ fn a_replica_without_marks_ends_before_its_corrupt_last_batch() {
     let image = LedgerImage::read_of(&world.disk, runs).expect("readable");
     world.restart(test_config(), Keep::All);
     let (_, report) = world.recover(&image, replica()).expect("recovers");
-    assert_eq!((report.end, report.vouch), (Offset(END - RECORDS), false));
     assert_eq!(report.holes, []);
+    (report.end, report.vouch)
+}
+
+#[test]
+fn a_replica_without_marks_ends_before_its_corrupt_last_batch() {
+    let found = recovered_without_marks(|bytes| {
+        let last = bytes.iter().rposition(|byte| *byte != 0);
+        bytes[last.expect("it holds batches") - 10] ^= 1;
+    });
+    assert_eq!(found, (Offset(END - RECORDS), false));
+}
+
+#[test]
+fn a_corrupt_base_offset_after_a_hole_is_not_trusted() {
+    let found = recovered_without_marks(|bytes| {
+        let base = (END - RECORDS).to_be_bytes();
+        let last = bytes
+            .windows(8)
+            .rposition(|it| it == base)
+            .expect("the last batch");
+        bytes[last - 10] ^= 1;
+        bytes[last + 7] += 1;
+    });
+    assert_eq!(found, (Offset(END - 2 * RECORDS), false));
 }
 
 #[test]
