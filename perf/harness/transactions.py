@@ -79,12 +79,12 @@ def failover_ms(cluster: Any, run: Run) -> float:
 
 def measure(bench: Bench, options: Namespace) -> list[Line]:
     kafka.fetch()
-    work, warm_up_s = Path(str(bench.work)), 2 if options.quick else 20
+    work, warm_up_s = Path(str(bench.work)), 2 if options.quick else 60
     with Cluster(bench.broker, work / "own") as cluster, client(bench, cluster.address) as run:
         ours = windows(bench, run, warm_up_s)
         gaps = [failover_ms(cluster, run) for _ in range(bench.rounds)]
     with KafkaCluster(work / "kafka") as peer, client(bench, peer.address) as run:
-        theirs = windows(bench, run, 3 * warm_up_s)
+        theirs = windows(bench, run, warm_up_s)
     rate, p99, visible, their_visible = (
         Line(key, what, unit, against, own, median(own) / median(against))
         for key, what, unit, against, own in (

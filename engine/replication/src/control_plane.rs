@@ -260,7 +260,8 @@ impl ControlPlane {
         }
     }
 
-    /// What the former controller was told is told to this one.
+    /// Sends this controller the reports that the former one had: at once, and again at its first order,
+    /// because a controller drops reports until it is active.
     fn turn_to(&mut self, leader: (Epoch, NodeId), out: &mut Outbox) {
         self.leader = Some(leader);
         self.member.follow(Some(leader.1));
