@@ -4,6 +4,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Comparator;
 import java.util.Map;
+import java.util.Properties;
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.common.serialization.SimpleStringSchema;
 import org.apache.flink.configuration.Configuration;
@@ -40,10 +41,15 @@ public final class Totals {
         return configuration;
     }
 
-    /** Arguments: the bootstrap servers, and a directory for checkpoints. */
+    /** Arguments: the bootstrap servers, a directory for checkpoints, and client.properties. */
     public static void main(String[] arguments) throws Exception {
+        var settings = new Properties();
+        try (var reader = Files.newBufferedReader(Path.of(arguments[2]))) {
+            settings.load(reader);
+        }
         var source = KafkaSource.<String>builder()
             .setBootstrapServers(arguments[0])
+            .setProperties(settings)
             .setTopics("amounts")
             .setGroupId("totals")
             .setValueOnlyDeserializer(new SimpleStringSchema())
@@ -52,8 +58,7 @@ public final class Totals {
             .setBootstrapServers(arguments[0])
             .setDeliveryGuarantee(DeliveryGuarantee.EXACTLY_ONCE)
             .setTransactionalIdPrefix("totals")
-            // Flink's default of an hour needs a higher transaction.max.timeout.ms on the brokers.
-            .setProperty("transaction.timeout.ms", "900000")
+            .setKafkaProducerConfig(settings)
             .setRecordSerializer(KafkaRecordSerializationSchema.<String>builder()
                 .setTopic("totals")
                 .setKeySerializationSchema((String it) -> account(it).getBytes(StandardCharsets.UTF_8))

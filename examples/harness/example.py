@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 from harness import java
 from harness.client import Client, Record, partitions_with_gaps
@@ -16,6 +17,7 @@ from harness.killer import Killer
 from kit import binary, checks, commands, machine, waiting
 from kit.cluster import NODES, Cluster
 from kit.highwater import Dev
+from kit.secure_clients import ClientCluster
 from kit.server import Server
 
 LIMIT_S = 180
@@ -56,7 +58,7 @@ class Example:
             taken = (self.client.topics() & {*topics}) | (self.client.groups() & {*groups})
             assert not taken, f"the example needs names that are in use: {', '.join(sorted(taken))}"
             self.stack.callback(self._delete, topics, groups)
-        elif self.args.nodes == 1:
+        elif self.args.nodes == 1 and not self.args.secure:
             dev = Dev(self.args.binary, environment={"TMPDIR": str(self.directory)})
             self.servers["highwater dev"] = self.stack.enter_context(dev)
             self.client = Client(self.args.binary, dev.address)
@@ -68,7 +70,8 @@ class Example:
 
     @contextlib.contextmanager
     def _cluster(self) -> Iterator[Cluster]:
-        with Cluster(self.args.binary, self.directory / "nodes") as cluster:
+        start: Any = ClientCluster if self.args.secure else Cluster
+        with start(self.args.binary, self.directory / "nodes") as cluster:
             self.servers |= {f"node {node}": server for node, server in cluster.nodes.items()}
             yield cluster
         for data_dir in cluster.data_dirs:
@@ -152,6 +155,7 @@ def options(description: str | None) -> argparse.Namespace:
     where.add_argument(
         "--bootstrap", metavar="HOST:PORT", help="use a running Highwater or Kafka cluster instead"
     )
+    where.add_argument("--secure", action="store_true", help="as --nodes 3, with SASL_SSL and ACLs")
     parser.add_argument("--keep", action="store_true", help="keep the directory with the logs")
     return parser.parse_args()
 

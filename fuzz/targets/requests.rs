@@ -32,7 +32,8 @@ fuzz_target!(|frame: &[u8]| {
                 let mut out = Vec::new();
                 message.encode(version, &mut out).expect("what was decoded encodes");
                 let again = highwater_wire::$module::$request::parse(version, &out);
-                assert_eq!(again, Ok(message));
+                // NaN differs from itself.
+                assert!(again == Ok(message) || format!("{again:?}") == format!("Ok({message:?})"));
                 return;
             })*
         };

@@ -31,7 +31,8 @@ fuzz_target!(|bytes: &[u8]| {
                 let mut out = Vec::new();
                 message.encode(version, &mut out).expect("what was decoded encodes");
                 let again = highwater_wire::$module::$response::parse(version, &out);
-                assert_eq!(again, Ok(message));
+                // NaN differs from itself.
+                assert!(again == Ok(message) || format!("{again:?}") == format!("Ok({message:?})"));
                 return;
             })*
         };

@@ -11,12 +11,17 @@ from kit.binary import existing, target_dir
 
 from . import (
     builds, cluster_command, compaction, consume, durable, footprint, isolation, many_partitions,
-    omission, peers_command, report, transactions,
+    omission, peers_command, report, security, transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
 from .warm_kafka import warm_kafka
 
+SUITES = {
+    "compaction": (compaction, "passes of log compaction, beside Apache Kafka"),
+    "transactions": (transactions, "commits and large groups, beside Apache Kafka"),
+    "security": (security, "TLS, logins and quotas, beside Apache Kafka"),
+}
 MEASURES = {
     "durable": durable.measure_durable,
     "tail": durable.measure_tail,
@@ -116,18 +121,11 @@ def parse(arguments):
     )
     omission.add_options(omitting)
     add_against(commands)
-    add_common(commands.add_parser(
-        "compaction",
-        help="passes of log compaction, beside Apache Kafka",
-        description=compaction.HELP,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    ))
-    add_common(commands.add_parser(
-        "transactions",
-        help="commits and large groups, beside Apache Kafka",
-        description=transactions.HELP,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    ))
+    for name, (module, title) in SUITES.items():
+        add_common(commands.add_parser(
+            name, help=title, description=module.HELP,
+            formatter_class=argparse.RawDescriptionHelpFormatter,
+        ))
     for command in (floor, beside_kafka, omitting):
         add_common(command)
     add_common(isolated, rounds=5)
@@ -228,12 +226,10 @@ def judge(bench, options):
     elif options.command == "against":
         lines, failures = builds.measure(bench, Path(options.other)), []
         keys, head = tuple(builds.FIGURES), builds.HEAD
-    elif options.command == "compaction":
-        lines, failures = compaction.measure(bench, options), []
-        keys, head = compaction.KEYS, compaction.HEAD
-    elif options.command == "transactions":
-        lines, failures = transactions.measure(bench, options), []
-        keys, head = transactions.KEYS, compaction.HEAD
+    elif options.command in SUITES:
+        module, _ = SUITES[options.command]
+        lines, failures = module.measure(bench, options), []
+        keys, head = module.KEYS, compaction.HEAD
     elif options.command == "cluster":
         lines, failures = cluster_command.measure(bench, options)
         keys, head = cluster_command.KEYS, cluster_command.HEAD

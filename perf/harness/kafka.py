@@ -129,7 +129,7 @@ class KafkaServer(ApacheKafka):
     Failure = CannotMeasure
 
 
-def new_node(directory, cores, flushes, more_properties=""):
+def new_node(directory, cores, flushes, more_properties="", site=None):
     """What starts a node on a fresh directory, as often as wanted; it takes `ready`."""
     environment = {"JAVA_HOME": str(java_home()), "KAFKA_OPTS": " ".join(java_options())}
     properties = properties_of(node_settings(len(cores), flushes)) + more_properties
@@ -137,5 +137,5 @@ def new_node(directory, cores, flushes, more_properties=""):
     # As for our own broker: deleted blocks may be discarded; have that over before measuring.
     os.sync()
     return lambda ready=None: KafkaServer(
-        directory, properties, environment, ready, before=pinned(cores)
+        directory, properties, environment, ready, before=pinned(cores), site=site
     )

@@ -18,6 +18,7 @@ from aiokafka.structs import OffsetAndMetadata
 from aiokafka_admin import AdminRequests
 from checks import END, START, TIMEOUT_S, Read, equal, expect
 from group_checks import SESSION_MS
+from kit.secure_clients import reach
 
 LOOP = asyncio.new_event_loop()
 threading.Thread(target=LOOP.run_forever, daemon=True).start()
@@ -82,7 +83,7 @@ class Transactional:
         wait_for(self.start(bootstrap))
 
     async def start(self, bootstrap: str) -> None:
-        self.producer = AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=self.topic)
+        self.producer = AIOKafkaProducer(**reach(bootstrap), transactional_id=self.topic)
         await self.producer.start()
 
     def write(self, value: bytes, offset: int | None) -> None:
@@ -117,7 +118,7 @@ class Broker(AdminRequests):
         self.admin = wait_for(self.connect())
 
     async def connect(self):
-        admin = AIOKafkaAdminClient(bootstrap_servers=self.bootstrap)
+        admin = AIOKafkaAdminClient(**reach(self.bootstrap))
         await admin.start()
         return admin
 
@@ -142,7 +143,7 @@ class Broker(AdminRequests):
         return [offset for _, offset in sent], producer._txn_manager.producer_id
 
     async def send_all(self, topic, records, **config):
-        producer = AIOKafkaProducer(bootstrap_servers=self.bootstrap, **config)
+        producer = AIOKafkaProducer(**reach(self.bootstrap), **config)
         await producer.start()
         try:
             futures = [
@@ -163,7 +164,7 @@ class Broker(AdminRequests):
 
     def consumer(self, reset="none", wait_ms=50):
         return Member(
-            bootstrap_servers=self.bootstrap, auto_offset_reset=reset, fetch_max_wait_ms=wait_ms,
+            **reach(self.bootstrap), auto_offset_reset=reset, fetch_max_wait_ms=wait_ms,
             isolation_level="read_committed"
         )
 
@@ -217,7 +218,7 @@ class Broker(AdminRequests):
         expect(strategy == "range", f"aiokafka has no assignor {strategy}")
         return Member(
             topic,
-            bootstrap_servers=self.bootstrap,
+            **reach(self.bootstrap),
             group_id=group,
             group_instance_id=instance,
             auto_offset_reset="earliest",
@@ -231,7 +232,7 @@ class Broker(AdminRequests):
     def reset(self, group, topic, offset):
         """What aiokafka has for it: a consumer of the group that is assigned, not subscribed."""
         config = {"group_id": group, "enable_auto_commit": False}
-        member = Member(bootstrap_servers=self.bootstrap, **config)
+        member = Member(**reach(self.bootstrap), **config)
         with contextlib.closing(member):
             wait_for(self.assign(member.consumer, [TopicPartition(topic, 0)], offset))
             member.commit(topic, offset)

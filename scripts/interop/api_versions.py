@@ -8,8 +8,9 @@ something out when the broker lacks a request that client insists on.
 import struct
 import sys
 
-from kit import kafka
+from kit import commands, kafka, logins
 from kit.connection import Connection
+from kit.secure_clients import properties
 
 
 def api_versions(bootstrap, timeout_s=5.0):
@@ -26,8 +27,16 @@ def api_versions(bootstrap, timeout_s=5.0):
     return api_versions(others, timeout_s)
 
 
+def connect(address: str, timeout_s: float) -> Connection:
+    if not commands.is_secure(address):
+        return Connection.to(address, timeout_s)
+    settings = properties("KCAT_CONFIG")
+    context = logins.tls_context(settings["ssl.ca.location"], settings.get("ssl.key.location"))
+    return logins.connect(address, context)
+
+
 def versions_of(address, timeout_s):
-    with Connection.to(address, timeout_s) as connection:
+    with connect(address, timeout_s) as connection:
         try:
             return kafka.api_versions(connection)
         except (AssertionError, struct.error) as strange:

@@ -6,11 +6,13 @@ in time, and end with exit code 0 on SIGTERM.
 """
 
 import contextlib
+import functools
 import time
 
 from kit import machine
 from kit.cluster import Cluster
 from kit.highwater import Highwater
+from kit.secure_clients import ClientCluster
 
 # A new group waits this long for more members. Dozens of groups one after the other would spend
 # most of a run there; `apache-kafka` leaves it out in the same way.
@@ -39,10 +41,12 @@ class OneNode:
 class Broker:
     """A context manager: whatever happens inside, no process is left behind."""
 
-    def __init__(self, binary, report, sets=(), is_cluster=False):
+    def __init__(self, binary, report, sets=(), is_cluster=False, security=None):
         self.binary, self.report, self.sets = binary.resolve(), report, [*SETTINGS, *sets]
         self.cleanups = contextlib.ExitStack()
         self.make, self.nodes = Cluster if is_cluster else OneNode, None
+        if security:
+            self.make = functools.partial(ClientCluster, method=security)
 
     def __enter__(self):
         self.directory = self.cleanups.enter_context(machine.directory("interop"))

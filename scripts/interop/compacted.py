@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
+from kit.secure_clients import properties
 from kit.waiting import until
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -28,8 +29,12 @@ SETTINGS = {
 LIMIT_S = 90
 
 
+def reach(bootstrap: str) -> dict[str, str]:
+    return {"bootstrap.servers": bootstrap, **properties("KCAT_CONFIG")}
+
+
 def is_created(bootstrap: str, topic: str) -> bool:
-    admin = AdminClient({"bootstrap.servers": bootstrap})
+    admin = AdminClient(reach(bootstrap))
     try:
         admin.create_topics([NewTopic(topic, 1, config=SETTINGS)])[topic].result(10)
     except (KafkaException, TimeoutError):
@@ -40,7 +45,7 @@ def is_created(bootstrap: str, topic: str) -> bool:
 def write(bootstrap: str, topic: str, codec: str, batches: list[list[tuple[int, str]]]) -> None:
     """Each batch is a list of offsets and keys."""
     settings = {"compression.type": codec, "enable.idempotence": "true", "linger.ms": "1000"}
-    producer = Producer({"bootstrap.servers": bootstrap, **settings})
+    producer = Producer({**reach(bootstrap), **settings})
     producer.list_topics(topic, timeout=10)
     for batch in batches:
         for offset, key in batch:
@@ -51,7 +56,7 @@ def write(bootstrap: str, topic: str, codec: str, batches: list[list[tuple[int, 
 
 def stored(bootstrap: str, topic: str) -> list[int]:
     settings = {"group.id": topic, "enable.partition.eof": "true", "enable.auto.commit": "false"}
-    consumer = Consumer({"bootstrap.servers": bootstrap, "fetch.wait.max.ms": "10", **settings})
+    consumer = Consumer({**reach(bootstrap), "fetch.wait.max.ms": "10", **settings})
     consumer.assign([TopicPartition(topic, 0, 0)])
     offsets: list[int] = []
     while (message := consumer.poll(10)) and not message.error():

@@ -13,6 +13,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from checks import START, TIMEOUT_S, Read, equal, expect
 from confluent_admin import AdminRequests
+from kit.secure_clients import properties
 
 COORDINATOR_ERRORS = {
     KafkaError.COORDINATOR_NOT_AVAILABLE,
@@ -44,6 +45,7 @@ class Broker(AdminRequests):
     def config(self, **more):
         return {
             "bootstrap.servers": self.bootstrap,
+            **properties("KCAT_CONFIG"),
             "log_level": 3,
             "error_cb": self.background_errors.append,
             **more,

@@ -24,11 +24,11 @@ def highwater(program):
 
 
 @contextlib.contextmanager
-def kafka():
+def kafka(properties=""):
     apache_kafka.fetch()
     with (
         machine.directory("interop-kafka") as directory,
-        apache_kafka.ApacheKafka(directory) as broker,
+        apache_kafka.ApacheKafka(directory, properties) as broker,
     ):
         yield broker.address
 

@@ -14,6 +14,7 @@ rdkafka/Cargo.lock and kafkajs/package-lock.json.
 
 import functools
 import json
+import os
 import platform
 import re
 import shutil
@@ -157,6 +158,8 @@ def numbers(version):
 def rdkafka():
     need("cargo", "https://rustup.rs")
     compilers()
+    if not (os.path.exists("/usr/include/openssl/ssl.h") and shutil.which("pkg-config")):
+        apt_install("libssl-dev", "pkg-config")
     project = HERE / "rdkafka"
     sources = [project / "Cargo.toml", project / "Cargo.lock"]
     sources += sorted((project / "src").rglob("*.rs"))

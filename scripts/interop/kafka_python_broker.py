@@ -14,6 +14,7 @@ from kafka.structs import OffsetAndMetadata
 from checks import END, START, TIMEOUT_S, Read, equal, expect
 from group_checks import SESSION_MS
 from kafka_python_admin import AdminRequests
+from kit.secure_clients import reach
 
 ASSIGNORS = {
     "range": RangePartitionAssignor,
@@ -115,7 +116,7 @@ class Transactional:
 
     def __init__(self, bootstrap: str, topic: str) -> None:
         self.topic = topic
-        self.producer = KafkaProducer(bootstrap_servers=bootstrap, transactional_id=topic)
+        self.producer = KafkaProducer(**reach(bootstrap), transactional_id=topic)
         self.producer.init_transactions()
 
     def write(self, value: bytes, offset: int | None) -> None:
@@ -145,7 +146,7 @@ class Broker(AdminRequests):
     def __init__(self, bootstrap, prefix):
         self.bootstrap = bootstrap
         self.prefix = prefix
-        self.admin = KafkaAdminClient(bootstrap_servers=bootstrap)
+        self.admin = KafkaAdminClient(**reach(bootstrap))
 
     def produce(self, topic, records, acks="all", codec="none", largest=None):
         """Sends all, then waits; returns [(partition, offset)], raises on any delivery error."""
@@ -170,7 +171,7 @@ class Broker(AdminRequests):
     @contextlib.contextmanager
     def producer(self, **config):
         producer = KafkaProducer(
-            bootstrap_servers=self.bootstrap, max_block_ms=TIMEOUT_S * 1000, **config
+            **reach(self.bootstrap), max_block_ms=TIMEOUT_S * 1000, **config
         )
         with contextlib.closing(producer):
             yield producer
@@ -178,7 +179,7 @@ class Broker(AdminRequests):
     def consumer(self, reset="none", wait_ms=50):
         config = {"auto_offset_reset": reset, "fetch_max_wait_ms": wait_ms}
         config["isolation_level"] = "read_committed"
-        return Member(bootstrap_servers=self.bootstrap, group_id=None, **config)
+        return Member(**reach(self.bootstrap), group_id=None, **config)
 
     def read(self, topic, partitions=(0,), offset=START, at_least=0, reset="none"):
         """Reads by assignment up to the end of every partition, and until `at_least` records."""
@@ -223,7 +224,7 @@ class Broker(AdminRequests):
     def join(self, group, topic, strategy="range", instance=None):
         return GroupMember(
             topic,
-            bootstrap_servers=self.bootstrap,
+            **reach(self.bootstrap),
             group_id=group,
             group_instance_id=instance,
             auto_offset_reset="earliest",

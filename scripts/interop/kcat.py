@@ -212,6 +212,8 @@ def checks(kcat, broker, served, scratch):
         try:
             # kcat says so once it is positioned; anything else it says first is an error.
             line = consumer.stderr.readline().decode()
+            if line.startswith("% Reading configuration"):
+                line = consumer.stderr.readline().decode()
             expect("Reached end of topic" in line, f"kcat said: {line!r}")
             after = numbered(10, prefix="after")
             kcat.produce(topic, after)

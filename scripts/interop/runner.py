@@ -30,6 +30,7 @@ from checks import LARGE_RECORD_BYTES
 from disturbances import Changes, Killings
 from kit import packages
 from kit.environments import CONFLUENT, PURE_PYTHON
+from kit.secure_clients import METHODS
 
 # One check of one client. A check waits TIMEOUT_S at most for an answer, a few times in a row;
 # the longest of a healthy client, a session that expires, takes some ten seconds.
@@ -59,6 +60,10 @@ def options():
         "--cluster", action="store_true",
         help="start three nodes, so that every topic has three replicas",
     )
+    parser.add_argument(
+        "--security", choices=METHODS,
+        help="start three secure nodes; mtls and oauth are for --clients confluent,java",
+    )
     meanwhile = parser.add_mutually_exclusive_group()
     meanwhile.add_argument(
         "--kill", dest="disturbance", action="store_const", const=Killings,
@@ -81,6 +86,8 @@ def options():
     chosen = parser.parse_args()
     if chosen.disturbance and not chosen.cluster or chosen.cluster and not chosen.start:
         parser.error("--kill and --change need --cluster, and that needs --start")
+    if chosen.security and (not chosen.start or chosen.disturbance is Changes):
+        parser.error("--security needs --start, and excludes --change")
     chosen.clients = chosen.clients.split(",")
     every = QUICK if chosen.quick else NAMES
     every = [name for name in every if name not in QUIET] if chosen.disturbance else every
@@ -399,7 +406,8 @@ def main():
         if is_verified:
             # The clients' programs look for it when they are done.
             os.environ["KEEP_TOPICS"] = "1"
-        with Broker(Path(chosen.start), report, SESSIONS, chosen.cluster) as broker:
+        broker = Broker(Path(chosen.start), report, SESSIONS, chosen.cluster, chosen.security)
+        with broker:
             if broker.start():
                 kind = chosen.disturbance
                 with broker.disturbed(kind) if kind else contextlib.nullcontext():

@@ -41,15 +41,23 @@ class ApacheKafka(Server):
     CODES = (0, 143)
 
     def __init__(
-        self, directory, properties="", environment=None, ready=None, before=None, prefix=()
+        self, directory, properties="", environment=None, ready=None, before=None, prefix=(),
+        site=None,
     ):
-        """`properties` are more lines of its file, `prefix` words in front of its command."""
+        """`properties` are more lines of its file, `prefix` words in front of its command.
+        With a `secure.Site` it also serves TLS at that site's address."""
         data, file = directory / "data", directory / "server.properties"
         self.port = free_ports()
         directory.mkdir(parents=True, exist_ok=True)
         written = subprocess.run(
             [SCRIPT, "properties", str(self.port), data], check=True, capture_output=True, text=True
         )
+        if site:
+            written.stdout = written.stdout.replace("listeners=", f"listeners=SSL://{site.address},")
+            keys = site.directory / "node-1" / "server.pem"
+            properties += f"ssl.keystore.type=PEM\nssl.keystore.location={keys}\n"
+            protocols = "SSL:SSL,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
+            properties += f"listener.security.protocol.map={protocols}\n"
         file.write_text(written.stdout + properties)
         if not (data / "meta.properties").exists():
             formatted = subprocess.run(

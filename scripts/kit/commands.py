@@ -9,9 +9,19 @@ from pathlib import Path
 LIMIT_S = 60
 
 
+def is_secure(address: str) -> bool:
+    """Whether it belongs to a cluster of `secure_clients`."""
+    return address.endswith(f":{os.environ.get('SECURE_PORT')}")
+
+
+def environment_for(address: str) -> dict[str, str]:
+    config = {"HIGHWATER_COMMAND_CONFIG": os.environ["JAVA_CONFIG"]} if is_secure(address) else {}
+    return {"HIGHWATER_BOOTSTRAP_SERVER": address} | config
+
+
 def run(binary, *words, address=None, stdin=None, limit_s=LIMIT_S, environment=None, **options):
     """Runs a command; the result is that of `subprocess.run`, which takes the other options."""
-    environment = {"HIGHWATER_BOOTSTRAP_SERVER": address} if address else environment or {}
+    environment = environment_for(address) if address else environment or {}
     return subprocess.run(
         [str(word) for word in (binary, *words)], input=stdin or "", capture_output=True, text=True,
         timeout=limit_s, check=False, env=os.environ | environment, **options,

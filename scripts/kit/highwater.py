@@ -17,7 +17,7 @@ START_ATTEMPTS = 5
 PORT_IS_TAKEN = "Address already in use"
 ENVIRONMENT = {"HIGHWATER_OPS_LISTEN": "127.0.0.1:0"}
 ADDRESS = re.compile(r"ready on (\S+:\d+)")
-OPERATIONS = re.compile(r"metrics on (http://\S+)/metrics")
+OPERATIONS = re.compile(r"metrics on (https?://\S+)/metrics")
 
 
 def serve_command(binary, data_dir, port, sets, *words, host="127.0.0.1"):

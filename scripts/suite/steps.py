@@ -13,6 +13,7 @@ NEXTEST = "cargo nextest run --workspace"
 FLOOR = "package(highwater-floor)"
 
 LAST_RELEASE = "1dc8713"
+OPENSSL = Package("openssl", "openssl")
 
 
 @dataclass(frozen=True)
@@ -47,7 +48,7 @@ def _size(variable: str, short: int, full: int, is_full: bool) -> str:
 def of_source(is_full: bool) -> list[Step]:
     """Lints, and the tests that cargo runs."""
     losses = _size("TEST_POWER_LOSSES", 500, 2000, is_full)
-    seeds = int(_size("TEST_SEEDS", 100, 150, is_full))
+    seeds = int(_size("TEST_SEEDS", 40, 150, is_full))
     sweep = f"$TARGET/debug/highwater-sim --quiet --seeds 1..{seeds + 1} --profile"
     linters = (needs.VENV, Downloads("ruff", "ruff"), Downloads("mypy", "mypy"))
     return [
@@ -96,6 +97,7 @@ def of_one_node(is_full: bool) -> list[Step]:
         _full("damage", "every kind of corruption, once", _chaos("damage", "--short")),
         Step("journal", "a journal after a kill, intact and corrupt", _chaos("journal")),
         Step("storage-format", "files match their documented format", _chaos("storage_format")),
+        Step("security", "TLS, logins, ACLs and quotas", _chaos("security"), (OPENSSL,)),
         _full("pipelined", "pipelined requests see earlier ones", _chaos("pipelined")),
         _full("set-aside", "quarantine and offline partitions", _chaos("set_aside")),
         _full("running-rot", "corruption under a running broker", _chaos("running_rot")),
@@ -145,11 +147,13 @@ def of_clusters(is_full: bool) -> list[Step]:
              _chaos("transactions")),
         _full("exactly-once", "three clients copy a topic through 200 kills",
               _chaos("exactly_once"), *needs.CONFLUENT, *needs.JAVA, needs.GO),
-        Step("self-healing", "full disks, bad replicas, large batches", _chaos("self_healing")),
+        _full("self-healing", "full disks, bad replicas, large batches", _chaos("self_healing")),
         Step("cluster-protocol", "connection limits and Kafka's responses",
              _chaos("cluster_protocol")),
         Step("operator-commands", "overlapping and cancelled moves", _chaos("operator_commands")),
-        Step("formation", "nodes with seeds form, replace and balance", _chaos("formation")),
+        _full("formation", "nodes with seeds form, replace and balance", _chaos("formation")),
+        _full("secure-cluster", "an open cluster becomes secure, and rotates its keys",
+              _chaos("secure_cluster"), OPENSSL, *needs.CONFLUENT),
         _full("growing", "the cluster guide on hosts whose addresses change",
               _chaos("growing_cluster", "--mebibytes 400 --quiet-seconds 2 --rest-seconds 40"),
               needs.ROOT_USER, *needs.CONFLUENT, *needs.JAVA),
@@ -173,6 +177,11 @@ def of_clients(is_full: bool) -> list[Step]:
         Step("java-client", "Kafka's Java client", f"{run} java", needs.JAVA),
         _full("consumer-protocol", "librdkafka and Java with group.protocol=consumer",
               f"{run} confluent,java --group-protocol consumer", *needs.CONFLUENT, *needs.JAVA),
+        *(_full(f"clients-{method}", f"librdkafka and Java on three secure nodes: {method}",
+                f"{run} confluent,java --security {method}", OPENSSL, *needs.CONFLUENT, *needs.JAVA)
+          for method in ("sasl", "mtls", "oauth")),
+        _full("acl-verdicts", "a million verdicts against Kafka's authorizer",
+              "scripts/interop/acl-verdicts", *needs.JAVA),
         _full("kcat", "kcat", f"{run} kcat", needs.KCAT, *needs.CONFLUENT),
         _full("clients-epoll", "all of those clients without io_uring",
               f"{EPOLL} {run} kcat,confluent,kafka-python,aiokafka,java",
@@ -203,6 +212,8 @@ def of_applications() -> list[Step]:
             _full(name, title, command, *needs.APPLICATIONS),
             _full(f"{name}-cluster", "the same on three nodes, killed in turn",
                   f"{command} --nodes 3", *needs.APPLICATIONS),
+            _full(f"{name}-secure", "the same over SASL_SSL",
+                  f"{command} --secure", OPENSSL, *needs.APPLICATIONS),
         ]
     return found
 

@@ -321,8 +321,10 @@ impl BenchCommand {
                 burst: flags.burst.unwrap_or(preset.burst),
             },
         };
+        let (bootstrap, security) = flags.connect.target().map_err(|error| error.to_string())?;
         Ok(Plan {
-            bootstrap: flags.connect.address().map_err(|error| error.to_string())?,
+            bootstrap,
+            security,
             topic: topic.to_string(),
             partitions: flags.partitions.unwrap_or(preset.partitions),
             record_bytes: flags.record_bytes as usize,

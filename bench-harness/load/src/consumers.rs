@@ -51,7 +51,7 @@ async fn connect(worker: &Worker, count: usize, from: OffsetSpec) -> Result<Vec<
     let plan = &worker.plan;
     let mut readers = Vec::new();
     for _ in 0..count {
-        let client = worker::connect(&plan.bootstrap).await?;
+        let client = worker::connect(plan).await?;
         let partitions: Vec<i32> = (0..plan.partitions).collect();
         let settings = ConsumerSettings::default();
         let start = Start::At(from);

@@ -26,6 +26,7 @@ pub enum Spread {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub bootstrap: String,
+    pub security: highwater_client::security::Security,
     pub topic: String,
     pub partitions: i32,
     pub record_bytes: usize,

@@ -120,7 +120,7 @@ pub async fn connect(worker: &Worker, count: usize) -> Result<Vec<Lane>, String>
     let plan = &worker.plan;
     let mut lanes = Vec::new();
     for index in 0..count {
-        let client = worker::connect(&plan.bootstrap).await?;
+        let client = worker::connect(plan).await?;
         client
             .topic_partitions(&plan.topic)
             .await

@@ -241,12 +241,14 @@ async fn report_pieces(
 }
 
 /// A client with connections of its own.
-pub async fn connect(bootstrap: &str) -> Result<Client, String> {
+pub async fn connect(plan: &Plan) -> Result<Client, String> {
     let settings = ClientSettings {
         client_id: "highwater-bench".to_string(),
         ..Default::default()
     };
-    Client::connect(bootstrap, settings).await.map_err(in_words)
+    Client::connect_secure(&plan.bootstrap, settings, plan.security.clone())
+        .await
+        .map_err(in_words)
 }
 
 /// A timer of the ring that is refused, in words.

@@ -78,7 +78,7 @@ fn bench(command: &BenchCommand) -> Result<Report, String> {
     let measured = measure_all(command, &plan);
     if flags.topic.is_none() {
         // What was measured is worth more than a topic that is left.
-        if let Err(why) = on_ring(tidy_up(&plan.bootstrap, &name)) {
+        if let Err(why) = on_ring(tidy_up(&plan, &name)) {
             print_line(&format!(
                 "highwater: the topic {name} is still there: {why}"
             ));
@@ -110,7 +110,7 @@ fn on_ring<T>(future: impl Future<Output = Result<T, String>>) -> Result<T, Stri
 
 /// Makes and fills the topic; returns how many brokers there are.
 async fn prepare(flags: &LoadArguments, plan: &mut Plan) -> Result<usize, String> {
-    let client = connect(&plan.bootstrap).await?;
+    let client = connect(plan).await?;
     let wanted = CreateTopic {
         name: plan.topic.clone(),
         partitions: plan.partitions,
@@ -132,8 +132,8 @@ async fn prepare(flags: &LoadArguments, plan: &mut Plan) -> Result<usize, String
     Ok(client.with_metadata(|metadata| metadata.brokers().count()))
 }
 
-async fn tidy_up(bootstrap: &str, name: &str) -> Result<(), String> {
-    topic::remove(&connect(bootstrap).await?, name).await
+async fn tidy_up(plan: &Plan, name: &str) -> Result<(), String> {
+    topic::remove(&connect(plan).await?, name).await
 }
 
 /// The runs, the knee if one was looked for, and what the figures do not show, at its worst.

@@ -1,5 +1,7 @@
 //! Arguments that every command takes.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -7,9 +9,11 @@ use highwater_client::ClientError;
 use highwater_client::driver::ClientSettings;
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::producer::Acks;
+use highwater_client::security::Security;
 use highwater_wire::compression::Codec;
 
 use crate::profile::Profiles;
+use crate::text_file;
 
 /// Where commands go when nothing names a broker.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
@@ -26,35 +30,79 @@ pub struct Connect {
     /// The profile to connect with; `highwater profile list` shows them.
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
+    /// A properties file for Java or kcat with the TLS and SASL settings. Default:
+    /// $HIGHWATER_COMMAND_CONFIG, or that of the profile.
+    #[arg(long, value_name = "FILE")]
+    pub command_config: Option<PathBuf>,
 }
 
 impl Connect {
-    /// The brokers to begin with: flags win over the environment, and that over the profile in use.
+    /// The address, and the settings of the file. A profile that is only the default gives its credentials
+    /// to its own address alone.
+    pub(crate) fn resolve(&self) -> Result<(String, BTreeMap<String, String>), ClientError> {
+        let variable = |name| {
+            std::env::var(name)
+                .ok()
+                .filter(|value| !value.is_empty() && self.profile.is_none())
+        };
+        let read = |path: &PathBuf| {
+            let lines = text_file::read_properties(path).map_err(ClientError::Usage)?;
+            Ok::<_, ClientError>(BTreeMap::from_iter(
+                lines.into_iter().map(|it| (it.1, it.2)),
+            ))
+        };
+        let file = self
+            .command_config
+            .clone()
+            .or_else(|| variable("HIGHWATER_COMMAND_CONFIG").map(PathBuf::from));
+        let settings = file.as_ref().map(read).transpose()?;
+        let of_file = settings
+            .as_ref()
+            .filter(|_| self.profile.is_none())
+            .and_then(|it| it.get("bootstrap.servers").cloned());
+        let address = self
+            .bootstrap_server
+            .clone()
+            .or_else(|| variable("HIGHWATER_BOOTSTRAP_SERVER"))
+            .or(of_file);
+        let find = |named| {
+            Profiles::read()
+                .and_then(|it| it.find(named))
+                .map_err(ClientError::Usage)
+        };
+        let profile = match (&address, self.profile.clone()) {
+            (None, named) => find(named.or_else(|| variable("HIGHWATER_PROFILE")))?,
+            (Some(_), named) => named.and_then(|name| find(Some(name)).ok()?),
+        };
+        let settings = match (
+            settings,
+            profile.as_ref().and_then(|it| it.command_config.as_ref()),
+        ) {
+            (None, Some(path)) => read(path)?,
+            (settings, _) => settings.unwrap_or_default(),
+        };
+        Ok((
+            address
+                .or(profile.map(|it| it.bootstrap_server))
+                .unwrap_or_else(|| DEFAULT_ADDRESS.into()),
+            settings,
+        ))
+    }
+
+    /// The address, and the TLS and SASL settings. It reads the file once, so that may be a pipe.
     ///
     /// # Errors
-    /// The file of profiles cannot be read, or lacks the one that is named.
-    pub fn address(&self) -> Result<String, ClientError> {
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let from_environment = || match self.profile {
-            Some(_) => None,
-            None => variable("HIGHWATER_BOOTSTRAP_SERVER"),
-        };
-        if let Some(address) = self.bootstrap_server.clone().or_else(from_environment) {
-            return Ok(address);
-        }
-        let named = self
-            .profile
-            .clone()
-            .or_else(|| variable("HIGHWATER_PROFILE"));
-        let address = Profiles::read().and_then(|profiles| profiles.address_of(named));
-        let address = address.map_err(ClientError::Usage)?;
-        Ok(address.unwrap_or_else(|| DEFAULT_ADDRESS.to_string()))
+    /// The profile does not exist, or the settings are invalid.
+    pub fn target(&self) -> Result<(String, Security), ClientError> {
+        let (address, settings) = self.resolve()?;
+        Ok((address, Security::from_settings(&settings)?))
     }
 
     /// # Errors
     /// No broker answers.
     pub async fn connect(&self) -> Result<Client, ClientError> {
-        Client::connect(&self.address()?, client_settings()).await
+        let (address, security) = self.target()?;
+        connect(&address, client_settings(), security).await
     }
 }
 
@@ -146,6 +194,19 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// A listener with SASL closes the connection of a client without it, which would look like a restart.
+pub(crate) async fn connect(
+    address: &str,
+    settings: ClientSettings,
+    security: Security,
+) -> Result<Client, ClientError> {
+    let has_login = security.sasl.is_some();
+    let mut connected = Client::connect_secure(address, settings, security).await;
+    if let (Err(ClientError::Disconnected { reason, .. }), false) = (&mut connected, has_login) {
+        reason.push_str(" (if it requires a login, pass --command-config)");
+    }
+    connected
+}
 #[cfg(test)]
 mod tests {
     use super::key_value;

@@ -82,6 +82,7 @@ fn connect_of(words: &[String]) -> Connect {
         words.nth(1).map(String::from)
     };
     Connect {
+        command_config: None,
         bootstrap_server: behind(&["-b", "--bootstrap-server"]),
         profile: behind(&["--profile"]),
     }

@@ -209,7 +209,7 @@ impl Bundle {
             .ok()
             .and_then(|it| endpoint::address_of(it[OPS_LISTENER].as_str()?, &node.host));
         self.add_json(&format!("node-{}/settings.json", node.id), settings);
-        let agent = endpoint::agent();
+        let agent = crate::http::OpsClient::new(client.security());
         // A loopback address of another machine leads to the node on this one.
         let is_its = |it: &String| {
             endpoint::get::<endpoint::Node>(&agent, it, "/v1/node")
@@ -222,16 +222,9 @@ impl Bundle {
             ));
         };
         for route in ROUTES {
-            let request = agent
-                .get(format!("http://{address}/{route}"))
-                .config()
-                .http_status_as_error(false)
-                .build();
             self.add(
                 &format!("node-{}/{route}", node.id),
-                request
-                    .call()
-                    .and_then(|mut it| it.body_mut().read_to_vec()),
+                agent.get(&address, &format!("/{route}")).map(|it| it.1),
             );
         }
     }

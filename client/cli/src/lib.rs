@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when the reader is gone.
 
+mod acl;
 pub mod arguments;
 mod cluster;
 pub mod completion;
@@ -18,6 +19,7 @@ mod consume;
 mod debug;
 mod escapes;
 mod group;
+pub mod http;
 mod interrupt;
 mod loss;
 mod moment;
@@ -29,6 +31,7 @@ pub mod printable;
 mod produce;
 mod profile;
 mod progress;
+mod quota;
 mod raw;
 mod record_json;
 mod scrub;
@@ -37,6 +40,7 @@ pub mod text_file;
 mod top;
 mod topic;
 mod transaction;
+mod user;
 mod watch;
 
 use std::io;
@@ -48,7 +52,9 @@ use highwater_client::driver::on_tokio;
 
 pub use cluster::{ClusterCommand, HELP_CLUSTER, RunningCluster};
 pub use output::{has_color, set_color};
+pub use profile::add_profile;
 pub use scrub::ScrubArguments;
+pub use user::random_password;
 
 /// Closes the help of the whole program: the first steps, and what holds for every command.
 pub const HELP_EXAMPLES: &str = "First steps:
@@ -98,6 +104,15 @@ pub enum ClientCommand {
     /// List, describe and abort transactions.
     #[command(subcommand, after_help = transaction::HELP)]
     Transaction(transaction::TransactionCommand),
+    /// List, create and delete users, and change their passwords.
+    #[command(subcommand, after_help = user::HELP)]
+    User(user::UserCommand),
+    /// List, create and delete ACLs, and explain a verdict.
+    #[command(subcommand, after_help = acl::HELP)]
+    Acl(acl::AclCommand),
+    /// Show and change the quotas of users, client ids and addresses.
+    #[command(subcommand, after_help = quota::HELP)]
+    Quota(quota::QuotaCommand),
     /// Write records: lines, whole files, JSON, or the batches of another topic.
     Produce(Box<produce::ProduceArguments>),
     /// Read records and print them: values, any format, JSON, or their batches.
@@ -142,6 +157,9 @@ pub fn run(command: ClientCommand) -> ExitCode {
         match command {
             ClientCommand::Topic(command) => topic::run(command).await,
             ClientCommand::Transaction(command) => transaction::run(command).await,
+            ClientCommand::User(command) => user::run(command).await,
+            ClientCommand::Acl(command) => acl::run(command).await,
+            ClientCommand::Quota(command) => quota::run(command).await,
             ClientCommand::Config(command) => config::run(command).await,
             ClientCommand::Partition(command) => partition::run(command).await,
             ClientCommand::Group(command) => group::run(command).await,

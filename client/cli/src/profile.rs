@@ -35,6 +35,9 @@ pub enum ProfileCommand {
         /// Bootstrap brokers, separated by commas.
         #[arg(short, long, value_name = "HOST:PORT")]
         bootstrap_server: String,
+        /// A properties file with the TLS and SASL settings. The profile keeps its path.
+        #[arg(long, value_name = "FILE")]
+        command_config: Option<PathBuf>,
         /// Use it from now on.
         #[arg(long = "use")]
         is_used: bool,
@@ -84,10 +87,11 @@ pub(crate) struct Profiles {
     profiles: BTreeMap<String, Profile>,
 }
 
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-struct Profile {
-    bootstrap_server: String,
+pub(crate) struct Profile {
+    pub bootstrap_server: String,
+    pub command_config: Option<PathBuf>,
 }
 
 fn path() -> Option<PathBuf> {
@@ -136,13 +140,13 @@ impl Profiles {
         self.profiles.keys().cloned().collect()
     }
 
-    /// The address of the named profile, or else of the one in use.
-    pub fn address_of(&self, named: Option<String>) -> Result<Option<String>, String> {
+    /// The named profile, or else the one in use.
+    pub fn find(&self, named: Option<String>) -> Result<Option<Profile>, String> {
         let Some(name) = named.or_else(|| self.current.clone()) else {
             return Ok(None);
         };
         match self.profiles.get(&name) {
-            Some(profile) => Ok(Some(profile.bootstrap_server.clone())),
+            Some(profile) => Ok(Some(profile.clone())),
             None => Err(format!(
                 "there is no profile {name:?}; `highwater profile list` shows what exists"
             )),
@@ -152,7 +156,13 @@ impl Profiles {
     fn print(&self, shown: &Shown) -> io::Result<()> {
         let mut table = Table::new(&[("PROFILE", Lean::Left), ("BOOTSTRAP SERVER", Lean::Left)]);
         let mut rows = Vec::new();
-        for (name, Profile { bootstrap_server }) in &self.profiles {
+        for (
+            name,
+            Profile {
+                bootstrap_server, ..
+            },
+        ) in &self.profiles
+        {
             let current = self.current.as_ref() == Some(name);
             let star = if current { " *" } else { "" };
             table.row(vec![format!("{name}{star}"), bootstrap_server.clone()]);
@@ -172,14 +182,16 @@ impl Profiles {
 pub(crate) fn run(command: ProfileCommand) -> Result<(), CommandError> {
     let mut file = Profiles::read().map_err(CommandError::Failed)?;
     let require = |file: &Profiles, name: &String| {
-        let address = file.address_of(Some(name.clone()));
-        address.map(drop).map_err(CommandError::Usage)
+        file.find(Some(name.clone()))
+            .map(drop)
+            .map_err(CommandError::Usage)
     };
     let shown = match command {
         ProfileCommand::List(shown) => return Ok(file.print(&shown)?),
         ProfileCommand::Create {
             name,
             bootstrap_server,
+            command_config,
             is_used,
             shown,
         } => {
@@ -187,7 +199,19 @@ pub(crate) fn run(command: ProfileCommand) -> Result<(), CommandError> {
             if is_used {
                 file.current = Some(name.clone());
             }
-            file.profiles.insert(name, Profile { bootstrap_server });
+            let absolute = |path: PathBuf| {
+                fs::metadata(&path)
+                    .and_then(|_| std::path::absolute(&path))
+                    .map_err(|error| CommandError::Usage(format!("{}: {error}", path.display())))
+            };
+            let command_config = command_config.map(absolute).transpose()?;
+            file.profiles.insert(
+                name,
+                Profile {
+                    bootstrap_server,
+                    command_config,
+                },
+            );
             shown
         }
         ProfileCommand::Use { name, shown, .. } => {
@@ -204,4 +228,26 @@ pub(crate) fn run(command: ProfileCommand) -> Result<(), CommandError> {
     };
     file.write().map_err(CommandError::Failed)?;
     Ok(file.print(&shown)?)
+}
+
+/// Adds a profile, and returns false instead if one has this name.
+///
+/// # Errors
+/// The file of profiles cannot be read or written.
+pub fn add_profile(
+    name: &str,
+    bootstrap_server: String,
+    command_config: PathBuf,
+) -> Result<bool, String> {
+    let mut file = Profiles::read()?;
+    match file.profiles.insert(
+        name.into(),
+        Profile {
+            bootstrap_server,
+            command_config: Some(command_config),
+        },
+    ) {
+        Some(_) => Ok(false),
+        None => file.write().map(|()| true),
+    }
 }

@@ -4,6 +4,7 @@
 //! and changes nothing, so that one file serves both. An unknown one is an error: it might have been
 //! meant to keep records safe. The file comes first, then `-X`, then the flags of the command.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -14,7 +15,7 @@ use highwater_client::driver::on_tokio::Client;
 use highwater_client::driver::{ClientSettings, GroupProtocol, TransactionSettings};
 use highwater_client::group::GroupSettings;
 use highwater_client::producer::{Acks, ProducerSettings};
-use java_properties::{LineContent, PropertiesIter};
+use highwater_client::security::{self, Security};
 
 use crate::CommandError;
 use crate::arguments::{AcksArgument, Compression, Connect, client_settings, key_value};
@@ -34,10 +35,10 @@ pub struct SettingArguments {
 }
 
 /// Everything that can be set.
-#[derive(Debug)]
 pub(crate) struct Settings {
     connect: Connect,
     client: ClientSettings,
+    security: BTreeMap<String, String>,
     pub producer: ProducerSettings,
     pub consumer: ConsumerSettings,
     /// Its name is empty outside a group.
@@ -69,12 +70,6 @@ const KEYS: &[(&[&str], Apply)] = &[
     }),
     (&["default.api.timeout.ms"], |it, text| {
         number(&mut it.client.call_timeout_ms, text, 1)
-    }),
-    (&["security.protocol"], |_, text| {
-        match text.eq_ignore_ascii_case("plaintext") {
-            true => Ok(()),
-            false => Err("allowed is PLAINTEXT".into()),
-        }
     }),
     (&["acks", "request.required.acks"], |it, text| {
         set(&mut it.producer.acks, named::<AcksArgument>(text)?.acks())
@@ -217,6 +212,12 @@ impl SettingArguments {
     /// What `-X list` prints, if it is given.
     pub(crate) fn listing(&self) -> Option<String> {
         let lines = KEYS.iter().map(|(names, _)| names.join(", ") + "\n");
+        let lines = lines.chain(
+            security::KEYS
+                .iter()
+                .chain(&security::SECRET_KEYS)
+                .map(|key| format!("{key}\n")),
+        );
         self.properties
             .iter()
             .any(|word| word == "list")
@@ -228,6 +229,7 @@ impl SettingArguments {
         let mut settings = Settings {
             connect: Connect::default(),
             client: client_settings(),
+            security: BTreeMap::new(),
             producer: ProducerSettings {
                 record_bytes_max: Some(producer.batch_bytes_max),
                 ..producer
@@ -246,12 +248,23 @@ impl SettingArguments {
             applied.map_err(|why| CommandError::Usage(format!("{}: {why}", path.display())))?;
         }
         for pair in &self.properties {
-            let applied = key_value(pair).and_then(|(key, value)| settings.apply(&key, &value));
+            let applied = key_value(pair).and_then(|(key, value)| {
+                match security::SECRET_KEYS.contains(&&*key) {
+                    true => Err(format!(
+                        "other users can read arguments; put {key} into the file of -F"
+                    )),
+                    false => settings.apply(&key, &value),
+                }
+            });
             applied.map_err(CommandError::Usage)?;
         }
         if self.connect.bootstrap_server.is_some() || self.connect.profile.is_some() {
             settings.connect = self.connect.clone();
         }
+        settings
+            .connect
+            .command_config
+            .clone_from(&self.connect.command_config);
         Ok(settings)
     }
 }
@@ -259,17 +272,18 @@ impl SettingArguments {
 impl Settings {
     /// Applies a file in the syntax of Java properties.
     fn apply_properties(&mut self, text: &str) -> Result<(), String> {
-        for line in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
-            let line = line.map_err(|error| error.to_string())?;
-            if let LineContent::KVPair(key, value) = line.content() {
-                let applied = self.apply(key, value);
-                applied.map_err(|why| format!("line {}: {why}", line.line_number()))?;
-            }
+        for (line, key, value) in security::parse_properties(text)? {
+            self.apply(&key, &value)
+                .map_err(|why| format!("line {line}: {why}"))?;
         }
         Ok(())
     }
 
     fn apply(&mut self, key: &str, value: &str) -> Result<(), String> {
+        if Security::owns(key) {
+            self.security.insert(key.into(), value.trim().into());
+            return Ok(());
+        }
         let known = KEYS.iter().find(|(names, _)| names.contains(&key));
         let (_, apply) =
             known.ok_or_else(|| format!("there is no setting {key}; `-X list` lists them"))?;
@@ -277,7 +291,16 @@ impl Settings {
     }
 
     pub async fn connect(&self) -> Result<Client, CommandError> {
-        Ok(Client::connect(&self.connect.address()?, self.client.clone()).await?)
+        let (address, mut settings) = self.connect.resolve()?;
+        // Credentials of two sources do not mix.
+        settings.retain(|_, _| !self.security.contains_key("security.protocol"));
+        settings.extend(self.security.clone());
+        Ok(crate::arguments::connect(
+            &address,
+            self.client.clone(),
+            Security::from_settings(&settings)?,
+        )
+        .await?)
     }
 }
 
@@ -306,10 +329,10 @@ mod tests {
             ),
             ("compression.type=brotli", "allowed are none, gzip"),
             ("max.in.flight=6", "1 to 5"),
-            ("security.protocol=SSL", "PLAINTEXT"),
+            ("sasl.password=x", "sasl.password"),
             ("lingr.ms=1", "no setting lingr.ms"),
         ] {
-            let error = read(&[pair]).expect_err(pair);
+            let error = read(&[pair]).map(drop).expect_err(pair);
             assert!(error.contains(words), "{error}");
         }
     }
@@ -326,6 +349,7 @@ mod tests {
         assert_eq!(settings.client.client_id, "bär:1");
         let error = settings
             .apply_properties("acks=1\n\nlingr.ms=1")
+            .map(drop)
             .expect_err("unknown");
         assert!(
             error.starts_with("line 3: there is no setting lingr.ms"),

@@ -24,9 +24,18 @@ pub fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
 }
 
 /// Reads a text in UTF-8, or in UTF-16 with a byte order mark. Its lines end with a line feed.
-pub(crate) fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
+///
+/// # Errors
+/// It cannot be read, is larger, or is not text.
+pub fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
     let text = read_bytes(path, bytes_max).and_then(|bytes| decode(&bytes));
     text.map_err(|why| format!("cannot read {}: {why}", path.display()))
+}
+
+/// The line number, key and value of each setting in a file of Java properties.
+pub(crate) fn read_properties(path: &Path) -> Result<Vec<(usize, String, String)>, String> {
+    highwater_client::security::parse_properties(&read(path, SETTINGS_BYTES_MAX)?)
+        .map_err(|why| format!("{}: {why}", path.display()))
 }
 
 fn decode(bytes: &[u8]) -> Result<String, String> {

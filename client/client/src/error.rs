@@ -178,7 +178,7 @@ impl ClientError {
 }
 
 /// Retriable codes that only Apache Kafka sends: NOT_ENOUGH_REPLICAS_AFTER_APPEND and LISTENER_NOT_FOUND.
-const KAFKA_RETRIABLE: [i16; 2] = [20, 72];
+const KAFKA_RETRIABLE: [i16; 1] = [20];
 
 /// Codes after which the same request may succeed, as the protocol guide marks them. Left to the caller are
 /// the results of a requested election, and UNSTABLE_OFFSET_COMMIT, which may need an operator.
@@ -212,6 +212,7 @@ pub fn needs_metadata(code: ErrorCode) -> bool {
             | ErrorCode::LeaderNotAvailable
             | ErrorCode::NotLeaderOrFollower
             | ErrorCode::ReplicaNotAvailable
+            | ErrorCode::ListenerNotFound
             | ErrorCode::NetworkException
             | ErrorCode::KafkaStorageError
             | ErrorCode::FencedLeaderEpoch
@@ -263,7 +264,9 @@ fn remedy(code: ErrorCode, detail: Option<&str>) -> String {
         ErrorCode::FencedInstanceId => {
             "; another member runs under the same instance id, stop one of them or rename it"
         }
-        ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed => {
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed => {
             "; ask the cluster's administrator for the permission"
         }
         _ if is_retriable(code) => "; try again",

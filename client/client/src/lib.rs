@@ -23,6 +23,7 @@ pub mod metadata;
 pub mod partitioner;
 pub mod producer;
 pub mod record;
+pub mod security;
 #[cfg(feature = "tokio")]
 pub mod threaded;
 

@@ -85,6 +85,10 @@ error_codes! {
     InvalidTimestamp = 32,
         "the timestamp lies outside the range the topic accepts",
         "INVALID_TIMESTAMP";
+    UnsupportedSaslMechanism = 33, "the SASL mechanism is not enabled",
+        "UNSUPPORTED_SASL_MECHANISM";
+    IllegalSaslState = 34, "the SASL request is out of place",
+        "ILLEGAL_SASL_STATE";
     UnsupportedVersion = 35, "this version of the request is not supported", "UNSUPPORTED_VERSION";
     TopicAlreadyExists = 36, "a topic with this name exists", "TOPIC_ALREADY_EXISTS";
     InvalidPartitions = 37, "the number of partitions is invalid", "INVALID_PARTITIONS";
@@ -125,11 +129,15 @@ error_codes! {
         "TRANSACTION_COORDINATOR_FENCED";
     TransactionalIdAuthorizationFailed = 53,
         "transactional id authorisation failed", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED";
+    SecurityDisabled = 54, "authorization is off",
+        "SECURITY_DISABLED";
     OperationNotAttempted = 55,
         "the operation was not attempted because another of the request failed",
         "OPERATION_NOT_ATTEMPTED";
     KafkaStorageError = 56, "the disk cannot take this request now", "KAFKA_STORAGE_ERROR";
     LogDirNotFound = 57, "the broker has no such log directory", "LOG_DIR_NOT_FOUND";
+    SaslAuthenticationFailed = 58, "authentication failed",
+        "SASL_AUTHENTICATION_FAILED";
     UnknownProducerId = 59, "the producer id is unknown", "UNKNOWN_PRODUCER_ID";
     NonEmptyGroup = 68, "the group has members", "NON_EMPTY_GROUP";
     GroupIdNotFound = 69, "there is no such group", "GROUP_ID_NOT_FOUND";
@@ -137,6 +145,8 @@ error_codes! {
     InvalidFetchSessionEpoch = 71,
         "the fetch session epoch is out of order",
         "INVALID_FETCH_SESSION_EPOCH";
+    ListenerNotFound = 72, "the leader does not have the listener of this connection",
+        "LISTENER_NOT_FOUND";
     FencedLeaderEpoch = 74,
         "the leader epoch in the request is older than the broker's",
         "FENCED_LEADER_EPOCH";
@@ -179,6 +189,12 @@ error_codes! {
     ProducerFenced = 90,
         "a later producer has this transactional id",
         "PRODUCER_FENCED";
+    ResourceNotFound = 91, "there is no such resource",
+        "RESOURCE_NOT_FOUND";
+    DuplicateResource = 92, "the request names a resource twice",
+        "DUPLICATE_RESOURCE";
+    UnacceptableCredential = 93, "the credential is not acceptable",
+        "UNACCEPTABLE_CREDENTIAL";
     InvalidUpdateVersion = 95, "the feature cannot have this version", "INVALID_UPDATE_VERSION";
     UnknownTopicId = 100, "this server does not host this topic id", "UNKNOWN_TOPIC_ID";
     BrokerIdNotRegistered = 102,

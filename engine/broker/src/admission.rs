@@ -1,15 +1,16 @@
 //! Admission: from a frame to a request that may run.
 //!
-//! Checks in order: the header decodes, the API exists, the version is one we answer. Whatever
-//! fails here closes the connection with a logged reason, except an ApiVersions request of an
-//! unknown version, which is answered in version 0 so that the client can step down. A request that
-//! reads what an earlier one of its connection is still changing is not taken on yet.
+//! A missing login, an invalid header, or an API or version that is not offered closes the connection with
+//! a logged reason. Only ApiVersions of an unknown version is answered, in version 0, so that the client
+//! can step down. A request waits in its socket while its client is throttled, and while an earlier request
+//! of its connection changes what it reads.
 
 use highwater_base::Now;
 use highwater_port::{CloseReason, ConnectionId, Frame, Outbox};
 use highwater_wire::header::RequestHeader;
 use highwater_wire::{ApiKey, DecodeError, text};
 
+use crate::handlers::denial::is_denied;
 use crate::handlers::handler_of;
 use crate::message::Message;
 use crate::request::{Arrived, Request};
@@ -54,27 +55,27 @@ impl Shard {
         out: &mut Outbox<Message>,
     ) -> Result<Admission, CloseReason> {
         let bytes = frame.bytes();
-        let (header, body_at) = RequestHeader::parse(bytes)
-            .map_err(|error| CloseReason::new(format!("request header: {error}")))?;
-        let Some(api_key) =
-            ApiKey::from_code(header.api_key).filter(|it| is_offered(&self.core, *it))
-        else {
-            return Err(CloseReason::new(format!(
-                "api key {} is not offered here; ApiVersions lists those that are",
-                header.api_key
-            )));
-        };
-        if !api_key.answers(header.api_version) && api_key != ApiKey::ApiVersions {
-            return Err(CloseReason::new(format!(
-                "{api_key:?} version {} is not offered here; ApiVersions lists those that are",
-                header.api_version
-            )));
-        }
         let core = &mut self.core;
-        let connection = core.connections.get_mut(id);
-        let connection = connection.expect("a frame comes on a connection that was announced");
+        const ANNOUNCED: &str = "a frame comes on a connection that was announced";
+        let (parsed, has_quotas) = (parse_header(core, bytes), core.has_quotas());
+        let mut connection = core.connections.get_mut(id).expect(ANNOUNCED);
+        connection.caller.is_deferred = false;
+        if now.reached(connection.caller.valid_until_ns) {
+            if let Some(admission) = core.admit_stranger(now, id, bytes, out)? {
+                return Ok(admission);
+            }
+            connection = core.connections.get_mut(id).expect(ANNOUNCED);
+        }
+        let (header, api_key, body_at) = parsed?;
         if !connection.order.may_begin(read_by(api_key)) {
             return Ok(Admission::NotYet);
+        }
+        if has_quotas {
+            let client_id = header.client_id.unwrap_or_default();
+            if !core.admit_within_quota(now, id, (api_key, bytes.len()), client_id) {
+                return Ok(Admission::NotYet);
+            }
+            connection = core.connections.get_mut(id).expect(ANNOUNCED);
         }
         connection.client.note_id(header.client_id);
         core.counters.requests += 1;
@@ -94,6 +95,9 @@ impl Shard {
             version: header.api_version,
             correlation_id: header.correlation_id,
         };
+        if is_denied(core, &request, out) {
+            return Ok(Admission::Begun);
+        }
         let arrived = Arrived {
             request,
             frame,
@@ -128,6 +132,28 @@ impl Shard {
     }
 }
 
+/// The header, its API, and where the body begins.
+#[inline]
+fn parse_header<'a>(
+    core: &Core,
+    bytes: &'a [u8],
+) -> Result<(RequestHeader<'a>, ApiKey, usize), CloseReason> {
+    let (header, body_at) = RequestHeader::parse(bytes)
+        .map_err(|error| CloseReason::new(format!("request header: {error}")))?;
+    let Some(api_key) = ApiKey::from_code(header.api_key).filter(|it| is_offered(core, *it)) else {
+        return Err(CloseReason::new(format!(
+            "api key {} is not offered here; ApiVersions lists those that are",
+            header.api_key
+        )));
+    };
+    if !api_key.answers(header.api_version) && api_key != ApiKey::ApiVersions {
+        return Err(CloseReason::new(format!(
+            "{api_key:?} version {} is not offered here; ApiVersions lists those that are",
+            header.api_version
+        )));
+    }
+    Ok((header, api_key, body_at))
+}
 #[cfg(test)]
 mod tests {
     use highwater_wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};

@@ -15,6 +15,7 @@ use highwater_base::disk::DiskError;
 use highwater_consensus::QuorumState;
 use highwater_membership::MemberState;
 use highwater_port::{ConnectionId, Frame, FrameVerdict};
+use highwater_security::authorizer::Mode;
 use highwater_store::LogId;
 
 use self::copying::{COPY_TICKET, Copying};
@@ -140,6 +141,15 @@ impl Member {
             MemberState::Refused(why) => {
                 cx.out
                     .fatal(format!("highwater: the cluster rejected this node: {why}"));
+            }
+            MemberState::Joined(_)
+                if self.ready_line.is_some()
+                    && cx.core.image.security.mode == Mode::Enforce
+                    && cx.core.node.config.peer_tls != "require" =>
+            {
+                cx.out.fatal(
+                    "highwater: the cluster enforces ACLs, so peer_tls must be \"require\"".into(),
+                );
             }
             MemberState::Joined(_) => {
                 // The other cores were sent the registration earlier, so they join before a client comes.

@@ -18,6 +18,7 @@ use crate::fetch::nearest::PlacedConsumer;
 use crate::fetch::session::FetchSession;
 use crate::produce::rejections::Rejections;
 use crate::request_order::{RequestOrder, State};
+use crate::security::Caller;
 use crate::slab::Key;
 
 /// Requests looked at before a connection may be steered.
@@ -133,6 +134,7 @@ pub struct Connection {
     /// No answer leaves any more; the socket is being closed.
     pub closing: bool,
     pub client: ClientFacts,
+    pub caller: Caller,
 }
 
 /// What goes along when a connection moves to another core.
@@ -141,6 +143,7 @@ pub struct Travelling {
     pub session: Option<FetchSession>,
     pub consumer: Option<Box<PlacedConsumer>>,
     pub rejections: Box<Rejections>,
+    pub caller: Box<Caller>,
     pub software: Option<Arc<ClientSoftware>>,
 }
 
@@ -150,6 +153,7 @@ impl From<Connection> for Travelling {
             session: connection.session,
             consumer: connection.consumer,
             rejections: Box::new(connection.rejections),
+            caller: Box::new(connection.caller),
             software: connection.client.software,
         }
     }
@@ -163,6 +167,7 @@ impl Connection {
             session: travelling.session,
             consumer: travelling.consumer,
             rejections: *travelling.rejections,
+            caller: *travelling.caller,
             client: ClientFacts {
                 software: travelling.software,
                 ..ClientFacts::default()
@@ -191,6 +196,7 @@ impl Connection {
             paused: false,
             unsent: false,
             closing: false,
+            caller: Caller::default(),
             client: ClientFacts::default(),
         }
     }
@@ -240,7 +246,10 @@ impl Connection {
     /// For how long the connection has been seen without a request or an unsent response. It compares with
     /// the last call, so that requests need not read the clock.
     pub fn observe_idle_ns(&mut self, now_ns: u64) -> u64 {
-        let is_idle = self.is_idle() && !self.unsent && self.client.deferred_ns.is_none();
+        let is_idle = self.is_idle()
+            && !self.unsent
+            && self.client.deferred_ns.is_none()
+            && !self.caller.is_deferred;
         let (since, requests) = (&mut self.client.idle_since, self.first_sequence);
         since.take_if(|since| !is_idle || since.0 != requests);
         match is_idle {

@@ -22,6 +22,7 @@ use highwater_base::transaction::Claim;
 use highwater_base::{BatchHeader, CoreId, Epoch, ErrorCode, Now, Offset};
 use highwater_meta::{Change, Image, Topic};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_store::LogId;
 
 pub use self::corruption::AcceptedLoss;
@@ -45,6 +46,8 @@ pub trait Coordinator: Debug + Sized {
     /// The internal topic, and the change that creates it.
     const TOPIC: &'static str;
     const CREATE_TOPIC: Change;
+    /// What its keys are in ACLs.
+    const RESOURCE: ResourceType;
 
     /// Marks the log of a partition as this coordinator's.
     fn tenant(partition: u32) -> Tenant;

@@ -1,11 +1,13 @@
 //! When the data directory gets the format that earlier releases reject: before its first compacted topic,
-//! transaction or group of KIP-848. They would serve aborted records, and drop the records of such groups.
+//! transaction, group of KIP-848, user, ACL or quota. They would serve aborted records, drop the records of
+//! such groups, and ignore the ACLs.
 
 use highwater_base::CoreId;
 use highwater_base::disk::DiskError;
 use highwater_meta::image::Image;
 use highwater_meta::record::MetadataRecord;
 use highwater_port::Outbox;
+use highwater_security::authorizer::MODE_KEY;
 use highwater_transactions::STATE_TOPIC;
 
 use crate::message::Message;
@@ -14,6 +16,9 @@ use crate::shard::core::Core;
 /// Whether a record of the metadata needs the format.
 pub fn is_needed_by(record: &MetadataRecord, image: &Image) -> bool {
     matches!(record, MetadataRecord::GroupConfig { .. })
+        || record.is_of_security()
+        || matches!(record, MetadataRecord::BrokerConfig { config, .. }
+            if config.iter().any(|it| it.0 == MODE_KEY))
         || matches!(record, MetadataRecord::Topic { name, .. } if name == STATE_TOPIC)
         || may_compact(record, image)
 }
@@ -23,6 +28,7 @@ pub fn is_needed_in(image: &Image) -> bool {
     image.topic_by_name(STATE_TOPIC).is_some()
         || image.group_settings.groups().len() > 0
         || image.defaults().compacts
+        || image.security.records().next().is_some()
         || image.topics_by_name().any(|topic| topic.config.compacts)
 }
 

@@ -1,5 +1,7 @@
 //! What every shard knows of its node, and how clients see it: as one broker, or a broker a core.
 
+use crate::security::NodeSecurity;
+
 use std::sync::Arc;
 
 use highwater_base::{ClusterId, CoreId};
@@ -16,6 +18,7 @@ pub struct NodeIdentity {
     pub cores: usize,
     /// Size of the volume that the data directory is on.
     pub volume: VolumeGauge,
+    pub security: Arc<NodeSecurity>,
 }
 
 /// A broker as clients see it: the node, or in direct mode one of its cores.

@@ -43,6 +43,7 @@ mod request;
 mod request_order;
 mod routing;
 mod scrubbing;
+pub mod security;
 mod service;
 pub mod shard;
 mod slab;

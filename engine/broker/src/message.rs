@@ -102,6 +102,10 @@ pub enum Message {
     Replicator(highwater_replication::Mail),
     /// From this same core: the cleaner may go on.
     Compact,
+    /// From this same core, through another thread: the verdict on a password or a token.
+    Verified(Box<crate::security::login::Verified>),
+    /// What the sender has charged to quotas: buckets and nanoseconds.
+    Charges(Arc<[(u64, u64)]>),
     /// From the operations thread: a question, with the way back.
     Ops(highwater_ops::OpenQuestion),
 }

@@ -138,6 +138,7 @@ impl Shard {
                     *detail,
                 ))
             }
+            Question::Access { user } => Answer::Access(Box::new(self.core.access_rules(user))),
             Question::Group { group } => {
                 Answer::Group(self.groups.group_figures(self.core.id, group))
             }
@@ -172,6 +173,7 @@ impl Shard {
         CoreFigures {
             core: self.core.id.0,
             stopping: self.core.stop != Stop::Serving,
+            security: *self.core.security.counts.borrow(),
             requests: self.core.meters.requests(),
             connections: self.core.connections.len() as u64,
             closed: closed_connections(&gauges.counted),

@@ -31,6 +31,7 @@ use crate::query::look_up::{Visited, look_up, lookup_failed, visit};
 use crate::query::pending::{PendingLookup, PendingTrim};
 use crate::query::timestamps::{OPERATIONS_THREAD, PendingTimestamps};
 use crate::request::HeldRequest;
+use crate::security::access::Permit;
 use crate::shard::core::Core;
 use crate::shard::core::Encoder;
 use crate::slab::Slab;
@@ -54,7 +55,7 @@ pub const EARLIEST_PENDING_UPLOAD: i64 = -6;
 pub const QUERIES_MAX: usize = 100_000;
 
 /// A query as a handler puts it: the topic, or why there is none, the partition, and what of it.
-pub type TopicQuery = (Result<TopicId, ErrorCode>, i32, Query);
+pub type TopicQuery = (Result<Permit<TopicId>, ErrorCode>, i32, Query);
 
 /// An operator's query that another part of the shard performs at the end of the turn.
 #[derive(Clone, Copy, Debug)]
@@ -108,7 +109,7 @@ impl Queries {
                 ticket,
                 index,
             };
-            let owner = topic.and_then(|topic_id| {
+            let owner = topic.map(Permit::place).and_then(|topic_id| {
                 let owner = core.owner_of(topic_id, partition);
                 let owner = owner.ok_or(ErrorCode::UnknownTopicOrPartition)?;
                 Ok((topic_id, owner))

@@ -13,8 +13,8 @@
 //! | groups | OffsetCommit, OffsetDelete, DeleteGroups, LeaveGroup | OffsetFetch, and others (4) |
 //! | transactions | InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn | those, and others (5) |
 //!
-//! 1. Metadata and FindCoordinator where they create a topic.
-//! 2. But for ApiVersions and the requests of group members.
+//! 1. Metadata and FindCoordinator where they create a topic; changes of ACLs, users and quotas.
+//! 2. But for ApiVersions, SASL and the requests of group members.
 //! 3. OffsetForLeaderEpoch, DescribeLogDirs.
 //! 4. ListGroups, DescribeGroups, OffsetDelete, DeleteGroups.
 //! 5. TxnOffsetCommit, DescribeTransactions, ListTransactions. EndTxn reads records and groups too.
@@ -47,6 +47,10 @@ pub fn changed_by(api_key: ApiKey) -> Option<State> {
         | ApiKey::UpdateFeatures
         | ApiKey::IncrementalAlterConfigs
         | ApiKey::Metadata
+        | ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::AlterClientQuotas
+        | ApiKey::AlterUserScramCredentials
         | ApiKey::FindCoordinator => Some(State::Topics),
         ApiKey::WriteTxnMarkers | ApiKey::Produce | ApiKey::DeleteRecords => Some(State::Records),
         ApiKey::TxnOffsetCommit
@@ -80,6 +84,11 @@ pub fn changed_by(api_key: ApiKey) -> Option<State> {
         | ApiKey::DescribeCluster
         | ApiKey::ListConfigResources
         | ApiKey::ListPartitionReassignments
+        | ApiKey::DescribeAcls
+        | ApiKey::DescribeClientQuotas
+        | ApiKey::DescribeUserScramCredentials
+        | ApiKey::SaslHandshake
+        | ApiKey::SaslAuthenticate
         | ApiKey::DescribeTopicPartitions => None,
     }
 }
@@ -93,6 +102,8 @@ pub fn read_by(api_key: ApiKey) -> &'static [State] {
         | ApiKey::SyncGroup
         | ApiKey::Heartbeat
         | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::SaslHandshake
+        | ApiKey::SaslAuthenticate
         | ApiKey::LeaveGroup => &[],
         ApiKey::EndTxn => &[
             State::Topics,
@@ -138,6 +149,13 @@ pub fn read_by(api_key: ApiKey) -> &'static [State] {
         | ApiKey::ListPartitionReassignments
         | ApiKey::UpdateFeatures
         | ApiKey::AlterReplicaLogDirs
+        | ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::AlterClientQuotas
+        | ApiKey::AlterUserScramCredentials
+        | ApiKey::DescribeAcls
+        | ApiKey::DescribeClientQuotas
+        | ApiKey::DescribeUserScramCredentials
         | ApiKey::DescribeTopicPartitions => &[State::Topics],
     }
 }

@@ -35,6 +35,7 @@ impl Service for Shard {
             node.start(&mut cx);
         }
         owners.replicas.start(&mut cx);
+        owners.metadata.changes.create_first_user(&mut cx);
         self.drain(now, out);
     }
 
@@ -47,12 +48,27 @@ impl Service for Shard {
     ) {
         if let (ConnectionClass::Peer, Some(replicator)) = (info.class, &mut self.core.replicator) {
             self.owners.member.add(connection);
-            return replicator.accepted(now, connection);
+            replicator.accepted(now, connection);
+            return self.core.certify_peer(connection, info);
         }
         tracing::debug!(core = self.core.id.0, peer = %info.peer, "connection accepted");
         let mut state = Connection::new(info.peer.ip());
         state.client.info = Some(*info);
         self.core.connections.insert(connection, state);
+        self.core.greet(now, connection, info);
+    }
+
+    fn on_certificate(
+        &mut self,
+        connection: ConnectionId,
+        subject: &str,
+        out: &mut Outbox<Message>,
+    ) {
+        self.core.certify(connection, subject, out);
+    }
+
+    fn on_failed_handshake(&mut self, info: &ConnectionInfo, reason: &str) {
+        self.core.note_failed_handshake(info, reason);
     }
 
     fn on_connected(
@@ -62,6 +78,7 @@ impl Service for Shard {
         connected: Result<(ConnectionId, ConnectionInfo), ConnectError>,
         out: &mut Outbox<Message>,
     ) {
+        let made = connected.as_ref().ok().copied();
         let connected = connected.map(|(connection, _)| connection);
         if let Ok(connection) = &connected {
             self.owners.member.add(*connection);
@@ -69,6 +86,9 @@ impl Service for Shard {
         self.replicate(now, out, |replicator, step| {
             replicator.connected(step, ticket, connected);
         });
+        if let Some((connection, info)) = made {
+            self.core.certify_peer(connection, &info);
+        }
     }
 
     fn on_frame(
@@ -78,7 +98,7 @@ impl Service for Shard {
         frame: &Frame<'_>,
         out: &mut Outbox<Message>,
     ) -> FrameVerdict {
-        self.core.meters.input(now);
+        self.core.input(now);
         if self.owners.member.has(connection) {
             let (owners, mut cx) = self.split(now, out);
             let verdict = owners.member.receive(&mut cx, connection, frame);
@@ -119,7 +139,7 @@ impl Service for Shard {
     }
 
     fn on_datagram(&mut self, now: Now, from: SocketAddr, bytes: &[u8], out: &mut Outbox<Message>) {
-        self.core.meters.input(now);
+        self.core.input(now);
         if let Some(message) = highwater_gossip::discovery::Message::decode(bytes) {
             let (owners, mut cx) = self.split(now, out);
             return discovery::receive(
@@ -179,7 +199,7 @@ impl Service for Shard {
         _reason: &CloseReason,
         out: &mut Outbox<Message>,
     ) {
-        self.core.meters.input(now);
+        self.core.input(now);
         if self.owners.member.remove(connection) {
             self.replicate(now, out, |replicator, step| {
                 replicator.closed(step, connection)
@@ -222,10 +242,11 @@ impl Service for Shard {
         }
         state.client.info = Some(*info);
         self.core.connections.insert(connection, state);
+        self.core.close_if_deleted(connection, out);
     }
 
     fn on_disk(&mut self, now: Now, completion: DiskCompletion, out: &mut Outbox<Message>) {
-        self.core.meters.input(now);
+        self.core.input(now);
         let store = &mut self.core.store;
         store.complete(now, completion, out.disk(), &mut self.events);
         let barrier = &mut self.core.meters.barrier;
@@ -234,7 +255,7 @@ impl Service for Shard {
     }
 
     fn on_message(&mut self, now: Now, from: CoreId, message: Message, out: &mut Outbox<Message>) {
-        self.core.meters.input(now);
+        self.core.input(now);
         self.dispatch_message(now, from, message, out);
         self.drain(now, out);
     }
@@ -246,7 +267,7 @@ impl Service for Shard {
         message: Message,
         out: &mut Outbox<Message>,
     ) {
-        self.core.meters.input(now);
+        self.core.input(now);
         let Message::Ops(question) = message else {
             unreachable!("only questions come from outside, not {message:?}");
         };
@@ -254,12 +275,12 @@ impl Service for Shard {
     }
 
     fn on_bad_range(&mut self, now: Now, file: FileId, position: u64, out: &mut Outbox<Message>) {
-        self.core.meters.input(now);
+        self.core.input(now);
         self.fetches.bad_range(&mut self.core, file, position, out);
     }
 
     fn on_timer(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.core.meters.input(now);
+        self.core.input(now);
         self.core.store.tick(now, out.disk(), &mut self.events);
         self.drain(now, out);
         self.fetches.expire(&mut self.core, now, out);
@@ -269,6 +290,7 @@ impl Service for Shard {
         self.unpack_on(now, out);
         self.core.tick_cleaner(now, out);
         self.core.connections.close_idle(now, out);
+        self.core.tick_security(now, out);
         if let Some(view) = &mut self.core.cluster {
             view.tick(now);
             self.replicate(now, out, |replicator, step| replicator.tick(step));
@@ -281,6 +303,7 @@ impl Service for Shard {
             node.tick(&mut cx);
         }
         owners.replicas.tick(&mut cx);
+        owners.metadata.changes.create_first_user(&mut cx);
         self.drain(now, out);
     }
 
@@ -298,6 +321,7 @@ impl Service for Shard {
             core.cleaner_deadline_ns(),
             core.stop.deadline_ns(),
             core.connections.deadline_ns(),
+            core.security.deadline_ns(),
             replicator.and_then(Replicator::deadline_ns),
             owners
                 .metadata
@@ -312,6 +336,7 @@ impl Service for Shard {
     }
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.core.charge_time(now);
         self.core.meters.end_turn(now);
         let (owners, mut cx) = self.split(now, out);
         serving::end_turn(&mut cx);
@@ -339,7 +364,7 @@ impl Service for Shard {
     }
 
     fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.core.meters.input(now);
+        self.core.input(now);
         match self.core.replicator.as_ref().and_then(Replicator::member) {
             Some(_) => self.enter(now, Stop::draining(now), out),
             None => self.enter(now, Stop::Flushing, out),
@@ -443,6 +468,7 @@ impl Shard {
         out: &mut Outbox<Message>,
     ) {
         let (core, fetches, groups) = (&mut self.core, &mut self.fetches, &mut self.groups);
+        let queries = &mut self.queries;
         match message {
             Message::Metadata(batch) => self.owners.metadata.receive(batch),
             Message::MetadataApplied { upto } => {
@@ -482,12 +508,8 @@ impl Shard {
             Message::FetchUnwatch { ticket } => fetches.unwatch(from, ticket),
             // It may be a file of another core.
             Message::BadRange { path, position } => drop(core.store.suspect(&path, position)),
-            Message::Query { ticket, parts } => {
-                self.queries.run_for(core, from, ticket, &parts, out);
-            }
-            Message::QueryDone { ticket, results } => {
-                self.queries.replied(core, ticket, results, out);
-            }
+            Message::Query { ticket, parts } => queries.run_for(core, from, ticket, &parts, out),
+            Message::QueryDone { ticket, results } => queries.replied(core, ticket, results, out),
             Message::Groups(mail) => groups.receive(core, now, from, mail, out),
             Message::Transactions(mail) => self.transactions.receive(core, now, from, mail, out),
             Message::Call(node, envelope) => {
@@ -500,6 +522,8 @@ impl Shard {
             Message::Replicator(mail) => {
                 core.replicate(now, out, |replicator, step| replicator.mail(step, mail));
             }
+            Message::Verified(verified) => core.verified(now, *verified, out),
+            Message::Charges(report) => core.learn_charges(now, &report),
             Message::Compact => core.step_cleaner(now, out),
             Message::Ops(_) => unreachable!("the operations thread is no core"),
             Message::Adopt(_) => unreachable!("travelling state arrives with its connection"),

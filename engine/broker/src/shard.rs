@@ -46,6 +46,7 @@ use crate::query::Queries;
 use crate::replicas::Replicas;
 use crate::routing::Routing;
 use crate::routing::view::ClusterView;
+use crate::security::CoreSecurity;
 use crate::slab::Slab;
 use crate::steering::Steering;
 use crate::transactions::Transactions;
@@ -119,6 +120,7 @@ impl Shard {
                 is_format_raised: false,
                 calls: Calls::new(parts.group_id_seed),
                 guards: Guards::default(),
+                security: CoreSecurity::new(&parts.node.security, parts.core),
                 node: parts.node,
                 image: parts.image,
                 table: parts.table,

@@ -16,6 +16,7 @@ use highwater_meta::change::Change;
 use highwater_meta::config::NodeConfig;
 use highwater_meta::config::coordinators::{ID_EXPIRATION, TRANSACTION_TIMEOUT_MAX};
 use highwater_ops::figures::transactions::{TopicTransactions, TransactionFigures};
+use highwater_security::acl::ResourceType;
 use highwater_store::LogId;
 use highwater_transactions::{
     Config, Coordinator as TransactionCoordinator, EPOCH_MAX, Output, Request, Response,
@@ -91,6 +92,7 @@ impl Coordinator for TransactionCoordinator {
 
     const TOPIC: &'static str = STATE_TOPIC;
     const CREATE_TOPIC: Change = Change::CreateTransactionTopic;
+    const RESOURCE: ResourceType = ResourceType::TransactionalId;
 
     fn tenant(partition: u32) -> Tenant {
         Tenant::Transactions(partition)

@@ -9,7 +9,7 @@
 //! | 2 | | |
 //! | 3 | digests of logs | unclean elections; a disk keeps which of its starts has joined last |
 //! | 4 | tails in doubt; producer state; corruption reports; the control lane | compaction; balancing |
-//! | 4 | calls to the leaders of partitions | transactions; groups of KIP-848 |
+//! | 4 | calls to the leaders of partitions | transactions; groups of KIP-848; users, ACLs, quotas |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
@@ -39,3 +39,5 @@ pub const COMPACTION: u16 = 4;
 pub const BALANCER: u16 = 4;
 /// From this one on, there are transactions and groups of the consumer protocol (KIP-848).
 pub const TRANSACTIONS: u16 = 4;
+/// From this one on, the metadata may have users, ACLs and quotas.
+pub const SECURITY: u16 = 4;

@@ -3,6 +3,10 @@
 
 use highwater_balancer::{Cursor, Report};
 use highwater_base::{CoreId, ErrorCode, NodeId, TopicId};
+use highwater_security::Secret;
+use highwater_security::acl::{Acl, AclFilter};
+use highwater_security::scram::Hash;
+use highwater_security::users::User;
 use highwater_wire::answer_text::shortened;
 use serde::{Deserialize, Serialize};
 
@@ -131,6 +135,11 @@ pub type Assignments = Vec<Vec<i32>>;
 /// A request to the controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
+    /// ACLs, users or quotas.
+    Security {
+        entries: Vec<SecurityChange>,
+        validate_only: bool,
+    },
     CreateTopics {
         topics: Vec<NewTopic>,
         validate_only: bool,
@@ -191,13 +200,51 @@ pub enum Change {
     },
 }
 
+/// One entry of [`Change::Security`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecurityChange {
+    CreateAcl(Acl),
+    DeleteAcls(AclFilter),
+    /// Adds or replaces credentials. `random` becomes the secret for false salts, unless there is one.
+    SetUser {
+        user: User,
+        is_first: bool,
+        random: Secret,
+    },
+    DeleteCredentials {
+        user: String,
+        hashes: Vec<Hash>,
+    },
+    /// A value is the bits of an `f64`; `None` removes the quota.
+    Quota {
+        entity: Vec<(String, Option<String>)>,
+        values: Vec<(String, Option<u64>)>,
+    },
+    /// The entry could not be decoded, and this is its result.
+    Invalid(ChangeError),
+}
+
 impl Change {
+    /// Whether the change is checked but not made.
+    #[must_use]
+    pub fn only_validates(&self) -> bool {
+        match self {
+            Change::CreateTopics { validate_only, .. }
+            | Change::CreatePartitions { validate_only, .. }
+            | Change::Configure { validate_only, .. }
+            | Change::Finalize { validate_only, .. }
+            | Change::Security { validate_only, .. } => *validate_only,
+            _ => false,
+        }
+    }
+
     /// Number of results its outcome has.
     #[must_use]
     pub fn entries(&self) -> usize {
         match self {
             Change::CreateTopics { topics, .. } => topics.len(),
             Change::DeleteTopics { topics } => topics.len(),
+            Change::Security { entries, .. } => entries.len(),
             Change::CreatePartitions { topics, .. } => topics.len(),
             Change::Configure { changes, .. } => changes.len(),
             Change::DeleteRecords { partitions } => partitions.len(),
@@ -283,6 +330,7 @@ pub enum Changed {
     },
     Quorum(MetadataQuorum),
     Balancer(Box<Report>),
+    AclsDeleted(Vec<Acl>),
 }
 
 /// Why one entry of a change was refused.

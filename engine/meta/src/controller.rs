@@ -9,6 +9,7 @@ mod configure;
 mod internal_topics;
 mod placement;
 mod reassign;
+mod security;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -145,7 +146,7 @@ impl Controller {
         };
         let mut records = Vec::new();
         let outcome = self.decide(&change, image, &mut records);
-        if records.is_empty() {
+        if records.is_empty() || change.only_validates() {
             return Step::Answer(origin, outcome);
         }
         self.in_flight = Some(InFlight { origin, outcome });
@@ -186,37 +187,15 @@ impl Controller {
     ) -> ChangeOutcome {
         let mut internal = |name| vec![self.create_internal_topic(name, image, records)];
         match change {
-            Change::CreateTopics {
-                topics,
-                validate_only,
-            } => {
-                let outcome = self.create_topics(topics, image, records);
-                if *validate_only {
-                    records.clear();
-                }
-                outcome
-            }
+            Change::CreateTopics { topics, .. } => self.create_topics(topics, image, records),
             Change::DeleteTopics { topics } => delete_topics(topics, image, records),
-            Change::CreatePartitions {
-                topics,
-                validate_only,
-            } => {
-                let outcome = self.create_partitions(topics, image, records);
-                if *validate_only {
-                    records.clear();
-                }
-                outcome
+            Change::CreatePartitions { topics, .. } => {
+                self.create_partitions(topics, image, records)
             }
-            Change::Configure {
-                changes,
-                validate_only,
-            } => {
-                let outcome = configure_all(changes, image, &self.broker_ids(image), records);
-                if *validate_only {
-                    records.clear();
-                }
-                outcome
+            Change::Configure { changes, .. } => {
+                configure_all(changes, image, &self.broker_ids(image), records)
             }
+            Change::Security { entries, .. } => security::decide(entries, image, records),
             Change::CreateOffsetsTopic => internal(OFFSETS_TOPIC),
             Change::CreateTransactionTopic => internal(STATE_TOPIC),
             Change::DeleteRecords { partitions } => partitions

@@ -5,6 +5,7 @@
 
 mod nodes;
 mod replicas;
+pub mod security;
 mod settings;
 mod snapshot;
 #[cfg(test)]
@@ -125,6 +126,7 @@ pub struct Image {
     /// The offset after the last record that was applied.
     pub applied_end: u64,
     pub group_settings: GroupSettings,
+    pub security: security::Security,
     /// By partition, the first offset that clients have left when they deleted records.
     first_kept: BTreeMap<Partition, Offset>,
     /// The disk and address for which a node id is reserved, until that node is removed.
@@ -160,6 +162,7 @@ impl Image {
             written_at: None,
             applied_end: 0,
             group_settings: GroupSettings::default(),
+            security: security::Security::default(),
             first_kept: BTreeMap::new(),
             admitted: BTreeMap::new(),
             cluster: Cluster::default(),
@@ -220,6 +223,7 @@ impl Image {
                 let partition = (TopicId(*topic_id), PartitionIndex(*partition));
                 self.delete_records(partition, Offset(*before))
             }
+            _ if record.is_of_security() => self.security.apply(record),
             _ => self.apply_to_cluster(offset, record),
         }
     }
@@ -243,6 +247,7 @@ impl Image {
     fn configure_broker(&mut self, node_id: Option<i32>, config: &[(String, String)]) -> Effect {
         let layer = node_id.map_or(Layer::Cluster, Layer::Node);
         self.dynamic.put(layer, config);
+        self.resolve_mode();
         self.shared.resolve(&self.dynamic, &self.cluster);
         self.apply_defaults();
         Effect::ReconfigureBroker

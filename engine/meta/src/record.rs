@@ -145,6 +145,42 @@ pub enum MetadataRecord {
         group: String,
         config: Vec<(String, String)>,
     },
+    /// An entry is added or removed. `codes` are those of `Acl::from_parts`.
+    Acl {
+        codes: [i8; 4],
+        is_present: bool,
+        name: String,
+        principal: String,
+        host: String,
+    },
+    /// `keys` has the stored key and then the server key. Without them the credential is deleted.
+    Credential {
+        mechanism: i8,
+        iterations: u32,
+        user: String,
+        salt: Vec<u8>,
+        keys: Hidden,
+    },
+    /// What `Users` has beside credentials.
+    UsersNoted {
+        had_first: bool,
+        salt_secret: Hidden,
+    },
+    /// All quotas of an entity, in which an empty name is the default.
+    Quota {
+        entity: Vec<(String, String)>,
+        values: Vec<(String, String)>,
+    },
+}
+
+/// Bytes that `Debug` omits.
+#[derive(Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Hidden(pub Vec<u8>);
+
+impl std::fmt::Debug for Hidden {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("(secret)")
+    }
 }
 
 /// A reader looks for the record so far from the archive's end; see docs/internals/storage-format.md.

@@ -20,6 +20,7 @@ use highwater_broker::identity::NodeIdentity;
 use highwater_broker::metadata::snapshots::METADATA_RECORDS_MAX;
 use highwater_broker::shard::Shard;
 use highwater_gossip::discovery::Voter;
+use highwater_meta::config::node::LISTEN_ALLOWED;
 use highwater_meta::config::{Advertise, IdlePolicy, IoDriverChoice, NodeConfig};
 use highwater_port::ConnectionClass;
 use highwater_reactor::{
@@ -295,7 +296,7 @@ pub fn hold_addresses(
     config: &NodeConfig,
     cores: usize,
     for_nodes: Option<SocketAddr>,
-) -> Result<(HeldAddresses, SocketAddr), BootError> {
+) -> Result<(HeldAddresses, Vec<SocketAddr>), BootError> {
     let mut held = HeldAddresses::default();
     let listener = |address, deal| ListenerConfig {
         address,
@@ -304,9 +305,34 @@ pub fn hold_addresses(
         frame_bytes_max: config.frame_bytes_max,
         waits_for_service: for_nodes.is_some(),
     };
-    let listen = configuration::listen_address(config).map_err(BootError::of)?;
-    let listen = held.bind(listener(listen, Deal::RoundRobin));
-    let listen = listen.map_err(|error| BootError(format!("listen: {error}")))?;
+    let mut bound = Vec::new();
+    for (name, settings) in config.listeners() {
+        let key = if config.listener.contains_key(name) {
+            format!("listener.{name}.address")
+        } else {
+            "listen".into()
+        };
+        let address = configuration::resolve(&settings.address).ok_or_else(|| {
+            BootError::of(config.refusal(&key, &settings.address, LISTEN_ALLOWED))
+        })?;
+        // The kernel reports this only when the second socket begins to listen.
+        let overlaps = |it: &SocketAddr| {
+            it.port() == address.port()
+                && (it.ip() == address.ip()
+                    || it.ip().is_unspecified()
+                    || address.ip().is_unspecified())
+        };
+        if bound.iter().chain(&for_nodes).any(overlaps) {
+            return Err(BootError(format!(
+                "{key}: this node uses {address} twice; choose another port"
+            )));
+        }
+        bound.push(
+            held.bind(listener(address, Deal::RoundRobin))
+                .map_err(|error| BootError(format!("{key}: {error}")))?,
+        );
+    }
+    let listen = bound[0];
     if let Some(address) = for_nodes {
         let bound = held.bind(ListenerConfig {
             address,
@@ -332,7 +358,7 @@ pub fn hold_addresses(
                 .map_err(|error| BootError(format!("advertise = \"core\": {error}")))?;
         }
     }
-    Ok((held, listen))
+    Ok((held, bound))
 }
 
 /// The reactor's settings for a node.

@@ -62,7 +62,7 @@ pub fn ops_address(config: &NodeConfig) -> Result<Option<SocketAddr>, ConfigErro
     address.map(Some).ok_or_else(refusal)
 }
 
-fn resolve(address: &str) -> Option<SocketAddr> {
+pub(crate) fn resolve(address: &str) -> Option<SocketAddr> {
     address.to_socket_addrs().ok()?.next()
 }
 

@@ -11,12 +11,14 @@ use highwater_gossip::seeker::{ROUND_MS, Seeker, Start};
 use highwater_meta::config::NodeConfig;
 use highwater_meta::config::cluster::peer_address;
 use highwater_port::DATAGRAM_BYTES_MAX;
-use highwater_reactor::{OsBootDisk, now, wait_for_stop};
+use highwater_reactor::{OsBootDisk, PeerSecurity, now, wait_for_stop};
+use highwater_security::seal::OVERHEAD_BYTES;
 use highwater_store::{Superblock, SuperblockError};
 
 use crate::boot::{self, BootError};
 use crate::cluster_file::ClusterFile;
 use crate::own_address::{Locator, OwnAddress, is_local};
+use crate::security::Material;
 use crate::systemd::Supervisor;
 use crate::{cluster_format, formatting};
 
@@ -29,6 +31,7 @@ const LOG_MS: (u64, u64) = (1_000, 30_000);
 
 struct Discovery<'a> {
     config: &'a NodeConfig,
+    material: &'a Material,
     supervisor: &'a Supervisor,
     locator: Locator,
     logged: (highwater_base::Now, String),
@@ -41,6 +44,7 @@ struct Discovery<'a> {
 /// The directory is that of a standalone node or of another cluster, or an address is taken.
 pub(crate) fn run(
     config: &NodeConfig,
+    material: &Material,
     supervisor: &Supervisor,
 ) -> Result<Option<OwnAddress>, BootError> {
     let mut disk = OsBootDisk::new(&config.data_dir, false);
@@ -57,6 +61,7 @@ pub(crate) fn run(
     )?;
     let mut discovery = Discovery {
         config,
+        material,
         supervisor,
         locator,
         logged: (now(), String::new()),
@@ -180,7 +185,9 @@ impl Discovery<'_> {
         let node = config
             .origins
             .contains_key("node_id")
-            .then_some(config.node_id);
+            .then_some(config.node_id)
+            .or(self.material.certified_node());
+        let peers = self.material.peers.as_deref();
         let mut seeker = Seeker::new(Start {
             cluster: config.cluster_id().map(|it| it.0),
             seeds: config.seed_addresses(),
@@ -192,7 +199,7 @@ impl Discovery<'_> {
             },
             new_cluster: cluster_format::random_id().0,
         });
-        let (mut round_at_ns, mut buffer) = (0, [0; DATAGRAM_BYTES_MAX]);
+        let (mut round_at_ns, mut buffer) = (0, [0; DATAGRAM_BYTES_MAX + OVERHEAD_BYTES]);
         // A datagram that cannot be sent counts as lost.
         while !self.is_stopped && seeker.admission().is_none() {
             if now().reached(round_at_ns) {
@@ -202,7 +209,7 @@ impl Discovery<'_> {
                 round_at_ns = now().plus_ms(ROUND_MS);
                 let (probe, leads) = seeker.next_round();
                 for to in self.locator.seed_addresses().chain(leads.iter().copied()) {
-                    let _ = socket.send_to(&probe, to);
+                    let _ = socket.send_to(&PeerSecurity::seal(peers, &probe), to);
                 }
                 self.report(seeker.status());
             }
@@ -210,8 +217,10 @@ impl Discovery<'_> {
                 let Ok((length, from)) = socket.recv_from(&mut buffer) else {
                     break;
                 };
-                if let Some(response) = seeker.receive(from, &buffer[..length]) {
-                    let _ = socket.send_to(&response, from);
+                if let Some(response) = PeerSecurity::open(peers, from, &buffer[..length])
+                    .and_then(|it| seeker.receive(from, &it))
+                {
+                    let _ = socket.send_to(&PeerSecurity::seal(peers, &response), from);
                 }
             }
             self.pause();

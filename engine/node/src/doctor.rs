@@ -10,6 +10,7 @@ use highwater_port::{MemoryLimit, VolumeSpace};
 use highwater_reactor::{DescriptorBudget, DiskProbe};
 use serde::Serialize;
 
+use crate::security::{Material, open_ports};
 use crate::{barrier, output};
 
 /// Flags of `doctor`.
@@ -18,6 +19,9 @@ pub struct DoctorArgs {
     /// The data directory to check, or where it will be.
     #[arg(long, value_name = "DIR", default_value = "highwater-data")]
     pub data_dir: PathBuf,
+    /// Also check the security settings of this configuration file.
+    #[arg(short, long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     /// One JSON object instead of a table.
     #[arg(long)]
     pub json: bool,
@@ -104,6 +108,31 @@ fn check_kernel() -> Check {
             release,
             "use Linux 6.1 or later; older kernels are not tested, and may run on epoll only",
         )
+    }
+}
+
+fn check_security(file: Option<&Path>) -> Check {
+    let config = crate::configuration::load(file, &[]).map_err(|error| error.to_string());
+    match config.and_then(|it| Ok((Material::load(&it)?.days_left(), open_ports(&it).join(", ")))) {
+        Err(why) => problem(
+            "security",
+            why,
+            "correct the settings; a node would not start",
+        ),
+        Ok((Some(days @ ..30), _)) => advice(
+            "security",
+            format!("a certificate expires in {days} days"),
+            "renew it",
+        ),
+        Ok((_, open)) if open.is_empty() => ok(
+            "security",
+            "the settings open no port beyond loopback to strangers",
+        ),
+        Ok((_, open)) => advice(
+            "security",
+            format!("no credentials are needed for {open}"),
+            "follow docs/security.md, or restrict the network",
+        ),
     }
 }
 
@@ -410,6 +439,7 @@ pub fn run(args: &DoctorArgs) -> ExitCode {
     checks.push(check_memory());
     checks.extend(check_cpu());
     checks.push(check_clock());
+    checks.push(check_security(args.config.as_deref()));
     let bad = checks.iter().any(|check| check.verdict == Verdict::Problem);
     let text = match args.json {
         true => format!(

@@ -22,6 +22,7 @@ mod ops;
 pub mod output;
 mod own_address;
 mod quarantine_count;
+pub mod security;
 pub mod serve;
 mod spares;
 mod systemd;

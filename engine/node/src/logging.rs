@@ -5,7 +5,7 @@
 //! thread (`line_queue`). Code that ends the process calls [`drain`] first, or [`last_words`].
 
 mod fields;
-mod line_queue;
+pub(crate) mod line_queue;
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -24,6 +24,8 @@ const DRAIN_WITHIN: Duration = Duration::from_secs(1);
 
 static LOG: OnceLock<LineQueue> = OnceLock::new();
 static OUTPUT: OnceLock<LineQueue> = OnceLock::new();
+/// Set if the audit log has a file.
+pub(crate) static AUDIT: OnceLock<LineQueue> = OnceLock::new();
 
 /// A writer of one log line.
 struct Line<'a> {
@@ -150,7 +152,7 @@ pub fn lost_lines() -> u64 {
 
 /// Waits, not for long, until everything logged and printed is written: for the end of the process.
 pub fn drain() {
-    for queue in [LOG.get(), OUTPUT.get()].into_iter().flatten() {
+    for queue in [AUDIT.get(), LOG.get(), OUTPUT.get()].into_iter().flatten() {
         queue.drain(DRAIN_WITHIN);
     }
 }

@@ -12,7 +12,9 @@ use clap_complete::CompleteEnv;
 use clap_complete::env::Shells;
 use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
 use highwater_node::cluster_recover::{self, RecoverArgs};
-use highwater_node::{configuration, dev, doctor, log_tool, logging, output, serve, watchdog};
+use highwater_node::{
+    configuration, dev, doctor, log_tool, logging, output, security, serve, watchdog,
+};
 use highwater_reactor::{Ending, Pulse};
 
 /// Set by a shell that wants the completions of a line instead of running it.
@@ -58,6 +60,9 @@ enum Command {
     Dev(dev::DevArgs),
     /// Check kernel, filesystem, limits, CPU and clock, and say what to change.
     Doctor(doctor::DoctorArgs),
+    /// Create certificates, settings and a first user for a secure cluster.
+    #[command(subcommand, after_help = security::init::HELP)]
+    Security(security::init::SecurityCommand),
     /// Inspect the files of a stopped node, or check them for corruption.
     #[command(subcommand, after_help = log_tool::HELP)]
     Log(log_tool::LogCommand),
@@ -252,6 +257,10 @@ fn main() -> ExitCode {
         Command::Serve(args) => report(run_serve(&args)),
         Command::Dev(args) => report(dev::run(&args)),
         Command::Doctor(args) => doctor::run(&args),
+        Command::Security(command) => match security::init::run(&command) {
+            Ok(done) => output::print(&done),
+            Err(error) => report(Err(error.to_string())),
+        },
         Command::Log(command) => log_tool::run(&command),
         Command::ConfigTemplate => output::print(&output::config_template::render()),
         Command::Completions { shell } => match completions(&shell) {

@@ -85,7 +85,7 @@ impl OwnAddress {
         if config.seeds.is_empty() {
             return;
         }
-        let is_default = !config.origins.contains_key("listen");
+        let is_default = !config.origins.contains_key("listen") && config.listener.is_empty();
         if is_default {
             config.listen = SocketAddr::new(self.bound.ip(), CLIENT_PORT).to_string();
         }

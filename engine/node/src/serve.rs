@@ -13,6 +13,7 @@ use highwater_broker::memory_budget::{self, MemoryBudget};
 use highwater_gossip::discovery::Voter;
 use highwater_meta::config::cluster::peer_address;
 use highwater_meta::config::{Advertise, IoDriverChoice, NodeConfig};
+use highwater_ops::access::OpsSecurity;
 use highwater_ops::{Endpoint, MemoryPool, NodeFacts};
 use highwater_port::MemoryLimit;
 use highwater_reactor::{DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig};
@@ -23,6 +24,7 @@ use crate::cluster_file::{self, ClusterFile};
 use crate::ops::{Shards, process_figures};
 use crate::own_address::OwnAddress;
 use crate::quarantine_count::quarantine_source;
+use crate::security::Material;
 use crate::systemd::Supervisor;
 use crate::{barrier, configuration, discovery, formatting, spares};
 
@@ -41,13 +43,16 @@ pub fn serve(
     highwater_reactor::hold_signals();
     let supervisor = &Supervisor::start().map_err(BootError::of)?;
     let (mut config, cores) = fit_machine(&config)?;
+    let material = Material::load(&config).map_err(BootError)?;
     let _lock = highwater_reactor::lock_data_dir(&config.data_dir).map_err(BootError::of)?;
-    let ControlFlow::Continue(places) = identify(&mut config, supervisor)? else {
+    let ControlFlow::Continue(places) = identify(&mut config, &material, supervisor)? else {
         return Ok(Ending::ForGood);
     };
     let (is_cluster, for_nodes) = (places.is_some(), places.as_ref().map(|it| it.0));
     // Before anything is written: a taken port must not cost a clean stop.
-    let (addresses, listen) = boot::hold_addresses(&config, cores, for_nodes)?;
+    let (addresses, bound) = boot::hold_addresses(&config, cores, for_nodes)?;
+    let listen = bound[0];
+    let security = material.start(&mut config, &bound).map_err(BootError)?;
     let probe = highwater_reactor::probe_disk(&config.data_dir).map_err(BootError::of)?;
     require_flushes(&probe, config.allow_no_barrier)?;
 
@@ -57,12 +62,13 @@ pub fn serve(
     let volume = highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?;
     let mut identity = NodeIdentity {
         cluster_id: superblock.cluster_id,
-        advertised: config.advertised_address(listen, &configuration::machine_name()),
+        advertised: security.advertised,
+        security: Arc::new(security.node),
         config: Arc::clone(&config),
         cores,
         volume,
     };
-    let endpoint = start_endpoint(&mut identity)?;
+    let endpoint = start_endpoint(&mut identity, security.ops)?;
     let metrics = endpoint.as_ref().map(Endpoint::address);
     let ready_line = ready_line(&config, cores, listen, metrics);
     let membership = places.map(|(address, founders)| Membership {
@@ -74,6 +80,7 @@ pub fn serve(
 
     let reactor = ReactorConfig {
         pulse,
+        security: security.transport,
         ..boot::reactor_config(&config, &probe, cores, is_cluster)
     };
     let node = endpoint.as_ref().map(Endpoint::node);
@@ -82,10 +89,8 @@ pub fn serve(
         addresses,
         move |core: CoreId| factory.make(core),
         move |_, post| {
-            let shards = Shards {
-                post,
-                cores: cores as u16,
-            };
+            let cores = cores as u16;
+            let shards = Shards { post, cores };
             if let Some(node) = node {
                 node.serves(Box::new(shards.clone()));
             }
@@ -134,12 +139,16 @@ type Places = (SocketAddr, Vec<Voter>);
 /// Completes the configuration with the node's id and address. Breaks if a signal stops the node meanwhile.
 fn identify(
     config: &mut NodeConfig,
+    material: &Material,
     supervisor: &Supervisor,
 ) -> Result<ControlFlow<(), Option<Places>>, BootError> {
     let (mut disk, mut discovered) = (OsBootDisk::new(&config.data_dir, false), None);
     spares::restore(&mut disk)?;
     if !config.seeds.is_empty() {
-        discovered = discovery::run(config, supervisor)?;
+        if config.origins.contains_key("node_id") {
+            material.check_member(config).map_err(BootError)?;
+        }
+        discovered = discovery::run(config, material, supervisor)?;
         if discovered.is_none() {
             return Ok(ControlFlow::Break(()));
         }
@@ -162,6 +171,7 @@ fn identify(
         }
     };
     own.apply_to(config);
+    material.check_member(config).map_err(BootError)?;
     Ok(ControlFlow::Continue(Some((own.bound, file.voters))))
 }
 
@@ -202,13 +212,17 @@ fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError
 
 /// Metrics and health over HTTP, if they are wanted. Recovery can take a while: `/ready` shows it. The
 /// cores get the address as it is bound, which they tell `highwater top`.
-fn start_endpoint(identity: &mut NodeIdentity) -> Result<Option<Endpoint>, BootError> {
+fn start_endpoint(
+    identity: &mut NodeIdentity,
+    security: OpsSecurity,
+) -> Result<Option<Endpoint>, BootError> {
     let config = &identity.config;
     let Some(address) = configuration::ops_address(config).map_err(BootError::of)? else {
         return Ok(None);
     };
     let (host, port) = &identity.advertised;
     let facts = NodeFacts {
+        security,
         node_id: config.node_id,
         cluster_id: identity.cluster_id.to_string(),
         version: crate::VERSION.to_owned(),
@@ -343,7 +357,8 @@ fn ready_line(
     ops: Option<SocketAddr>,
 ) -> String {
     let ops = ops.map_or_else(String::new, |ops| {
-        format!(", metrics on http://{ops}/metrics")
+        let scheme = if config.ops_tls { "https" } else { "http" };
+        format!(", metrics on {scheme}://{ops}/metrics")
     });
     let mode = match config.advertise {
         Advertise::Node => "",

@@ -149,6 +149,30 @@ tests:
             exp_annotations:
               summary: a partition of orders retains over 800,000 aborted transactions
               description: "At 1,000,000 it rejects new transactions until retention removes some."
+  - name: security
+    interval: 1m
+    input_series:
+      - series: highwater_certificate_expiry_seconds{instance="a"}
+        values: 2000000x20 1000000x20
+      - series: highwater_key_reloads_failing{instance="a"}
+        values: 0x20 1x20
+    alert_rule_test:
+      - {eval_time: 22m, alertname: HighwaterCertificateExpiresSoon, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterCertificateExpiresSoon
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a certificate of a expires within 14 days
+              description: "Renew it with highwater security node."
+      - {eval_time: 22m, alertname: HighwaterKeyReloadFailing, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterKeyReloadFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a cannot reload its keys
+              description: "It uses the previous ones. Its log has the reason."
   - name: compaction
     interval: 1m
     input_series:

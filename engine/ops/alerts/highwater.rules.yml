@@ -219,6 +219,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt partitions"
           description: "Records are lost or cannot be read, and in a cluster no other replica has supplied them. GET /health names the partitions, the log what to do."
+      - alert: HighwaterCertificateExpiresSoon
+        expr: highwater_certificate_expiry_seconds < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a certificate of {{ $labels.instance }} expires within 14 days"
+          description: "Renew it with highwater security node."
+      - alert: HighwaterKeyReloadFailing
+        expr: highwater_key_reloads_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload its keys"
+          description: "It uses the previous ones. Its log has the reason."
       - alert: HighwaterTransactionOpenTooLong
         expr: highwater_transaction_oldest_open_seconds > 1200
         for: 1m

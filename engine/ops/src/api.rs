@@ -5,22 +5,25 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::{StatusCode, header};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use highwater_security::acl::ResourceType;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::cluster::lacks;
-use crate::collect::{self, Beyond, Silent};
+use crate::collect::{self, Beyond, Cores, Silent};
 use crate::figures::{DamageFigures, GroupFigures, LADDER_NS, TopicFigures};
 use crate::group_walk::{self, GroupCursor};
 use crate::metrics::{self, GROUPS_MAX, LAGS_MAX, Snapshot};
 use crate::node::{Node, NotReady, readiness};
 use crate::refusals::refusals;
 use crate::text;
+use crate::view::View;
 
 /// Topics in one answer, unless the request has a lower limit.
 const TOPICS_LISTED_MAX: usize = 1000;
@@ -56,7 +59,7 @@ impl IntoResponse for Unavailable {
 }
 
 type Answered = Result<Response, Unavailable>;
-type Routed = MethodRouter<Arc<Node>>;
+type Routed = MethodRouter;
 
 fn routes() -> Vec<(&'static str, Routed)> {
     vec![
@@ -82,7 +85,9 @@ pub(crate) fn router(node: Arc<Node>) -> Router {
     for (path, route) in routes() {
         router = router.route(path, route);
     }
-    router.fallback(unknown).with_state(node)
+    router
+        .fallback(unknown)
+        .layer(from_fn_with_state(node, crate::access::guard))
 }
 
 async fn unknown() -> Response {
@@ -90,22 +95,23 @@ async fn unknown() -> Response {
     (StatusCode::NOT_FOUND, Json(body)).into_response()
 }
 
-async fn metrics(State(node): State<Arc<Node>>) -> Answered {
-    let way = node.cores()?;
+async fn metrics(Extension(view): Extension<View>) -> Answered {
+    let way = view.cores()?;
     let cores = collect::core_figures(way).await?;
-    let wanted = node.facts.metrics_topics_max;
+    let wanted = view.node.facts.metrics_topics_max;
     let topics = collect::topics(way, "", wanted, Beyond::AddUp).await?;
     let groups = group_walk::all(way, GROUPS_MAX, LAGS_MAX).await?;
     let damage = collect::damage(way, 0).await?;
     let body = metrics::expose(&Snapshot {
-        node: &node.facts,
+        node: &view.node.facts,
         is_ready: readiness(&cores).is_ok(),
-        process: (node.process)(),
+        certificates: &view.node.facts.security.expiries(),
+        process: (view.node.process)(),
         cores: &cores,
         topics: &topics,
         groups: &groups,
         damage: &damage,
-        quarantine: &(node.quarantine)(),
+        quarantine: &(view.node.quarantine)(),
     });
     Ok(([(header::CONTENT_TYPE, text::CONTENT_TYPE)], body).into_response())
 }
@@ -113,8 +119,8 @@ async fn metrics(State(node): State<Arc<Node>>) -> Answered {
 /// A node that recovers its logs is healthy: ending it would only make it begin again. So is one
 /// with damage or a full disk, or whose cluster lacks other nodes, which a restart does not mend: it
 /// reports what is wrong and serves the rest.
-async fn health(State(node): State<Arc<Node>>) -> Answered {
-    let Ok(way) = node.cores() else {
+async fn health(Extension(view): Extension<View>) -> Answered {
+    let Ok(way) = view.cores() else {
         return Ok(Json(json!({"healthy": true, "cores": 0})).into_response());
     };
     let cores = collect::core_figures(way).await?;
@@ -123,7 +129,7 @@ async fn health(State(node): State<Arc<Node>>) -> Answered {
     for of_core in collect::damage(way, DAMAGED_LISTED_MAX).await? {
         damage.add(of_core, DAMAGED_LISTED_MAX);
     }
-    let quarantine = (node.quarantine)();
+    let quarantine = (view.node.quarantine)();
     let unknown = quarantine.iter().find(|kept| kept.reason == "unknown");
     let unknown = unknown.map_or(0, |kept| kept.topics);
     let refuses = refusals(&cores, &damage);
@@ -144,13 +150,13 @@ async fn health(State(node): State<Arc<Node>>) -> Answered {
     Ok(Json(body).into_response())
 }
 
-async fn in_sync(State(node): State<Arc<Node>>) -> Answered {
-    crate::cluster::caught_up(&collect::core_figures(node.cores()?).await?)?;
+async fn in_sync(Extension(view): Extension<View>) -> Answered {
+    crate::cluster::caught_up(&collect::core_figures(view.cores()?).await?)?;
     Ok(Json(json!({"in_sync": true})).into_response())
 }
 
-async fn ready(State(node): State<Arc<Node>>) -> Answered {
-    let way = node.cores()?;
+async fn ready(Extension(view): Extension<View>) -> Answered {
+    let way = view.cores()?;
     let cores = collect::core_figures(way).await?;
     readiness(&cores)?;
     let mut damage = DamageFigures::default();
@@ -166,22 +172,22 @@ async fn ready(State(node): State<Arc<Node>>) -> Answered {
     Ok(Json(body).into_response())
 }
 
-async fn node(State(node): State<Arc<Node>>) -> Answered {
-    let cores = collect::core_figures(node.cores()?).await?;
+async fn node(Extension(view): Extension<View>) -> Answered {
+    let cores = collect::core_figures(view.cores()?).await?;
     let first = cores.first();
     let body = json!({
-        "node": node.facts,
+        "node": view.node.facts,
         "cores": cores.len(),
         "topics": first.map(|core| core.topics_of_node),
         "partitions": first.map(|core| core.partitions_of_node),
         "connections": cores.iter().map(|core| core.connections).sum::<u64>(),
-        "process": (node.process)(),
+        "process": (view.node.process)(),
     });
     Ok(Json(body).into_response())
 }
 
-async fn cores(State(node): State<Arc<Node>>) -> Answered {
-    let cores = collect::core_figures(node.cores()?).await?;
+async fn cores(Extension(view): Extension<View>) -> Answered {
+    let cores = collect::core_figures(view.cores()?).await?;
     Ok(Json(json!({"cores": cores, "bucket_ends_ns": LADDER_NS})).into_response())
 }
 
@@ -200,28 +206,28 @@ struct TopicPage {
     next: Option<String>,
 }
 
-async fn topics(State(node): State<Arc<Node>>, Query(page): Query<Page>) -> Answered {
+async fn topics(Extension(view): Extension<View>, Query(page): Query<Page>) -> Answered {
     let limit = page.limit.unwrap_or(TOPICS_LISTED_MAX);
     let limit = limit.clamp(1, TOPICS_LISTED_MAX);
     // One more than the page holds: the next page begins there.
-    let found = collect::topics(node.cores()?, &page.from, limit + 1, Beyond::Skip).await?;
+    let found = collect::topics(view.cores()?, &page.from, limit + 1, Beyond::Skip).await?;
     let mut topics: Vec<TopicFigures> = found.topics.into_values().collect();
     let next = topics.get(limit).map(|topic| topic.name.clone());
     topics.truncate(limit);
     Ok(Json(TopicPage { topics, next }).into_response())
 }
 
-async fn topic(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answered {
-    let partitions = collect::partitions(node.cores()?, &name).await?;
-    if partitions.is_empty() {
+async fn topic(Extension(view): Extension<View>, Path(name): Path<String>) -> Answered {
+    let partitions = collect::partitions(view.cores()?, &name).await?;
+    if partitions.is_empty() || !view.sees(ResourceType::Topic, &name) {
         let body = json!({"error": format!("there is no topic {name:?}")});
         return Ok((StatusCode::NOT_FOUND, Json(body)).into_response());
     }
     Ok(Json(json!({"name": name, "partitions": partitions})).into_response())
 }
 
-async fn connections(State(node): State<Arc<Node>>) -> Answered {
-    let way = node.cores()?;
+async fn connections(Extension(view): Extension<View>) -> Answered {
+    let way = view.cores()?;
     let connections = collect::connections(way).await?;
     let cores = collect::core_figures(way).await?;
     let total: u64 = cores.iter().map(|core| core.connections).sum();
@@ -235,7 +241,7 @@ struct GroupPage {
     next: Option<String>,
 }
 
-async fn groups(State(node): State<Arc<Node>>, Query(page): Query<Page>) -> Answered {
+async fn groups(Extension(view): Extension<View>, Query(page): Query<Page>) -> Answered {
     let from = match page.from.is_empty() {
         true => Some(GroupCursor::default()),
         false => GroupCursor::parse(&page.from),
@@ -246,21 +252,21 @@ async fn groups(State(node): State<Arc<Node>>, Query(page): Query<Page>) -> Answ
     };
     let limit = page.limit.unwrap_or(GROUPS_LISTED_MAX);
     let limit = limit.clamp(1, GROUPS_LISTED_MAX);
-    let (groups, next) = group_walk::list(node.cores()?, from, limit).await?;
+    let (groups, next) = group_walk::list(view.cores()?, from, limit).await?;
     let next = next.map(|cursor| cursor.text());
     Ok(Json(GroupPage { groups, next }).into_response())
 }
 
-async fn group(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Answered {
-    let Some(group) = group_walk::one(node.cores()?, &name).await? else {
+async fn group(Extension(view): Extension<View>, Path(name): Path<String>) -> Answered {
+    let Some(group) = group_walk::one(view.cores()?, &name).await? else {
         let body = json!({"error": format!("there is no group {name:?}, or it is being loaded")});
         return Ok((StatusCode::NOT_FOUND, Json(body)).into_response());
     };
     Ok(Json(group).into_response())
 }
 
-async fn config(State(node): State<Arc<Node>>) -> Response {
-    Json(&node.facts.config).into_response()
+async fn config(Extension(view): Extension<View>) -> Response {
+    Json(&view.node.facts.config).into_response()
 }
 
 async fn openapi() -> Response {

@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use highwater_security::acl::ResourceType;
 use tokio::sync::oneshot;
 
 use crate::figures::{
     Answer, ConnectionFigures, CoreFigures, DamageFigures, OpenQuestion, PartitionFigures,
     Question, TopicFigures,
 };
+use crate::view::filtered;
 
 /// How long a core may take to answer.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -30,6 +32,11 @@ pub trait Cores: Send + Sync + 'static {
 
     /// Sends a question; false when too many wait already.
     fn send(&self, core: u16, question: OpenQuestion) -> bool;
+
+    /// Whether the caller may see a topic or a group.
+    fn sees(&self, _kind: ResourceType, _name: &str) -> bool {
+        true
+    }
 }
 
 /// A core that did not answer.
@@ -67,7 +74,7 @@ pub(crate) async fn query(
     core: u16,
     question: Question,
 ) -> Result<Answer, Silent> {
-    send(cores, core, question)?.wait().await
+    Ok(filtered(cores, send(cores, core, question)?.wait().await?))
 }
 
 /// Queries all cores at once; their answers in the order of the cores.
@@ -80,7 +87,7 @@ pub(crate) async fn query_all(
         .collect::<Result<_, _>>()?;
     let mut answers = Vec::new();
     for one in waiting {
-        answers.push(one.wait().await?);
+        answers.push(filtered(cores, one.wait().await?));
     }
     Ok(answers)
 }

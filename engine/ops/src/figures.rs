@@ -4,6 +4,7 @@
 //! pages, and between two pages the core does its work.
 
 pub mod compaction;
+mod distribution;
 mod groups;
 pub mod transactions;
 
@@ -13,60 +14,19 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use self::compaction::{CleanerFigures, CompactionFigures, TopicCompaction};
+pub use self::distribution::{Distribution, LADDER_NS};
 pub use self::groups::{
     CommittedOffset, GroupFigures, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures,
     OFFSETS_LISTED_MAX,
 };
 use self::transactions::{TopicTransactions, TransactionFigures};
 
-/// Upper ends of the buckets of every time, in nanoseconds: 10 microseconds to 30 seconds.
-pub const LADDER_NS: [u64; 20] = [
-    10_000,
-    25_000,
-    50_000,
-    100_000,
-    250_000,
-    500_000,
-    1_000_000,
-    2_500_000,
-    5_000_000,
-    10_000_000,
-    25_000_000,
-    50_000_000,
-    100_000_000,
-    250_000_000,
-    500_000_000,
-    1_000_000_000,
-    2_500_000_000,
-    5_000_000_000,
-    10_000_000_000,
-    30_000_000_000,
-];
-
-/// Times of one kind, counted since the start.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Distribution {
-    /// How many fell into each step of [`LADDER_NS`], not cumulative; slower ones are only in
-    /// `count`.
-    pub buckets: [u64; LADDER_NS.len()],
-    pub count: u64,
-    pub sum_ns: u64,
-}
-
-impl Distribution {
-    /// Adds `count` times of `value_ns`.
-    pub fn add(&mut self, value_ns: u64, count: u64) {
-        let at = LADDER_NS.partition_point(|end| *end < value_ns);
-        if let Some(bucket) = self.buckets.get_mut(at) {
-            *bucket += count;
-        }
-        self.count += count;
-    }
-}
-
 /// A question to one core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
+    Access {
+        user: String,
+    },
     /// Its own figures.
     Core,
     /// Its share of the topics in name order from `from` on: at most `topics_max`, and no further
@@ -83,7 +43,9 @@ pub enum Question {
         partitions_max: usize,
     },
     /// The first `connections_max` of its connections.
-    Connections { connections_max: usize },
+    Connections {
+        connections_max: usize,
+    },
     /// The groups it coordinates, behind `after`: at most `groups_max`, and no further group once
     /// `offsets_max` committed offsets are in the answer.
     Groups {
@@ -93,7 +55,9 @@ pub enum Question {
         detail: GroupDetail,
     },
     /// One group, if it coordinates it.
-    Group { group: String },
+    Group {
+        group: String,
+    },
     /// What is wrong with its partitions, topics in name order from `from` on: at most `listed_max`
     /// partitions by name, and no further topic once `partitions_max` were looked at.
     Damage {
@@ -102,7 +66,9 @@ pub enum Question {
         listed_max: usize,
     },
     /// The high-water marks of those of these partitions that it owns.
-    Marks { partitions: Arc<Vec<(String, u32)>> },
+    Marks {
+        partitions: Arc<Vec<(String, u32)>>,
+    },
     /// The timestamps of the first records at or behind these offsets, by topic and partition.
     Timestamps {
         records: Arc<Vec<(String, u32, i64)>>,
@@ -130,6 +96,7 @@ pub struct GroupPlace {
 /// Its answer.
 #[derive(Clone, Debug)]
 pub enum Answer {
+    Access(Box<crate::access::AccessRules>),
     Core(Box<CoreFigures>),
     Topics {
         topics: Vec<TopicFigures>,
@@ -271,6 +238,7 @@ pub struct SlowPartition {
 pub struct CoreFigures {
     pub core: u16,
     pub stopping: bool,
+    pub security: crate::access::SecurityCounts,
     pub requests: Vec<ApiRequests>,
     pub connections: u64,
     /// Since the start.
@@ -572,22 +540,4 @@ pub struct ProcessFigures {
     /// Whether any core runs on that driver.
     pub uses_io_uring: bool,
     pub uses_epoll: bool,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_fall_into_the_step_they_do_not_exceed() {
-        let mut times = Distribution::default();
-        times.add(0, 1);
-        times.add(10_000, 1);
-        times.add(10_001, 2);
-        times.add(30_000_000_000, 1);
-        times.add(30_000_000_001, 5);
-        assert_eq!((times.buckets[0], times.buckets[1]), (2, 2));
-        assert_eq!(times.buckets[LADDER_NS.len() - 1], 1);
-        assert_eq!(times.count, 10);
-    }
 }

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 mod api;
 pub mod catalog;
 pub mod cluster;
@@ -21,6 +22,7 @@ pub mod server;
 mod shipped;
 pub mod text;
 mod time_lag;
+mod view;
 
 pub use collect::Cores;
 pub use figures::{Answer, OpenQuestion, Question};

@@ -1,6 +1,7 @@
 //! From the answers of all cores to an exposition. Families come in the order of the catalog.
 
 mod compaction;
+mod security;
 mod transactions;
 
 use crate::catalog::{self as metric, Metric};
@@ -36,6 +37,8 @@ const GROUP_STATES: [&str; 4] = [
 pub struct Snapshot<'a> {
     pub node: &'a NodeFacts,
     pub is_ready: bool,
+    /// By listener: seconds until its certificate expires.
+    pub certificates: &'a [(&'a str, i64)],
     pub process: ProcessFigures,
     pub cores: &'a [CoreFigures],
     pub topics: &'a Topics,
@@ -65,6 +68,7 @@ pub fn expose(snapshot: &Snapshot<'_>) -> String {
     expose_topics(snapshot, &mut text);
     compaction::expose(snapshot, &mut text);
     transactions::expose(snapshot, &mut text);
+    security::expose(snapshot, &mut text);
     expose_coordinators(snapshot, &mut text);
     expose_groups(snapshot, &mut text);
     text.finish()

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::access::{OpsSecurity, Remembered};
 use crate::cluster;
 use crate::collect::Cores;
 use crate::figures::{CoreFigures, ProcessFigures, QuarantineFigures};
@@ -25,6 +26,8 @@ pub struct NodeFacts {
     pub metrics_topics_max: usize,
     /// What the node's memory is bounded by, by pool, in bytes.
     pub memory_budget: Vec<MemoryPool>,
+    #[serde(skip)]
+    pub security: OpsSecurity,
 }
 
 /// A part of the node's memory and its bound.
@@ -45,6 +48,7 @@ pub struct Node {
     pub quarantine: QuarantineSource,
     cores: OnceLock<Box<dyn Cores>>,
     is_stopping: AtomicBool,
+    pub(crate) remembered: Remembered,
 }
 
 /// Why a node is not ready.
@@ -77,6 +81,7 @@ impl Node {
             quarantine,
             cores: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
+            remembered: Remembered::default(),
         }
     }
 

@@ -6,7 +6,7 @@
 mod places;
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -15,8 +15,10 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
+use tokio_rustls::TlsAcceptor;
 
 use crate::api;
 use crate::figures::ProcessFigures;
@@ -137,11 +139,21 @@ async fn accept(listener: TcpListener, node: Arc<Node>) {
         }
     };
     let mut places = Places::new(CONNECTIONS_MAX);
-    let router = api::router(node);
+    let (tls, router) = (node.facts.security.tls.clone(), api::router(node));
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => {
-                tokio::spawn(serve(stream, router.clone(), places.take()));
+            Ok((stream, from)) => {
+                let (router, seat) = (router.clone(), places.take());
+                match &tls {
+                    Some(keys) => tokio::spawn(serve_tls(
+                        stream,
+                        keys.current().server.clone().into(),
+                        from.ip(),
+                        router,
+                        seat,
+                    )),
+                    None => tokio::spawn(serve(stream, from.ip(), router, seat)),
+                };
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting on the operations endpoint pauses");
@@ -151,10 +163,16 @@ async fn accept(listener: TcpListener, node: Arc<Node>) {
     }
 }
 
-async fn serve(stream: TcpStream, router: axum::Router, seat: Seat) {
+async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    from: IpAddr,
+    router: axum::Router,
+    seat: Seat,
+) {
     let answer = TowerToHyperService::new(router);
     let place = Arc::clone(&seat.place);
-    let service = service_fn(move |request| {
+    let service = service_fn(move |mut request: hyper::Request<_>| {
+        request.extensions_mut().insert(from);
         seat.is_busy();
         let (answer, seat) = (answer.call(request), seat.clone());
         async move {
@@ -183,5 +201,21 @@ async fn serve(stream: TcpStream, router: axum::Router, seat: Seat) {
     }
 }
 
+async fn serve_tls(
+    stream: TcpStream,
+    tls: TlsAcceptor,
+    from: IpAddr,
+    router: axum::Router,
+    seat: Seat,
+) {
+    let accepted = tokio::select! {
+        accepted = tokio::time::timeout(HEAD_WITHIN, tls.accept(stream)) => accepted,
+        () = seat.place.has_to_go.notified() => return,
+    };
+    match accepted.unwrap_or_else(|late| Err(late.into())) {
+        Ok(stream) => serve(stream, from, router, seat).await,
+        Err(error) => tracing::debug!(%error, "a TLS handshake on the operations endpoint failed"),
+    }
+}
 #[cfg(test)]
 mod tests;

@@ -173,6 +173,7 @@ impl<S: Service> Machines<S> {
         let other = self.network.other_machine(id);
         let is_guest = other.is_some_and(|machine| machine >= self.machines.len());
         ConnectionInfo {
+            certified_node: None,
             class: match is_guest {
                 true => ConnectionClass::Client,
                 false => ConnectionClass::Peer,
@@ -532,6 +533,9 @@ impl<S: Service> Machines<S> {
                 self.network.hand_over(id, core);
                 let adopted = Input::Adopted(id, self.info(id), unread, message);
                 self.arrive(Place { core, ..place }, adopted);
+            }
+            Command::LoggedIn(_) | Command::Offload(_) => {
+                unreachable!("simulated listeners have no login")
             }
             Command::Resolve(name) => self.network.resolve(now_ns, place, name),
             Command::Connect(to, ticket) => self.network.connect(now_ns, place, to, ticket),

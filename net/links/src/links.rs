@@ -179,6 +179,8 @@ struct Greeting {
     connection: ConnectionId,
     /// Whom this core has dialled. Who dials speaks first.
     dialled: Option<Target>,
+    /// The node that its certificate names.
+    certified: Option<NodeId>,
     until_ns: u64,
 }
 
@@ -471,6 +473,7 @@ impl Links {
         self.greetings.push(Greeting {
             connection,
             dialled,
+            certified: None,
             until_ns: now.plus_ms(GREETING_MS),
         });
     }

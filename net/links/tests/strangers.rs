@@ -110,3 +110,22 @@ fn a_connection_on_which_nobody_speaks_is_closed() {
     );
     assert_eq!(links.deadline_ns(), None);
 }
+
+#[test]
+fn a_node_is_the_one_that_its_certificate_names() {
+    for certified in [1, 3] {
+        let (mut one, mut two) = (links(1, 1), links(2, 1));
+        let (mut out, mut events) = (Outbox::<()>::default(), Vec::new());
+        one.know(at(1), NodeId(2), (Ipv4Addr::LOCALHOST, 1002).into(), 1);
+        one.tick(at(1), &mut out);
+        let [Command::Connect(_, ticket)] = out.take_commands()[..] else {
+            panic!("no connection")
+        };
+        one.connected(at(2), ticket, Ok(CONNECTION), &mut out, &mut events);
+        two.accepted(at(2), CONNECTION);
+        two.certify(CONNECTION, NodeId(certified));
+        let hello = sent(&mut out);
+        let result = two.receive(at(3), CONNECTION, &hello, &mut out, &mut events);
+        assert_eq!(result.is_ok(), certified == 1, "{events:?}");
+    }
+}

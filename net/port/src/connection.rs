@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use highwater_base::NodeId;
+
 /// One connection; unique within its core while the process lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
@@ -26,6 +28,8 @@ pub struct ConnectionInfo {
     pub local: SocketAddr,
     /// Index of the listener that accepted it; `None` where this node has connected.
     pub listener: Option<usize>,
+    /// The node that the certificate of a peer names.
+    pub certified_node: Option<NodeId>,
 }
 
 impl ConnectionInfo {
@@ -38,6 +42,7 @@ impl ConnectionInfo {
             peer: address,
             local: address,
             listener: Some(0),
+            certified_node: None,
         }
     }
 }
@@ -49,7 +54,7 @@ pub enum CloseKind {
     Client,
     /// The network failed, or the machine at the other end.
     Network,
-    /// The other end speaks TLS.
+    /// TLS has failed, or only one end uses it.
     Tls,
     /// The other end speaks HTTP.
     Http,
@@ -61,11 +66,13 @@ pub enum CloseKind {
     Late,
     /// The client has sent no request for too long.
     Idle,
+    /// A login has failed, has expired, or was not completed in time.
+    Login,
 }
 
 impl CloseKind {
     /// All of them, in the order in which they are counted.
-    pub const ALL: [CloseKind; 8] = [
+    pub const ALL: [CloseKind; 9] = [
         CloseKind::Client,
         CloseKind::Network,
         CloseKind::Tls,
@@ -74,6 +81,7 @@ impl CloseKind {
         CloseKind::Request,
         CloseKind::Late,
         CloseKind::Idle,
+        CloseKind::Login,
     ];
 
     /// Its name in metrics.
@@ -88,6 +96,7 @@ impl CloseKind {
             CloseKind::Request => "request",
             CloseKind::Late => "late",
             CloseKind::Idle => "idle",
+            CloseKind::Login => "login",
         }
     }
 }

@@ -75,6 +75,18 @@ impl SendPiece {
         verified.map_err(|corrupt| offset + corrupt.at as u64)
     }
 
+    /// Its bytes, unless they are in a file.
+    #[inline]
+    #[must_use]
+    pub fn bytes(&self) -> Option<&[u8]> {
+        match self {
+            SendPiece::Bytes(bytes) => Some(bytes),
+            SendPiece::Memory(slice) => Some(slice.bytes()),
+            SendPiece::Shared(slice) => Some(slice.bytes()),
+            SendPiece::File { .. } => None,
+        }
+    }
+
     /// The file that it is a range of.
     #[must_use]
     pub fn file(&self) -> Option<FileId> {
@@ -85,12 +97,23 @@ impl SendPiece {
     }
 }
 
+/// A computation that is too slow for a core.
+pub struct Work<M>(pub Box<dyn FnOnce() -> M + Send>);
+
+impl<M> std::fmt::Debug for Work<M> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("Work")
+    }
+}
+
 /// One thing to do, in the order of the calls.
 #[derive(Debug)]
 pub enum Command<M> {
     Send(ConnectionId, SendPiece),
     Close(ConnectionId, CloseReason),
     Resume(ConnectionId),
+    LoggedIn(ConnectionId),
+    Offload(Work<M>),
     Hold(FileId),
     Release(FileId),
     HandOver(ConnectionId, CoreId, M),
@@ -170,6 +193,17 @@ impl<M> Outbox<M> {
     /// [`crate::CloseKind::Network`].
     pub fn close(&mut self, connection: ConnectionId, reason: CloseReason) {
         self.commands.push(Command::Close(connection, reason));
+    }
+
+    /// Lifts the limits of a connection that had not logged in.
+    pub fn logged_in(&mut self, connection: ConnectionId) {
+        self.commands.push(Command::LoggedIn(connection));
+    }
+
+    /// Runs `work` on a thread of low priority. The result arrives as a message from this core. The service
+    /// bounds how much is outstanding.
+    pub fn offload(&mut self, work: impl FnOnce() -> M + Send + 'static) {
+        self.commands.push(Command::Offload(Work(Box::new(work))));
     }
 
     /// Reads frames of a paused connection again.

@@ -36,6 +36,18 @@ pub trait Service: Sized + 'static {
         out: &mut Outbox<Self::Message>,
     );
 
+    /// A client has presented a trusted certificate. This directly follows `on_connection`.
+    fn on_certificate(
+        &mut self,
+        _connection: ConnectionId,
+        _subject: &str,
+        _out: &mut Outbox<Self::Message>,
+    ) {
+    }
+
+    /// The TLS handshake of an accepted connection has failed, so the service never gets the connection.
+    fn on_failed_handshake(&mut self, _info: &ConnectionInfo, _reason: &str) {}
+
     /// `Outbox::connect` with this ticket has ended. The connection is like an accepted one from
     /// here on; the frames that arrive on it are replies or requests, as the service has it.
     ///

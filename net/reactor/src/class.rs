@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use highwater_port::{ClassCounts, ConnectionClass, ConnectionInfo};
 
 use crate::config::ReactorConfig;
+use crate::pending_logins::PendingLogins;
 use crate::receive_budget::ReceiveBudget;
 
 /// How many connections of each class the process has; clones count together.
@@ -21,6 +22,7 @@ use crate::receive_budget::ReceiveBudget;
 pub(crate) struct OpenConnections {
     clients: Arc<AtomicUsize>,
     peers: Arc<AtomicUsize>,
+    pending: PendingLogins,
     /// Clients by address. It is locked only to accept and to close a connection.
     by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
@@ -34,6 +36,7 @@ pub(crate) struct Full(pub &'static str, pub usize);
 pub(crate) struct Classes {
     clients: Class,
     peers: Class,
+    pub pending: PendingLogins,
     by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
     per_address_max: usize,
 }
@@ -52,6 +55,7 @@ impl Classes {
     pub fn new(config: &ReactorConfig, open: OpenConnections) -> Classes {
         Classes {
             by_address: open.by_address,
+            pending: open.pending,
             per_address_max: config.connections_per_address_max,
             clients: Class::new(
                 open.clients,

@@ -43,6 +43,7 @@ thread_local! {
     static COUNTS: Cell<[u64; CloseKind::ALL.len()]> = const { Cell::new([0; CloseKind::ALL.len()]) };
     static CLOSED: RefCell<FewLines> = RefCell::default();
     static REFUSED: RefCell<FewLines> = RefCell::default();
+    static DROPPED: RefCell<FewLines> = RefCell::default();
 }
 
 /// Notes the end of a connection of this core.
@@ -78,6 +79,12 @@ pub(crate) fn counted() -> [u64; CloseKind::ALL.len()] {
     COUNTS.with(Cell::get)
 }
 
+/// Notes a datagram that is not from a node of this cluster, as far as this node can tell.
+pub(crate) fn dropped_datagram(peer: SocketAddr, reason: &str) {
+    if let Some(left_out) = DROPPED.with_borrow_mut(|lines| lines.admit(now().monotonic_ns)) {
+        tracing::warn!(%peer, reason, left_out, "dropped a datagram");
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

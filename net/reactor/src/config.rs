@@ -9,6 +9,7 @@ use highwater_base::CoreId;
 use highwater_base::limits::DISK_OPERATIONS_MAX;
 use highwater_port::ConnectionClass;
 
+use crate::security::TransportSecurity;
 use crate::watchdog::Pulse;
 
 /// Who serves the connections of a listener.
@@ -120,6 +121,7 @@ pub struct ReactorConfig {
     pub cold_read_share_percent: usize,
     /// Disk operations under way at once on one core.
     pub disk_operations_max: usize,
+    pub security: TransportSecurity,
     /// Where core 0 shows its watchdog that it runs, if there is one. Its service has to have a deadline
     /// every fraction of a second.
     pub pulse: Option<Pulse>,
@@ -162,6 +164,7 @@ impl Default for ReactorConfig {
             cold_read_ahead_bytes: 4 * 1024 * 1024,
             cold_read_share_percent: 25,
             disk_operations_max: DISK_OPERATIONS_MAX,
+            security: TransportSecurity::default(),
             pulse: None,
             report: to_stderr,
             last_words: to_stderr,

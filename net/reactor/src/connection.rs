@@ -7,9 +7,13 @@ use std::os::fd::RawFd;
 use std::rc::Weak;
 
 use highwater_base::CoreId;
+use highwater_base::mutants::mutant;
 use highwater_port::{CloseReason, ConnectionId, ConnectionInfo, SendPiece};
+use highwater_tls::Session;
 use monoio::net::TcpStream;
 
+use crate::encrypted;
+use crate::pending_logins::{self, PendingLogin};
 use crate::signal::Signal;
 
 /// Shared state of a connection.
@@ -31,6 +35,10 @@ pub(crate) struct Connection<M> {
     pub queue: RefCell<VecDeque<SendPiece>>,
     pub queued_bytes: Cell<usize>,
     pub sent: Cell<usize>,
+    pub tls: RefCell<Option<Box<Session>>>,
+    /// Bytes after `sent` whose ciphertext waits in the session.
+    pub encrypted: Cell<usize>,
+    pub pending_login: RefCell<Option<Box<PendingLogin>>>,
     /// The writer task holds the front of the queue; nobody else sends.
     pub writer_busy: Cell<bool>,
     pub writer_started: Cell<bool>,
@@ -71,6 +79,9 @@ impl<M> Connection<M> {
             queue: RefCell::new(VecDeque::new()),
             queued_bytes: Cell::new(0),
             sent: Cell::new(0),
+            tls: RefCell::new(None),
+            encrypted: Cell::new(0),
+            pending_login: RefCell::new(None),
             writer_busy: Cell::new(false),
             writer_started: Cell::new(false),
             writer: Signal::default(),
@@ -85,12 +96,30 @@ impl<M> Connection<M> {
 
     /// Whether so much is queued that no more frames are taken.
     pub fn is_choked(&self) -> bool {
-        self.queued_bytes.get() > self.send_bytes_max
+        let queued = self.queued_bytes.get();
+        queued > self.send_bytes_max || queued > 0 && self.awaits_login()
+    }
+
+    pub fn awaits_login(&self) -> bool {
+        self.pending_login.borrow().is_some()
+    }
+
+    /// The largest frame after the first one.
+    pub fn frame_limit(&self) -> usize {
+        match self.awaits_login() && !mutant("A12") {
+            true => pending_logins::FRAME_BYTES_MAX - 4,
+            false => self.frame_bytes_max,
+        }
     }
 
     /// Ends both directions, so that the reader wakes up and cleans up.
     pub fn shut_down(&self) {
         if !self.ended.get() {
+            if let Some(session) = self.tls.borrow_mut().as_mut() {
+                session.close();
+                let _ = encrypted::send_output(self.fd, session);
+            }
+
             // SAFETY: the descriptor is open while the reader has not ended.
             unsafe { libc::shutdown(self.fd, libc::SHUT_RDWR) };
         }

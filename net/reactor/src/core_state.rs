@@ -26,6 +26,7 @@ use crate::file_turns::FileTurns;
 use crate::large_frames::LargeFrames;
 use crate::listener::Bound;
 use crate::mailbox::{Envelope, Post};
+use crate::offload::{Offload, Pools};
 use crate::signal::Signal;
 use crate::watchdog::Pulse;
 
@@ -50,6 +51,7 @@ pub(crate) struct Core<S: Service> {
     pub large_frames: LargeFrames,
     pub disk: DiskQueues,
     pub blocking: BlockingHandle,
+    pub offload: Offload,
     /// Mail to another core did not fit its ring.
     pub mail_waits: Cell<bool>,
     /// Only core 0 has one.
@@ -74,7 +76,7 @@ impl<S: Service> Core<S> {
         config: Rc<ReactorConfig>,
         service: S,
         post: Post<Envelope<S::Message>>,
-        blocking: BlockingHandle,
+        (blocking, pools): (BlockingHandle, Pools),
         open: OpenConnections,
         datagrams: Option<UdpSocket>,
     ) -> Core<S> {
@@ -104,6 +106,7 @@ impl<S: Service> Core<S> {
             file_turns,
             large_frames: LargeFrames::default(),
             disk: DiskQueues::default(),
+            offload: Offload::new(pools, blocking.doorbell.clone()),
             blocking,
             mail_waits: Cell::new(false),
             pulse,

@@ -10,10 +10,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_port::{DATAGRAM_BYTES_MAX, Service};
+use highwater_security::seal::OVERHEAD_BYTES;
 
 use crate::core_state::Core;
 use crate::counters::{self, Count};
 use crate::readiness::suspending;
+use crate::security::PeerSecurity;
 use crate::signal::yield_now;
 
 /// Datagrams received in a row before others get their turn.
@@ -50,13 +52,22 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
 /// Steps the service with what has arrived, up to [`DATAGRAMS_IN_A_ROW_MAX`].
 fn receive<S: Service>(core: &Core<S>, socket: &UdpSocket) -> io::Result<()> {
     // One byte more than allowed shows what is too long.
-    let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
+    let mut buffer = [0; DATAGRAM_BYTES_MAX + OVERHEAD_BYTES + 1];
     for _ in 0..DATAGRAMS_IN_A_ROW_MAX {
         match socket.recv_from(&mut buffer) {
-            Ok((len, _)) if len > DATAGRAM_BYTES_MAX => counters::add(Count::DatagramsOversized),
-            Ok((len, from)) => core.step(|service, now, out| {
-                service.on_datagram(now, from, &buffer[..len], out);
-            }),
+            Ok((len, from)) => match PeerSecurity::open(
+                core.config.security.peers.as_deref(),
+                from,
+                &buffer[..len],
+            ) {
+                Some(message) if message.len() > DATAGRAM_BYTES_MAX => {
+                    counters::add(Count::DatagramsOversized)
+                }
+                Some(message) => {
+                    core.step(|service, now, out| service.on_datagram(now, from, &message, out))
+                }
+                None => {}
+            },
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
             Err(error) => return Err(error),
         }

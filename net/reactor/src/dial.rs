@@ -13,9 +13,11 @@ use monoio::net::TcpStream;
 use socket2::{Domain, Protocol, Type};
 
 use crate::core_state::Core;
+use crate::handshake;
 use crate::mailbox::Socket;
 use crate::reader::{self, Origin};
 use crate::readiness;
+use crate::security::PeerStep;
 
 /// Connects that one core has under way at once.
 pub(crate) const CONNECTS_MAX: usize = 64;
@@ -36,29 +38,54 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, address: SocketAddr, ticket:
     core.connects_under_way.set(under_way + 1);
     let core = Rc::clone(core);
     monoio::spawn(async move {
-        let limit = core.config.peer_connect_timeout;
-        let dialled = dial(address, limit).await;
+        let dialled = connect(&core, address).await;
         core.connects_under_way
             .set(core.connects_under_way.get() - 1);
         match dialled {
             // The service has finished and expects nothing more.
             _ if core.stopped.get() => core.classes.of(ConnectionClass::Peer).leave(),
-            Ok((socket, local)) => {
-                let info = ConnectionInfo {
-                    class: ConnectionClass::Peer,
-                    peer: address,
-                    local,
-                    listener: None,
-                };
-                let socket = Socket::new(socket.into(), info, core.config.peer_frame_bytes_max);
-                reader::start(&core, socket, Origin::Connected { ticket });
+            Ok((socket, unread)) => {
+                reader::start(&core, socket, &unread, Origin::Connected { ticket })
             }
-            Err(error) => {
+            Err(cause) => {
                 core.classes.of(ConnectionClass::Peer).leave();
-                fail(&core, address, ticket, failure(&error, limit));
+                fail(&core, address, ticket, cause);
             }
         }
     });
+}
+
+/// Returns the socket, and the plaintext that came with its handshake.
+async fn connect<S: Service>(
+    core: &Core<S>,
+    address: SocketAddr,
+) -> Result<(Socket, Vec<u8>), ConnectFailure> {
+    let limit = core.config.peer_connect_timeout;
+    let (socket, local) = dial(address, limit)
+        .await
+        .map_err(|error| failure(&error, limit))?;
+    let info = ConnectionInfo {
+        class: ConnectionClass::Peer,
+        peer: address,
+        local,
+        listener: None,
+        certified_node: None,
+    };
+    let mut socket = Socket::new(socket.into(), info, core.config.peer_frame_bytes_max);
+    let Some(peers) = core
+        .config
+        .security
+        .peers
+        .as_ref()
+        .filter(|it| it.step != PeerStep::Accept)
+    else {
+        return Ok((socket, Vec::new()));
+    };
+    match handshake::run(core, &mut socket, &peers.keys, limit).await {
+        Ok(established) => Ok((socket, established.unread)),
+        // Not `Refused`: that means that the node's process has ended, and starts elections.
+        Err(reason) => Err(ConnectFailure::System(reason.to_string())),
+    }
 }
 
 pub(crate) fn fail<S: Service>(

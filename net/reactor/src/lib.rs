@@ -15,25 +15,9 @@
 //! Where the kernel refuses a ring, a core runs on epoll (`driver`). Only `readiness`, `file_io` and the
 //! places that take a socket know the difference.
 //!
-//! # Where TLS goes
-//!
-//! The bytes of connections pass through three system calls. `reader::run` reads into the
-//! connection's `receive_buffer`; `writer::send_gathered` sends what is in memory;
-//! `send_file::send_chunk` sends what is in a file. All other code sees frames and pieces, or only
-//! waits for a socket. A handshake comes before `reader::start`, which announces a connection to
-//! the service: in a task of its own with a time limit, as `dial` has one.
-//!
-//! *With the kernel's TLS* the handshake leaves the keys with the socket, and all three calls stay:
-//! the kernel decrypts into the receive buffer, and encrypts gathered pieces and the pages of a
-//! file on their way out, so sendfile remains. The read fails where the next record is no data (an
-//! alert, new keys), which recvmsg then takes. A connection that moves to another core keeps its
-//! keys.
-//!
-//! *Without it* `reader` reads records into a buffer beside the receive buffer and decrypts them
-//! into that; `writer` encrypts the pieces at the front of the queue into records and keeps what
-//! the socket does not take. Sendfile is not possible: once the pages of a chunk are in memory,
-//! `send_file` reads them and gives them to the same encryption. `reader::hand_over` sends the
-//! session along.
+//! With TLS, `handshake` comes before `reader::start`, and its computations run on the threads of
+//! `offload`. `encrypted` then replaces the three places where bytes pass: the read, the gathered send and
+//! sendfile.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads.
 #![allow(clippy::disallowed_methods)] // Clocks and threads are this crate's business.
@@ -55,19 +39,23 @@ mod dial;
 mod disk;
 mod driver;
 mod durable_writes;
+mod encrypted;
 mod file_io;
 mod file_table;
 mod file_threads;
 mod file_turns;
 mod gauges;
+mod handshake;
 mod idle;
 mod large_frames;
 mod listener;
 mod lock;
 mod mailbox;
 mod memory_limit;
+mod offload;
 mod outside;
 mod parking;
+mod pending_logins;
 mod pinning;
 mod probe;
 mod process;
@@ -79,6 +67,7 @@ mod receive_buffer;
 mod reserve;
 mod resolver;
 mod runtime;
+mod security;
 mod send_file;
 mod signal;
 mod stable_write;
@@ -106,5 +95,6 @@ pub use probe::{
 };
 pub use process::{ProcessUse, process_use};
 pub use runtime::{Ending, ReactorError, hold_signals, run, wait_for_stop};
+pub use security::{ListenerSecurity, PeerSecurity, PeerStep, TransportSecurity};
 pub use volume::watch_volume;
 pub use watchdog::{Pulse, Watchdog, start_watchdog};

@@ -9,12 +9,14 @@ use highwater_base::CoreId;
 use highwater_port::{ConnectionClass, ConnectionInfo, Service};
 use monoio::net::{TcpListener, TcpStream};
 
+use crate::class::Full;
 use crate::closings;
 use crate::config::{Deal, ListenerConfig};
 use crate::core_state::Core;
 use crate::driver::is_epoll;
+use crate::handshake;
 use crate::mailbox::{Envelope, Socket};
-use crate::reader::{self, Origin};
+use crate::pending_logins::PendingLogin;
 use crate::readiness::suspending;
 
 /// How long accepting pauses when the process is out of descriptors.
@@ -51,7 +53,7 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
     if bound.config.class == ConnectionClass::Client
         && let Some(pulse) = core.pulse
     {
-        pulse.accepts_on(&bound.socket);
+        pulse.accepts_on(bound.index, &bound.socket);
     }
     let mut next_core = 0usize;
     loop {
@@ -64,11 +66,13 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
                     peer,
                     local: bound.config.address,
                     listener: Some(bound.index),
+                    certified_node: None,
                 };
-                if let Err(full) = core.classes.admit(&info) {
-                    closings::refused(peer, full);
+                let Ok(pending_login) =
+                    admit(&core, &info).map_err(|full| closings::refused(peer, full))
+                else {
                     continue;
-                }
+                };
                 let to = match bound.config.deal {
                     Deal::Own(core) => core,
                     Deal::RoundRobin => CoreId((next_core % core.config.cores) as u16),
@@ -78,7 +82,10 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
                 deal(
                     &core,
                     to,
-                    Socket::new(released(stream), info, frame_bytes_max),
+                    Socket {
+                        pending_login,
+                        ..Socket::new(released(stream), info, frame_bytes_max)
+                    },
                 );
             }
             Err(_) if core.shutting_down.get() => return,
@@ -90,6 +97,19 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
             }
         }
     }
+}
+
+fn admit<S: Service>(
+    core: &Core<S>,
+    info: &ConnectionInfo,
+) -> Result<Option<Box<PendingLogin>>, Full> {
+    let pending = core.classes.pending.admit(&core.config.security, info);
+    let pending = pending.inspect_err(|_| {
+        core.classes
+            .of(info.class)
+            .count(|it| it.connections_refused += 1)
+    })?;
+    core.classes.admit(info).map(|()| pending)
 }
 
 /// The plain descriptor, which can travel: monoio's stream would be closed by the ring it came
@@ -106,7 +126,7 @@ fn released(stream: TcpStream) -> OwnedFd {
 
 fn deal<S: Service>(core: &Rc<Core<S>>, to: CoreId, socket: Socket) {
     if to == core.id {
-        reader::start(core, socket, Origin::Accepted);
+        handshake::accept(core, socket);
     } else {
         let mut post = core.post.borrow_mut();
         post.send(to, Envelope::Accepted(socket));

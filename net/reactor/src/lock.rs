@@ -3,6 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::blocking::create_directories;
@@ -40,7 +41,11 @@ pub fn lock_data_dir(path: &Path) -> Result<DirLock, LockError> {
         path: path.to_path_buf(),
         error,
     };
+    let is_new = !path.exists();
     create_directories(path).map_err(unusable)?;
+    if is_new {
+        std::fs::set_permissions(path, PermissionsExt::from_mode(0o700)).map_err(unusable)?;
+    }
     let file = OpenOptions::new()
         .write(true)
         .create(true)

@@ -6,6 +6,7 @@
 //! between, so that either the receiver sees the message or the sender sees the flag.
 
 use highwater_base::mutants::mutant;
+use highwater_tls::Session;
 use std::cell::{Cell, UnsafeCell};
 use std::collections::VecDeque;
 use std::io;
@@ -22,6 +23,7 @@ use socket2::SockRef;
 
 use crate::connection::Connection;
 use crate::outside::OutsideMail;
+use crate::pending_logins::PendingLogin;
 
 /// Messages that wait on the sender's side when a ring is full; beyond it the process ends, because
 /// a core that does not read for so long is as good as dead.
@@ -30,7 +32,9 @@ const OVERFLOW_MESSAGES_MAX: usize = 1_000_000;
 /// A connected socket on its way to the core that serves it.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    fd: OwnedFd,
+    pub fd: OwnedFd,
+    pub tls: Option<Box<Session>>,
+    pub pending_login: Option<Box<PendingLogin>>,
     pub info: ConnectionInfo,
     pub frame_bytes_max: usize,
 }
@@ -46,12 +50,14 @@ impl Socket {
         let _ = options.set_keepalive(true);
         Socket {
             fd,
+            tls: None,
+            pending_login: None,
             info,
             frame_bytes_max,
         }
     }
 
-    /// A second descriptor of a connection's open socket.
+    /// A second descriptor of a connection's open socket. It takes the TLS session along.
     pub fn duplicate<M>(connection: &Connection<M>) -> io::Result<Socket> {
         // SAFETY: the connection's descriptor is open.
         let copy = unsafe { libc::fcntl(connection.fd, libc::F_DUPFD_CLOEXEC, 0) };
@@ -61,6 +67,8 @@ impl Socket {
         Ok(Socket {
             // SAFETY: just made, owned by nobody else.
             fd: unsafe { OwnedFd::from_raw_fd(copy) },
+            tls: connection.tls.take(),
+            pending_login: connection.pending_login.take(),
             info: connection.info,
             frame_bytes_max: connection.frame_bytes_max,
         })
@@ -106,6 +114,8 @@ pub(crate) const CONTROL_SHUTDOWN: u8 = 1;
 pub(crate) const CONTROL_COUNTERS: u8 = 2;
 /// There is mail from a thread that is no core.
 pub(crate) const CONTROL_OUTSIDE: u8 = 4;
+/// A result of `offload` has arrived.
+pub(crate) const CONTROL_OFFLOADED: u8 = 8;
 
 impl Doorbell {
     pub fn new() -> io::Result<Doorbell> {

@@ -12,11 +12,12 @@ use highwater_port::{
 use crate::clock::now;
 use crate::connection::Connection;
 use crate::core_state::Core;
+use crate::encrypted::Decryptor;
 use crate::mailbox::{Envelope, Socket};
 use crate::receive_buffer::{Front, ReceiveBuffer};
 use crate::signal::yield_now;
 use crate::stream::Stream;
-use crate::{closings, dial, writer};
+use crate::{closings, dial, pending_logins, writer};
 
 /// Frames of one connection stepped in a row before others get their turn.
 const FRAMES_IN_A_ROW_MAX: usize = 32;
@@ -35,18 +36,23 @@ enum End<M> {
 
 /// How a connection has come to a core.
 pub(crate) enum Origin<M> {
-    /// From a listener.
-    Accepted,
+    /// From a listener, with the subject of a client's certificate.
+    Accepted { subject: Option<String> },
     /// The core has made it, for the service's ticket.
     Connected { ticket: u64 },
-    /// From another core, with the bytes that were received there and not taken, and a message of
-    /// the service there.
-    HandedOver { unread: Vec<u8>, message: M },
+    /// From another core, with a message of the service there.
+    HandedOver { message: M },
 }
 
-/// Registers a connection, announces it to the service and starts its reader.
-pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, socket: Socket, origin: Origin<S::Message>) {
+/// Registers a connection, announces it to the service and starts its reader, which begins with `unread`.
+pub(crate) fn start<S: Service>(
+    core: &Rc<Core<S>>,
+    mut socket: Socket,
+    unread: &[u8],
+    origin: Origin<S::Message>,
+) {
     let (info, frame_bytes_max) = (socket.info, socket.frame_bytes_max);
+    let (tls, pending_login) = (socket.tls.take(), socket.pending_login.take());
     let fd = socket.into_raw_fd();
     // SAFETY: the descriptor is an open socket that nobody else owns.
     let stream = match Stream::new(unsafe { std::net::TcpStream::from_raw_fd(fd) }) {
@@ -62,6 +68,10 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, socket: Socket, origin: Orig
     let socket = (fd, stream.registration());
     let connection = Connection::new(id, info, socket, frame_bytes_max, send_bytes_max);
     let connection = Rc::new(connection);
+    connection.tls.replace(tls);
+    if let Some(pending) = pending_login {
+        pending_logins::restrict(&connection, pending);
+    }
     if info.class == ConnectionClass::Peer && !matches!(origin, Origin::HandedOver { .. }) {
         connection
             .next_frame_bytes_max
@@ -71,13 +81,16 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, socket: Socket, origin: Orig
         .borrow_mut()
         .insert(id, Rc::clone(&connection));
     let mut buffer = ReceiveBuffer::new(core.config.receive_buffer_bytes);
+    buffer.put_unread(unread);
     core.step(|service, now, out| match origin {
-        Origin::Accepted => service.on_connection(now, id, &info, out),
-        Origin::Connected { ticket } => service.on_connected(now, ticket, Ok((id, info)), out),
-        Origin::HandedOver { unread, message } => {
-            buffer.put_unread(&unread);
-            service.on_adopted(now, id, &info, message, out);
+        Origin::Accepted { subject } => {
+            service.on_connection(now, id, &info, out);
+            if let Some(subject) = subject {
+                service.on_certificate(id, &subject, out);
+            }
         }
+        Origin::Connected { ticket } => service.on_connected(now, ticket, Ok((id, info)), out),
+        Origin::HandedOver { message } => service.on_adopted(now, id, &info, message, out),
     });
     let core = Rc::clone(core);
     monoio::spawn(async move { run(core, connection, stream, buffer).await });
@@ -112,6 +125,11 @@ async fn run<S: Service>(
     let budget = &core.classes.of(connection.info.class).receive_budget;
     // What the buffer has taken of the budget.
     let (mut large_bytes, mut report_at_ns) = (0, 0);
+    let mut decryptor = connection
+        .tls
+        .borrow()
+        .is_some()
+        .then(Box::<Decryptor>::default);
     let end = loop {
         if let Some(end) = frames(&core, &connection, &mut buffer).await {
             break end;
@@ -126,14 +144,19 @@ async fn run<S: Service>(
             });
         }
         let needed = buffer.large_bytes_needed(budget.is_scarce());
+        // Strangers must not use up the budget; their number and their frames are bounded.
+        let needed = if connection.awaits_login() { 0 } else { needed };
         budget.take(needed.saturating_sub(large_bytes)).await;
         buffer.reserve();
         budget.give(large_bytes.saturating_sub(needed));
         large_bytes = needed;
         core.large_frames
             .note(&connection, buffer.awaits_large_frame());
-        let (result, returned) = stream.read(buffer).await;
-        buffer = returned;
+        let result;
+        match &mut decryptor {
+            None => (result, buffer) = stream.read(buffer).await,
+            Some(it) => result = it.read(&connection, &mut stream, buffer.room()).await,
+        }
         match result {
             Ok(0) => break End::Closed(closed_by_other_end(&connection)),
             Ok(count) => buffer.received(count),
@@ -147,7 +170,11 @@ async fn run<S: Service>(
     core.large_frames.note(&connection, false);
     match end {
         End::Closed(reason) => finish(&core, &connection, &reason),
-        End::Moved(to, message) => hand_over(&core, &connection, &buffer, to, message),
+        End::Moved(to, message) => {
+            let decrypted = decryptor.as_deref().map_or(&[][..], Decryptor::unread);
+            let unread = [buffer.unread(), decrypted].concat();
+            hand_over(&core, &connection, unread, to, message);
+        }
     }
     drop(buffer);
     budget.give(large_bytes);
@@ -209,7 +236,7 @@ async fn frames<S: Service>(
         };
         connection
             .next_frame_bytes_max
-            .set(connection.frame_bytes_max);
+            .set(connection.frame_limit());
         let (bytes, start, shared) = buffer.frame_parts();
         let input = Frame {
             buffer: bytes,
@@ -301,7 +328,7 @@ fn forget<S: Service>(core: &Rc<Core<S>>, connection: &Connection<S::Message>) {
 fn hand_over<S: Service>(
     core: &Rc<Core<S>>,
     connection: &Connection<S::Message>,
-    buffer: &ReceiveBuffer,
+    unread: Vec<u8>,
     to: CoreId,
     message: S::Message,
 ) {
@@ -313,7 +340,6 @@ fn hand_over<S: Service>(
     // A duplicate travels, so that closing this core's descriptor does not end the connection.
     match Socket::duplicate(connection) {
         Ok(socket) => {
-            let unread = buffer.unread().to_vec();
             let envelope = Envelope::Arrival(socket, unread, message);
             core.post.borrow_mut().send(to, envelope);
             core.turn.set();

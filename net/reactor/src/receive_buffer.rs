@@ -166,6 +166,11 @@ impl ReceiveBuffer {
         );
     }
 
+    /// The room that [`ReceiveBuffer::reserve`] has made.
+    pub fn room(&mut self) -> &mut [u8] {
+        &mut Arc::get_mut(&mut self.bytes).expect("reserve left the memory unshared")[self.end..]
+    }
+
     /// Counts bytes the kernel has appended.
     pub fn received(&mut self, count: usize) {
         self.end += count;

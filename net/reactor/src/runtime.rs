@@ -18,15 +18,16 @@ use crate::config::{Deal, ReactorConfig};
 use crate::core_state::Core;
 use crate::file_threads::FileThreads;
 use crate::mailbox::{
-    CONTROL_COUNTERS, CONTROL_OUTSIDE, CONTROL_SHUTDOWN, Doorbell, Envelope, Letterbox, Post,
-    mailboxes,
+    CONTROL_COUNTERS, CONTROL_OFFLOADED, CONTROL_OUTSIDE, CONTROL_SHUTDOWN, Doorbell, Envelope,
+    Letterbox, Post, mailboxes,
 };
+use crate::offload::Pools;
 use crate::outside::{OutsideMail, OutsidePost};
 use crate::reader::{self, Origin};
 use crate::readiness::{self, BellReader};
 use crate::{
-    datagrams, descriptors, disk, driver, gauges, idle, large_frames, listener, pinning, signal,
-    timer, turn,
+    datagrams, descriptors, disk, driver, gauges, handshake, idle, large_frames, listener, pinning,
+    signal, timer, turn,
 };
 
 /// Mail taken before the turn ends and other tasks run: a core that is sent more than it can do
@@ -87,7 +88,7 @@ struct Seed<M> {
     config: ReactorConfig,
     post: Post<Envelope<M>>,
     letterbox: Letterbox<Envelope<M>, M>,
-    blocking: BlockingHandle,
+    helpers: (BlockingHandle, Pools),
     open: OpenConnections,
     made: Sender<Result<(), String>>,
     go: Receiver<OpenSockets>,
@@ -125,11 +126,9 @@ pub fn run<S: Service>(
     let signals = SignalFd::new().map_err(system("signalfd"))?;
     let ended = Arc::new(Doorbell::new().map_err(system("eventfd"))?);
     let helpers = blocking::start(&config).map_err(system("starting the disk helper"))?;
+    let pools = Pools::start(&config).map_err(system("starting the login threads"))?;
     let boxes = mailboxes(config.cores).map_err(system("eventfd"))?;
-    let doorbells: Vec<Arc<Doorbell>> = boxes
-        .iter()
-        .map(|(_, inbox)| Arc::clone(&inbox.doorbell))
-        .collect();
+    let doorbells = Vec::from_iter(boxes.iter().map(|it| Arc::clone(&it.1.doorbell)));
     let outside: Vec<Arc<OutsideMail<S::Message>>> =
         (0..config.cores).map(|_| Arc::default()).collect();
     let post = outside.iter().cloned().zip(doorbells.iter().cloned());
@@ -155,7 +154,7 @@ pub fn run<S: Service>(
                 inbox,
                 outside: Arc::clone(&outside[index]),
             },
-            blocking,
+            helpers: (blocking, pools.clone()),
             open: open.clone(),
             made: made.clone(),
             go,
@@ -254,7 +253,7 @@ async fn serve<S: Service>(seed: Seed<S::Message>, service: S, sockets: OpenSock
         config,
         service,
         seed.post,
-        seed.blocking,
+        seed.helpers,
         seed.open,
         sockets.datagrams,
     ));
@@ -330,6 +329,9 @@ async fn read_mail<S: Service>(
                 service.on_signal(now, &gauges, UserSignal::Counters, out);
             });
         }
+        if control & CONTROL_OFFLOADED != 0 {
+            core.offload.wake();
+        }
         if control & CONTROL_OUTSIDE != 0 {
             while let Some(message) = outside.take() {
                 let gauges = gauges::read(&core, &inbox);
@@ -359,9 +361,9 @@ fn receive<S: Service>(core: &Rc<Core<S>>, envelope: Envelope<S::Message>) {
         Envelope::Message(from, message) => {
             core.step(|service, now, out| service.on_message(now, from, message, out));
         }
-        Envelope::Accepted(socket) => reader::start(core, socket, Origin::Accepted),
+        Envelope::Accepted(socket) => handshake::accept(core, socket),
         Envelope::Arrival(socket, unread, message) => {
-            reader::start(core, socket, Origin::HandedOver { unread, message });
+            reader::start(core, socket, &unread, Origin::HandedOver { message });
         }
     }
 }

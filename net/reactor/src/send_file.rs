@@ -14,6 +14,8 @@
 //! Each batch is read from the page cache and verified before any byte of it is sent ([`VerifiedRange`]).
 
 use highwater_base::mutants::mutant;
+use highwater_tls::Session;
+use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, RawFd};
@@ -31,7 +33,7 @@ use crate::durable_writes::DurableWrites;
 use crate::file_turns::{FileTurns, Turn};
 use crate::signal::{Signal, yield_now};
 use crate::verified_range::VerifiedRange;
-use crate::{file_io, readiness};
+use crate::{encrypted, file_io, readiness};
 
 /// Bytes handed to one sendfile call, after which other connections get their turn: less than the
 /// core needs a third of a millisecond for.
@@ -78,6 +80,30 @@ pub(crate) struct Sender {
 pub(crate) struct Socket<'a> {
     pub fd: RawFd,
     pub stream: &'a TcpStream,
+    pub tls: &'a RefCell<Option<Box<Session>>>,
+}
+
+impl Socket<'_> {
+    /// Returns how many bytes of the file were taken; `None` when the socket is full.
+    fn send(self, file: RawFd, at: u64, len: usize) -> io::Result<Option<usize>> {
+        match self.tls.borrow_mut().as_mut() {
+            None => send_chunk(self.fd, file, at, len),
+            Some(session) => encrypted::send_range(self.fd, session, file, at, len),
+        }
+    }
+
+    /// Waits until no ciphertext is left over.
+    async fn flush(self) -> io::Result<()> {
+        while !self
+            .tls
+            .borrow_mut()
+            .as_mut()
+            .map_or(Ok(true), |it| encrypted::send_output(self.fd, it))?
+        {
+            readiness::writable(self.stream).await?;
+        }
+        Ok(())
+    }
 }
 
 impl Sender {
@@ -155,7 +181,7 @@ impl Sender {
                 let reason = "verified pages are evicted before they can be sent";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
-            let sent = send_chunk(socket.fd, file, at, (end - at) as usize)?;
+            let sent = socket.send(file, at, (end - at) as usize)?;
             drop(turn);
             match sent {
                 Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -167,6 +193,7 @@ impl Sender {
                 verified.rewind_if_expired();
             }
         };
+        socket.flush().await?;
         yield_now().await;
         self.sent = Some((file, at + count as u64));
         Ok(count)

@@ -5,11 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_base::disk::DiskRequest;
-use highwater_port::{CloseKind, Command, ConnectionId, SendPiece, Service};
+use highwater_port::{CloseKind, Command, ConnectionClass, ConnectionId, SendPiece, Service};
 
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::mailbox::Envelope;
+use crate::security::PeerSecurity;
 use crate::{datagrams, dial, disk, listener, timer, writer};
 
 /// How long a turn with mail that did not fit its ring waits for another input.
@@ -93,6 +94,19 @@ fn carry_out<S: Service>(
             connection.paused.set(false);
             connection.reader.set();
         }),
+        Command::LoggedIn(id) => with_connection(core, id, |connection| {
+            connection.pending_login.take();
+            connection
+                .next_frame_bytes_max
+                .set(connection.frame_bytes_max);
+        }),
+        Command::Offload(work) => {
+            let core = Rc::clone(core);
+            monoio::spawn(async move {
+                let message = core.offload.run(ConnectionClass::Client, work.0).await;
+                core.step(|service, now, out| service.on_message(now, core.id, message, out));
+            });
+        }
         Command::Hold(file) => core.files.borrow_mut().hold_for_send(file),
         Command::Release(file) => core.files.borrow_mut().release(file),
         Command::HandOver(id, to, message) => with_connection(core, id, |connection| {
@@ -106,7 +120,11 @@ fn carry_out<S: Service>(
         Command::Datagram(to, bytes) => {
             let socket = core.datagrams.as_ref();
             let socket = socket.expect("core 0 of a node with a datagram address sends datagrams");
-            datagrams::send(socket, to, &bytes);
+            datagrams::send(
+                socket,
+                to,
+                &PeerSecurity::seal(core.config.security.peers.as_deref(), &bytes),
+            );
             core.outbox(|out| out.recycle(bytes));
         }
         Command::Mail(to, message) if to == core.id => {

@@ -27,6 +27,8 @@ use socket2::Socket;
 
 use crate::process::{process_use, stat_fields};
 
+/// More than a member of a cluster can have.
+const LISTENERS_MAX: usize = 16;
 /// How often it looks.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// What `ps` shows, with the node's process id. Without the binary's name, so that who stops or kills the
@@ -41,8 +43,8 @@ const STAT_ARGUMENTS_END: usize = 46;
 struct Shared {
     /// Of core 0.
     turns: AtomicU64,
-    /// The descriptor on which core 0 accepts clients; 0 when it accepts none.
-    listener: AtomicI32,
+    /// The descriptors on which core 0 accepts clients, by the index of the listener; 0 for none.
+    listeners: [AtomicI32; LISTENERS_MAX],
     /// The process id of the watchdog.
     watchdog: AtomicI32,
 }
@@ -88,15 +90,24 @@ impl Pulse {
     }
 
     /// Clients are accepted on this socket from now on.
-    pub(crate) fn accepts_on(self, listener: &Socket) {
-        self.0
-            .listener
-            .store(listener.as_raw_fd(), Ordering::Relaxed);
+    pub(crate) fn accepts_on(self, index: usize, listener: &Socket) {
+        self.0.listeners[index].store(listener.as_raw_fd(), Ordering::Relaxed);
     }
 
     /// Core 0 is about to end: that it takes no more turns means nothing.
     pub(crate) fn ends(self) {
-        self.0.listener.store(0, Ordering::Relaxed);
+        self.0
+            .listeners
+            .iter()
+            .for_each(|it| it.store(0, Ordering::Relaxed));
+    }
+
+    fn listeners(self) -> impl Iterator<Item = RawFd> {
+        self.0
+            .listeners
+            .iter()
+            .map(|it| it.load(Ordering::Relaxed))
+            .filter(|fd| *fd != 0)
     }
 }
 
@@ -269,11 +280,9 @@ impl Watchdog {
     }
 
     fn has_moved(&mut self) -> bool {
-        let Shared {
-            turns, listener, ..
-        } = self.pulse.0;
+        let turns = &self.pulse.0.turns;
         let before = mem::replace(&mut self.turns_seen, turns.load(Ordering::Relaxed));
-        let has_moved = before != self.turns_seen || listener.load(Ordering::Relaxed) == 0;
+        let has_moved = before != self.turns_seen || self.pulse.listeners().next().is_none();
         if has_moved {
             self.moved_at = Instant::now();
         }
@@ -286,7 +295,13 @@ impl Watchdog {
     /// # Errors
     /// The node's sockets cannot be reached.
     pub fn close_clients(&self) -> io::Result<usize> {
-        let listener = self.pulse.0.listener.load(Ordering::Relaxed);
+        self.pulse
+            .listeners()
+            .map(|it| self.close_clients_of(it))
+            .sum()
+    }
+
+    fn close_clients_of(&self, listener: RawFd) -> io::Result<usize> {
         let listener = Socket::from(self.descriptor(listener)?);
         let Some(address) = listener.local_addr()?.as_socket() else {
             return Ok(0);

@@ -12,10 +12,12 @@ use std::rc::Rc;
 
 use highwater_base::disk::FileId;
 use highwater_port::{CloseKind, CloseReason, SendPiece, Service};
+use highwater_tls::Session;
 use monoio::net::TcpStream;
 
 use crate::connection::Connection;
 use crate::core_state::Core;
+use crate::encrypted;
 use crate::readiness;
 use crate::send_file::{self, Socket};
 use crate::stream::View;
@@ -23,12 +25,15 @@ use crate::stream::View;
 /// Pieces gathered into one call.
 const PIECES_PER_CALL_MAX: usize = 64;
 
+/// Plaintext that one connection encrypts before the others get their turn.
+const ENCRYPTED_PER_TURN_MAX: usize = 128 * 1024;
+
 /// How far sending got.
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
     /// Nothing is queued any more.
     Empty,
-    /// The socket's buffer is full.
+    /// The socket's buffer is full, or the connection has had its turn.
     Full,
     /// The next piece is a file.
     File,
@@ -64,6 +69,7 @@ pub(crate) fn let_go<S: Service>(core: &Core<S>, connection: &Connection<S::Mess
         }
     }
     connection.queued_bytes.set(0);
+    connection.encrypted.set(0);
     connection.sent.set(0);
 }
 
@@ -90,13 +96,20 @@ fn send_memory<S: Service>(
     connection: &Connection<S::Message>,
 ) -> io::Result<Progress> {
     let mut queue = connection.queue.borrow_mut();
+    let mut encrypted_bytes = 0;
     loop {
         match queue.front() {
             None => return Ok(Progress::Empty),
             Some(SendPiece::File { .. }) => return Ok(Progress::File),
             Some(_) => {}
         }
-        match send_gathered(connection.fd, &queue, connection.sent.get())? {
+        let sent = match connection.tls.borrow_mut().as_mut() {
+            None => send_gathered(connection.fd, &queue, connection.sent.get())?,
+            Some(_) if encrypted_bytes >= ENCRYPTED_PER_TURN_MAX => None,
+            Some(session) => send_encrypted(connection, session, &queue)?
+                .inspect(|count| encrypted_bytes += count),
+        };
+        match sent {
             None => return Ok(Progress::Full),
             Some(count) => {
                 connection
@@ -107,6 +120,23 @@ fn send_memory<S: Service>(
             }
         }
     }
+}
+
+/// Like [`send_gathered`]. Plaintext stays queued until all of its ciphertext is with the kernel.
+fn send_encrypted<M>(
+    connection: &Connection<M>,
+    session: &mut Session,
+    queue: &VecDeque<SendPiece>,
+) -> io::Result<Option<usize>> {
+    if connection.encrypted.get() == 0 {
+        connection.encrypted.set(encrypted::send_pieces(
+            connection.fd,
+            session,
+            queue,
+            connection.sent.get(),
+        )?);
+    }
+    Ok(encrypted::send_output(connection.fd, session)?.then(|| connection.encrypted.take()))
 }
 
 /// Drops `sent` bytes from the front of the queue; returns how far into the new front they reach.
@@ -133,19 +163,10 @@ fn send_gathered(fd: RawFd, queue: &VecDeque<SendPiece>, skip: usize) -> io::Res
     let mut count = 0;
     let mut more = false;
     for (at, piece) in queue.iter().enumerate() {
-        let bytes = match piece {
-            SendPiece::Bytes(bytes) => bytes.as_slice(),
-            SendPiece::Memory(slice) => slice.bytes(),
-            SendPiece::Shared(slice) => slice.bytes(),
-            SendPiece::File { .. } => {
-                more = true;
-                break;
-            }
-        };
-        if count == PIECES_PER_CALL_MAX {
+        let Some(bytes) = piece.bytes().filter(|_| count < PIECES_PER_CALL_MAX) else {
             more = true;
             break;
-        }
+        };
         let bytes = if at == 0 { &bytes[skip..] } else { bytes };
         vectors[count] = libc::iovec {
             iov_base: bytes.as_ptr().cast_mut().cast(),
@@ -236,6 +257,7 @@ async fn send_all<S: Service>(
                 let socket = Socket {
                     fd: connection.fd,
                     stream,
+                    tls: &connection.tls,
                 };
                 let places = (&core.file_turns, &core.durable_writes);
                 let sent = sender.send(places, &source, socket, range, readable_end);

@@ -8,6 +8,7 @@ use crate::schema::{Api, Field, Struct, Type, Versions};
 pub fn messages(apis: &[Api]) -> String {
     let mut out = String::new();
     api_table(&mut out, apis);
+    throttle_table(&mut out, apis);
     walk_request(&mut out, apis);
     for api in apis {
         let _ = writeln!(out, "/// {} (key {}).", api.name, api.key);
@@ -30,6 +31,32 @@ fn snake(name: &str) -> String {
         out.extend(letter.to_lowercase());
     }
     out
+}
+
+/// Where a response has its throttle time, if only an error code can precede it.
+fn throttle_table(out: &mut String, apis: &[Api]) {
+    out.push_str("impl ApiKey {\n");
+    out.push_str("    /// The position of the throttle time in a response body, if it is fixed.\n");
+    out.push_str("    pub fn throttle_position(self, version: i16) -> Option<usize> {\n");
+    out.push_str("        match self {\n");
+    for api in apis {
+        let response = api
+            .structs
+            .iter()
+            .filter(|it| it.name == format!("{}Response", api.name));
+        let mut fields = response.flat_map(|it| &it.fields).peekable();
+        let position = fields
+            .next_if(|it| it.name == "error_code")
+            .map_or(0, |_| 2);
+        if let Some(field) = fields.next_if(|it| it.name == "throttle_time_ms") {
+            let (name, from) = (&api.name, field.versions.low);
+            let _ = writeln!(
+                out,
+                "            ApiKey::{name} if version >= {from} => Some({position}),"
+            );
+        }
+    }
+    out.push_str("            _ => None,\n        }\n    }\n}\n\n");
 }
 
 fn api_table(out: &mut String, apis: &[Api]) {
@@ -101,6 +128,7 @@ impl Emitter<'_> {
             Type::Uint16 => "u16".into(),
             Type::Int32 => "i32".into(),
             Type::Int64 => "i64".into(),
+            Type::Float64 => "f64".into(),
             Type::Uuid => "TopicId".into(),
             Type::String => "&'a str".into(),
             Type::Bytes => "&'a [u8]".into(),

@@ -68,13 +68,18 @@ fn put_tags(partition: &FetchedPartition, out: &mut Vec<u8>) {
 #[derive(Clone, Copy, Debug)]
 pub struct FetchResponseEncoder {
     version: i16,
+    /// The throttle time of the response.
+    pub throttle_ms: i32,
 }
 
 impl FetchResponseEncoder {
     /// An encoder for a version.
     #[must_use]
     pub fn new(version: i16) -> FetchResponseEncoder {
-        FetchResponseEncoder { version }
+        FetchResponseEncoder {
+            version,
+            throttle_ms: 0,
+        }
     }
 
     fn flexible(&self) -> bool {
@@ -93,7 +98,7 @@ impl FetchResponseEncoder {
     ) {
         0u32.put(out);
         encode_response_header(ApiKey::Fetch, self.version, correlation_id, out);
-        0i32.put(out); // throttle_time_ms
+        self.throttle_ms.put(out);
         if self.version >= 7 {
             error_code.put(out);
             session_id.put(out);

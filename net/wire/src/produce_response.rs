@@ -40,6 +40,8 @@ pub struct ProducedPartition<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct ProduceResponseEncoder {
     version: i16,
+    /// The throttle time of the response.
+    pub throttle_ms: i32,
 }
 
 /// A string cut to the maximum of a two-byte length.
@@ -65,7 +67,10 @@ impl ProduceResponseEncoder {
     /// An encoder for a version.
     #[must_use]
     pub fn new(version: i16) -> ProduceResponseEncoder {
-        ProduceResponseEncoder { version }
+        ProduceResponseEncoder {
+            version,
+            throttle_ms: 0,
+        }
     }
 
     fn flexible(&self) -> bool {
@@ -125,7 +130,7 @@ impl ProduceResponseEncoder {
 
     /// Ends the frame that starts at the front of `out`; with where the current leaders are.
     pub fn finish(&self, leaders: &[NodeEndpoint<'_>], out: &mut Vec<u8>) {
-        0i32.put(out); // throttle_time_ms
+        self.throttle_ms.put(out);
         match self.version >= LEADER_FROM {
             true => put_endpoints(leaders, out),
             false if self.flexible() => put_no_tags(out),

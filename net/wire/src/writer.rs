@@ -35,7 +35,7 @@ macro_rules! fixed_numbers {
         }
     )*};
 }
-fixed_numbers!(i8, i16, u16, i32, i64, u32);
+fixed_numbers!(i8, i16, u16, i32, i64, u32, f64);
 
 impl Fixed for bool {
     const BYTES: usize = 1;

@@ -17,13 +17,16 @@ fn decode(name: &str, version: i16, bytes: &[u8]) -> bool {
                     return false;
                 };
                 let copy = message;
-                assert_eq!(message, copy, "every element decodes again");
+                assert!(is_same(&message, &copy), "every element decodes again");
                 let mut out = Vec::new();
                 message
                     .encode(version, &mut out)
                     .expect("what was decoded encodes");
                 let again = highwater_wire::$module::$message::parse(version, &out);
-                assert_eq!(again.as_ref(), Ok(&message), "{name} {version}: {bytes:x?}");
+                assert!(
+                    is_same(&again, &Ok(message)),
+                    "{name} {version}: {bytes:x?}"
+                );
                 return true;
             }
         };
@@ -35,6 +38,11 @@ fn decode(name: &str, version: i16, bytes: &[u8]) -> bool {
     }
     for_each_api!(every);
     unreachable!("{name} is missing from the table")
+}
+
+/// Equality under which NaN equals itself.
+fn is_same<T: PartialEq + std::fmt::Debug>(one: &T, other: &T) -> bool {
+    one == other || format!("{one:?}") == format!("{other:?}")
 }
 
 #[test]

@@ -67,6 +67,25 @@ pub fn log_spec(config: LogConfig) -> PartitionSpec {
     }
 }
 
+/// Allows writes to topics with `count` prefixes, of which the first matches.
+fn enforce(config: &mut NodeConfig, image: &mut Image, count: usize) {
+    config.authorization_mode = "enforce".into();
+    image.configure_node(config);
+    for index in 0..count {
+        image.apply(&MetadataRecord::Acl {
+            codes: [2, 4, 4, 3],
+            is_present: true,
+            name: if index == 0 {
+                TOPIC_NAME.into()
+            } else {
+                format!("order{index}")
+            },
+            principal: "User:ANONYMOUS".into(),
+            host: "*".into(),
+        });
+    }
+}
+
 /// The shard, one connection, and what is under way.
 pub struct Node {
     shard: Shard,
@@ -86,9 +105,12 @@ impl Node {
     /// # Panics
     /// When the broker's own defaults are refused.
     #[must_use]
-    pub fn start() -> Node {
-        let config = NodeConfig::load(None, [], &[]).expect("the defaults are valid");
+    pub fn start(acls: usize) -> Node {
+        let mut config = NodeConfig::load(None, [], &[]).expect("the defaults are valid");
         let mut image = Image::new(config.node_id, TopicConfig::default());
+        if acls > 0 {
+            enforce(&mut config, &mut image, acls);
+        }
         image.apply(&MetadataRecord::Topic {
             topic_id: TOPIC.0,
             name: TOPIC_NAME.to_owned(),
@@ -103,6 +125,7 @@ impl Node {
         let parts = ShardParts {
             core: CoreId(0),
             node: NodeIdentity {
+                security: Default::default(),
                 cluster_id: CLUSTER,
                 config: Arc::new(config),
                 advertised: ("localhost".to_owned(), 9092),

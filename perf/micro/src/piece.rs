@@ -30,7 +30,7 @@ pub trait Piece {
 }
 
 /// The names of all pieces, in the order of the data path.
-pub const NAMES: [&str; 19] = [
+pub const NAMES: [&str; 20] = [
     "parse_produce",
     "batch_check_1k",
     "batch_check_64k",
@@ -47,6 +47,7 @@ pub const NAMES: [&str; 19] = [
     "index_lookup",
     "build_fetch",
     "turn_produce_1k",
+    "turn_produce_1k_acls",
     "turn_produce_64k",
     "turn_fetch_1k",
     "turn_fetch_64k",
@@ -72,6 +73,7 @@ pub fn piece(name: &str) -> Option<Box<dyn Piece>> {
         "index_lookup" => Box::new(IndexLookup::new()),
         "build_fetch" => Box::new(BuildFetch::new()),
         "turn_produce_1k" => Box::new(ProduceTurn::new(1)),
+        "turn_produce_1k_acls" => Box::new(ProduceTurn::with_acls(1, 10_000)),
         "turn_produce_64k" => Box::new(ProduceTurn::new(64)),
         "turn_fetch_1k" => Box::new(FetchTurn::new(1)),
         "turn_fetch_64k" => Box::new(FetchTurn::new(64)),

@@ -29,8 +29,14 @@ impl ProduceTurn {
     /// With batches of so many records of 1 KiB.
     #[must_use]
     pub fn new(records: u32) -> ProduceTurn {
+        ProduceTurn::with_acls(records, 0)
+    }
+
+    /// The same on a node that enforces this many ACLs.
+    #[must_use]
+    pub fn with_acls(records: u32, acls: usize) -> ProduceTurn {
         let mut turn = ProduceTurn {
-            node: Node::start(),
+            node: Node::start(acls),
             batches: Batches::default(),
             records: FILL_RECORDS,
             batch: Vec::new(),

@@ -40,6 +40,18 @@ transaction describe open
 transaction abort open --yes
 transaction accept-loss
 top -d 200ms
+config set --all-brokers authorization.mode=audit
+user create u --generate
+user password u --generate
+user list
+acl create --user u --operation read --topic a
+acl list
+acl check --user u --operation read --topic a
+acl delete --user u --yes
+quota set --user u producer_byte_rate=1MB consumer_byte_rate=1MB
+quota unset --user u producer_byte_rate
+quota list
+user delete u --yes
 group delete-offsets g --topic a:0 --yes
 group delete g --yes
 cluster describe

@@ -5,6 +5,7 @@
 'use strict'
 
 const net = require('node:net')
+const tls = require('node:tls')
 const {
   CompressionCodecs, CompressionTypes, Kafka, Partitioners, logLevel,
 } = require('kafkajs')
@@ -24,8 +25,8 @@ class Network {
   sockets = new Set()
   isCut = false
 
-  dial = ({ host, port, onConnect }) => {
-    const socket = net.connect({ host, port }, onConnect)
+  dial = ({ host, port, ssl, onConnect }) => {
+    const socket = (ssl ? tls : net).connect({ host, port }, onConnect)
     this.sockets.add(socket)
     if (this.isCut) socket.destroy(new Error('this member has crashed'))
     return socket
@@ -126,7 +127,9 @@ class Broker {
   }
 
   connect(more = {}) {
+    const { SECURE_PORT, SASL_USER: username, SASL_PASSWORD: password } = process.env
     return new Kafka({
+      ...(SECURE_PORT && { ssl: true, sasl: { mechanism: 'scram-sha-512', username, password } }),
       clientId: 'interop',
       brokers: this.bootstrap,
       logLevel: logLevel.NOTHING,

@@ -55,6 +55,10 @@ DIFF_LINES_MAX = 60
 
 def normalise(text, side, step):
     text = text.replace(side.values["bootstrap"], "HOST:PORT")
+    text = re.sub(r" --command-config \S+JAVA_CONFIG", "", text)
+    # Kafka lists these in the order of a hash map.
+    listed = r"(?m)^((?:Quota|SCRAM credential) configs for .* are )(.*)"
+    text = re.sub(listed, lambda it: it[1] + ", ".join(sorted(it[2].split(", "))), text)
     text = text.replace(side.values["dir"], "DIR")
     text = re.sub(rf"\b{side.values['port']}\b", "PORT", text)
     for pattern, replacement in PATTERNS + tuple(step.hide):

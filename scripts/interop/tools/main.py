@@ -22,6 +22,7 @@ import steps_console
 import steps_data
 import steps_groups
 import steps_perf
+import steps_security
 import steps_topics
 import steps_transactions
 from compare import compare, listing
@@ -56,7 +57,13 @@ def options():
     )
     parser.add_argument("--json", action="store_true", help="one JSON document on stdout")
     parser.add_argument("--show", action="store_true", help="also what is printed the same")
+    parser.add_argument(
+        "--secure", action="store_true",
+        help="instead: acls and users, with Highwater as three nodes over SASL_SSL",
+    )
     chosen = parser.parse_args()
+    chosen.suites = steps_security.SUITES if chosen.secure else SUITES
+    names = [suite.name for suite in chosen.suites]
     chosen.only = chosen.only.split(",") if chosen.only else names
     unknown = sorted(set(chosen.only) - set(names))
     if unknown:
@@ -115,7 +122,7 @@ def apache_kafka(chosen):
     """Its address, for a `with`: the one that was named, or one that is started and stopped."""
     if chosen.kafka:
         return contextlib.nullcontext(chosen.kafka)
-    return either_broker.kafka()
+    return either_broker.kafka(steps_security.KAFKA_SETTINGS if chosen.secure else "")
 
 
 def judge_own_lag(suite, step, result, highwater, report):
@@ -154,14 +161,15 @@ def run_suite(suite, sides, highwater, report, show):
 
 
 def run(chosen, kafka, directory, report):
-    with broker.Broker(Path(chosen.start), report, HIGHWATER_SETTINGS) as highwater:
+    how = {"security": "sasl"} if chosen.secure else {"sets": HIGHWATER_SETTINGS}
+    with broker.Broker(Path(chosen.start), report, **how) as highwater:
         if not highwater.start():
             return
         with (
             Side("kafka", kafka, directory / "kafka") as first,
             Side("highwater", highwater.bootstrap, directory / "highwater") as second,
         ):
-            for suite in SUITES:
+            for suite in chosen.suites:
                 if suite.name in chosen.only:
                     run_suite(suite, (first, second), highwater, report, chosen.show)
         highwater.stop()

@@ -5,8 +5,11 @@ in from the side it runs on: {bootstrap}, {dir} (a directory of its own), and wh
 """
 
 import enum
+import os
 import shlex
 from dataclasses import dataclass, field
+
+from kit.commands import is_secure
 
 TOOLS_PACKAGE = "org.apache.kafka.tools"
 # name: the class with main.
@@ -40,6 +43,7 @@ ADDRESS_FIRST = frozenset({"features", "metadata-quorum", "transactions"})
 OWN_PROCESS = frozenset({"verifiable-producer"})
 
 DEFAULT_LIMIT_S = 20
+CHANGES = ("create", "alter", "delete", "add", "remove")
 
 
 class Order(enum.Enum):
@@ -88,7 +92,7 @@ class Step:
 
     def changes(self):
         """Whether it changes metadata."""
-        return any(f" --{verb} " in self.command for verb in ("create", "alter", "delete"))
+        return any(f" --{verb} " in self.command for verb in CHANGES)
 
 
 @dataclass(frozen=True)
@@ -144,6 +148,8 @@ def words_of(command, values):
     tool, *rest = [word.format_map(values) for word in shlex.split(command)]
     main = TOOLS[tool]
     address = ["--bootstrap-server", values["bootstrap"]]
+    if is_secure(values["bootstrap"]):
+        address += ["--command-config", os.environ["JAVA_CONFIG"]]
     return [main, *address, *rest] if tool in ADDRESS_FIRST else [main, *rest, *address]
 
 

@@ -15,7 +15,6 @@ KEYS = ByDesign(
 OWN_FILE = ByDesign("Highwater has a configuration file of its own, with its own keys", r"^ [a-z]")
 UNKNOWN_KEY = ByDesign("a key that nothing reads is refused, as a topic's is", "")
 NO_LOGGERS = ByDesign("there are no loggers to set one by one", "")
-NO_QUOTAS = ByDesign("there are no quotas: the requests are not served", "")
 
 TOPIC = "--entity-type topics --entity-name cfg-one"
 TOPICS = (
@@ -136,19 +135,17 @@ OTHERS = (
         "--alter --broker-logger 1 --add-config kafka.server.KafkaApis=DEBUG",
         by_design=NO_LOGGERS,
     ),
-    configs("users, describe", "--describe --entity-type users", by_design=NO_QUOTAS),
-    configs("clients, describe", "--describe --entity-type clients", by_design=NO_QUOTAS),
+    configs("users, describe", "--describe --entity-type users"),
+    configs("clients, describe", "--describe --entity-type clients"),
     configs(
         "client, alter",
         "--alter --client c --add-config producer_byte_rate=1000000",
-        by_design=NO_QUOTAS,
     ),
     configs(
         "client, delete",
         "--alter --client c --delete-config producer_byte_rate",
-        by_design=NO_QUOTAS,
     ),
-    configs("ips, describe", "--describe --entity-type ips", by_design=NO_QUOTAS),
+    configs("ips, describe", "--describe --entity-type ips"),
     configs("client metrics, describe", "--describe --entity-type client-metrics"),
     configs("group, describe", "--describe --group cfg-group"),
     configs(

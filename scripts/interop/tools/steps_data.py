@@ -178,7 +178,7 @@ NODE = Suite(
             ),
         ),
         not_served("quorum", "metadata-quorum describe --status", "DescribeQuorum"),
-        not_served("access lists", "acls --list", "DescribeAcls", code=1),
+        Step("access lists", "acls --list", code=1),
         Step(
             "leader election", "leader-election --election-type preferred --all-topic-partitions"
         ),

@@ -32,6 +32,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-meta",
         &[
+            "highwater-security",
             "highwater-balancer",
             "highwater-base",
             "highwater-membership",
@@ -42,7 +43,9 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-wire",
         ],
     ),
-    ("highwater-ops", &[]),
+    ("highwater-security", &["highwater-base"]),
+    ("highwater-tls", &[]),
+    ("highwater-ops", &["highwater-security", "highwater-tls"]),
     ("highwater-gossip", &["highwater-base"]),
     (
         "highwater-membership",
@@ -81,11 +84,29 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-store",
         ],
     ),
-    ("highwater-reactor", &["highwater-base", "highwater-port"]),
-    ("highwater-client", &["highwater-base", "highwater-wire"]),
+    (
+        "highwater-reactor",
+        &[
+            "highwater-security",
+            "highwater-tls",
+            "highwater-base",
+            "highwater-port",
+        ],
+    ),
+    (
+        "highwater-client",
+        &[
+            "highwater-security",
+            "highwater-tls",
+            "highwater-base",
+            "highwater-wire",
+        ],
+    ),
     (
         "highwater-cli",
         &[
+            "highwater-security",
+            "highwater-tls",
             "highwater-balancer",
             "highwater-base",
             "highwater-client",
@@ -99,6 +120,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-broker",
         &[
+            "highwater-security",
             "highwater-balancer",
             "highwater-gossip",
             "highwater-base",
@@ -119,6 +141,8 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-node",
         &[
+            "highwater-security",
+            "highwater-tls",
             "highwater-gossip",
             "highwater-base",
             "highwater-bench",

@@ -2,13 +2,10 @@
 //!
 //! Fields that a node of another version lacks count as zero.
 
-use std::time::Duration;
+use crate::http::OpsClient;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use ureq::Agent;
-
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// A node's counters at one moment.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -137,25 +134,22 @@ pub(super) struct Software {
     pub version: String,
 }
 
-/// Talks to nodes directly, as the Kafka client does, whatever proxy the environment names.
-pub(crate) fn agent() -> Agent {
-    let config = Agent::config_builder().proxy(None);
-    config.timeout_global(Some(ANSWER_WITHIN)).build().into()
-}
-
 pub(crate) fn get<T: DeserializeOwned>(
-    agent: &Agent,
+    agent: &OpsClient,
     address: &str,
     path: &str,
 ) -> Result<T, String> {
-    let answer = agent.get(format!("http://{address}{path}")).call();
-    let body = answer.and_then(|mut answer| answer.body_mut().read_to_vec());
-    let body = body.map_err(|error| format!("{address}: {error}"))?;
+    let (status, body) = agent
+        .get(address, path)
+        .map_err(|error| format!("{address}: {error}"))?;
+    if !status.is_success() {
+        return Err(format!("{address}: {status}"));
+    }
     serde_json::from_slice(&body)
         .map_err(|error| format!("{address} is not a Highwater operations endpoint: {error}"))
 }
 
-pub(super) fn sample(agent: &Agent, address: &str, at_ns: u64) -> Result<Sample, String> {
+pub(super) fn sample(agent: &OpsClient, address: &str, at_ns: u64) -> Result<Sample, String> {
     let cores = get(agent, address, "/v1/cores")?;
     let node = get(agent, address, "/v1/node")?;
     Ok(Sample {

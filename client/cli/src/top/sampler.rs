@@ -12,13 +12,13 @@ use highwater_client::calls::{
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_wire::OPS_LISTENER;
-use ureq::Agent;
 
 use super::breakdown::{self, ReplicasView};
 use super::endpoint::{self, Sample};
 use super::view::{History, NodeView, View};
 use crate::CommandError;
 use crate::group::{Lags, Summary};
+use crate::http::OpsClient;
 
 /// For each kind of question to brokers.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ const BROKERS_PER_NODE: i32 = 1000;
 
 pub(super) struct Sampler {
     client: Client,
-    agent: Agent,
+    agent: OpsClient,
     given: Vec<String>,
     cluster: ClusterDescription,
     /// The endpoints that brokers have named, until one fails.
@@ -52,8 +52,8 @@ impl Sampler {
     pub async fn new(client: Client, given: Vec<String>) -> Result<Sampler, CommandError> {
         Ok(Sampler {
             cluster: client.call(Target::Any, &DescribeCluster).await?,
+            agent: OpsClient::new(client.security()),
             client,
-            agent: endpoint::agent(),
             given,
             endpoints: BTreeMap::new(),
             histories: BTreeMap::new(),

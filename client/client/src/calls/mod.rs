@@ -3,6 +3,7 @@
 //! A [`Call`] hides versions and wire types from its caller. Producing and consuming are no calls: their
 //! bytes belong to the producer's and the consumer's state machines.
 
+mod acls;
 mod attempts;
 mod cluster;
 mod compaction;
@@ -17,13 +18,17 @@ mod log_dirs;
 mod metadata;
 mod offsets;
 mod producer_id;
+mod quotas;
 mod reassignments;
 mod record_time;
+mod sasl;
 mod topics;
 mod transaction_admin;
 mod transactions;
+mod users;
 mod versions;
 
+pub use acls::{CreateAcls, DeleteAcls, DescribeAcls};
 pub use attempts::{AfterFailure, Attempts};
 pub use cluster::{
     ClusterDescription, DescribeBalancer, DescribeCluster, DescribeVoters, DescribedBroker,
@@ -51,11 +56,13 @@ pub use log_dirs::{DescribeDisks, DescribeLogDirs, LogDirectory, PartitionOnDisk
 pub use metadata::FetchMetadata;
 pub use offsets::{DeleteRecords, ListOffsets, ListStableOffsets, OffsetAt, OffsetSpec};
 pub use producer_id::{InitProducerId, ProducerIdentity};
+pub use quotas::{AlterQuotas, ListQuotas};
 pub use reassignments::{
     ElectPreferredLeaders, ElectUncleanLeaders, ListReassignments, OngoingReassignment,
     ReassignPartitions, Reassignment, RebalancePartitions,
 };
 pub use record_time::{FetchRecordTime, RecordTime};
+pub use sasl::{SaslAuthenticate, SaslHandshake};
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
 pub use transaction_admin::{
     AbortInPartition, ActiveProducer, DescribeProducers, DescribeTransaction, DescribedTransaction,
@@ -65,6 +72,7 @@ pub use transactions::{
     AddOffsets, AddPartitions, CommitInTransaction, EndTransaction, FindTransactionCoordinator,
     InFirstVersion, InitTransactions, TransactionWriter,
 };
+pub use users::{DeleteCredential, ListUsers, SetCredential};
 pub use versions::{ApiVersions, BrokerVersions};
 
 use highwater_base::ErrorCode;

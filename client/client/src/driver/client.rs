@@ -16,6 +16,7 @@ use crate::calls::{AfterFailure, AnswerError, Attempts, Call, FetchMetadata, Tar
 use crate::connection::RequestHead;
 use crate::error::{ClientError, ErrorKind};
 use crate::metadata::MetadataCache;
+use crate::security::Security;
 
 /// Wait before another attempt after a failure that may pass.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -54,6 +55,7 @@ pub struct Client<R: Runtime> {
 pub(super) struct Inner {
     settings: ClientSettings,
     bootstrap: Vec<String>,
+    security: Security,
     clock: Clock,
     pub(super) metadata: RefCell<MetadataCache>,
     links: RefCell<BTreeMap<i32, Rc<Link>>>,
@@ -122,11 +124,24 @@ impl<R: Runtime> Client<R> {
     /// # Errors
     /// None of them answers.
     pub async fn connect(bootstrap: &str, settings: ClientSettings) -> Result<Self, ClientError> {
+        Client::connect_secure(bootstrap, settings, Security::default()).await
+    }
+
+    /// The same with TLS, SASL or both.
+    ///
+    /// # Errors
+    /// As [`Client::connect`], or the handshake or the login fails.
+    pub async fn connect_secure(
+        bootstrap: &str,
+        settings: ClientSettings,
+        security: Security,
+    ) -> Result<Self, ClientError> {
         let bootstrap = addresses_of(bootstrap)?;
         let client = Client {
             inner: Rc::new(Inner {
                 settings,
                 bootstrap,
+                security,
                 clock: R::clock(),
                 metadata: RefCell::default(),
                 links: RefCell::default(),
@@ -141,6 +156,12 @@ impl<R: Runtime> Client<R> {
         };
         client.refresh(Some(Vec::new())).await?;
         Ok(client)
+    }
+
+    /// What it connects with.
+    #[must_use]
+    pub fn security(&self) -> &Security {
+        &self.inner.security
     }
 
     /// The moment, as the client's clock has it.
@@ -168,10 +189,11 @@ impl<R: Runtime> Client<R> {
     }
 
     pub(super) async fn open(&self, address: &str) -> Result<Rc<Link>, ClientError> {
-        Link::open::<R>(
+        Link::open_secure::<R>(
             address,
             &self.inner.settings.client_id,
             self.connect_timeout(),
+            self.security(),
         )
         .await
     }
@@ -308,7 +330,14 @@ impl<R: Runtime> Client<R> {
 
     async fn fetch_metadata(&self, topics: Option<Vec<String>>) -> Result<(), ClientError> {
         let link = self.any_link().await?;
-        let answer = self.call_on(&link, &FetchMetadata { topics }).await?;
+        let call = FetchMetadata { topics };
+        let answer = match self.call_on(&link, &call).await {
+            // That broker has just failed, but any other can answer.
+            Err(ClientError::Disconnected { .. }) => {
+                self.call_on(&self.any_link().await?, &call).await?
+            }
+            answer => answer?,
+        };
         let mut metadata = self.inner.metadata.borrow_mut();
         metadata.update(answer);
         // A broker that left the cluster is not waited for.

@@ -4,6 +4,8 @@
 //! bytes make no sense, an answer takes too long) ends the link and fails everything outstanding;
 //! both tasks take back what they wait for and let go of the socket, whatever the peer does.
 
+mod secure;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -12,6 +14,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use highwater_tls::Session;
 use highwater_wire::{ApiKey, EncodeError};
 
 use super::runtime::{Reader, Runtime, Writer};
@@ -19,15 +22,20 @@ use super::signal::{Signal, unless, wake};
 use crate::calls::{ApiVersions, BrokerVersions, Call};
 use crate::connection::{Connection, RequestHead, Response};
 use crate::error::ClientError;
+use crate::security::Security;
 
 const READ_BYTES: usize = 256 * 1024;
 /// The same until a read has filled that: most connections carry only small answers.
 const FIRST_READ_BYTES: usize = 16 * 1024;
+/// How a listener with TLS begins its answer to plaintext.
+const TLS_ALERT: [u8; 2] = [0x15, 3];
 
 /// See the module.
 pub struct Link {
     address: String,
     connection: RefCell<Connection>,
+    tls: Option<RefCell<Session>>,
+    interlude: RefCell<Option<secure::Interlude>>,
     waiting: RefCell<BTreeMap<u64, Waiting>>,
     tag_next: Cell<u64>,
     versions: RefCell<BrokerVersions>,
@@ -59,12 +67,35 @@ impl Link {
         client_id: &str,
         timeout: Duration,
     ) -> Result<Rc<Link>, ClientError> {
+        Link::open_secure::<R>(address, client_id, timeout, &Security::default()).await
+    }
+
+    /// The same with TLS, SASL or both.
+    ///
+    /// # Errors
+    /// As [`Link::open`], or the handshake or the login fails.
+    pub async fn open_secure<R: Runtime>(
+        address: &str,
+        client_id: &str,
+        timeout: Duration,
+        security: &Security,
+    ) -> Result<Rc<Link>, ClientError> {
         let failed = |reason: String| ClientError::Connect {
             address: address.to_string(),
             reason,
         };
-        let (reader, writer) = connect::<R>(address, timeout).await.map_err(failed)?;
+        let (mut reader, mut writer) = connect::<R>(address, timeout).await.map_err(failed)?;
+        let tls = match &security.tls {
+            Some(tls) => Some(
+                secure::handshake(tls, address, &mut reader, &mut writer, R::sleep(timeout))
+                    .await
+                    .map_err(failed)?,
+            ),
+            None => None,
+        };
         let link = Rc::new(Link {
+            tls: tls.map(RefCell::new),
+            interlude: RefCell::new(None),
             address: address.to_string(),
             connection: RefCell::new(Connection::new(client_id)),
             waiting: RefCell::default(),
@@ -79,7 +110,11 @@ impl Link {
         });
         R::spawn(read(Rc::clone(&link), reader));
         R::spawn(write(Rc::clone(&link), writer));
-        match link.learn_versions::<R>(timeout).await {
+        let opened = match (link.learn_versions::<R>(timeout).await, &security.sasl) {
+            (Ok(()), Some(sasl)) => link.stay_logged_in::<R>(sasl, client_id, timeout).await,
+            (learned, _) => learned,
+        };
+        match opened {
             Ok(()) => Ok(link),
             Err(error) => {
                 link.close(error.clone());
@@ -235,11 +270,21 @@ impl Link {
     }
 
     fn take_in(&self, bytes: &[u8]) {
+        let mut interlude = self.interlude.borrow_mut();
+        if let Some(login) = interlude.as_mut() {
+            self.progress.notify();
+            if login.due == 0 {
+                return login.connection.handle_bytes(bytes);
+            }
+        }
         let mut connection = self.connection.borrow_mut();
         connection.handle_bytes(bytes);
         loop {
             match connection.poll_response() {
                 Ok(Some(response)) => {
+                    if let Some(login) = interlude.as_mut() {
+                        login.due = login.due.saturating_sub(1);
+                    }
                     let mut waiting = self.waiting.borrow_mut();
                     if let Some(waiting) = waiting.get_mut(&response.tag) {
                         waiting.response = Some(response);
@@ -251,7 +296,11 @@ impl Link {
                 Ok(None) => return,
                 Err(error) => {
                     drop(connection);
-                    self.close(self.protocol(&error.to_string()));
+                    let is_tls = self.tls.is_none() && bytes.starts_with(&TLS_ALERT);
+                    self.close(self.protocol(&match is_tls {
+                        true => "it uses TLS, so security.protocol must be SSL or SASL_SSL".into(),
+                        false => error.to_string(),
+                    }));
                     return;
                 }
             }
@@ -287,7 +336,14 @@ async fn read(link: Rc<Link>, mut reader: impl Reader) {
         match result {
             Ok(0) => link.lost("the broker closed it".to_string()),
             Ok(count) => {
-                link.take_in(buffer.get(..count).unwrap_or_default());
+                let bytes = buffer.get_mut(..count).unwrap_or_default();
+                match &link.tls {
+                    None => link.take_in(bytes),
+                    Some(tls) => tls
+                        .borrow_mut()
+                        .receive(bytes, &mut |it| link.take_in(it))
+                        .unwrap_or_else(|why| link.lost(why)),
+                }
                 if count >= FIRST_READ_BYTES {
                     buffer.resize(READ_BYTES, 0);
                 }
@@ -301,8 +357,20 @@ async fn write(link: Rc<Link>, mut writer: impl Writer) {
     let mut buffer = Vec::new();
     loop {
         let seen = link.output.seen();
-        let taken = link.queued.get();
-        link.connection.borrow_mut().take_output(&mut buffer);
+        let taken = match link.interlude.borrow_mut().as_mut() {
+            Some(login) => login.take_output(&mut buffer),
+            None => {
+                link.connection.borrow_mut().take_output(&mut buffer);
+                link.queued.get()
+            }
+        };
+        if let Some(mut tls) = link.tls.as_ref().map(RefCell::borrow_mut) {
+            if let Err(why) = tls.queue(&buffer) {
+                return link.lost(why);
+            }
+            buffer.clear();
+            std::mem::swap(&mut buffer, &mut tls.output);
+        }
         if buffer.is_empty() {
             match unless(link.ended(), link.output.changed_since(seen)).await {
                 Some(()) => continue,

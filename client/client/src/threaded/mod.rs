@@ -28,6 +28,7 @@ use tokio::task::JoinSet;
 use crate::calls::{Call, Target};
 use crate::driver::{ClientSettings, on_tokio};
 use crate::error::ClientError;
+use crate::security::Security;
 
 /// Jobs that the client's thread has not begun. Begun ones are as many as callers wait for.
 pub const JOBS_WAITING_MAX: usize = 64;
@@ -54,12 +55,24 @@ impl Client {
     /// # Errors
     /// None of them answers, or the system has no thread to give.
     pub async fn connect(bootstrap: &str, settings: ClientSettings) -> Result<Client, ClientError> {
+        Client::connect_secure(bootstrap, settings, Security::default()).await
+    }
+
+    /// The same with TLS, SASL or both.
+    ///
+    /// # Errors
+    /// As [`Client::connect`], or the handshake or the login fails.
+    pub async fn connect_secure(
+        bootstrap: &str,
+        settings: ClientSettings,
+        security: Security,
+    ) -> Result<Self, ClientError> {
         let (jobs, waiting) = mpsc::channel(JOBS_WAITING_MAX);
         let (reply, connected) = oneshot::channel();
         let bootstrap = bootstrap.to_string();
         start_thread(move || {
             let ran = on_tokio::block_on(async {
-                match on_tokio::Client::connect(&bootstrap, settings).await {
+                match on_tokio::Client::connect_secure(&bootstrap, settings, security).await {
                     Ok(client) => {
                         let _ = reply.send(Ok(()));
                         serve(client, waiting).await;

@@ -50,6 +50,10 @@ impl Tombstones {
             | MetadataRecord::SnapshotEnd
             | MetadataRecord::BrokerConfig { .. }
             | MetadataRecord::GroupConfig { .. }
+            | MetadataRecord::Acl { .. }
+            | MetadataRecord::Credential { .. }
+            | MetadataRecord::UsersNoted { .. }
+            | MetadataRecord::Quota { .. }
             | MetadataRecord::Replicas { .. }
             | MetadataRecord::Coordinator { .. }
             | MetadataRecord::NodeRegistered(_)

@@ -32,7 +32,7 @@ impl<C: Coordinator> Host<C> {
             && let Some(log) = Self::locate(core, key)
                 .and_then(|(_, partition)| Some(self.logs.get(&partition)?.log))
         {
-            match core.access(log, claim.producer) {
+            match core.guard_access(log, claim.producer) {
                 Access::Granted => {}
                 Access::Fenced => {
                     return self.reject(ticket, &request, ErrorCode::InvalidProducerEpoch);

@@ -14,6 +14,7 @@ use super::{Coordinator, Host, Input};
 use crate::gather::{Gather, Replies};
 use crate::message::{Message, ReplyTo};
 use crate::request::HeldRequest;
+use crate::security::access::Permit;
 use crate::shard::core::{Core, Encoder};
 use crate::slab::Key;
 use crate::transactions::calls::Caller;
@@ -43,6 +44,9 @@ pub struct ClientRequest<R> {
     /// One code for each entry that the handler has checked itself.
     pub refused: Vec<ErrorCode>,
 }
+
+/// The core of the coordinator, or why a request does not get there.
+type Route = Result<Permit<CoreId>, ErrorCode>;
 
 impl<R> ClientRequest<R> {
     /// A request without such entries.
@@ -88,9 +92,9 @@ impl<C: Coordinator> Host<C> {
         parts: Vec<(String, C::Request)>,
         out: &mut Outbox<Message>,
     ) {
-        let routed = parts
-            .into_iter()
-            .map(|(key, part)| (Self::core_of(core, &key), part));
+        let access = core.access(&request.held.request);
+        let route = |key: &str| Ok(access.to(C::RESOURCE, key)?.at(Self::core_of(core, key)?));
+        let routed = parts.into_iter().map(|(key, part)| (route(&key), part));
         let routed = routed.collect();
         self.query_cores(core, now, request, routed, out);
     }
@@ -101,7 +105,7 @@ impl<C: Coordinator> Host<C> {
         core: &mut Core,
         now: Now,
         request: ClientRequest<C::Response>,
-        parts: Vec<(Result<CoreId, ErrorCode>, C::Request)>,
+        parts: Vec<(Route, C::Request)>,
         out: &mut Outbox<Message>,
     ) {
         let connection = request.held.request.connection;
@@ -112,7 +116,7 @@ impl<C: Coordinator> Host<C> {
         }
         let (mut rejections, mut by_core) = (Vec::new(), BTreeMap::<CoreId, Vec<_>>::new());
         for (index, (owner, part)) in (0..).zip(parts) {
-            match owner {
+            match owner.map(Permit::place) {
                 Err(code) => rejections.push((index, C::rejection(&part, code))),
                 Ok(owner) => by_core.entry(owner).or_default().push((index, part)),
             }

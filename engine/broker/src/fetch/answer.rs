@@ -25,7 +25,7 @@ pub(super) fn answer(
     out: &mut Outbox<Message>,
 ) {
     include(core, fetch, included);
-    let encoder = FetchResponseEncoder::new(fetch.request.version);
+    let encoder = charged_encoder(core, fetch);
     let topics = topic_runs(fetch, included);
     let mut pieces = core.connections.take_pieces();
     let mut bytes = out.take_bytes();
@@ -73,7 +73,9 @@ pub(super) fn answer(
     if previous.is_some() {
         encoder.end_topic(&mut bytes);
     }
-    hints.with_endpoints(core, |leaders| encoder.finish(leaders, &mut bytes));
+    hints.with_endpoints(core, &fetch.request, |leaders| {
+        encoder.finish(leaders, &mut bytes)
+    });
     encoded += bytes.len();
     pieces.push(SendPiece::Bytes(bytes));
     if let Some(SendPiece::Bytes(first)) = pieces.first_mut() {
@@ -171,4 +173,15 @@ fn run_length(fetch: &PendingFetch, included: &[bool], from: usize) -> usize {
     included_from(fetch, included, from)
         .take_while(|target| is_same_topic(first, target))
         .count()
+}
+
+/// Charges the records to the client's quota, so that the response has the resulting throttle time.
+#[inline]
+fn charged_encoder(core: &mut Core, fetch: &PendingFetch) -> FetchResponseEncoder {
+    let mut encoder = FetchResponseEncoder::new(fetch.request.version);
+    if core.has_quotas() {
+        core.charge_fetch(&fetch.request, fetch.reads.iter().map(|it| it.bytes).sum());
+        encoder.throttle_ms = core.throttle_ms(&fetch.request);
+    }
+    encoder
 }

@@ -109,7 +109,7 @@ pub fn find_sources(core: &mut Core, (now, rack): (Now, &str), fetch: &mut Pendi
     }
     fetch.rack = Some(Arc::clone(&consumer.rack));
     for target in &mut fetch.targets {
-        if let Ok(Owner::Here(log)) = super::round::locate(core, target, fetch.request.version) {
+        if let Ok(Owner::Here(log)) = super::round::locate(core, target, &fetch.request) {
             let wants = (rack, target.offset, target.stays);
             target.source = source_of(core, log, wants);
         }

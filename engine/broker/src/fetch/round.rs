@@ -18,6 +18,7 @@ use super::session::FetchTarget;
 use super::table::Fetches;
 use crate::message::{FetchPart, FetchResult, ForeignPiece, ForeignRead, Message};
 use crate::partition_table::Owner;
+use crate::request::Request;
 use crate::shard::core::Core;
 use crate::slab::Key;
 
@@ -28,14 +29,17 @@ const DEADLINES_KEPT_MIN: usize = 64;
 const TOPIC_ID_FROM: i16 = 13;
 
 /// Where a target's partition is, or the error for the client.
-pub(super) fn locate(core: &Core, target: &FetchTarget, version: i16) -> Result<Owner, ErrorCode> {
-    let (entry, unknown) = if version >= TOPIC_ID_FROM {
-        (core.table.by_id(target.topic_id), ErrorCode::UnknownTopicId)
-    } else {
-        let entry = core.table.by_name(&target.topic);
-        (entry, ErrorCode::UnknownTopicOrPartition)
-    };
-    let owner = entry.ok_or(unknown)?.owner(target.partition, core.cores);
+pub(super) fn locate(
+    core: &Core,
+    target: &FetchTarget,
+    request: &Request,
+) -> Result<Owner, ErrorCode> {
+    // Every round checks again, because a session or a parked fetch can outlive a permission.
+    let id = (request.version >= TOPIC_ID_FROM).then_some(target.topic_id);
+    let owner = core
+        .access(request)
+        .topic_or_id(&target.topic, id)?
+        .owner(target.partition, core.cores);
     owner.ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
@@ -64,14 +68,14 @@ fn part_of(core: &Core, index: u32, target: &FetchTarget) -> FetchPart {
 fn sort_targets(
     core: &Core,
     targets: &[FetchTarget],
-    version: i16,
+    request: &Request,
     reads: &mut Vec<PartitionRead>,
     local: &mut Vec<(u32, LogId)>,
 ) -> Vec<(CoreId, Vec<FetchPart>)> {
     let mut foreign: Vec<(CoreId, Vec<FetchPart>)> = Vec::new();
     for (index, target) in targets.iter().enumerate() {
         let mut error = ErrorCode::None;
-        match locate(core, target, version) {
+        match locate(core, target, request) {
             Err(code) => error = code,
             Ok(Owner::Here(log)) => local.push((index as u32, log)),
             Ok(Owner::Offline) => error = ErrorCode::KafkaStorageError,
@@ -122,8 +126,7 @@ impl Fetches {
         let mut pieces = std::mem::take(&mut fetch.pieces);
         let mut reads = std::mem::take(&mut fetch.reads);
         let mut local = std::mem::take(&mut fetch.local);
-        let (version, bytes_max, isolation) =
-            (fetch.request.version, fetch.bytes_max, fetch.isolation);
+        let (request, bytes_max, isolation) = (fetch.request, fetch.bytes_max, fetch.isolation);
         fetch.aborted.clear();
         if let Some(parked_ns) = fetch.parked_ns.take() {
             let took_ns = now.monotonic_ns.saturating_sub(parked_ns);
@@ -138,7 +141,7 @@ impl Fetches {
         pieces.clear();
         reads.clear();
         local.clear();
-        let foreign = sort_targets(core, &targets, version, &mut reads, &mut local);
+        let foreign = sort_targets(core, &targets, &request, &mut reads, &mut local);
         let shares = Shares::of(&targets, bytes_max, foreign.len(), !local.is_empty());
         let mut total = 0usize;
         for (index, log) in &local {

@@ -14,6 +14,7 @@ use highwater_groups::{
 use highwater_meta::Change;
 use highwater_meta::config::NodeConfig;
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 
 use crate::connection::Connection;
 use crate::coordinator::requests::Mail;
@@ -74,6 +75,7 @@ impl Coordinator for GroupCoordinator {
     type Response = GroupAnswer;
     const TOPIC: &'static str = OFFSETS_TOPIC;
     const CREATE_TOPIC: Change = Change::CreateOffsetsTopic;
+    const RESOURCE: ResourceType = ResourceType::Group;
 
     fn tenant(partition: u32) -> Tenant {
         Tenant::Offsets(partition)
@@ -196,6 +198,7 @@ fn log_loss(coordinator: &GroupCoordinator, partition: u32) {
 /// group to those who only look.
 fn refusal(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
     match request {
+        _ if error == ErrorCode::GroupAuthorizationFailed => GroupAnswer::refusal(request, error),
         GroupRequest::List { .. } => GroupAnswer::List {
             error: ErrorCode::None,
             groups: Vec::new(),

@@ -6,6 +6,7 @@ use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{ErrorCode, Now};
 use highwater_meta::change::ChangeOutcome;
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_transactions::{Action, Response};
 use highwater_wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use highwater_wire::{DecodeError, EncodeError};
@@ -30,12 +31,19 @@ pub(super) fn handle(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(AddOffsetsToTxnRequest::parse)?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
-    if let Some(change) = Groups::missing_topic(&shard.core) {
-        shard
-            .owners
-            .metadata
-            .changes
-            .request(arrived, encode_retry, change, out);
+    let access = shard.core.access(&arrived.request);
+    let permit = access
+        .to(ResourceType::TransactionalId, decoded.transactional_id)
+        .and_then(|_| access.to(ResourceType::Group, decoded.group_id));
+    if let Ok(permit) = permit
+        && let Some(change) = Groups::missing_topic(&shard.core)
+    {
+        shard.owners.metadata.changes.create_internal_topic(
+            arrived,
+            encode_retry,
+            permit.at(change),
+            out,
+        );
         return Ok(());
     }
     let action =
@@ -54,7 +62,7 @@ pub(super) fn handle(
         ClientRequest::new(arrived.hold_with(Vec::new()), encode),
         (
             decoded.transactional_id,
-            action.ok_or(ErrorCode::CoordinatorNotAvailable),
+            permit.and(action.ok_or(ErrorCode::CoordinatorNotAvailable)),
         ),
         out,
     );

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_transactions::{Action, Response, TopicPartitions};
 use highwater_wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -38,22 +39,23 @@ pub(super) fn handle(
         ClientRequest::new(arrived.hold(), encode),
         TopicPartitions::new(),
     );
+    let access = shard.core.access(&arrived.request);
+    let permit = access.to(ResourceType::TransactionalId, decoded.transactional_id);
     for topic in decoded.topics {
-        let entry = shard.core.table.by_name(topic.name);
+        let entry = permit.and_then(|_| access.topic(topic.name));
         for number in topic.partitions {
-            request
-                .refused
-                .push(match entry.filter(|it| it.has_partition(number)) {
-                    None => ErrorCode::UnknownTopicOrPartition,
-                    Some(entry) if entry.is_internal => ErrorCode::TopicAuthorizationFailed,
-                    Some(entry) => {
-                        partitions
-                            .entry((Arc::clone(&entry.name), entry.id))
-                            .or_default()
-                            .insert(number);
-                        ErrorCode::None
-                    }
-                });
+            request.refused.push(match entry {
+                Err(code) => code,
+                Ok(entry) if !entry.has_partition(number) => ErrorCode::UnknownTopicOrPartition,
+                Ok(entry) if entry.is_internal => ErrorCode::TopicAuthorizationFailed,
+                Ok(entry) => {
+                    partitions
+                        .entry((Arc::clone(&entry.name), entry.id))
+                        .or_default()
+                        .insert(number);
+                    ErrorCode::None
+                }
+            });
         }
     }
     let action = match request.refused.iter().all(|it| *it == ErrorCode::None) {

@@ -110,11 +110,7 @@ pub(super) fn handle(
         )
     });
     let change = configure(resources, true, decoded.validate_only);
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode, change, out);
+    shard.request_change(arrived, encode, change, out);
     Ok(())
 }
 
@@ -171,11 +167,7 @@ pub(super) fn handle_incremental(
         )
     });
     let change = configure(resources, false, decoded.validate_only);
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode_incremental, change, out);
+    shard.request_change(arrived, encode_incremental, change, out);
     Ok(())
 }
 

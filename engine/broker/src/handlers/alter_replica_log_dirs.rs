@@ -12,7 +12,7 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::{as_code, check_entries};
 use crate::message::Message;
-use crate::request::Arrived;
+use crate::request::{Arrived, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -30,7 +30,7 @@ pub(super) fn handle(
     check_entries(topics.map(|topic| 1 + topic.partitions.len()))?;
     let request = arrived.request;
     shard.core.respond(&request, out, |core, bytes| {
-        encode(core, &decoded, request.version, bytes)
+        encode(core, &decoded, &request, bytes)
     });
     Ok(())
 }
@@ -54,16 +54,20 @@ fn verdict(core: &Core, path: &str, topic: &str, partition: i32) -> ErrorCode {
 fn encode(
     core: &Core,
     decoded: &AlterReplicaLogDirsRequest<'_>,
-    version: i16,
+    request: &Request,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
+    let denial = core.access(request).to_cluster().err();
     let mut topics: Vec<(&str, Vec<_>)> = Vec::new();
     for directory in decoded.dirs.iter() {
         for topic in directory.topics.iter() {
-            let result = |partition_index| AlterReplicaLogDirPartitionResult {
-                partition_index,
-                error_code: as_code(verdict(core, directory.path, topic.name, partition_index)),
-            };
+            let result =
+                |partition_index| AlterReplicaLogDirPartitionResult {
+                    partition_index,
+                    error_code: as_code(denial.unwrap_or_else(|| {
+                        verdict(core, directory.path, topic.name, partition_index)
+                    })),
+                };
             topics.push((topic.name, topic.partitions.iter().map(result).collect()));
         }
     }
@@ -78,5 +82,5 @@ fn encode(
         results: Array::from(&results),
         ..Default::default()
     };
-    response.encode(version, bytes)
+    response.encode(request.version, bytes)
 }

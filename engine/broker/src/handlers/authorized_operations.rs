@@ -1,5 +1,8 @@
-//! What a client may do with a resource (KIP-430), as a set of bits: operation n of Kafka's AclOperation
-//! is bit n. There is no authorizer, so everybody may do everything that there is for a resource.
+//! The authorized operations of KIP-430: one bit for each operation.
+
+use highwater_security::acl::{Operation, ResourceType};
+
+use crate::security::access::Access;
 
 const READ: i32 = 1 << 3;
 const WRITE: i32 = 1 << 4;
@@ -31,13 +34,29 @@ pub(super) const CLUSTER: i32 = CREATE
 /// What there is to do with a group.
 pub(super) const GROUP: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 
-/// These operations, if the request wants to know them.
-pub(super) fn if_requested(is_requested: bool, operations: i32) -> i32 {
-    if is_requested {
-        operations
-    } else {
-        NOT_REQUESTED
-    }
+/// The operations that the client may do on a resource, if it has asked for them.
+pub(super) fn if_requested(
+    is_requested: bool,
+    access: Access<'_>,
+    kind: ResourceType,
+    name: &str,
+) -> i32 {
+    let possible = match kind {
+        _ if !is_requested => return NOT_REQUESTED,
+        ResourceType::Topic => TOPIC,
+        ResourceType::Group => GROUP,
+        ResourceType::Cluster if access.sees(kind, name) => CLUSTER,
+        ResourceType::Cluster
+        | ResourceType::TransactionalId
+        | ResourceType::DelegationToken
+        | ResourceType::User => 0,
+    };
+    let bits = Operation::ALL
+        .iter()
+        .map(|it| (*it, possible & 1 << *it as i32));
+    bits.filter(|it| it.1 != 0 && access.allows(it.0, kind, name))
+        .map(|it| it.1)
+        .sum()
 }
 
 #[cfg(test)]

@@ -2,21 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{Now, TopicId};
+use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_groups::{DescribedConsumer, GroupAnswer, GroupRequest, by_topic};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::consumer_group_describe::{
     Assignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
     Member, TargetAssignment, TargetTopicPartitions, TopicPartitions,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
-use super::authorized_operations::{GROUP, if_requested};
+use super::authorized_operations::if_requested;
 use super::group_requests::{check_group_entries, mismatched};
 use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
+use crate::security::access::Access;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -56,18 +58,30 @@ fn encode(
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(ConsumerGroupDescribeRequest::parse);
+    let access = core.access(&held.request);
+    let code = ErrorCode::TopicAuthorizationFailed;
+    let is_visible = |member: &DescribedConsumer| {
+        member
+            .topics
+            .iter()
+            .all(|it| access.sees(ResourceType::Topic, it))
+    };
     let results = Vec::from_iter(replies.iter().map(|it| {
         let GroupAnswer::DescribeConsumers(result) = it else {
             mismatched(replies)
         };
-        result.as_ref()
+        match result {
+            Ok(group) if group.members.iter().all(is_visible) => Ok(group),
+            Ok(_) => Err((code, "the group reads a topic that you may not describe")),
+            Err(it) => Err((it.code, &it.message[..])),
+        }
     }));
     let all = || results.iter().flatten().flat_map(|it| &it.members);
     let lists = Vec::from_iter(all().map(|it| [by_topic(&it.assigned), by_topic(&it.target)]));
     let rows = Vec::from_iter(
         all()
             .zip(&lists)
-            .map(|(it, lists)| Rows::of(core, it, lists)),
+            .map(|(it, lists)| Rows::of(core, access, it, lists)),
     );
     let members = Vec::from_iter(all().zip(&rows).map(|(it, rows)| rows.member(it)));
     let mut members = &members[..];
@@ -85,13 +99,18 @@ fn encode(
                     .split_off(..it.members.len())
                     .unwrap_or_default()
                     .into(),
-                authorized_operations: if_requested(decoded.include_authorized_operations, GROUP),
+                authorized_operations: if_requested(
+                    decoded.include_authorized_operations,
+                    access,
+                    ResourceType::Group,
+                    group_id,
+                ),
                 ..Default::default()
             },
             Err(it) => DescribedGroup {
                 group_id,
-                error_code: it.code.code(),
-                error_message: Some(&it.message),
+                error_code: it.0.code(),
+                error_message: Some(it.1),
                 ..Default::default()
             },
         })
@@ -113,12 +132,21 @@ struct Rows<'a> {
 impl<'a> Rows<'a> {
     fn of(
         core: &'a Core,
+        access: Access<'_>,
         member: &'a DescribedConsumer,
         lists: &'a [Vec<(TopicId, Vec<i32>)>; 2],
     ) -> Rows<'a> {
         let [assigned, target] = lists.each_ref().map(|list| {
             list.iter().filter_map(|(id, numbers)| {
-                Some((*id, &*core.image.topic(*id)?.name, Array::from(numbers)))
+                Some((
+                    *id,
+                    &*core
+                        .image
+                        .topic(*id)
+                        .filter(|it| access.sees(ResourceType::Topic, &it.name))?
+                        .name,
+                    Array::from(numbers),
+                ))
             })
         });
         Rows {

@@ -3,6 +3,7 @@
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{ConsumerHeartbeat, GroupAnswer, GroupRequest, by_topic};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::consumer_group_heartbeat::{
     AssignedTopicPartitions, Assignment, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
@@ -13,7 +14,7 @@ use super::group_requests::{answer_of, check_group_entries, mismatched, query_co
 use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
 use crate::message::Message;
-use crate::request::{Arrived, HeldRequest};
+use crate::request::{Arrived, HeldRequest, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -35,14 +36,15 @@ pub(super) fn handle(
             .map(|it| 1 + it.partitions.len())
             .chain(decoded.subscribed_topic_names.map(|it| it.len())),
     )?;
+    if let Err(error) = check(&shard.core, &arrived.request, &decoded) {
+        reject(&mut shard.core, arrived, error, out);
+        return Ok(());
+    }
+    let repeats_assignment = shard.core.has_new_acls(arrived.request.connection);
     let (core, request) = (
         &shard.core,
         ClientRequest::new(arrived.hold_with(Vec::new()), encode),
     );
-    if arrived.request.version > 0 && decoded.member_id.is_empty() {
-        reject_without_member(&mut shard.core, arrived, out);
-        return Ok(());
-    }
     let (interval_ms, session_timeout_ms) = core
         .image
         .consumer_timing_ms(&core.node.config, decoded.group_id);
@@ -72,6 +74,7 @@ pub(super) fn handle(
                 })
                 .collect()
         }),
+        repeats_assignment,
         session_timeout_ms,
         interval_ms,
     };
@@ -86,10 +89,42 @@ pub(super) fn handle(
     Ok(())
 }
 
-fn reject_without_member(core: &mut Core, arrived: &Arrived<'_>, out: &mut Outbox<Message>) {
+fn check(
+    core: &Core,
+    request: &Request,
+    decoded: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<(), (ErrorCode, &'static str)> {
+    let topics = decoded
+        .subscribed_topic_names
+        .into_iter()
+        .flatten()
+        .map(|name| (ResourceType::Topic, name));
+    for (kind, name) in [(ResourceType::Group, decoded.group_id)]
+        .into_iter()
+        .chain(topics)
+    {
+        core.access(request)
+            .to(kind, name)
+            .map_err(|code| (code, code.message()))?;
+    }
+    match request.version > 0 && decoded.member_id.is_empty() {
+        true => Err((
+            ErrorCode::InvalidRequest,
+            "member_id must not be empty from version 1 on",
+        )),
+        false => Ok(()),
+    }
+}
+
+fn reject(
+    core: &mut Core,
+    arrived: &Arrived<'_>,
+    (code, message): (ErrorCode, &str),
+    out: &mut Outbox<Message>,
+) {
     let response = ConsumerGroupHeartbeatResponse {
-        error_code: ErrorCode::InvalidRequest.code(),
-        error_message: Some("member_id must not be empty from version 1 on"),
+        error_code: code.code(),
+        error_message: Some(message),
         ..Default::default()
     };
     core.respond(&arrived.request, out, |_, bytes| {
@@ -98,7 +133,7 @@ fn reject_without_member(core: &mut Core, arrived: &Arrived<'_>, out: &mut Outbo
 }
 
 fn encode(
-    _core: &Core,
+    core: &Core,
     held: &HeldRequest,
     replies: &Replies<GroupAnswer>,
     bytes: &mut Vec<u8>,
@@ -111,8 +146,16 @@ fn encode(
         .ok()
         .and_then(|it| it.assignment.as_ref())
         .map(by_topic);
+    // A pattern may match topics that the member may not see.
+    let is_visible = |id| {
+        core.image.topic(id).is_none_or(|it| {
+            core.access(&held.request)
+                .sees(ResourceType::Topic, &it.name)
+        })
+    };
     let topics: Option<Vec<_>> = lists.as_ref().map(|all| {
         all.iter()
+            .filter(|it| is_visible(it.0))
             .map(|(id, numbers)| AssignedTopicPartitions {
                 topic_id: *id,
                 partitions: numbers.into(),

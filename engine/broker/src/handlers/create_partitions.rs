@@ -45,11 +45,7 @@ pub(super) fn handle(
         topics,
         validate_only: decoded.validate_only,
     };
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode, change, out);
+    shard.request_change(arrived, encode, change, out);
     Ok(())
 }
 

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_meta::change::{Change, ChangeOutcome, Changed, NewTopic};
 use highwater_meta::config::topic::KEYS;
 use highwater_port::Outbox;
+use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::create_topics::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -53,11 +54,7 @@ pub(super) fn handle(
         topics,
         validate_only: decoded.validate_only,
     };
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode, change, out);
+    shard.request_change(arrived, encode, change, out);
     Ok(())
 }
 
@@ -85,6 +82,15 @@ fn encode(
         .zip(&configs)
         .filter(|((name, _), _)| answered.insert(**name))
         .map(|((name, result), configs)| match result {
+            Ok(Changed::Created { topic_id, .. })
+                if !core.access(&held.request).allows(
+                    Operation::DescribeConfigs,
+                    ResourceType::Topic,
+                    name,
+                ) =>
+            {
+                without_settings(name, *topic_id)
+            }
             Ok(Changed::Created {
                 topic_id,
                 partitions,
@@ -143,4 +149,14 @@ fn config_entries(values: &[(String, i8)]) -> Vec<CreatableTopicConfigs<'_>> {
             ..Default::default()
         })
         .collect()
+}
+
+/// For a client that may create the topic, but not read its settings.
+fn without_settings(name: &str, topic_id: TopicId) -> CreatableTopicResult<'_> {
+    CreatableTopicResult {
+        name,
+        topic_id,
+        topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        ..Default::default()
+    }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use highwater_base::{ErrorCode, Now};
 use highwater_meta::image::is_internal;
 use highwater_port::Outbox;
+use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
@@ -53,9 +54,17 @@ pub(super) fn handle(
     let mut parts = Vec::new();
     for (topic, offsets) in offsets_of(&decoded) {
         let is_internal = is_internal(topic);
-        let id = shard.core.topic_id_of(topic);
-        let entry = shard.core.table.by_name(topic);
-        let only_compacts = entry.is_some_and(|it| it.config.compacts && !it.config.deletes);
+        let access = shard.core.access(&arrived.request);
+        let id = access.topic_id(topic).and_then(|id| match is_internal {
+            // This can accept the loss of every group's offsets.
+            true => access
+                .require(Operation::Alter, ResourceType::Cluster, CLUSTER)
+                .and(Ok(id)),
+            false => Ok(id),
+        });
+        let only_compacts = access
+            .topic(topic)
+            .is_ok_and(|it| it.config.compacts && !it.config.deletes);
         for (partition, (offset, compact)) in offsets {
             let (id, query) = match offset {
                 _ if compact != 0 => (
@@ -66,7 +75,12 @@ pub(super) fn handle(
                 ),
                 ALL if is_internal => (id, Query::AcceptLoss),
                 offset if is_internal || only_compacts => {
-                    let refused = Err(ErrorCode::PolicyViolation);
+                    let refused = match id {
+                        Ok(_) | Err(ErrorCode::UnknownTopicOrPartition) => {
+                            Err(ErrorCode::PolicyViolation)
+                        }
+                        denied => denied,
+                    };
                     (refused, Query::DeleteRecords { offset })
                 }
                 offset => (id, Query::DeleteRecords { offset }),

@@ -49,11 +49,7 @@ pub(super) fn handle(
             .map(|(name, id)| reference(name, id))
             .collect(),
     };
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode, change, out);
+    shard.request_change(arrived, encode, change, out);
     Ok(())
 }
 

@@ -2,15 +2,16 @@
 
 use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
+use highwater_security::acl::{CLUSTER, ResourceType};
 use highwater_wire::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::as_code;
-use super::authorized_operations::{self, if_requested};
+use super::authorized_operations::if_requested;
 use crate::message::Message;
-use crate::request::Arrived;
+use crate::request::{Arrived, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -46,17 +47,18 @@ pub(super) fn handle(
     let decoded = arrived.decode(DescribeClusterRequest::parse)?;
     let request = arrived.request;
     shard.core.respond(&request, out, |core, bytes| {
-        encode(core, request.version, &decoded, bytes)
+        encode(core, &request, &decoded, bytes)
     });
     Ok(())
 }
 
 fn encode(
     core: &Core,
-    version: i16,
+    request: &Request,
     decoded: &DescribeClusterRequest,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
+    let (version, access) = (request.version, core.access(request));
     let cluster_id = core.node.cluster_id.to_string();
     if let Some((code, message)) = refusal(decoded.endpoint_type) {
         let response = DescribeClusterResponse {
@@ -73,6 +75,7 @@ fn encode(
         true => core.known_brokers(),
         false => core.running_brokers(),
     };
+    let advertised = core.on_listener(request, advertised);
     let brokers: Vec<DescribeClusterBroker<'_>> = advertised
         .iter()
         .map(|broker| DescribeClusterBroker {
@@ -92,7 +95,9 @@ fn encode(
         brokers: Array::from(&brokers),
         cluster_authorized_operations: if_requested(
             decoded.include_cluster_authorized_operations,
-            authorized_operations::CLUSTER,
+            access,
+            ResourceType::Cluster,
+            CLUSTER,
         ),
         ..Default::default()
     };

@@ -9,6 +9,7 @@ use highwater_meta::config::group;
 use highwater_meta::config::layers::origin_word;
 use highwater_meta::config::topic::{self, ConfigKey, ConfigType};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::answer_text::shortened;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -20,7 +21,8 @@ use super::alter_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use super::as_code;
 use super::list_config_resources::{RESOURCE_BROKER_LOGGER, RESOURCE_GROUP};
 use crate::message::Message;
-use crate::request::Arrived;
+use crate::request::{Arrived, Request};
+use crate::security::access::Access;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -114,23 +116,24 @@ pub(super) fn handle(
     let decoded = arrived.decode(DescribeConfigsRequest::parse)?;
     let request = arrived.request;
     shard.core.respond(&request, out, |core, bytes| {
-        encode(core, request.version, &decoded, bytes)
+        encode(core, &request, &decoded, bytes)
     });
     Ok(())
 }
 
 fn encode(
     core: &Core,
-    version: i16,
+    request: &Request,
     decoded: &DescribeConfigsRequest<'_>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
+    let (version, access) = (request.version, core.access(request));
     let requested = distinct(decoded.resources.iter());
     let mut room = RESOURCES_PER_ANSWER_MAX;
     let resources: Vec<Resource> = requested
         .iter()
         .map(|requested| {
-            let found = describe(core, requested, room);
+            let found = describe(core, access, requested, room);
             room -= usize::from(!found.entries.is_empty());
             found
         })
@@ -181,7 +184,20 @@ fn encode(
 }
 
 /// What is known of one resource; `room` is how many more fit the answer.
-fn describe(core: &Core, requested: &RequestedResource<'_>, room: usize) -> Resource {
+fn describe(
+    core: &Core,
+    access: Access<'_>,
+    requested: &RequestedResource<'_>,
+    room: usize,
+) -> Resource {
+    let permit = match requested.resource_type {
+        RESOURCE_TOPIC => access.to(ResourceType::Topic, requested.name),
+        RESOURCE_GROUP => access.to(ResourceType::Group, requested.name),
+        _ => access.to_cluster(),
+    };
+    if let Err(code) = permit {
+        return Resource::refused(code, code.message().into());
+    }
     let mut found = match requested.resource_type {
         RESOURCE_TOPIC | RESOURCE_BROKER | RESOURCE_GROUP | RESOURCE_BROKER_LOGGER if room == 0 => {
             let message = format!(
@@ -284,7 +300,10 @@ fn broker_chain(core: &Core, key: &BrokerKey) -> Vec<(String, String, i8)> {
     }
     let at_start = if matches!(key.setting, Setting::AdvertisedListeners) {
         let (host, port) = &core.node.advertised;
-        (format!("PLAINTEXT://{host}:{port}"), String::new())
+        match core.node.config.listener.is_empty() {
+            true => (format!("PLAINTEXT://{host}:{port}"), String::new()),
+            false => (core.node.config.advertised_listeners.clone(), String::new()),
+        }
     } else {
         key.at_start(&core.node.config, core.image.file_defaults())
     };

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{DescribedGroup, GroupAnswer, GroupRequest};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::answer_text::shortened;
 use highwater_wire::describe_groups::{
     self, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroupMember,
@@ -13,7 +14,7 @@ use highwater_wire::describe_groups::{
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::as_code;
-use super::authorized_operations::{self, if_requested};
+use super::authorized_operations::if_requested;
 use super::group_requests::{check_group_entries, mismatched};
 use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
@@ -51,7 +52,7 @@ pub(super) fn handle(
 }
 
 fn encode(
-    _core: &Core,
+    core: &Core,
     held: &HeldRequest,
     replies: &Replies<GroupAnswer>,
     bytes: &mut Vec<u8>,
@@ -102,7 +103,9 @@ fn encode(
                 members: Array::from(members),
                 authorized_operations: if_requested(
                     decoded.include_authorized_operations && *error == ErrorCode::None,
-                    authorized_operations::GROUP,
+                    core.access(&held.request),
+                    ResourceType::Group,
+                    &group.group,
                 ),
             },
         )

@@ -23,7 +23,7 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 use crate::gather::Replies;
 use crate::message::{Message, Query, QueryResult};
 use crate::query::TopicQuery;
-use crate::request::{Arrived, HeldRequest};
+use crate::request::{Arrived, HeldRequest, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -62,7 +62,7 @@ pub(super) fn handle(
         }
     }
     wanted.retain(|_, partitions| !partitions.is_empty());
-    let (explicit, queries) = queries_of(core, arrived.request.version, &wanted);
+    let (explicit, queries) = queries_of(core, &arrived.request, &wanted);
     let held = arrived.hold_with(explicit);
     shard.queries.gather(core, held, encode, queries, out);
     Ok(())
@@ -80,14 +80,14 @@ fn answers_for(core: &Core, topic: &Topic, partition: i32) -> bool {
 
 /// A request body that names what is wanted, and the queries in its order: topics may come and go before
 /// the response is encoded.
-fn queries_of(core: &Core, version: i16, wanted: &Wanted<'_>) -> (Vec<u8>, Vec<TopicQuery>) {
+fn queries_of(core: &Core, request: &Request, wanted: &Wanted<'_>) -> (Vec<u8>, Vec<TopicQuery>) {
     let mut parts = Vec::new();
     let lists: Vec<(&str, Vec<i32>)> = wanted
         .iter()
         .map(|(name, partitions)| (*name, partitions.iter().copied().collect()))
         .collect();
     for (name, partitions) in &lists {
-        let id = core.topic_id_of(name);
+        let id = core.access(request).topic_id(name);
         parts.extend(partitions.iter().map(|at| (id, *at, Query::LogSize)));
     }
     let topics: Vec<DescribableLogDirTopic<'_>> = lists
@@ -101,7 +101,7 @@ fn queries_of(core: &Core, version: i16, wanted: &Wanted<'_>) -> (Vec<u8>, Vec<T
     DescribeLogDirsRequest {
         topics: Some(Array::from(&topics)),
     }
-    .encode(version, &mut explicit)
+    .encode(request.version, &mut explicit)
     .expect("names and numbers of topics that exist fit a request");
     (explicit, parts)
 }

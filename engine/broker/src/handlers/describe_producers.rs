@@ -35,7 +35,7 @@ pub(super) fn handle(
         for partition in topic.partition_indexes {
             // Repetitions would multiply the response.
             let id = if seen.insert((topic.name, partition)) {
-                shard.core.topic_id_of(topic.name)
+                shard.core.access(&arrived.request).topic_id(topic.name)
             } else {
                 Err(ErrorCode::InvalidRequest)
             };

@@ -53,11 +53,7 @@ pub(super) fn handle(
     let change = page.map_or(Change::DescribeQuorum, |page| Change::DescribeBalancer {
         page,
     });
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode, change, out);
+    shard.request_change(arrived, encode, change, out);
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use highwater_base::{ErrorCode, Now};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, NextCursor,
@@ -14,7 +15,7 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::{as_code, authorized_operations};
 use crate::message::Message;
-use crate::request::Arrived;
+use crate::request::{Arrived, Request};
 use crate::routing::leaders::ReplicaLists;
 use crate::shard::Shard;
 use crate::shard::core::Core;
@@ -84,41 +85,59 @@ pub(super) fn handle(
     let decoded = arrived.decode(DescribeTopicPartitionsRequest::parse)?;
     let request = arrived.request;
     shard.core.respond(&request, out, |core, bytes| {
-        encode(core, request.version, &decoded, bytes)
+        encode(core, &request, &decoded, bytes)
     });
     Ok(())
 }
 
 fn encode(
     core: &Core,
-    version: i16,
+    request: &Request,
     decoded: &DescribeTopicPartitionsRequest<'_>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
+    let access = core.access(request);
     let requested = usize::try_from(decoded.response_partition_limit).unwrap_or(0);
     let limit = requested.clamp(1, PARTITIONS_PER_ANSWER_MAX);
     let cursor = decoded
         .cursor
         .map(|cursor| (cursor.topic_name, cursor.partition_index.max(0) as u32));
+    let mut denied = BTreeSet::new();
     let (page, next) = if decoded.topics.is_empty() {
         let start = cursor.map_or("", |(name, _)| name);
-        let names = core.image.topics_from(start).map(|topic| &*topic.name);
+        let names = core
+            .image
+            .topics_from(start)
+            .map(|topic| &*topic.name)
+            .filter(|name| access.sees(ResourceType::Topic, name));
         page_of(&core.image, names, cursor, limit)
     } else {
         let names: BTreeSet<&str> = decoded.topics.iter().map(|topic| topic.name).collect();
-        page_of(&core.image, names.into_iter(), cursor, limit)
+        denied.extend(
+            names
+                .iter()
+                .filter(|name| access.to(ResourceType::Topic, name).is_err()),
+        );
+        page_of(
+            &core.image,
+            names.difference(&denied).copied(),
+            cursor,
+            limit,
+        )
     };
-    encode_page(core, &page, next, version, bytes)
+    encode_page(core, request, &page, &denied, next, bytes)
 }
 
 fn encode_page(
     core: &Core,
+    request: &Request,
     page: &[PageTopic<'_>],
+    denied: &BTreeSet<&str>,
     next: Option<(&str, u32)>,
-    version: i16,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let lists = ReplicaLists::of(core, page.iter().filter_map(|entry| entry.topic));
+    let lists = ReplicaLists::of(core, page.iter().filter_map(|entry| entry.topic))
+        .for_request(core, request);
     let partitions: Vec<Vec<DescribeTopicPartitionsResponsePartition<'_>>> = page
         .iter()
         .map(|entry| {
@@ -140,9 +159,23 @@ fn encode_page(
             is_internal: is_internal(entry.name),
             partitions: Array::from(partitions),
             // This API has no field that requests them.
-            topic_authorized_operations: authorized_operations::TOPIC,
+            topic_authorized_operations: authorized_operations::if_requested(
+                true,
+                core.access(request),
+                ResourceType::Topic,
+                entry.name,
+            ),
             ..Default::default()
         })
+        .chain(
+            denied
+                .iter()
+                .map(|name| DescribeTopicPartitionsResponseTopic {
+                    error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                    name: Some(name),
+                    ..Default::default()
+                }),
+        )
         .collect();
     let response = DescribeTopicPartitionsResponse {
         topics: Array::from(&topics),
@@ -152,7 +185,7 @@ fn encode_page(
         }),
         ..Default::default()
     };
-    response.encode(version, bytes)
+    response.encode(request.version, bytes)
 }
 
 fn partition_row<'a>(

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use highwater_base::Now;
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_transactions::{Action, Request, Response};
 use highwater_wire::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
@@ -41,7 +42,7 @@ pub(super) fn handle(
 }
 
 fn encode(
-    _core: &Core,
+    core: &Core,
     held: &HeldRequest,
     replies: &Replies<Response>,
     bytes: &mut Vec<u8>,
@@ -60,6 +61,7 @@ fn encode(
             record
                 .iter()
                 .flat_map(|it| &it.partitions)
+                .filter(|((name, _), _)| core.access(&held.request).sees(ResourceType::Topic, name))
                 .map(|((name, _), numbers)| (name, Vec::from_iter(numbers.iter().copied())))
                 .collect()
         })

@@ -45,11 +45,7 @@ pub(super) fn handle(
         true => Change::ElectUncleanLeaders { partitions },
         false => Change::ElectPreferredLeaders { partitions },
     };
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode, change, out);
+    shard.request_change(arrived, encode, change, out);
     Ok(())
 }
 
@@ -84,7 +80,7 @@ fn all_in_need(core: &Core, is_unclean: bool) -> Vec<Place> {
 }
 
 fn encode(
-    _core: &Core,
+    core: &Core,
     held: &HeldRequest,
     outcome: &ChangeOutcome,
     bytes: &mut Vec<u8>,
@@ -109,11 +105,13 @@ fn encode(
             elected.collect()
         }
     };
-    encode_results(results, held.request.version, bytes)
+    let denial = core.access(&held.request).to_cluster().err();
+    encode_results(results, denial, held.request.version, bytes)
 }
 
 fn encode_results(
     results: Vec<(Place, Outcome)>,
+    denial: Option<ErrorCode>,
     version: i16,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
@@ -134,6 +132,7 @@ fn encode_results(
         });
     let topics: Vec<ReplicaElectionResult<'_>> = topics.collect();
     let response = ElectLeadersResponse {
+        error_code: denial.map_or(0, as_code),
         replica_election_results: Array::from(&topics),
         ..Default::default()
     };

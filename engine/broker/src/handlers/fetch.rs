@@ -49,7 +49,7 @@ pub(super) fn handle(
     find_sources(core, (now, decoded.rack_id), &mut fetch);
     count_traffic(core, &request, &fetch.targets);
     let wanted_max = usize::try_from(decoded.max_bytes).unwrap_or(0);
-    fetch.bytes_max = wanted_max.min(core.node.config.fetch_bytes_max);
+    fetch.bytes_max = wanted_max.min(core.fetch_bytes_max(&request));
     // More than one answer can hold would never come together.
     let wanted_min = usize::try_from(decoded.min_bytes).unwrap_or(0);
     fetch.bytes_min = wanted_min.min(fetch.bytes_max);

@@ -10,6 +10,7 @@ use highwater_base::{ErrorCode, Now};
 use highwater_meta::change::ChangeOutcome;
 use highwater_meta::image::Topic;
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
@@ -19,7 +20,8 @@ use super::group_requests::check_group_entries;
 use crate::groups::Groups;
 use crate::identity::AdvertisedBroker;
 use crate::message::Message;
-use crate::request::{Arrived, HeldRequest};
+use crate::request::{Arrived, HeldRequest, Request};
+use crate::security::access::Access;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 use crate::transactions::Transactions;
@@ -70,16 +72,28 @@ pub(super) fn handle(
     };
     if refusal(&shard.core, decoded.key_type).is_none()
         && let Some(change) = missing(&shard.core)
+        && let Some(permit) = decoded
+            .coordinator_keys
+            .iter()
+            .chain((request.version < KEYS_FROM).then_some(decoded.key))
+            .find_map(|key| {
+                shard
+                    .core
+                    .access(&request)
+                    .to(resource_of(decoded.key_type), key)
+                    .ok()
+            })
     {
-        shard
-            .owners
-            .metadata
-            .changes
-            .request(arrived, encode_later, change, out);
+        shard.owners.metadata.changes.create_internal_topic(
+            arrived,
+            encode_later,
+            permit.at(change),
+            out,
+        );
         return Ok(());
     }
     shard.core.respond(&request, out, |core, bytes| {
-        encode(core, request.version, &decoded, bytes)
+        encode(core, &request, &decoded, bytes)
     });
     Ok(())
 }
@@ -92,17 +106,18 @@ fn encode_later(
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(FindCoordinatorRequest::parse);
-    encode(core, held.request.version, &decoded, bytes)
+    encode(core, &held.request, &decoded, bytes)
 }
 
 fn encode(
     core: &Core,
-    version: i16,
+    request: &Request,
     decoded: &FindCoordinatorRequest<'_>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let brokers = core.brokers();
-    let find = |key| coordinator_of(core, decoded.key_type, key, &brokers);
+    let (version, access) = (request.version, core.access(request));
+    let brokers = core.on_listener(request, core.brokers());
+    let find = |key| coordinator_of(core, access, decoded.key_type, key, &brokers);
     if version < KEYS_FROM {
         let found = find(decoded.key);
         FindCoordinatorResponse {
@@ -138,11 +153,18 @@ fn leader_of(core: &Core, place: Option<(&Topic, u32)>) -> Result<i32, (ErrorCod
 
 fn coordinator_of<'a>(
     core: &Core,
+    access: Access<'_>,
     key_type: i8,
     key: &'a str,
     brokers: &'a [AdvertisedBroker],
 ) -> Coordinator<'a> {
-    let found = match refusal(core, key_type) {
+    let denial = || {
+        access
+            .to(resource_of(key_type), key)
+            .err()
+            .map(|code| (code, code.message()))
+    };
+    let found = match refusal(core, key_type).or_else(denial) {
         Some(refused) => Err(refused),
         None if key_type == KEY_GROUP => leader_of(core, Groups::locate(core, key)),
         None => leader_of(core, Transactions::locate(core, key)),
@@ -170,6 +192,13 @@ fn coordinator_of<'a>(
     }
 }
 
+fn resource_of(key_type: i8) -> ResourceType {
+    if key_type == KEY_GROUP {
+        ResourceType::Group
+    } else {
+        ResourceType::TransactionalId
+    }
+}
 #[cfg(test)]
 mod tests {
     use highwater_groups::OFFSETS_TOPIC;

@@ -48,18 +48,26 @@ pub(super) fn handle(
         );
         return Ok(());
     }
+    let permit = match shard.core.access(&arrived.request).to_producer_id() {
+        Ok(permit) => permit,
+        Err(code) => {
+            respond(&mut shard.core, &arrived.request, Err(code), out);
+            return Ok(());
+        }
+    };
     let (owners, mut cx) = shard.split(now, out);
-    owners
-        .metadata
-        .changes
-        .request_producer_id(&mut cx, arrived.request, |cx, request, id| {
+    owners.metadata.changes.request_producer_id(
+        &mut cx,
+        permit.at(arrived.request),
+        |cx, request, id| {
             respond(
                 cx.core,
                 request,
                 id.ok_or(ErrorCode::CoordinatorLoadInProgress),
                 cx.out,
             );
-        });
+        },
+    );
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use highwater_base::{CoreId, ErrorCode, Now};
 use highwater_groups::{GroupAnswer, GroupRequest, OFFSETS_TOPIC};
 use highwater_port::Outbox;
+use highwater_security::acl::{CLUSTER, ResourceType};
 use highwater_wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use highwater_wire::{Array, DecodeError, EncodeError};
 
@@ -38,7 +39,14 @@ pub(super) fn handle(
                 types: texts(decoded.types_filter),
                 protocol_types: Vec::new(),
             };
-            (Ok(CoreId(core)), request)
+            (
+                Ok(shard
+                    .core
+                    .access(&arrived.request)
+                    .to_list()
+                    .at(CoreId(core))),
+                request,
+            )
         })
         .collect();
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
@@ -48,12 +56,14 @@ pub(super) fn handle(
 }
 
 fn encode(
-    _core: &Core,
+    core: &Core,
     held: &HeldRequest,
     replies: &Replies<GroupAnswer>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let (mut groups, mut first_error) = (Vec::new(), ErrorCode::None);
+    let access = core.access(&held.request);
+    let sees_all = access.sees(ResourceType::Cluster, CLUSTER);
     for answer in replies.iter() {
         let GroupAnswer::List {
             error,
@@ -62,12 +72,17 @@ fn encode(
         else {
             mismatched(replies)
         };
-        groups.extend(found.iter().map(|group| ListedGroup {
-            group_id: &group.group,
-            protocol_type: &group.protocol_type,
-            group_state: group.state,
-            group_type: group.group_type,
-        }));
+        groups.extend(
+            found
+                .iter()
+                .filter(|it| sees_all || access.sees(ResourceType::Group, &it.group))
+                .map(|group| ListedGroup {
+                    group_id: &group.group,
+                    protocol_type: &group.protocol_type,
+                    group_state: group.state,
+                    group_type: group.group_type,
+                }),
+        );
         if first_error == ErrorCode::None {
             first_error = *error;
         }

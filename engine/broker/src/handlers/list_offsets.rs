@@ -56,7 +56,7 @@ pub(super) fn handle(
     let mut parts = Vec::new();
     let repeated = repeated(&decoded);
     for topic in decoded.topics.iter() {
-        let id = shard.core.topic_id_of(topic.name);
+        let id = shard.core.access(&arrived.request).topic_id(topic.name);
         for partition in topic.partitions.iter() {
             let id = if repeated.contains(&(topic.name, partition.partition_index)) {
                 Err(ErrorCode::InvalidRequest)

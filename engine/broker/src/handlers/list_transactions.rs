@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use highwater_base::{CoreId, ErrorCode, Now};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_transactions::{Filter, Request, Response, State};
 use highwater_wire::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
@@ -67,7 +68,10 @@ pub(super) fn handle(
     let parts = cores
         .map(|core| {
             (
-                error.map_or(Ok(core), Err),
+                error.map_or(
+                    Ok(shard.core.access(&arrived.request).to_list().at(core)),
+                    Err,
+                ),
                 Request::List(Arc::clone(&filter)),
             )
         })
@@ -83,7 +87,7 @@ pub(super) fn handle(
 }
 
 fn encode(
-    _core: &Core,
+    core: &Core,
     held: &HeldRequest,
     replies: &Replies<Response>,
     bytes: &mut Vec<u8>,
@@ -92,16 +96,18 @@ fn encode(
     let (mut error_code, mut states) = (0, Vec::new());
     for reply in replies.iter() {
         match reply {
-            Response::Listed(rows) => {
-                states.extend(
-                    rows.iter()
-                        .map(|(id, producer_id, state)| TransactionState {
-                            transactional_id: id,
-                            producer_id: *producer_id,
-                            transaction_state: state.name(),
-                        }),
-                )
-            }
+            Response::Listed(rows) => states.extend(
+                rows.iter()
+                    .filter(|it| {
+                        core.access(&held.request)
+                            .sees(ResourceType::TransactionalId, &it.0)
+                    })
+                    .map(|(id, producer_id, state)| TransactionState {
+                        transactional_id: id,
+                        producer_id: *producer_id,
+                        transaction_state: state.name(),
+                    }),
+            ),
             Response::Rejected(code) => error_code = code.code(),
             Response::Granted(_) | Response::Described(_) => {
                 unreachable!("the response to another request")

@@ -3,21 +3,23 @@
 
 use std::collections::BTreeSet;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_meta::change::{Change, ChangeOutcome, NewTopic};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic};
 use highwater_port::{CloseReason, Outbox};
+use highwater_security::acl::{CLUSTER, ResourceType};
 use highwater_wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
-use super::authorized_operations::{self, if_requested};
+use super::authorized_operations::if_requested;
 use super::{CHANGE_ENTRIES_MAX, as_code};
 use crate::message::Message;
-use crate::request::{Arrived, HeldRequest};
+use crate::request::{Arrived, HeldRequest, Request};
 use crate::routing::leaders::ReplicaLists;
 use crate::shard::Shard;
 use crate::shard::core::Core;
@@ -33,12 +35,8 @@ pub(super) fn handle(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(MetadataRequest::parse)?;
     let request = arrived.request;
-    if let Some(change) = auto_creation(&shard.core, request.version, &decoded) {
-        shard
-            .owners
-            .metadata
-            .changes
-            .request(arrived, encode_later, change, out);
+    if let Some(change) = auto_creation(&shard.core, &request, &decoded) {
+        shard.request_change(arrived, encode_later, change, out);
         return Ok(());
     }
     let names_any = named(request.version, &decoded).is_none_or(|topics| !topics.is_empty());
@@ -51,7 +49,7 @@ pub(super) fn handle(
         return Ok(());
     }
     shard.core.respond(&request, out, |core, bytes| {
-        encode(core, request.version, &decoded, bytes)
+        encode(core, &request, &decoded, bytes)
     });
     if shard.core.is_isolated() {
         // librdkafka asks the same node again and again for a leader, for as long as it has a connection.
@@ -64,7 +62,7 @@ pub(super) fn handle(
 /// Whether a partition that a request asks for has no leader because a node was lost.
 fn lacks_leader(core: &Core, held: &HeldRequest) -> bool {
     let decoded = held.decode(MetadataRequest::parse);
-    let rows = topic_rows(&core.image, named(held.request.version, &decoded));
+    let rows = permitted_rows(core, &held.request, &decoded);
     let topics = rows.iter().filter_map(|row| row.topic);
     topics
         .flat_map(|topic| (0..topic.partitions).map(move |partition| (topic, partition)))
@@ -76,7 +74,7 @@ fn lacks_leader(core: &Core, held: &HeldRequest) -> bool {
 
 fn encode_held(core: &Core, held: &HeldRequest, bytes: &mut Vec<u8>) -> Result<(), EncodeError> {
     let decoded = held.decode(MetadataRequest::parse);
-    encode(core, held.request.version, &decoded, bytes)
+    encode(core, &held.request, &decoded, bytes)
 }
 
 /// The missing topics exist now, or could not be created: the rows say which.
@@ -100,12 +98,13 @@ fn named<'a>(
 
 fn encode(
     core: &Core,
-    version: i16,
+    request: &Request,
     decoded: &MetadataRequest<'_>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
+    let (version, access) = (request.version, core.access(request));
     let cluster_id = core.node.cluster_id.to_string();
-    let advertised = core.brokers();
+    let advertised = core.on_listener(request, core.brokers());
     let brokers: Vec<MetadataResponseBroker<'_>> = advertised
         .iter()
         .map(|broker| MetadataResponseBroker {
@@ -115,8 +114,9 @@ fn encode(
             rack: broker.rack.as_deref(),
         })
         .collect();
-    let rows = topic_rows(&core.image, named(version, decoded));
-    let lists = ReplicaLists::of(core, rows.iter().filter_map(|row| row.topic));
+    let rows = permitted_rows(core, request, decoded);
+    let lists =
+        ReplicaLists::of(core, rows.iter().filter_map(|row| row.topic)).for_request(core, request);
     let partitions: Vec<Vec<MetadataResponsePartition<'_>>> = rows
         .iter()
         .map(|row| partition_rows(core, row.topic, &lists))
@@ -126,13 +126,16 @@ fn encode(
         .zip(&partitions)
         .map(|(row, partitions)| MetadataResponseTopic {
             error_code: as_code(row.error),
-            name: row.name,
+            // Versions 10 and 11 have topic ids, but no null names.
+            name: row.name.or((version < 12).then_some("")),
             topic_id: row.id,
             is_internal: row.name.is_some_and(is_internal),
             partitions: Array::from(partitions),
             topic_authorized_operations: if_requested(
                 decoded.include_topic_authorized_operations && row.name.is_some(),
-                authorized_operations::TOPIC,
+                access,
+                ResourceType::Topic,
+                row.name.unwrap_or_default(),
             ),
         })
         .collect();
@@ -143,7 +146,9 @@ fn encode(
         topics: Array::from(&topics),
         cluster_authorized_operations: if_requested(
             decoded.include_cluster_authorized_operations,
-            authorized_operations::CLUSTER,
+            access,
+            ResourceType::Cluster,
+            CLUSTER,
         ),
         ..Default::default()
     };
@@ -176,12 +181,50 @@ fn partition_rows<'a>(
 
 /// What creates the topics that a request names and that do not exist, if both the request and the broker
 /// allow it.
-fn auto_creation(core: &Core, version: i16, decoded: &MetadataRequest<'_>) -> Option<Change> {
-    let allowed = version < AUTO_CREATION_FROM || decoded.allow_auto_topic_creation;
-    if !allowed || !core.node.config.auto_create_topics {
-        return None;
-    }
-    missing_topics(&core.image, named(version, decoded)?.iter())
+fn auto_creation(core: &Core, request: &Request, decoded: &MetadataRequest<'_>) -> Option<Change> {
+    let (access, topics) = (
+        core.access(request),
+        named(request.version, decoded).filter(|_| creates(core, request, decoded))?,
+    );
+    missing_topics(
+        &core.image,
+        topics.iter().filter(|it| {
+            it.name
+                .is_some_and(|name| access.sees(ResourceType::Topic, name))
+        }),
+    )
+}
+
+fn creates(core: &Core, request: &Request, decoded: &MetadataRequest<'_>) -> bool {
+    (request.version < AUTO_CREATION_FROM || decoded.allow_auto_topic_creation)
+        && core.node.config.auto_create_topics
+}
+
+/// A denied topic is left out of the list of all. If it was named, its row only repeats the request.
+fn permitted_rows<'a>(
+    core: &'a Core,
+    request: &Request,
+    decoded: &MetadataRequest<'a>,
+) -> Vec<TopicRow<'a>> {
+    let access = core.access(request);
+    let named = named(request.version, decoded);
+    let check = |row: &TopicRow<'_>| {
+        let Some(name) = row.name.filter(|_| !mutant("A20")) else {
+            return Ok(());
+        };
+        if named.is_none() {
+            return access
+                .sees(ResourceType::Topic, name)
+                .then_some(())
+                .ok_or(ErrorCode::TopicAuthorizationFailed);
+        }
+        access.to(ResourceType::Topic, name)?;
+        match row.error == ErrorCode::UnknownTopicOrPartition && creates(core, request, decoded) {
+            true => access.to_create(name).map(drop),
+            false => Ok(()),
+        }
+    };
+    topic_rows(&core.image, named, check)
 }
 
 /// What creates those of these topics that do not exist and may, each once, up to the bound of one change.
@@ -222,14 +265,30 @@ fn missing_topics<'a>(
 fn topic_rows<'a>(
     image: &'a Image,
     named: Option<Array<'a, MetadataRequestTopic<'a>>>,
+    check: impl Fn(&TopicRow<'_>) -> Result<(), ErrorCode>,
 ) -> Vec<TopicRow<'a>> {
     let Some(named) = named else {
-        return image.topics_by_name().map(TopicRow::known).collect();
+        return image
+            .topics_by_name()
+            .map(TopicRow::known)
+            .filter(|row| check(row).is_ok())
+            .collect();
     };
     let mut answered = BTreeSet::new();
     named
         .iter()
-        .map(|requested| TopicRow::of(image, &requested))
+        .map(|requested| {
+            let (row, id) = (TopicRow::of(image, &requested), requested.topic_id);
+            match check(&row) {
+                Ok(()) => row,
+                Err(error) => TopicRow {
+                    error,
+                    name: requested.name.filter(|_| id.is_zero()),
+                    id,
+                    topic: None,
+                },
+            }
+        })
         .filter(|row| answered.insert((row.id, row.name)))
         .collect()
 }
@@ -325,7 +384,7 @@ mod tests {
             by_id(8),
             by_name("b/d"),
         ];
-        let rows = topic_rows(&image, Some(Array::from(&requested)));
+        let rows = topic_rows(&image, Some(Array::from(&requested)), |_| Ok(()));
         let rows: Vec<_> = rows
             .iter()
             .map(|row| (row.name, row.id.0[0], row.error))
@@ -350,7 +409,7 @@ mod tests {
             ..by_id(id)
         };
         let requested = [unnamed(7), unnamed(8)];
-        let rows = topic_rows(&image, Some(Array::from(&requested)));
+        let rows = topic_rows(&image, Some(Array::from(&requested)), |_| Ok(()));
         let rows: Vec<_> = rows
             .iter()
             .map(|row| (row.name, row.id.0[0], row.error))

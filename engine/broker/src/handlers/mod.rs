@@ -5,12 +5,14 @@
 //! Whoever holds the request knows `encode` and calls it at the end. A body that does not decode closes the
 //! connection with the reason logged: after it the byte stream cannot be trusted.
 
+mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_replica_log_dirs;
 mod api_versions;
 mod authorized_operations;
+mod client_quotas;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
 mod create_partitions;
@@ -18,6 +20,7 @@ mod create_topics;
 mod delete_groups;
 mod delete_records;
 mod delete_topics;
+pub(crate) mod denial;
 mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
@@ -46,6 +49,8 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod partition_reassignments;
 mod produce;
+mod sasl;
+mod scram_credentials;
 mod sync_group;
 mod transaction_requests;
 mod txn_offset_commit;
@@ -55,12 +60,14 @@ mod write_txn_markers;
 
 use highwater_base::{ErrorCode, Now};
 use highwater_meta::change::{ChangeError, Changed};
+use highwater_meta::{Change, ChangeOutcome};
 use highwater_port::Outbox;
 use highwater_wire::{ApiKey, DecodeError};
 
 use crate::message::Message;
 use crate::request::Arrived;
 use crate::shard::Shard;
+use crate::shard::core::Encoder;
 
 /// Entries (topics, partitions assigned, brokers, configuration keys) in one request for a change
 /// of the metadata. Each is held several times over until the change is through, so that a frame
@@ -98,10 +105,35 @@ fn as_answer(result: &Result<Changed, ChangeError>) -> (i16, Option<&str>) {
 pub(crate) type Handler =
     fn(&mut Shard, Now, &Arrived<'_>, &mut Outbox<Message>) -> Result<(), DecodeError>;
 
-/// The handler of an API.
+impl Shard {
+    /// Requests the permitted entries of a client's change. `encode` gets a result for every entry.
+    fn request_change(
+        &mut self,
+        arrived: &Arrived<'_>,
+        encode: Encoder<ChangeOutcome>,
+        change: Change,
+        out: &mut Outbox<Message>,
+    ) {
+        self.owners
+            .metadata
+            .changes
+            .request(&mut self.core, arrived, encode, change, out);
+    }
+}
+
+/// The handler of an API. `security::needs` has the rights that it needs.
 pub(crate) fn handler_of(api_key: ApiKey) -> Handler {
     match api_key {
         ApiKey::Produce => produce::handle,
+        ApiKey::SaslHandshake => sasl::handle_handshake,
+        ApiKey::SaslAuthenticate => sasl::handle_authenticate,
+        ApiKey::DescribeAcls => acls::handle_describe,
+        ApiKey::CreateAcls => acls::handle_create,
+        ApiKey::DeleteAcls => acls::handle_delete,
+        ApiKey::DescribeClientQuotas => client_quotas::handle_describe,
+        ApiKey::AlterClientQuotas => client_quotas::handle_alter,
+        ApiKey::DescribeUserScramCredentials => scram_credentials::handle_describe,
+        ApiKey::AlterUserScramCredentials => scram_credentials::handle_alter,
         ApiKey::Fetch => fetch::handle,
         ApiKey::ListOffsets => list_offsets::handle,
         ApiKey::Metadata => metadata::handle,

@@ -10,6 +10,7 @@ use highwater_groups::{
     CommitRequest, CommittedOffset, GroupAnswer, GroupRequest, MemberIdentity, PartitionResults,
 };
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -21,6 +22,7 @@ use super::group_requests::{check_group_entries, mismatched};
 use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
 use crate::message::Message;
+use crate::partition_table::TopicEntry;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
 use crate::shard::core::Core;
@@ -43,9 +45,12 @@ pub(super) fn handle(
     check_group_entries(partitions)?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut offsets = Vec::new();
+    let access = shard.core.access(&arrived.request);
+    let permit = access.to(ResourceType::Group, decoded.group_id);
     for topic in decoded.topics.iter() {
-        let version = arrived.request.version;
-        let committed = committable(&shard.core, version, &topic, &mut request.refused);
+        let id = (arrived.request.version >= TOPIC_ID_FROM).then_some(topic.topic_id);
+        let entry = permit.and_then(|_| access.topic_or_id(topic.name, id));
+        let committed = committable(entry, &topic, &mut request.refused);
         offsets.extend(committed);
     }
     let group = decoded.group_id.to_string();
@@ -68,21 +73,13 @@ pub(super) fn handle(
 
 /// The partitions of a topic that exist; a code for each is added to `refused`.
 fn committable(
-    core: &Core,
-    version: i16,
+    entry: Result<&Arc<TopicEntry>, ErrorCode>,
     topic: &OffsetCommitRequestTopic<'_>,
     refused: &mut Vec<ErrorCode>,
 ) -> Option<(Arc<str>, Vec<CommittedOffset>)> {
-    let (entry, unknown) = if version >= TOPIC_ID_FROM {
-        (core.table.by_id(topic.topic_id), ErrorCode::UnknownTopicId)
-    } else {
-        let entry = core.table.by_name(topic.name);
-        (entry, ErrorCode::UnknownTopicOrPartition)
-    };
-    let Some(entry) = entry else {
-        refused.extend(topic.partitions.iter().map(|_| unknown));
-        return None;
-    };
+    let entry = entry
+        .inspect_err(|code| refused.extend(topic.partitions.iter().map(|_| *code)))
+        .ok()?;
     let mut offsets = Vec::new();
     for requested in topic.partitions.iter() {
         if !entry.has_partition(requested.partition_index) {

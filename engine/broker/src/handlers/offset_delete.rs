@@ -32,18 +32,18 @@ pub(super) fn handle(
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut topics = Vec::new();
     for topic in decoded.topics.iter() {
-        let entry = shard.core.table.by_name(topic.name);
+        let entry = shard.core.access(&arrived.request).topic(topic.name);
         let mut partitions = Vec::new();
         for requested in topic.partitions.iter() {
-            let exists = entry.is_some_and(|entry| entry.has_partition(requested.partition_index));
+            let exists = entry.is_ok_and(|entry| entry.has_partition(requested.partition_index));
             request.refused.push(if exists {
                 partitions.push(requested.partition_index);
                 ErrorCode::None
             } else {
-                ErrorCode::UnknownTopicOrPartition
+                entry.err().unwrap_or(ErrorCode::UnknownTopicOrPartition)
             });
         }
-        if let Some(entry) = entry.filter(|_| !partitions.is_empty()) {
+        if let Some(entry) = entry.ok().filter(|_| !partitions.is_empty()) {
             topics.push((Arc::clone(&entry.name), partitions));
         }
     }

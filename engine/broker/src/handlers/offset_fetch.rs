@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_groups::{CommittedOffset, FetchedOffset, GroupAnswer, GroupOffsets, GroupRequest};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseGroup,
     OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
@@ -19,7 +20,7 @@ use super::offset_commit::TOPIC_ID_FROM;
 use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
 use crate::message::Message;
-use crate::request::{Arrived, HeldRequest};
+use crate::request::{Arrived, HeldRequest, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -109,22 +110,22 @@ pub(super) fn handle(
             .sum::<usize>()
     }))?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
-    let table = &shard.core.table;
+    let access = shard.core.access(&arrived.request);
     let by_id = arrived.request.version >= TOPIC_ID_FROM;
     let mut parts = Vec::new();
     for requested in groups {
         let topics = requested.topics.map(|topics| {
             let mut known = Vec::new();
             for (name, id, partitions) in topics {
-                let name: Option<Arc<str>> = if by_id {
-                    table.by_id(id).map(|entry| Arc::clone(&entry.name))
-                } else {
-                    Some(Arc::from(name))
+                let name: Result<Arc<str>, _> = match by_id {
+                    true => access
+                        .topic_or_id(name, Some(id))
+                        .map(|entry| Arc::clone(&entry.name)),
+                    false => access.to(ResourceType::Topic, name).map(|_| name.into()),
                 };
-                request.refused.push(match name {
-                    Some(_) => ErrorCode::None,
-                    None => ErrorCode::UnknownTopicId,
-                });
+                request
+                    .refused
+                    .push(name.as_ref().err().copied().unwrap_or(ErrorCode::None));
                 known.extend(name.map(|name| (name, partitions.iter().collect())));
             }
             known
@@ -159,7 +160,7 @@ fn encode(
             let GroupAnswer::FetchOffsets(found) = answer else {
                 mismatched(replies)
             };
-            group_row(core, held.request.version, requested, found, &mut refused)
+            group_row(core, &held.request, requested, found, &mut refused)
         })
         .collect();
     match (held.request.version < GROUPS_FROM, &groups[..]) {
@@ -172,20 +173,22 @@ fn encode(
 /// the request.
 fn group_row<'a>(
     core: &Core,
-    version: i16,
+    request: &Request,
     requested: RequestedGroup<'a>,
     found: &'a GroupOffsets,
     refused: &mut impl Iterator<Item = ErrorCode>,
 ) -> GroupRow<'a> {
     let mut answered = found.topics.iter();
-    let error = found.error;
+    let (error, version) = (found.error, request.version);
     let mut row = GroupRow {
         group: requested.group,
         error,
         topics: Vec::new(),
     };
     let Some(topics) = requested.topics else {
-        for (name, partitions) in answered {
+        for (name, partitions) in
+            answered.filter(|it| core.access(request).sees(ResourceType::Topic, &it.0))
+        {
             let entry = core.table.by_name(name);
             if version < TOPIC_ID_FROM || entry.is_some() {
                 row.topics.push(TopicRow {

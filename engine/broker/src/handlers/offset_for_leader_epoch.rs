@@ -25,7 +25,7 @@ pub(super) fn handle(
     let decoded = arrived.decode(OffsetForLeaderEpochRequest::parse)?;
     let mut parts = Vec::new();
     for topic in decoded.topics.iter() {
-        let id = shard.core.topic_id_of(topic.topic);
+        let id = shard.core.access(&arrived.request).topic_id(topic.topic);
         for partition in topic.partitions.iter() {
             let query = Query::EpochEnd {
                 epoch: partition.leader_epoch,

@@ -56,11 +56,7 @@ pub(super) fn handle_alter(
         partitions,
         keeps_replication_factor: !decoded.allow_replication_factor_change,
     };
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode_altered, change, out);
+    shard.request_change(arrived, encode_altered, change, out);
     Ok(())
 }
 

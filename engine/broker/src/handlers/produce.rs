@@ -1,7 +1,10 @@
 //! Produce (key 0): walks the request in place; each partition's batch is appended or goes to its core.
 
+use std::sync::Arc;
+
 use highwater_base::{CoreId, ErrorCode, Now};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::Acks;
 use highwater_wire::DecodeError;
 use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -12,7 +15,7 @@ use crate::partition_table::{Owner, TopicEntry};
 use crate::produce::Produces;
 use crate::produce::pending::{PendingProduce, Place, TopicSpan, topic_hash};
 use crate::produce::rejections::{Sequenced, Stream};
-use crate::request::Arrived;
+use crate::request::{Arrived, Request};
 use crate::request_order::State;
 use crate::shard::Shard;
 use crate::shard::core::Core;
@@ -38,7 +41,7 @@ pub(super) fn handle(
         list_topic(&mut pending, &topic);
     }
     let key = produces.begin(pending);
-    let refused = rejection(core, known_acks, decoded.transactional_id.is_some());
+    let refused = rejection(core, &request, known_acks, decoded.transactional_id);
     let connection = core.connections.get(request.connection);
     let has_rejections = connection.is_some_and(|it| !it.rejections.is_empty());
     let cannot_retry = acks == Acks::None;
@@ -90,11 +93,20 @@ pub(super) fn handle(
 }
 
 /// The error for all partitions of a request.
-fn rejection(core: &Core, acks: Option<Acks>, is_transactional: bool) -> Option<ErrorCode> {
+fn rejection(
+    core: &Core,
+    request: &Request,
+    acks: Option<Acks>,
+    transactional_id: Option<&str>,
+) -> Option<ErrorCode> {
     match acks {
         None => Some(ErrorCode::InvalidRequiredAcks),
         Some(_) => {
-            (is_transactional && !core.has_transactions()).then_some(ErrorCode::InvalidTxnState)
+            let denial = core
+                .access(request)
+                .to(ResourceType::TransactionalId, transactional_id?)
+                .err();
+            denial.or((!core.has_transactions()).then_some(ErrorCode::InvalidTxnState))
         }
     }
 }
@@ -143,14 +155,12 @@ impl Walk<'_> {
         is_oldest: bool,
     ) -> Result<(), ErrorCode> {
         let version = self.arrived.request.version;
-        let (entry, unknown) = if version >= TOPIC_ID_FROM {
-            let entry = self.core.table.by_id(topic.topic_id);
-            (entry, ErrorCode::UnknownTopicId)
-        } else {
-            let entry = self.core.table.by_name(topic.name);
-            (entry, ErrorCode::UnknownTopicOrPartition)
-        };
-        let entry = entry.cloned().ok_or(unknown)?;
+        let id = (version >= TOPIC_ID_FROM).then_some(topic.topic_id);
+        let entry = Arc::clone(
+            self.core
+                .access(&self.arrived.request)
+                .topic_or_id(topic.name, id)?,
+        );
         if entry.is_internal {
             return Err(ErrorCode::InvalidTopicException);
         }

@@ -3,6 +3,7 @@
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{GroupAnswer, GroupRequest, MemberIdentity, SyncRequest};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use highwater_wire::{DecodeError, EncodeError};
 
@@ -43,11 +44,17 @@ pub(super) fn handle(
             .collect(),
     });
     let is_named = decoded.protocol_type.is_some() && decoded.protocol_name.is_some();
-    let owner = if arrived.request.version >= PROTOCOL_FROM && !is_named {
-        Err(ErrorCode::InconsistentGroupProtocol)
-    } else {
-        Groups::core_of(&shard.core, decoded.group_id)
-    };
+    let owner = shard
+        .core
+        .access(&arrived.request)
+        .to(ResourceType::Group, decoded.group_id)
+        .and_then(|permit| {
+            if arrived.request.version >= PROTOCOL_FROM && !is_named {
+                Err(ErrorCode::InconsistentGroupProtocol)
+            } else {
+                Groups::core_of(&shard.core, decoded.group_id).map(|core| permit.at(core))
+            }
+        });
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
     let (core, group_request) = (&mut shard.core, vec![(owner, group_request)]);
     shard

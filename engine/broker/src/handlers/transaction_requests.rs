@@ -3,6 +3,7 @@
 use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_transactions::{Action, Request, Response};
 
 use crate::coordinator::requests::ClientRequest;
@@ -20,10 +21,14 @@ pub(super) fn ask(
     (id, action): (&str, Result<Action, ErrorCode>),
     out: &mut Outbox<Message>,
 ) {
-    let core = action
-        .as_ref()
-        .map_err(|code| *code)
-        .and_then(|_| Transactions::core_of(&shard.core, id));
+    let permit = shard
+        .core
+        .access(&request.held.request)
+        .to(ResourceType::TransactionalId, id);
+    let core = permit.and_then(|permit| {
+        action.as_ref().map_err(|code| *code)?;
+        Ok(permit.at(Transactions::core_of(&shard.core, id)?))
+    });
     let parts = vec![(core, Request::new(id, action.unwrap_or(Action::Describe)))];
     shard
         .transactions

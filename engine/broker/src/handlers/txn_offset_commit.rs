@@ -6,6 +6,7 @@ use highwater_base::transaction::{Claim, ProducerEpoch, Protocol};
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{CommitRequest, CommittedOffset, GroupAnswer, GroupRequest, MemberIdentity};
 use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
 use highwater_wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
@@ -35,29 +36,35 @@ pub(super) fn handle(
     check_group_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     let (mut request, mut offsets) = (ClientRequest::new(arrived.hold(), encode), Vec::new());
+    let access = shard.core.access(&arrived.request);
+    let permit = access
+        .to(ResourceType::TransactionalId, decoded.transactional_id)
+        .and_then(|_| access.to(ResourceType::Group, decoded.group_id));
     for topic in decoded.topics {
-        let (entry, mut rows) = (shard.core.table.by_name(topic.name), Vec::new());
+        let (entry, mut rows) = (permit.and_then(|_| access.topic(topic.name)), Vec::new());
         for it in topic.partitions {
-            request.refused.push(
-                match entry.filter(|entry| entry.has_partition(it.partition_index)) {
-                    None => ErrorCode::UnknownTopicOrPartition,
-                    Some(_) if producer.id < 0 || producer.epoch < 0 => {
-                        ErrorCode::InvalidProducerIdMapping
-                    }
-                    Some(_) => {
-                        rows.push(CommittedOffset {
-                            partition: it.partition_index,
-                            offset: it.committed_offset,
-                            leader_epoch: it.committed_leader_epoch,
-                            metadata: it.committed_metadata.unwrap_or_default().to_owned(),
-                        });
-                        ErrorCode::None
-                    }
-                },
-            );
+            request.refused.push(match entry {
+                Err(code) => code,
+                Ok(entry) if !entry.has_partition(it.partition_index) => {
+                    ErrorCode::UnknownTopicOrPartition
+                }
+                Ok(_) if producer.id < 0 || producer.epoch < 0 => {
+                    ErrorCode::InvalidProducerIdMapping
+                }
+                Ok(_) => {
+                    rows.push(CommittedOffset {
+                        partition: it.partition_index,
+                        offset: it.committed_offset,
+                        leader_epoch: it.committed_leader_epoch,
+                        metadata: it.committed_metadata.unwrap_or_default().to_owned(),
+                    });
+                    ErrorCode::None
+                }
+            });
         }
         offsets.extend(
             entry
+                .ok()
                 .filter(|_| !rows.is_empty())
                 .map(|it| (Arc::clone(&it.name), rows)),
         );

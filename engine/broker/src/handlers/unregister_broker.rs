@@ -32,11 +32,7 @@ pub(super) fn handle(
         });
         return Ok(());
     }
-    shard
-        .owners
-        .metadata
-        .changes
-        .request(arrived, encode, Change::Unregister { broker }, out);
+    shard.request_change(arrived, encode, Change::Unregister { broker }, out);
     Ok(())
 }
 

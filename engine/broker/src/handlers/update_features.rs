@@ -24,11 +24,7 @@ pub(super) fn handle(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(UpdateFeaturesRequest::parse)?;
     match wanted(&shard.core, &decoded) {
-        Ok(change) => shard
-            .owners
-            .metadata
-            .changes
-            .request(arrived, encode, change, out),
+        Ok(change) => shard.request_change(arrived, encode, change, out),
         Err(why) => {
             let refused = vec![Err(ChangeError::new(ErrorCode::InvalidUpdateVersion, why))];
             shard.core.respond(&arrived.request, out, |core, bytes| {

@@ -40,9 +40,13 @@ pub(super) fn handle(
         };
         for topic in it.topics {
             let id = if it.transaction_result {
-                Err(ErrorCode::InvalidRequest)
+                shard
+                    .core
+                    .access(&arrived.request)
+                    .to_cluster()
+                    .and(Err(ErrorCode::InvalidRequest))
             } else {
-                shard.core.topic_id_of(topic.name)
+                shard.core.access(&arrived.request).topic_id(topic.name)
             };
             queries.extend(
                 topic

@@ -2,7 +2,7 @@
 
 use highwater_base::Offset;
 use highwater_meta::METADATA_LEADER;
-use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion};
+use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion, SecurityChange};
 use highwater_port::Outbox;
 
 use super::producer_ids::{ProducerIds, Responder};
@@ -11,15 +11,20 @@ use crate::balancing::loads::LoadReports;
 use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::request::{Arrived, HeldRequest, Request};
+use crate::security::access::Permit;
+use crate::security::changes::Screening;
 use crate::shard::context::Context;
-use crate::shard::core::Encoder;
+use crate::shard::core::{Core, Encoder};
 use crate::slab::{Key, Slab};
+
+const FIRST_USER_RETRY_MS: u64 = 1000;
 
 /// What waits for the outcome of a change.
 #[derive(Debug)]
 enum Pending {
     /// A client's request, and the function that encodes its response.
-    Client(HeldRequest, Encoder<ChangeOutcome>),
+    Client(HeldRequest, Encoder<ChangeOutcome>, Screening),
+    FirstUser,
     ProducerIds,
     /// A block of producer ids for the transaction coordinator.
     CoordinatorIds,
@@ -36,6 +41,8 @@ pub struct Changes {
     pending: Slab<Pending>,
     producer_ids: ProducerIds,
     publication: Publication,
+    /// When the creation of the first user may be requested again.
+    first_user_at_ns: u64,
     pub(crate) loads: LoadReports,
 }
 
@@ -48,22 +55,77 @@ impl Changes {
     /// Requests a change for a client. `encode` writes the response from the outcome.
     pub(crate) fn request(
         &mut self,
+        core: &mut Core,
         arrived: &Arrived<'_>,
         encode: Encoder<ChangeOutcome>,
-        change: Change,
+        mut change: Change,
         out: &mut Outbox<Message>,
     ) {
-        self.send(Pending::Client(arrived.hold(), encode), change, out);
+        let screening = Screening::of(core.access(&arrived.request), &mut change);
+        match screening.permits_any() {
+            true => self.send(
+                Pending::Client(arrived.hold(), encode, screening),
+                change,
+                out,
+            ),
+            false => {
+                let outcome = screening.merge(core, arrived.request.api_key, &[]);
+                core.respond(&arrived.request, out, |core, bytes| {
+                    encode(core, &arrived.hold(), &outcome, bytes)
+                });
+            }
+        }
+    }
+
+    /// Creates a coordinator's topic for a client that may use the coordinator. `encode` gets no results.
+    pub(crate) fn create_internal_topic(
+        &mut self,
+        arrived: &Arrived<'_>,
+        encode: Encoder<ChangeOutcome>,
+        change: Permit<Change>,
+        out: &mut Outbox<Message>,
+    ) {
+        self.send(
+            Pending::Client(arrived.hold(), encode, Screening::default()),
+            change.place(),
+            out,
+        );
+    }
+
+    /// Creates the user of `first_user_file`, unless the cluster has had one.
+    pub(crate) fn create_first_user(&mut self, cx: &mut Context<'_>) {
+        let is_due = cx.core.id == METADATA_LEADER
+            && !cx.core.image.security.users.had_first
+            && cx.now.reached(self.first_user_at_ns);
+        if let Some(user) = &cx.core.node.security.first_user
+            && is_due
+            && !cx.core.is_joining()
+        {
+            self.first_user_at_ns = u64::MAX;
+            let entries = vec![SecurityChange::SetUser {
+                user: user.clone(),
+                is_first: true,
+                random: cx.core.security.nonces.generate(),
+            }];
+            self.send(
+                Pending::FirstUser,
+                Change::Security {
+                    entries,
+                    validate_only: false,
+                },
+                cx.out,
+            );
+        }
     }
 
     /// Calls `respond` with a producer id, as soon as this core has one.
     pub(crate) fn request_producer_id(
         &mut self,
         cx: &mut Context<'_>,
-        request: Request,
+        request: Permit<Request>,
         respond: Responder,
     ) {
-        self.producer_ids.wait(request, respond);
+        self.producer_ids.wait(request.place(), respond);
         self.serve_producer_ids(cx);
     }
 
@@ -103,7 +165,9 @@ impl Changes {
     pub(crate) fn complete(&mut self, cx: &mut Context<'_>, ticket: u64, outcome: &ChangeOutcome) {
         let pending = self.pending.remove(Key::from_ticket(ticket));
         match pending.expect("a change waits for its outcome") {
-            Pending::Client(held, encode) => {
+            Pending::FirstUser => self.first_user_at_ns = cx.now.plus_ms(FIRST_USER_RETRY_MS),
+            Pending::Client(held, encode, screening) => {
+                let outcome = &screening.merge(cx.core, held.request.api_key, outcome);
                 cx.core.respond(&held.request, cx.out, |core, bytes| {
                     encode(core, &held, outcome, bytes)
                 });

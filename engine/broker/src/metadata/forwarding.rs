@@ -167,8 +167,13 @@ pub(super) fn decode_request(
     body: &[u8],
 ) -> Option<(Origin, Change)> {
     let change = serde_json::from_slice(body).inspect_err(|error| {
-        tracing::error!(%error, node = node.0, "cannot decode a change that another node \
-            forwarded; check that the nodes run the same version");
+        // The error's text could quote a credential.
+        tracing::error!(
+            column = error.column(),
+            node = node.0,
+            "cannot decode a change that another node \
+            forwarded; check that the nodes run the same version"
+        );
         reply(cx, node, ticket, &Reply::NotHere);
     });
     let (node, core) = (Some(node), cx.core.id);
@@ -219,7 +224,8 @@ fn is_idempotent(change: &Change) -> bool {
         | Change::Reassign { .. } => true,
         Change::CreateTopics { validate_only, .. }
         | Change::CreatePartitions { validate_only, .. }
-        | Change::Configure { validate_only, .. } => *validate_only,
+        | Change::Configure { validate_only, .. }
+        | Change::Security { validate_only, .. } => *validate_only,
         Change::DeleteTopics { .. } => false,
     }
 }

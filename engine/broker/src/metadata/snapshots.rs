@@ -44,7 +44,10 @@ impl Snapshots {
             return;
         }
         // A snapshot must be smaller than what it replaces.
-        let least = image.partition_count() + image.topic_count() + image.cluster.nodes().count();
+        let least = image.partition_count()
+            + image.topic_count()
+            + image.cluster.nodes().count()
+            + image.security.acls.count();
         if replaced < least as u64 || !cx.now.reached(self.not_before_ns) {
             return;
         }

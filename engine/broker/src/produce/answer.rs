@@ -42,7 +42,8 @@ pub(super) fn answer(
         }
     }
     let mut bytes = out.take_bytes();
-    let encoder = ProduceResponseEncoder::new(request.version);
+    let mut encoder = ProduceResponseEncoder::new(request.version);
+    encoder.throttle_ms = core.throttle_ms(request);
     let mut hints = Hints::default();
     encoder.begin(request.correlation_id, pending.topics.len(), &mut bytes);
     for topic in &pending.topics {
@@ -55,7 +56,7 @@ pub(super) fn answer(
         }
         encoder.end_topic(&mut bytes);
     }
-    hints.with_endpoints(core, |leaders| encoder.finish(leaders, &mut bytes));
+    hints.with_endpoints(core, request, |leaders| encoder.finish(leaders, &mut bytes));
     core.complete_bytes(request, bytes, out);
 }
 

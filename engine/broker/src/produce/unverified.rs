@@ -35,7 +35,7 @@ pub(super) fn check(core: &Core, place: &Place<'_>, header: &BatchHeader) -> Opt
             "a transactional batch needs a request with a transactional id",
         ));
     }
-    (core.access(place.log, ProducerEpoch::of(header)) == Access::Unverified).then(|| {
+    (core.guard_access(place.log, ProducerEpoch::of(header)) == Access::Unverified).then(|| {
         Refusal::new(
             ErrorCode::NotEnoughReplicas,
             "the transaction ended while the batch was being checked",
@@ -96,7 +96,7 @@ impl Produces {
             && header.producer_epoch >= 0
             && core.check_leads(log).is_ok()
             && let producer = ProducerEpoch::of(&header)
-            && core.access(log, producer) == Access::Unverified
+            && core.guard_access(log, producer) == Access::Unverified
         {
             core.verify(
                 now,

@@ -3,6 +3,7 @@
 use highwater_base::{ErrorCode, PartitionIndex, TopicId};
 use highwater_wire::current_leader::{CurrentLeader, NodeEndpoint};
 
+use crate::request::Request;
 use crate::shard::core::Core;
 
 /// The leaders that an answer names.
@@ -57,16 +58,21 @@ impl Hints {
 
     /// Where they are.
     #[inline]
-    pub fn with_endpoints(&self, core: &Core, write: impl FnOnce(&[NodeEndpoint<'_>])) {
+    pub fn with_endpoints(
+        &self,
+        core: &Core,
+        request: &Request,
+        write: impl FnOnce(&[NodeEndpoint<'_>]),
+    ) {
         match self.brokers.is_empty() {
             true => write(&[]),
-            false => self.look_up(core, write),
+            false => self.look_up(core, request, write),
         }
     }
 
     #[cold]
-    fn look_up(&self, core: &Core, write: impl FnOnce(&[NodeEndpoint<'_>])) {
-        let brokers = core.brokers();
+    fn look_up(&self, core: &Core, request: &Request, write: impl FnOnce(&[NodeEndpoint<'_>])) {
+        let brokers = core.on_listener(request, core.brokers());
         let named = brokers.iter().filter(|it| self.brokers.contains(&it.id));
         let endpoints = named.map(|broker| NodeEndpoint {
             node_id: broker.id,
@@ -104,7 +110,14 @@ mod tests {
         assert_eq!(leader(1, ErrorCode::NotLeaderOrFollower), Some(2));
         assert_eq!(leader(1, ErrorCode::FencedLeaderEpoch), Some(2));
         assert_eq!(leader(1, ErrorCode::RequestTimedOut), Some(2));
-        hints.with_endpoints(core, |endpoints| {
+        let request = Request {
+            connection: highwater_port::ConnectionId(0),
+            sequence: 0,
+            api_key: highwater_wire::ApiKey::Produce,
+            version: 13,
+            correlation_id: 0,
+        };
+        hints.with_endpoints(core, &request, |endpoints| {
             let told = endpoints.iter().map(|it| (it.node_id, it.host, it.port));
             assert_eq!(told.collect::<Vec<_>>(), [(2, "127.0.0.2", 9092)]);
         });

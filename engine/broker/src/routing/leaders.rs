@@ -10,10 +10,12 @@ use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::{Node, version};
 use highwater_meta::Topic;
 use highwater_store::LogId;
+use highwater_wire::ApiKey;
 
 use super::view::{ClusterView, LISTED_MS};
 use crate::identity::AdvertisedBroker;
 use crate::offline::partitions::NO_LEADER;
+use crate::request::Request;
 use crate::shard::core::{Core, INITIAL_EPOCH};
 
 /// The replicas of some partition, in Kafka's terms. Many partitions have the same.
@@ -32,6 +34,8 @@ pub struct PartitionView<'a> {
     pub leader: i32,
     pub leader_epoch: i32,
     pub replicas: &'a ReplicaList,
+    /// Why there is no leader, if there is none.
+    no_leader: ErrorCode,
 }
 
 impl PartitionView<'_> {
@@ -39,7 +43,7 @@ impl PartitionView<'_> {
     #[must_use]
     pub fn error(&self) -> ErrorCode {
         match self.leader {
-            NO_LEADER => ErrorCode::LeaderNotAvailable,
+            NO_LEADER => self.no_leader,
             _ => ErrorCode::None,
         }
     }
@@ -51,6 +55,8 @@ pub struct ReplicaLists {
     lists: BTreeSet<ReplicaList>,
     /// Spares an allocation for each partition.
     scratch: RefCell<ReplicaList>,
+    /// The brokers that lack the client's listener, and the error for the partitions that they lead.
+    unreachable: (Vec<i32>, ErrorCode),
 }
 
 impl Core {
@@ -259,7 +265,18 @@ impl ReplicaLists {
         ReplicaLists {
             lists,
             scratch: RefCell::new(list),
+            unreachable: (Vec::new(), ErrorCode::ListenerNotFound),
         }
+    }
+
+    /// Hides the leaders that the client of a request cannot reach.
+    pub fn for_request(mut self, core: &Core, request: &Request) -> ReplicaLists {
+        const LISTENER_ERROR_FROM: i16 = 6;
+        self.unreachable.0 = core.off_listener(request);
+        if request.api_key == ApiKey::Metadata && request.version < LISTENER_ERROR_FROM {
+            self.unreachable.1 = ErrorCode::LeaderNotAvailable;
+        }
+        self
     }
 
     /// A partition of one of them.
@@ -273,8 +290,12 @@ impl ReplicaLists {
         let replicas = self.lists.get(&*list);
         let placed = core.image.cluster.partition(topic.partition(partition));
         let epoch = placed.map_or(INITIAL_EPOCH, |it| it.epoch);
+        let leader = core.leading_broker(topic, partition);
         PartitionView {
-            leader: core.leading_broker(topic, partition).unwrap_or(NO_LEADER),
+            leader: leader
+                .filter(|it| !self.unreachable.0.contains(it))
+                .unwrap_or(NO_LEADER),
+            no_leader: leader.map_or(ErrorCode::LeaderNotAvailable, |_| self.unreachable.1),
             leader_epoch: epoch.as_leader_epoch(),
             replicas: replicas.expect("the lists are of these topics"),
         }

@@ -25,6 +25,7 @@ use crate::partition_table::{Owner, PartitionTable};
 use crate::query::pending::PendingRead;
 use crate::request::{HeldRequest, Request};
 use crate::routing::view::ClusterView;
+use crate::security::CoreSecurity;
 use crate::slab::Slab;
 use crate::transactions::calls::Calls;
 use crate::transactions::guards::Guards;
@@ -111,11 +112,19 @@ pub struct Core {
     pub is_format_raised: bool,
     pub calls: Calls,
     pub guards: Guards,
+    pub security: CoreSecurity,
     pub meters: Meters,
     pub counters: CoreCounters,
 }
 
 impl Core {
+    /// An input has arrived.
+    #[inline]
+    pub fn input(&mut self, now: Now) {
+        self.charge_time(now);
+        self.meters.input(now);
+    }
+
     /// Whether a log may lack acknowledged records because its marks were lost. A replica lacks none once
     /// it has caught up with a leader, which also ends the doubt about its tail.
     pub fn is_unverified(&self, log: LogId) -> bool {
@@ -301,11 +310,17 @@ impl Core {
             request.correlation_id,
             &mut bytes,
         );
+        let body_at = bytes.len();
         if let Err(error) = encode(self, &mut bytes) {
             // Only a response beyond what its length fields hold gets here.
             tracing::error!(%error, api = ?request.api_key, "a response could not be encoded");
             out.close(request.connection, CloseReason::new(error.to_string()));
             return;
+        }
+        if let throttle_ms @ 1.. = self.throttle_ms(request)
+            && let Some(at) = request.api_key.throttle_position(request.version)
+        {
+            bytes[body_at + at..][..4].copy_from_slice(&throttle_ms.to_be_bytes());
         }
         let length = (bytes.len() - 4) as u32;
         bytes[..4].copy_from_slice(&length.to_be_bytes());

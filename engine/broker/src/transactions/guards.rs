@@ -59,7 +59,7 @@ impl Guards {
 }
 
 impl Core {
-    pub fn access(&self, log: LogId, producer: ProducerEpoch) -> Access {
+    pub fn guard_access(&self, log: LogId, producer: ProducerEpoch) -> Access {
         let status = self.store.producer_status(log, producer.id);
         let verified = || {
             self.guards

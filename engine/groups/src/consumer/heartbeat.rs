@@ -140,7 +140,10 @@ impl ConsumerGroup {
         self.assign(turn);
         let has_changed = self.reconcile(turn.now, &id, (request.epoch, request.owned.as_ref()));
         let member = &self.members[id.as_str()];
-        let has_news = has_changed || request.is_full() || request.epoch != member.epoch;
+        let has_news = has_changed
+            || request.is_full()
+            || request.repeats_assignment
+            || request.epoch != member.epoch;
         let waits = !member.has_converged(self.assignment_epoch)
             || member.assigned.is_empty() && self.job.is_some();
         Ok(ConsumerHeartbeatAnswer {

@@ -20,6 +20,8 @@ pub struct ConsumerHeartbeat {
     pub topics: Option<Vec<String>>,
     /// Empty for none.
     pub pattern: Option<String>,
+    /// The response has the assignment even if that is unchanged.
+    pub repeats_assignment: bool,
     pub assignor: Option<String>,
     pub owned: Option<Partitions>,
     /// From the settings of the group.

@@ -174,7 +174,13 @@ const FIXED: [FixedRow; 23] = [
         "listeners",
         ConfigType::String,
         "Where the node listens.",
-        |node| format!("PLAINTEXT://{}", node.listen),
+        |node| {
+            Vec::from_iter(
+                node.listeners()
+                    .map(|it| format!("{}://{}", it.0, it.1.address)),
+            )
+            .join(",")
+        },
     ),
     (
         "log.dirs",
@@ -334,6 +340,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
     ];
     let mut keys: Vec<BrokerKey> = defaults.chain(unclean).chain(fixed).chain(others).collect();
     keys.extend(balancer::KEYS.into_iter().chain(super::coordinators::KEYS));
+    keys.extend(super::security::KEYS);
     keys.sort_by_key(|key| key.name);
     keys
 });

@@ -38,7 +38,7 @@ const RENAMED: [(&str, &str); 18] = [
 const REJECTED: [(&[&str], &str); 8] = [
     (
         &["listeners"],
-        "write listen = \"HOST:PORT\", one address without a protocol",
+        "write listen = \"HOST:PORT\", one address without a protocol, or tables [listener.NAME]",
     ),
     (
         &["advertised.listeners"],
@@ -74,8 +74,8 @@ const REJECTED: [(&[&str], &str); 8] = [
         "__transaction_state follows default_replication_factor, and commits on a majority",
     ),
     (
-        &["ssl.", "sasl.", "listener.", "security."],
-        "TLS and SASL are not supported: remove it",
+        &["ssl.", "sasl.", "listener.", "security.", "authorizer."],
+        "docs/security.md has the keys for TLS, SASL and ACLs",
     ),
     (
         &["delete.topic.enable"],

@@ -12,10 +12,14 @@ use std::sync::LazyLock;
 use serde_json::Value;
 
 use super::node::{ConfigError, ConfigFile, DEFAULTS_TOML, NodeConfig};
-use super::{broker, file, kafka_names, topic, units};
+use super::{broker, file, kafka_names, listeners, topic, units};
 
 /// Variables that the command line tools read.
-const CLIENT_VARIABLES: [&str; 2] = ["HIGHWATER_BOOTSTRAP_SERVER", "HIGHWATER_PROFILE"];
+const CLIENT_VARIABLES: [&str; 3] = [
+    "HIGHWATER_BOOTSTRAP_SERVER",
+    "HIGHWATER_COMMAND_CONFIG",
+    "HIGHWATER_PROFILE",
+];
 
 /// Names less alike than this are not offered as what was meant.
 const LIKENESS_MIN: f64 = 0.8;
@@ -103,6 +107,7 @@ fn key_of(name: &str, value: &Value) -> Option<String> {
     let key = name.replace(['.', '-'], "_");
     match node_default(&key) {
         Some(_) => Some(key),
+        None if name.starts_with("listener.") => listeners::key_of(name, '.'),
         None if kafka_names::advice(name, &text_of(value)).is_some() => None,
         None => kafka_names::counterpart(name),
     }
@@ -111,6 +116,13 @@ fn key_of(name: &str, value: &Value) -> Option<String> {
 /// The error for a name that [`key_of`] does not know. `place` is where it was written.
 fn unknown_key(name: &str, value: &Value, place: &str) -> ConfigError {
     let text = text_of(value);
+    if name.starts_with("listener.") {
+        return ConfigError::new(format!(
+            "{name} is not a configuration key, {place}; a table [listener.NAME] has {}, and node keys go \
+             above it",
+            listeners::FIELDS.join(", ")
+        ));
+    }
     let Some(of_topic) = name.strip_prefix("topic.") else {
         let advice = kafka_names::advice(name, &text).or_else(|| {
             let as_default =
@@ -276,6 +288,14 @@ impl Layers {
                 return Err(ConfigError::of(key, &value, &allowed).from(Some(origin)));
             }
             self.values.insert(key.to_owned(), value);
+        } else if let Some((name, field)) = key
+            .strip_prefix("listener.")
+            .and_then(|it| it.split_once('.'))
+        {
+            let text = value.as_array().map_or(text_of(&value), |all| {
+                Vec::from_iter(all.iter().map(text_of)).join(",")
+            });
+            self.values.entry("listener").or_insert(Value::Null)[name][field] = text.into();
         } else if let (Some(name), Some(Value::Object(of_topics))) =
             (key.strip_prefix("topic."), self.values.get_mut("topic"))
         {
@@ -286,7 +306,11 @@ impl Layers {
     }
 
     /// The configuration; its ranges are not checked.
-    pub fn finish(self) -> Result<NodeConfig, ConfigError> {
+    pub fn finish(mut self) -> Result<NodeConfig, ConfigError> {
+        // Named listeners replace the default one, which is open.
+        if self.values.contains_key("listener") && !self.origins.contains_key("listen") {
+            self.values["listen"] = "".into();
+        }
         let config = serde_json::from_value::<NodeConfig>(Value::Object(self.values));
         let config = config.map_err(|error| ConfigError::new(error.to_string()))?;
         Ok(NodeConfig {
@@ -325,6 +349,14 @@ fn by_type(key: &str, default: &Value, value: Value) -> Value {
     let trimmed = text.trim();
     let parsed = match default {
         Value::Number(_) => units::number(key, trimmed).map(Value::from),
+        // The subject of a certificate has commas and spaces.
+        Value::Array(_) if key == "super_users" => Some(
+            trimmed
+                .split(';')
+                .map(str::trim)
+                .filter(|it| !it.is_empty())
+                .collect(),
+        ),
         Value::Array(_) => Some(
             trimmed
                 .split([',', ' ', '\n'])
@@ -381,7 +413,7 @@ fn key_of_variable(name: &str) -> VariableKey {
     }
     match node_default(&key) {
         Some(_) => VariableKey::Known(key),
-        None => VariableKey::Unknown,
+        None => listeners::key_of(&key, '_').map_or(VariableKey::Unknown, VariableKey::Known),
     }
 }
 

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::layers::{Layers, Origin, Origins};
+use super::listeners::ListenerSettings;
 use super::replica_selector::ReplicaSelector;
 use super::topic::TopicConfig;
 use super::{advertised, log_level, replica_selector};
@@ -150,6 +151,36 @@ pub struct NodeConfig {
     pub group_members_max: usize,
     pub groups_max: usize,
     pub group_bytes_max: usize,
+    pub tls_cert_file: String,
+    pub tls_key_file: String,
+    pub tls_ca_file: String,
+    pub tls_principal_rules: String,
+    pub peer_tls: String,
+    pub peer_cert_file: String,
+    pub peer_key_file: String,
+    pub peer_ca_file: String,
+    pub peer_secret_file: String,
+    pub oauth_keys: String,
+    pub oauth_ca_file: String,
+    pub oauth_issuer: String,
+    pub oauth_audience: String,
+    pub oauth_principal_claim: String,
+    pub oauth_principal_prefix: String,
+    pub authorization_mode: String,
+    pub first_user_file: String,
+    pub audit_log_file: String,
+    pub super_users: Vec<String>,
+    pub connections_max_reauth_ms: u32,
+    pub logins_pending_max: usize,
+    pub logins_pending_per_address_max: usize,
+    pub ops_tls: bool,
+    pub ops_login: bool,
+    pub ops_hosts: Vec<String>,
+    #[serde(default)]
+    pub listener: BTreeMap<String, ListenerSettings>,
+    /// `NAME://HOST:PORT` of each listener, once they are bound.
+    #[serde(skip)]
+    pub advertised_listeners: String,
     pub log_level: String,
     pub log_format: LogFormat,
     /// Defaults of topic configurations by Kafka's names.
@@ -215,7 +246,7 @@ pub(super) const REPLICATION_FACTOR_ALLOWED: &str =
 const CLUSTER_ID_ALLOWED: &str = "the 22 characters that `highwater cluster format` was given as \
                                   --cluster-id, or \"\" for a standalone node";
 
-fn has_port(address: &str) -> bool {
+pub(super) fn has_port(address: &str) -> bool {
     let port = address
         .rsplit_once(':')
         .map(|(_, port)| port.parse::<u16>());
@@ -314,6 +345,8 @@ impl NodeConfig {
         self.check_bounds()?;
         self.check_cluster()?;
         self.check_texts()?;
+        self.check_listeners()?;
+        self.check_security()?;
         self.topic_defaults()?;
         Ok(())
     }
@@ -329,7 +362,7 @@ impl NodeConfig {
             let class = self.replica_selector_class.as_str();
             return wrong("replica_selector_class", class, replica_selector::ALLOWED);
         }
-        if !has_port(&self.listen) {
+        if !(has_port(&self.listen) || self.listen.is_empty() && !self.listener.is_empty()) {
             return wrong("listen", self.listen.as_str(), LISTEN_ALLOWED);
         }
         if !self.ops_listen.is_empty() && !has_port(&self.ops_listen) {
@@ -506,16 +539,7 @@ impl NodeConfig {
     /// machine.
     #[must_use]
     pub fn advertised_address(&self, bound: SocketAddr, machine: &str) -> (String, u16) {
-        if let Some((host, port)) = advertised::parse(&self.advertised) {
-            return (host, port.unwrap_or(bound.port()));
-        }
-        let host = self.listen.rsplit_once(':').map_or("", |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let host = match host {
-            "" | "0.0.0.0" | "::" => machine.to_string(),
-            named => named.to_string(),
-        };
-        (host, bound.port())
+        self.plaintext_listener().advertised_address(bound, machine)
     }
 
     /// The topic configuration a new topic starts from.

@@ -30,6 +30,8 @@ const ALL_PUBLISH_VERSION: u16 = 4;
 const METADATA_VOTERS: &str = "metadata.voters";
 /// Published too, because a registration has room only for an IP address.
 pub(crate) const PEER_ADDRESS: &str = "peer.address";
+pub(crate) const PEER_TLS: &str = "peer.tls";
+pub(crate) const LISTENERS: &str = "listeners";
 const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 const INT_MAX: &str = "2147483647";
 
@@ -151,6 +153,13 @@ impl SharedSettings {
     /// This process started with these values.
     pub(crate) fn configure(&mut self, node: &NodeConfig, topic_defaults: &TopicConfig) {
         self.own = values_at_start(node, topic_defaults);
+        if node.peer_tls != "off" {
+            self.own.insert(PEER_TLS, node.peer_tls.clone());
+        }
+        if !node.listener.is_empty() {
+            self.own
+                .insert(LISTENERS, node.advertised_listeners.clone());
+        }
         if !node.peer_address.is_empty() {
             self.own.insert(PEER_ADDRESS, node.peer_address.clone());
         }

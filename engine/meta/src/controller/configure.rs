@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, NodeId};
-use highwater_membership::version::{BALANCER, COMPACTION, TRANSACTIONS};
+use highwater_membership::version::{BALANCER, COMPACTION, SECURITY, TRANSACTIONS};
+use highwater_security::authorizer::{MODE_KEY, Mode};
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
 
 use super::{
@@ -70,6 +71,7 @@ fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeErr
     );
     let needed = match name {
         BALANCER_MODE | NODE_MODE => BALANCER,
+        MODE_KEY => SECURITY,
         _ if name.starts_with("consumer.") => TRANSACTIONS,
         _ if name.ends_with("cleanup.policy") && value.contains("compact") => COMPACTION,
         _ => 0,
@@ -285,7 +287,10 @@ fn configure_broker(
         config.push((name, value));
     }
     if change.replace {
-        config.extend(current.iter().filter(|(key, _)| key == PUBLISHED).cloned());
+        // Leaving the mode out must not turn authorization off.
+        let keeps_mode = !config.iter().any(|it| it.0 == MODE_KEY);
+        let stays = |key: &str| key == PUBLISHED || key == MODE_KEY && keeps_mode;
+        config.extend(current.iter().filter(|it| stays(&it.0)).cloned());
     }
     config.sort();
     Ok(MetadataRecord::BrokerConfig {
@@ -305,7 +310,9 @@ fn check_broker_value(
 ) -> Result<String, ChangeError> {
     let scope = match layer {
         Layer::Cluster if name == NODE_MODE => Some("one broker"),
-        Layer::Node(_) if name.starts_with("balancer.") => Some("all brokers together"),
+        Layer::Node(_) if name.starts_with("balancer.") || name == MODE_KEY => {
+            Some("all brokers together")
+        }
         Layer::Cluster | Layer::Node(_) => None,
     };
     if let Some(scope) = scope {
@@ -315,7 +322,13 @@ fn check_broker_value(
         );
     }
     match broker::find_dynamic(name).and_then(|key| key.parse(value)) {
-        Ok(value) => check_version(name, &value, image).map(|()| value),
+        Ok(value) => {
+            check_version(name, &value, image)?;
+            if name == MODE_KEY && Mode::named(&value) == Mode::Enforce {
+                super::security::check_enforceable(image)?;
+            }
+            Ok(value)
+        }
         // Kafka's own code for a broker's value; for a topic's it is INVALID_CONFIG.
         Err(error) => refuse(ErrorCode::InvalidRequest, error.to_string()),
     }

@@ -1,6 +1,8 @@
 //! The defaults in force: the node's file, run-time changes over it, and the cluster's shared settings
 //! over both.
 
+use highwater_security::authorizer::Mode;
+
 use std::sync::Arc;
 
 use super::Image;
@@ -10,6 +12,8 @@ use crate::config::{NodeConfig, TopicConfig};
 impl Image {
     /// Takes the shared settings that are no topic defaults from the node's configuration.
     pub fn configure_node(&mut self, config: &NodeConfig) {
+        self.security.default_mode = Mode::named(&config.authorization_mode);
+        self.resolve_mode();
         self.shared.configure(config, &self.file_defaults);
         self.resolve_shared_settings();
     }

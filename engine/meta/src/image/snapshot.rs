@@ -19,6 +19,7 @@ impl Image {
             (version > version::OLDEST).then_some(MetadataRecord::VersionFinalized { version }),
         );
         records.extend(self.group_settings.records());
+        records.extend(self.security.records());
         for (layer, config) in self.dynamic.layers() {
             records.push(MetadataRecord::BrokerConfig {
                 node_id: match layer {

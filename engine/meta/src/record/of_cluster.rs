@@ -256,25 +256,7 @@ impl MetadataRecord {
                 node: NodeId(*node_id),
                 term: Epoch(*term),
             }),
-            MetadataRecord::NodeRegistered(known) => {
-                let node = NodeId(known.node_id);
-                let replaces = known
-                    .replaces
-                    .map(|registration| Incarnation { node, registration });
-                let registration = Registration {
-                    node,
-                    disk: DiskId(known.disk_id),
-                    starts: known.starts,
-                    cores: known.cores,
-                    rack: known.rack.clone(),
-                    address: known.address.parse().ok()?,
-                    client_address: (known.client_host.clone(), known.client_port),
-                };
-                Some(Record::Register {
-                    registration,
-                    replaces,
-                })
-            }
+            MetadataRecord::NodeRegistered(known) => registration_of(known),
             MetadataRecord::LeaderElected {
                 topic_id,
                 partition,
@@ -313,6 +295,10 @@ impl MetadataRecord {
             | MetadataRecord::SnapshotEnd
             | MetadataRecord::BrokerConfig { .. }
             | MetadataRecord::GroupConfig { .. }
+            | MetadataRecord::Acl { .. }
+            | MetadataRecord::Credential { .. }
+            | MetadataRecord::UsersNoted { .. }
+            | MetadataRecord::Quota { .. }
             | MetadataRecord::Replicas { .. }
             | MetadataRecord::WrittenAt { .. }
             | MetadataRecord::RecordsDeleted { .. } => None,
@@ -385,6 +371,26 @@ impl MetadataRecord {
             _ => None,
         }
     }
+}
+
+fn registration_of(known: &NodeRegistration) -> Option<Record> {
+    let node = NodeId(known.node_id);
+    let replaces = known
+        .replaces
+        .map(|registration| Incarnation { node, registration });
+    let registration = Registration {
+        node,
+        disk: DiskId(known.disk_id),
+        starts: known.starts,
+        cores: known.cores,
+        rack: known.rack.clone(),
+        address: known.address.parse().ok()?,
+        client_address: (known.client_host.clone(), known.client_port),
+    };
+    Some(Record::Register {
+        registration,
+        replaces,
+    })
 }
 
 #[cfg(test)]

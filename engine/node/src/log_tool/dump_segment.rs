@@ -14,6 +14,7 @@ use super::LogToolError;
 use super::dump::Dump;
 use super::line::{Line, bytes_value};
 use super::records::{Content, explain, fields, unpack};
+use super::security_records::may_have_secret;
 
 /// What is shown of one segment.
 pub(super) struct SegmentView<'a, 'd> {
@@ -118,7 +119,8 @@ impl<'a, 'd> SegmentView<'a, 'd> {
             return self.records(position, header, bytes);
         }
         let body = bytes.get(HEADER_BYTES..).unwrap_or_default();
-        if self.dump.args.bytes && !body.is_empty() {
+        if self.dump.args.bytes && !body.is_empty() && !may_have_secret(self.content, header, bytes)
+        {
             let field = Field {
                 at: HEADER_BYTES,
                 len: body.len(),
@@ -156,6 +158,12 @@ impl<'a, 'd> SegmentView<'a, 'd> {
                 .line(line.with("bytes", body.len()).with("note", note))?;
         }
         let mut at = 0;
+        let is_secret = may_have_secret(self.content, header, batch);
+        let content = if is_secret {
+            Content::Metadata
+        } else {
+            self.content
+        };
         for (number, record) in RecordIterator::new(header, &body).enumerate() {
             let record = match record {
                 Ok(record) => record,
@@ -174,7 +182,7 @@ impl<'a, 'd> SegmentView<'a, 'd> {
             let mut line = Line::new("record")
                 .with("offset", record.offset)
                 .with("timestamp", record.timestamp);
-            line = match explain(self.content, header, batch, number, &record) {
+            line = match explain(content, header, batch, number, &record) {
                 Value::Null => line
                     .with_bytes("key", record.key)
                     .with_bytes("value", record.value)
@@ -183,6 +191,7 @@ impl<'a, 'd> SegmentView<'a, 'd> {
             };
             self.dump.line(line)?;
             if self.dump.args.bytes
+                && !is_secret
                 && let Ok((found, end)) = fields(&body, at)
             {
                 self.dump.fields(start, &body, &found)?;

@@ -13,6 +13,7 @@ mod line;
 mod place;
 mod quarantine;
 mod records;
+mod security_records;
 #[cfg(test)]
 mod tests;
 mod verify;

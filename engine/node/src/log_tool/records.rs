@@ -278,6 +278,10 @@ fn metadata_record(record: &MetadataRecord) -> Value {
             json!({ "kind": "topic_config", "topic_id": id(topic_id), "config": config })
         }
         MetadataRecord::ProducerIds { next } => json!({ "kind": "producer_ids", "next": next }),
+        MetadataRecord::Acl { .. }
+        | MetadataRecord::Credential { .. }
+        | MetadataRecord::UsersNoted { .. }
+        | MetadataRecord::Quota { .. } => super::security_records::explain(record),
         MetadataRecord::SnapshotBegin => json!({ "kind": "snapshot_begin" }),
         MetadataRecord::WrittenAt { offset } => json!({ "kind": "written_at", "offset": offset }),
         MetadataRecord::SnapshotEnd => json!({ "kind": "snapshot_end" }),

@@ -100,6 +100,10 @@ impl Topics {
             | MetadataRecord::SnapshotEnd
             | MetadataRecord::BrokerConfig { .. }
             | MetadataRecord::GroupConfig { .. }
+            | MetadataRecord::Acl { .. }
+            | MetadataRecord::Credential { .. }
+            | MetadataRecord::UsersNoted { .. }
+            | MetadataRecord::Quota { .. }
             | MetadataRecord::Replicas { .. }
             | MetadataRecord::Coordinator { .. }
             | MetadataRecord::NodeRegistered(_)

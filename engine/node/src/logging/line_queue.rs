@@ -35,7 +35,7 @@ struct Progress {
 
 /// The queue; the thread ends with it.
 #[derive(Debug)]
-pub(super) struct LineQueue {
+pub(crate) struct LineQueue {
     lines: SyncSender<Vec<u8>>,
     progress: Arc<Progress>,
 }

@@ -97,6 +97,7 @@ fn exposed() -> String {
     expose(&Snapshot {
         node: &node,
         is_ready: true,
+        certificates: &[("SECURE", 60)],
         process: ProcessFigures::default(),
         cores: &[core(0), core(1)],
         topics: &topics,

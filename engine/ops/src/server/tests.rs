@@ -153,6 +153,7 @@ impl Cores for TestCores {
             return false;
         }
         let answer = match &open.question {
+            Question::Access { .. } => return false,
             Question::Core => Answer::Core(Box::new(CoreFigures {
                 core,
                 topics_of_node: 3,

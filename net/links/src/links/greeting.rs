@@ -1,5 +1,6 @@
 //! The first frames of a connection: each end checks the other, and the connection becomes a link.
 
+use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, NodeId, Now};
 use highwater_peer::{Entry, Frame, Hello, Lane, PROTOCOL};
 use highwater_port::{CloseReason, ConnectionId, Outbox, SendPiece};
@@ -17,6 +18,18 @@ impl Links {
     #[inline]
     pub fn require_version(&mut self, finalized: u16) {
         self.versions.0 = finalized.max(PROTOCOL.0);
+    }
+
+    /// A connection that was just announced has the certificate of this node, so it cannot greet as
+    /// another.
+    pub fn certify(&mut self, connection: ConnectionId, node: NodeId) {
+        if let Some(greeting) = self
+            .greetings
+            .iter_mut()
+            .find(|it| it.connection == connection)
+        {
+            greeting.certified = Some(node);
+        }
     }
 
     fn hello(&self, target: Target) -> Hello {
@@ -141,6 +154,16 @@ impl Links {
             }
             Err(error) => return Err(refusal(&error)),
         };
+        if let Some(node) = greeting
+            .certified
+            .filter(|it| *it != theirs.node && !mutant("A09"))
+        {
+            let why = format!(
+                "it claims to be node {}, but has the certificate of node {}",
+                theirs.node.0, node.0
+            );
+            return Err(self.report(node, why, events));
+        }
         let peer = Peer {
             node: theirs.node,
             core: theirs.core,

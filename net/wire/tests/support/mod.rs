@@ -65,6 +65,7 @@ impl Encoder<'_> {
             Type::Int16 | Type::Uint16 => self.random_bytes(out, 2),
             Type::Int32 => self.random_bytes(out, 4),
             Type::Int64 => self.random_bytes(out, 8),
+            Type::Float64 => out.extend((self.prng.next_u64() as f64).to_be_bytes()),
             Type::Uuid => self.random_bytes(out, 16),
             Type::String => {
                 let text: String = (0..self.prng.below(6)).map(|_| 'é').collect();
@@ -216,6 +217,17 @@ macro_rules! for_each_api {
             end_txn EndTxnRequest EndTxnResponse,
             list_transactions ListTransactionsRequest ListTransactionsResponse,
             txn_offset_commit TxnOffsetCommitRequest TxnOffsetCommitResponse,
+            sasl_handshake SaslHandshakeRequest SaslHandshakeResponse,
+            sasl_authenticate SaslAuthenticateRequest SaslAuthenticateResponse,
+            describe_acls DescribeAclsRequest DescribeAclsResponse,
+            create_acls CreateAclsRequest CreateAclsResponse,
+            delete_acls DeleteAclsRequest DeleteAclsResponse,
+            describe_client_quotas DescribeClientQuotasRequest DescribeClientQuotasResponse,
+            alter_client_quotas AlterClientQuotasRequest AlterClientQuotasResponse,
+            describe_user_scram_credentials DescribeUserScramCredentialsRequest
+                DescribeUserScramCredentialsResponse,
+            alter_user_scram_credentials AlterUserScramCredentialsRequest
+                AlterUserScramCredentialsResponse,
             write_txn_markers WriteTxnMarkersRequest WriteTxnMarkersResponse,
             api_versions ApiVersionsRequest ApiVersionsResponse,
             create_partitions CreatePartitionsRequest CreatePartitionsResponse,

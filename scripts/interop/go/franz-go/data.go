@@ -142,7 +142,7 @@ func (client *client) Join(how checks.Join) (checks.Member, error) {
 		kgo.MetadataMaxAge(time.Second),
 		kgo.DisableAutoCommit(),
 		kgo.Balancers(kgo.RangeBalancer()),
-		kgo.Dialer(joined.network.DialContext),
+		dialing(joined.network.DialContext),
 		kgo.OnPartitionsAssigned(joined.given),
 		kgo.OnPartitionsRevoked(joined.taken),
 		kgo.OnPartitionsLost(joined.taken),

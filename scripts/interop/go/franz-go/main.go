@@ -3,9 +3,11 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log"
+	"net"
 	"os"
 	"strings"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"highwater/interop/checks"
 )
@@ -37,7 +40,22 @@ type client struct {
 	admin     *kadm.Client
 }
 
+// dialing adds TLS where it is needed; franz-go takes either a dialer or TLS settings.
+func dialing(dial func(context.Context, string, string) (net.Conn, error)) kgo.Opt {
+	return kgo.Dialer(func(ctx context.Context, protocol, address string) (net.Conn, error) {
+		connection, err := dial(ctx, protocol, address)
+		if err != nil || checks.TLS() == nil {
+			return connection, err
+		}
+		return tls.Client(connection, checks.TLS()), nil
+	})
+}
+
 func (client *client) open(more ...kgo.Opt) (*kgo.Client, error) {
+	if checks.TLS() != nil {
+		login := scram.Auth{User: checks.User, Pass: checks.Password}.AsSha512Mechanism()
+		more = append([]kgo.Opt{dialing((&net.Dialer{}).DialContext), kgo.SASL(login)}, more...)
+	}
 	return kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(client.bootstrap...),
 		kgo.RetryTimeout(checks.Limit),

@@ -105,6 +105,7 @@ func newReader() *reader {
 // settings are those of every Reader here.
 func (client *client) settings(topic string) kafka.ReaderConfig {
 	return kafka.ReaderConfig{
+		Dialer:   dialer(nil),
 		Brokers:  client.bootstrap,
 		Topic:    topic,
 		MaxBytes: 10_000_000,

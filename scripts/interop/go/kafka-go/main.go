@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/segmentio/kafka-go"
+	"github.com/segmentio/kafka-go/sasl"
+	"github.com/segmentio/kafka-go/sasl/plain"
 
 	"highwater/interop/checks"
 )
@@ -17,6 +19,7 @@ func main() {
 	checks.Main(func(bootstrap []string) (checks.Client, error) {
 		// By default what was once known of the topics is six seconds old at most.
 		transport := &kafka.Transport{MetadataTTL: 100 * time.Millisecond}
+		transport.TLS, transport.SASL = checks.TLS(), login()
 		address := kafka.TCP(bootstrap...)
 		return &client{
 			bootstrap: bootstrap,
@@ -209,5 +212,14 @@ func (client *client) DeleteRecords(string, int32, int64) error {
 
 // dialer is for Reader and ConsumerGroup, which take no Transport.
 func dialer(dial func(context.Context, string, string) (net.Conn, error)) *kafka.Dialer {
-	return &kafka.Dialer{Timeout: checks.Limit, DialFunc: dial}
+	return &kafka.Dialer{
+		Timeout: checks.Limit, DialFunc: dial, TLS: checks.TLS(), SASLMechanism: login(),
+	}
+}
+
+func login() sasl.Mechanism {
+	if checks.TLS() == nil {
+		return nil
+	}
+	return plain.Mechanism{Username: checks.User, Password: checks.Password}
 }

@@ -29,6 +29,9 @@ type client struct {
 func (client *client) config() *sarama.Config {
 	config := sarama.NewConfig()
 	config.Version = sarama.MaxVersion
+	config.Net.TLS.Enable, config.Net.TLS.Config = checks.TLS() != nil, checks.TLS()
+	config.Net.SASL.Enable = config.Net.TLS.Enable
+	config.Net.SASL.User, config.Net.SASL.Password = checks.User, checks.Password
 	config.Admin.Timeout = checks.Limit
 	config.Metadata.AllowAutoTopicCreation = false
 	return config

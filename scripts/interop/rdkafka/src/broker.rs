@@ -307,6 +307,12 @@ pub fn config(bootstrap: &str, more: &[(&str, &str)]) -> ClientConfig {
     config
         .set("bootstrap.servers", bootstrap)
         .set("log_level", "3");
+    if let Ok(path) = std::env::var("SECURE_PORT").and(std::env::var("KCAT_CONFIG")) {
+        let text = std::fs::read_to_string(path).expect("the runner has written it");
+        for (name, value) in text.lines().filter_map(|line| line.split_once('=')) {
+            config.set(name, value);
+        }
+    }
     for (name, value) in more {
         config.set(*name, *value);
     }

@@ -169,7 +169,7 @@ impl Membership {
         }
         let (kept, is_complete) = (
             &self.owned - &lost,
-            target.len() == assignment.values().map(Vec::len).sum(),
+            target.len() == assignment.values().map(Vec::len).sum::<usize>(),
         );
         let change = Change {
             revoked: &kept - &target,

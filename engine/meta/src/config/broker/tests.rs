@@ -8,6 +8,7 @@ fn every_table_row_became_a_key_and_every_default_passes_its_rule() {
             + FIXED.len()
             + balancer::KEYS.len()
             + crate::config::coordinators::KEYS.len()
+            + crate::config::security::KEYS.len()
             + 9
     );
     for key in KEYS.iter().filter(|key| key.is_dynamic()) {

@@ -3,6 +3,8 @@ package highwater.interop;
 import static highwater.interop.Checks.equal;
 import static highwater.interop.Checks.expect;
 
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -20,6 +22,7 @@ import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
+import org.apache.kafka.common.utils.Utils;
 
 /** The broker under test as the Java client sees it; every topic name gets the run's prefix. */
 final class Broker implements AutoCloseable {
@@ -39,6 +42,13 @@ final class Broker implements AutoCloseable {
 
     private Map<String, Object> config(Map<String, ?> more) {
         Map<String, Object> config = new HashMap<>(Map.of("bootstrap.servers", bootstrap));
+        if (System.getenv("SECURE_PORT") != null) {
+            try {
+                config.putAll(Utils.propsToMap(Utils.loadProps(System.getenv("JAVA_CONFIG"))));
+            } catch (IOException error) {
+                throw new UncheckedIOException(error);
+            }
+        }
         config.putAll(more);
         return config;
     }

@@ -1,0 +1,137 @@
+//! `highwater quota`: limits per node for users, client ids and addresses.
+
+use clap::{Args, Subcommand};
+use highwater_client::calls::{AlterQuotas, ListQuotas, Target};
+use highwater_security::quota::{CLIENT_ID, Entity, IP, Kind, USER};
+use serde_json::json;
+
+use crate::CommandError;
+use crate::arguments::Common;
+use crate::output::{Lean, Table, or_dash, print_either};
+
+pub(crate) const HELP: &str = "Examples:
+  highwater quota set --user billing producer_byte_rate=10MB
+  highwater quota list
+
+Keys: producer_byte_rate and consumer_byte_rate (bytes per second), request_percentage (of one core) and
+connection_creation_rate (per second). Each applies on every node separately.";
+
+/// How output and arguments name the default of an entity type, as Kafka's tools do.
+const DEFAULT: &str = "<default>";
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub enum QuotaCommand {
+    /// List all quotas.
+    #[command(after_help = "Examples:
+  highwater quota list")]
+    List(Common),
+    /// Set quotas.
+    #[command(after_help = "Examples:
+  highwater quota set --user billing producer_byte_rate=10MB
+  highwater quota set --user '<default>' request_percentage=25    for each user without a quota")]
+    Set {
+        #[command(flatten)]
+        common: Common,
+        #[command(flatten)]
+        entity: EntityArguments,
+        /// The quotas. Byte rates take units.
+        #[arg(value_name = "QUOTA=VALUE", required = true, value_parser = quota)]
+        values: Vec<(String, Option<f64>)>,
+    },
+    /// Remove quotas.
+    #[command(after_help = "Examples:
+  highwater quota unset --user billing producer_byte_rate")]
+    Unset {
+        #[command(flatten)]
+        common: Common,
+        #[command(flatten)]
+        entity: EntityArguments,
+        /// The quotas.
+        #[arg(value_name = "QUOTA", required = true, value_parser = Kind::KEYS)]
+        keys: Vec<String>,
+    },
+}
+
+/// Whom a quota is for.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = true)]
+pub struct EntityArguments {
+    /// A user, or `<default>`.
+    #[arg(long)]
+    user: Option<String>,
+    /// A client id, or `<default>`. With --user, the quota is for that user's clients with this id.
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// An IP address, or `<default>`.
+    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["user", "client_id"])]
+    ip: Option<String>,
+}
+
+fn quota(text: &str) -> Result<(String, Option<f64>), String> {
+    let (key, value) = text
+        .split_once('=')
+        .ok_or("write it as producer_byte_rate=10MB")?;
+    let size = parse_size::parse_size(value)
+        .ok()
+        .filter(|_| key.ends_with("byte_rate"));
+    let number = value
+        .parse()
+        .ok()
+        .or(size.map(|it| it as f64))
+        .ok_or(format!("{value:?} is not a number"))?;
+    highwater_security::quota::check_value(&Entity::new(), key, Some(number))
+        .map(|()| (key.into(), Some(number)))
+}
+
+/// Every command ends with a list: of all quotas, or of the entity that it has changed.
+pub(crate) async fn run(command: QuotaCommand) -> Result<(), CommandError> {
+    let (common, change) = match command {
+        QuotaCommand::List(common) => (common, None),
+        QuotaCommand::Set {
+            common,
+            entity,
+            values,
+        } => (common, Some((entity, values))),
+        QuotaCommand::Unset {
+            common,
+            entity,
+            keys,
+        } => (
+            common,
+            Some((entity, keys.into_iter().map(|key| (key, None)).collect())),
+        ),
+    };
+    let (client, mut changed) = (common.connect.connect().await?, None);
+    if let Some((it, values)) = change {
+        let parts = [(USER, it.user), (CLIENT_ID, it.client_id), (IP, it.ip)]
+            .into_iter()
+            .filter_map(|(kind, name)| {
+                Some((kind.to_owned(), Some(name?).filter(|it| it != DEFAULT)))
+            });
+        let entity = changed
+            .insert(
+                highwater_security::quota::entity_of(&Vec::from_iter(parts))
+                    .map_err(CommandError::Usage)?,
+            )
+            .clone();
+        client
+            .call(Target::Any, &AlterQuotas { entity, values })
+            .await?;
+    }
+    let mut table =
+        Table::new(&["USER", "CLIENT ID", "IP", "QUOTA", "VALUE"].map(|it| (it, Lean::Left)));
+    let (mut rows, all) = (Vec::new(), client.call(Target::Any, &ListQuotas).await?);
+    for (entity, values) in all
+        .iter()
+        .filter(|it| changed.as_ref().is_none_or(|changed| changed == it.0))
+    {
+        rows.push(json!({"entity": entity, "quotas": values}));
+        let names = [USER, CLIENT_ID, IP]
+            .map(|kind| or_dash(entity.get(kind).map(|it| it.as_deref().unwrap_or(DEFAULT))));
+        values.iter().for_each(|(key, value)| {
+            table.row([&names[..], &[key.clone(), value.to_string()]].concat())
+        });
+    }
+    Ok(print_either(common.json, &rows.into(), &table.render())?)
+}

@@ -1,0 +1,58 @@
+//! TLS and SASL settings, for `Client::connect_secure`.
+
+mod login;
+mod properties;
+
+use std::sync::Arc;
+
+pub use highwater_security::scram::Hash;
+pub use highwater_security::{Secret, acl, quota};
+pub use highwater_tls::ClientTls;
+pub use highwater_tls::pem::Pem;
+pub use login::Login;
+pub use properties::{KEYS, SECRET_KEYS, parse_properties};
+
+/// Returns a current token. It is called for every login, on the client's thread.
+pub type TokenSource = Arc<dyn Fn() -> Result<Secret, String> + Send + Sync>;
+
+/// A SASL mechanism with its credentials.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum Sasl {
+    Scram {
+        hash: Hash,
+        user: String,
+        password: Secret,
+    },
+    Plain {
+        user: String,
+        password: Secret,
+    },
+    OauthBearer(TokenSource),
+}
+
+impl Sasl {
+    /// The name of the mechanism.
+    #[must_use]
+    pub fn mechanism(&self) -> &'static str {
+        use highwater_security::sasl::Mechanism;
+        Mechanism::name(match self {
+            Sasl::Scram { hash, .. } => Mechanism::Scram(*hash),
+            Sasl::Plain { .. } => Mechanism::Plain,
+            Sasl::OauthBearer(_) => Mechanism::OauthBearer,
+        })
+    }
+}
+
+impl std::fmt::Debug for Sasl {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(self.mechanism())
+    }
+}
+
+/// The default is plaintext without a login.
+#[derive(Clone, Debug, Default)]
+pub struct Security {
+    pub tls: Option<ClientTls>,
+    pub sasl: Option<Sasl>,
+}

@@ -1,0 +1,499 @@
+//! How a connection gets its principal: anonymously, from its certificate, or by SASL.
+//!
+//! ```text
+//! Idle ──SaslHandshake──> Chosen ──SaslAuthenticate──> Scram or Verifying ──> Idle, with a principal
+//!                                                                        └──> Failed ──delay──> closed
+//! ```
+
+use std::sync::Arc;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{ErrorCode, Now};
+use highwater_port::{
+    CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo, Outbox,
+};
+use highwater_security::audit::{Entry, Event};
+use highwater_security::authorizer::Subject;
+use highwater_security::sasl::{Failure, Mechanism, decode_bearer, decode_plain};
+use highwater_security::scram::{Credential, Hash, Server, WRONG_PASSWORD};
+use highwater_security::{ANONYMOUS, Secret};
+use highwater_wire::sasl_authenticate::SaslAuthenticateResponse;
+use highwater_wire::sasl_handshake::SaslHandshakeResponse;
+use highwater_wire::{ApiKey, Array};
+
+use crate::admission::Admission;
+use crate::message::Message;
+use crate::request::Request;
+use crate::shard::core::Core;
+
+/// Slows the guessing of passwords down.
+const FAILURE_DELAY_MS: u64 = 100;
+/// Passwords and tokens of one core that wait for verification.
+const VERIFYING_MAX: usize = 1024;
+/// The reader limits only the first login of a connection.
+const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// How far a SASL exchange is.
+#[derive(Debug, Default)]
+pub(super) enum Exchange {
+    #[default]
+    Idle,
+    Chosen(Mechanism),
+    Scram(Box<Server>),
+    Verifying,
+    Failed(Request, Failure),
+    Closed,
+}
+
+/// The end of an exchange.
+#[derive(Debug)]
+pub struct Verified {
+    request: Request,
+    /// Who the client claims to be.
+    user: String,
+    /// The server's last message.
+    result: Result<String, Failure>,
+    /// What a password was checked against.
+    credential: Option<Credential>,
+    lifetime_ms: Option<u64>,
+}
+
+impl Core {
+    fn set_subject(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
+        let connection = self
+            .connections
+            .get_mut(id)
+            .expect("the connection is being served");
+        connection.caller.subject = Some(Arc::new(Subject::new(
+            principal,
+            connection.peer,
+            &self.node.config.super_users,
+        )));
+        connection.caller.valid_until_ns = valid_until_ns;
+    }
+
+    fn note_login(
+        &self,
+        id: ConnectionId,
+        principal: &str,
+        mechanism: &str,
+        failure: Option<&str>,
+    ) {
+        let connection = self
+            .connections
+            .get(id)
+            .expect("the connection is being served");
+        let mut counts = self.security.counts.borrow_mut();
+        counts.logins += u64::from(failure.is_none());
+        counts.failed_logins += u64::from(failure.is_some());
+        let event = failure.map_or(Event::Login { mechanism }, |reason| Event::LoginFailed {
+            mechanism,
+            reason,
+        });
+        self.audit(
+            connection.caller.listener,
+            (principal, connection.peer),
+            event,
+        );
+    }
+
+    /// Nothing more is admitted, though frames may arrive until the socket is closed.
+    fn end_login(&mut self, id: ConnectionId, why: &str, out: &mut Outbox<Message>) {
+        let caller = self.caller(id);
+        (caller.exchange, caller.valid_until_ns, caller.subject) = (Exchange::Closed, 0, None);
+        caller.verdicts.take();
+        out.close(id, CloseReason::of(CloseKind::Login, why));
+    }
+
+    /// A client has connected.
+    pub(crate) fn greet(&mut self, now: Now, id: ConnectionId, info: &ConnectionInfo) {
+        self.caller(id).listener = self.listener_index(info);
+        if self.listener_of(id).mechanisms.is_empty() {
+            self.set_subject(id, ANONYMOUS.into(), u64::MAX);
+        }
+        self.charge_address(now, id, info.peer.ip());
+    }
+
+    /// On a SASL listener a certificate only admits the connection, as in Kafka.
+    pub(crate) fn certify(&mut self, id: ConnectionId, subject: &str, out: &mut Outbox<Message>) {
+        match self.node.security.principal_rules.apply(subject) {
+            _ if !self.listener_of(id).mechanisms.is_empty() => {}
+            Some(user) => {
+                self.note_login(id, &format!("User:{user}"), "TLS", None);
+                self.set_subject(id, format!("User:{user}"), u64::MAX);
+            }
+            None => {
+                let why = "no rule of tls_principal_rules gives a name for the certificate";
+                self.note_login(id, subject, "TLS", Some(why));
+                self.end_login(id, why, out);
+            }
+        }
+    }
+
+    /// A peer can greet only as the node that its certificate names.
+    pub(crate) fn certify_peer(&mut self, id: ConnectionId, info: &ConnectionInfo) {
+        if let Some(node) = info.certified_node {
+            self.replicator_mut().links().certify(id, node);
+        }
+    }
+
+    pub(crate) fn note_failed_handshake(&self, info: &ConnectionInfo, reason: &str) {
+        self.security.counts.borrow_mut().failed_logins += 1;
+        let listener = match info.class {
+            ConnectionClass::Client => {
+                &self.node.security.listeners[self.listener_index(info)].name
+            }
+            ConnectionClass::Peer => "peers",
+        };
+        if let Some(log) = &self.node.security.audit {
+            log.record(&Entry {
+                event: Event::LoginFailed {
+                    mechanism: "TLS",
+                    reason,
+                },
+                principal: "",
+                address: info.peer.ip(),
+                listener,
+            });
+        }
+    }
+
+    /// Decides about a frame of a connection without a valid login. `None` admits it as a request.
+    #[cold]
+    pub(crate) fn admit_stranger(
+        &mut self,
+        now: Now,
+        id: ConnectionId,
+        frame: &[u8],
+        out: &mut Outbox<Message>,
+    ) -> Result<Option<Admission>, CloseReason> {
+        let connection = self
+            .connections
+            .get_mut(id)
+            .expect("the connection is being served");
+        if let Exchange::Verifying | Exchange::Failed(..) | Exchange::Closed =
+            connection.caller.exchange
+        {
+            connection.caller.is_deferred = true;
+            return Ok(Some(Admission::NotYet));
+        }
+        if connection.caller.is_raw {
+            let request = Request {
+                connection: id,
+                sequence: connection.open_slot(None),
+                api_key: ApiKey::SaslAuthenticate,
+                version: 0,
+                correlation_id: 0,
+            };
+            self.authenticate(now, request, frame, out);
+            return Ok(Some(Admission::Begun));
+        }
+        let admitted = [
+            ApiKey::ApiVersions,
+            ApiKey::SaslHandshake,
+            ApiKey::SaslAuthenticate,
+        ];
+        let why = match connection.caller.subject {
+            _ if admitted
+                .iter()
+                .any(|api| frame.starts_with(&(*api as i16).to_be_bytes()))
+                || mutant("A15") =>
+            {
+                return Ok(None);
+            }
+            None => {
+                "a request came before the login; this listener needs SASL in security.protocol"
+            }
+            Some(_) => "the session has expired, and the client has not authenticated again",
+        };
+        Err(CloseReason::of(CloseKind::Login, why))
+    }
+
+    /// Serves SaslHandshake.
+    pub(crate) fn choose_mechanism(
+        &mut self,
+        request: &Request,
+        name: &str,
+        out: &mut Outbox<Message>,
+    ) {
+        let id = request.connection;
+        let offered = self.listener_of(id).mechanisms.clone();
+        let caller = self.caller(id);
+        let is_in_order = matches!(caller.exchange, Exchange::Idle)
+            && (caller.subject.is_none() || request.version > 0);
+        let code = match offered
+            .iter()
+            .find(|it| it.name() == name && caller.mechanism.is_none_or(|first| first == **it))
+        {
+            _ if offered.is_empty() || !is_in_order => ErrorCode::IllegalSaslState,
+            None => ErrorCode::UnsupportedSaslMechanism,
+            Some(&it) => {
+                (caller.exchange, caller.mechanism, caller.is_raw) =
+                    (Exchange::Chosen(it), Some(it), request.version == 0);
+                ErrorCode::None
+            }
+        };
+        let names = Vec::from_iter(offered.iter().map(|it| it.name()));
+        let response = SaslHandshakeResponse {
+            error_code: code.code(),
+            mechanisms: Array::from(&names),
+        };
+        self.respond(request, out, |_, bytes| {
+            response.encode(request.version, bytes)
+        });
+        if code != ErrorCode::None && !offered.is_empty() {
+            self.note_login(
+                id,
+                "",
+                Mechanism::named(name).map_or("", Mechanism::name),
+                Some(code.message()),
+            );
+            self.end_login(id, code.message(), out);
+        }
+    }
+
+    fn reply(
+        &mut self,
+        request: &Request,
+        result: Result<(&str, u64), (ErrorCode, &str)>,
+        out: &mut Outbox<Message>,
+    ) {
+        let ((message, lifetime_ms), error) = (result.unwrap_or_default(), result.err());
+        if !self.caller(request.connection).is_raw {
+            let response = SaslAuthenticateResponse {
+                error_code: error.map_or(0, |it| it.0.code()),
+                error_message: error.map(|it| it.1),
+                auth_bytes: message.as_bytes(),
+                session_lifetime_ms: lifetime_ms as i64,
+            };
+            self.respond(request, out, |_, bytes| {
+                response.encode(request.version, bytes)
+            });
+        } else if error.is_none() {
+            self.complete_bytes(
+                request,
+                [&(message.len() as u32).to_be_bytes(), message.as_bytes()].concat(),
+                out,
+            );
+        }
+    }
+
+    /// Serves SaslAuthenticate.
+    pub(crate) fn authenticate(
+        &mut self,
+        now: Now,
+        request: Request,
+        message: &[u8],
+        out: &mut Outbox<Message>,
+    ) {
+        let id = request.connection;
+        if self.listener_of(id).mechanisms.is_empty() {
+            return self.reply(
+                &request,
+                Err((ErrorCode::IllegalSaslState, "this listener has no SASL")),
+                out,
+            );
+        }
+        let mut verified = Verified {
+            request,
+            user: String::new(),
+            result: Err(WRONG_PASSWORD),
+            credential: None,
+            lifetime_ms: None,
+        };
+        match std::mem::replace(&mut self.caller(id).exchange, Exchange::Verifying) {
+            Exchange::Idle | Exchange::Verifying | Exchange::Failed(..) | Exchange::Closed => {
+                let why = "SaslAuthenticate must follow SaslHandshake or a challenge";
+                self.reply(&request, Err((ErrorCode::IllegalSaslState, why)), out);
+                return self.end_login(id, why, out);
+            }
+            _ if message.len() > MESSAGE_BYTES_MAX => {
+                verified.result = Err("the SASL message exceeds 64 KiB")
+            }
+            Exchange::Chosen(Mechanism::Scram(hash)) => {
+                let random = self.security.nonces.generate();
+                match Server::begin(message, &random, |user| {
+                    self.credential_or_decoy(user, Some(hash))
+                }) {
+                    Ok((server, challenge)) => {
+                        self.caller(id).exchange = Exchange::Scram(Box::new(server));
+                        return self.reply(&request, Ok((&challenge, 0)), out);
+                    }
+                    Err(why) => verified.result = Err(why),
+                }
+            }
+            Exchange::Scram(server) => {
+                (verified.result, verified.user, verified.credential) =
+                    (server.finish(message), server.user, Some(server.credential))
+            }
+            // Clients treat a failed login as final, but retry after a lost connection.
+            Exchange::Chosen(_) if self.security.verifying >= VERIFYING_MAX => {
+                return self.end_login(id, "too many logins wait for verification", out);
+            }
+            Exchange::Chosen(Mechanism::Plain) => match decode_plain(message) {
+                Ok((user, password)) => {
+                    return self.verify_password(Verified { user, ..verified }, password, out);
+                }
+                Err(why) => verified.result = Err(why),
+            },
+            Exchange::Chosen(Mechanism::OauthBearer) => {
+                return self.verify_token(now, verified, Secret::new(message), out);
+            }
+        }
+        self.conclude(now, verified, out);
+    }
+
+    pub(super) fn credential_or_decoy(&self, user: &str, hash: Option<Hash>) -> Credential {
+        self.image
+            .security
+            .users
+            .find_or_decoy(user, hash, self.node.security.first_user.as_ref())
+    }
+
+    fn verify_password(&mut self, verified: Verified, password: Secret, out: &mut Outbox<Message>) {
+        let credential = self.credential_or_decoy(&verified.user, None);
+        self.security.verifying += 1;
+        out.offload(move || {
+            let result = credential
+                .accepts(&password)
+                .then(String::new)
+                .ok_or(WRONG_PASSWORD);
+            Message::Verified(Box::new(Verified {
+                result,
+                credential: Some(credential),
+                ..verified
+            }))
+        });
+    }
+
+    fn verify_token(
+        &mut self,
+        now: Now,
+        mut verified: Verified,
+        message: Secret,
+        out: &mut Outbox<Message>,
+    ) {
+        let tokens = Arc::clone(&self.node.security.tokens);
+        self.security.verifying += 1;
+        out.offload(move || {
+            let found = decode_bearer(message.expose())
+                .and_then(|(id, token)| tokens.verify(&token, id.as_deref(), now.wall_ms));
+            verified.result = found.map(|(user, left_ms)| {
+                (verified.user, verified.lifetime_ms) = (user, Some(left_ms.min(u32::MAX.into())));
+                String::new()
+            });
+            Message::Verified(Box::new(verified))
+        });
+    }
+
+    /// Another thread has checked a password or a token.
+    pub(crate) fn verified(&mut self, now: Now, verified: Verified, out: &mut Outbox<Message>) {
+        self.security.verifying -= 1;
+        if self
+            .connections
+            .get(verified.request.connection)
+            .is_some_and(|it| matches!(it.caller.exchange, Exchange::Verifying))
+        {
+            self.conclude(now, verified, out);
+        }
+    }
+
+    fn conclude(&mut self, now: Now, verified: Verified, out: &mut Outbox<Message>) {
+        let Verified {
+            request,
+            user,
+            result,
+            credential,
+            lifetime_ms,
+        } = verified;
+        let (id, principal) = (request.connection, format!("User:{user}"));
+        let is_stale =
+            credential.is_some_and(|it| it != self.credential_or_decoy(&user, Some(it.hash)));
+        let caller = self.caller(id);
+        let mechanism = caller.mechanism.expect("a handshake has chosen it");
+        let result = result.and_then(|message| match &caller.subject {
+            _ if is_stale && !mutant("A16") => Err("the password changed during the login"),
+            Some(first) if first.principal != principal && !mutant("A17") => {
+                Err("a connection cannot change its principal")
+            }
+            Some(_) | None => Ok(message),
+        });
+        self.note_login(
+            id,
+            if user.is_empty() { "" } else { &principal },
+            mechanism.name(),
+            result.as_ref().err().copied(),
+        );
+        match result {
+            Ok(message) => {
+                let configured =
+                    Some(self.node.config.connections_max_reauth_ms.into()).filter(|ms| *ms > 0);
+                let lifetime_ms = lifetime_ms.into_iter().chain(configured).min();
+                self.set_subject(
+                    id,
+                    principal,
+                    lifetime_ms.map_or(u64::MAX, |ms| now.plus_ms(ms)),
+                );
+                out.logged_in(id);
+                self.reply(&request, Ok((&message, lifetime_ms.unwrap_or(0))), out);
+                let caller = self.caller(id);
+                (caller.exchange, caller.is_raw) = (Exchange::Idle, false);
+                self.resume_deferred(id, out);
+            }
+            Err(why) => {
+                // Why a token fails tells nothing about users or passwords.
+                let (caller, told) = (
+                    self.caller(id),
+                    if mechanism == Mechanism::OauthBearer {
+                        why
+                    } else {
+                        WRONG_PASSWORD
+                    },
+                );
+                (caller.exchange, caller.valid_until_ns) = (Exchange::Failed(request, told), 0);
+                self.security
+                    .timers
+                    .insert((now.plus_ms(FAILURE_DELAY_MS), id));
+            }
+        }
+    }
+
+    pub(super) fn send_login_failure(&mut self, id: ConnectionId, out: &mut Outbox<Message>) {
+        if let Some(&Exchange::Failed(request, why)) =
+            self.connections.get(id).map(|it| &it.caller.exchange)
+        {
+            self.reply(
+                &request,
+                Err((ErrorCode::SaslAuthenticationFailed, why)),
+                out,
+            );
+            self.end_login(id, why, out);
+        }
+    }
+
+    /// Closes a connection if the credential of its login is gone.
+    pub(crate) fn close_if_deleted(&mut self, id: ConnectionId, out: &mut Outbox<Message>) {
+        let caller = self.caller(id);
+        let (subject, hash) = match (caller.subject.clone(), caller.mechanism) {
+            (Some(subject), Some(Mechanism::Scram(hash))) => (subject, Some(hash)),
+            (Some(subject), Some(Mechanism::Plain)) => (subject, None),
+            _ => return,
+        };
+        if self
+            .image
+            .security
+            .users
+            .find(subject.user(), hash, self.node.security.first_user.as_ref())
+            .is_none()
+            && !mutant("A18")
+        {
+            self.end_login(id, "its user was deleted", out);
+        }
+    }
+
+    pub(super) fn close_deleted_users(&mut self, out: &mut Outbox<Message>) {
+        for id in Vec::from_iter(self.connections.iter().map(|it| it.0)) {
+            self.close_if_deleted(id, out);
+        }
+    }
+}

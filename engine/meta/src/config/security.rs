@@ -1,0 +1,138 @@
+//! Checks the security settings. Incomplete ones are an error, so that a node never runs open by mistake.
+
+use highwater_security::authorizer::{MODE_KEY, Mode};
+use highwater_security::principal_rules::PrincipalRules;
+
+use crate::config::broker::{BrokerKey, Setting};
+use crate::config::node::{ConfigError, NodeConfig, wrong};
+use crate::config::topic::ConfigType;
+
+pub(super) const KEYS: [BrokerKey; 2] = [
+    BrokerKey {
+        name: MODE_KEY,
+        kind: ConfigType::String,
+        documentation: "What ACLs do: off, audit (denials are only logged) or enforce.",
+        setting: Setting::Choice(&Mode::NAMES, |node| node.authorization_mode.clone()),
+    },
+    BrokerKey {
+        name: "super.users",
+        kind: ConfigType::String,
+        documentation: "The principals that ACLs do not restrict, separated by semicolons.",
+        setting: Setting::Fixed(|node| node.super_users.join(";")),
+    },
+];
+
+/// An unknown variable with one of these words is taken for a misspelt security setting.
+const WORDS: [&str; 11] = [
+    "TLS",
+    "SSL",
+    "SASL",
+    "OAUTH",
+    "LISTENER",
+    "AUTHORIZATION",
+    "AUTHORIZER",
+    "SUPER",
+    "AUDIT",
+    "SECURITY",
+    "LOGIN",
+];
+
+impl NodeConfig {
+    pub(super) fn check_security(&self) -> Result<(), ConfigError> {
+        // Kubernetes adds variables with SERVICE or PORT for every service whose name begins like ours.
+        let has = |name: &str, words: &[&str]| name.split('_').any(|it| words.contains(&it));
+        if let Some(name) = self
+            .unknown_variables
+            .iter()
+            .find(|it| has(it, &WORDS) && !has(it, &["SERVICE", "PORT"]))
+        {
+            return Err(ConfigError::new(format!(
+                "the environment variable {name} looks like a security setting, but names no key; \
+                 `highwater config-template` prints every key"
+            )));
+        }
+        if !Mode::NAMES.contains(&&self.authorization_mode[..]) {
+            return wrong(
+                "authorization_mode",
+                &self.authorization_mode[..],
+                "off, audit or enforce",
+            );
+        }
+        if !["off", "accept", "dial", "require"].contains(&&self.peer_tls[..]) {
+            return wrong(
+                "peer_tls",
+                &self.peer_tls[..],
+                "off, accept, dial or require",
+            );
+        }
+        if PrincipalRules::parse(&self.tls_principal_rules).is_none() {
+            return wrong(
+                "tls_principal_rules",
+                &self.tls_principal_rules[..],
+                PrincipalRules::ALLOWED,
+            );
+        }
+        if let Some(name) = self.super_users.iter().find(|it| !it.starts_with("User:")) {
+            return wrong("super_users", &name[..], "a list of User:NAME");
+        }
+        for (key, limit) in [
+            ("logins_pending_max", self.logins_pending_max),
+            (
+                "logins_pending_per_address_max",
+                self.logins_pending_per_address_max,
+            ),
+        ] {
+            if limit == 0 {
+                return wrong(key, 0, "1 or more");
+            }
+        }
+        self.check_completeness()
+    }
+
+    fn check_completeness(&self) -> Result<(), ConfigError> {
+        let require = |is_needed: bool, keys: &[(&str, &String)], by: &str| match keys
+            .iter()
+            .find(|it| is_needed && it.1.is_empty())
+        {
+            Some((key, _)) => Err(ConfigError::new(format!(
+                "{key} is not set, but {by} needs it; see docs/security.md"
+            ))),
+            None => Ok(()),
+        };
+        let peer = [
+            ("peer_cert_file", &self.peer_cert_file),
+            ("peer_key_file", &self.peer_key_file),
+            ("peer_ca_file", &self.peer_ca_file),
+            ("peer_secret_file", &self.peer_secret_file),
+        ];
+        let oauth = [
+            ("oauth_keys", &self.oauth_keys),
+            ("oauth_issuer", &self.oauth_issuer),
+            ("oauth_audience", &self.oauth_audience),
+        ];
+        let tls = [
+            ("tls_cert_file", &self.tls_cert_file),
+            ("tls_key_file", &self.tls_key_file),
+        ];
+        let has_any = |keys: &[(&str, &String)]| keys.iter().any(|it| !it.1.is_empty());
+        require(self.peer_tls != "off", &peer, "peer_tls")?;
+        require(has_any(&oauth), &oauth, "OAUTHBEARER")?;
+        require(self.ops_tls, &tls, "ops_tls")?;
+        if has_any(&peer) && !self.origins.contains_key("peer_tls") {
+            return wrong(
+                "peer_tls",
+                "off",
+                "an explicit off, accept, dial or require, because its files are set",
+            );
+        }
+        if has_any(&tls) && !self.ops_tls && !self.listeners().any(|it| it.1.protocol().has_tls) {
+            return Err(ConfigError::new(
+                "a TLS file is set, but nothing uses TLS; \
+                 add a [listener.NAME] with the protocol SSL or \
+                 SASL_SSL (docs/security.md)"
+                    .into(),
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,228 @@
+//! ACLs, users and quotas in the image, and their records.
+
+use std::sync::Arc;
+
+use highwater_base::NodeId;
+use highwater_security::Secret;
+use highwater_security::acl::{Acl, AclFilter};
+use highwater_security::authorizer::{Acls, MODE_KEY, Mode};
+use highwater_security::quota::{Entity, Quotas, Values};
+use highwater_security::scram::{Credential, Hash};
+use highwater_security::users::Users;
+
+use crate::config::broker::Layer;
+use crate::config::shared::{LISTENERS, PEER_TLS, published};
+use crate::image::{Effect, Image};
+use crate::record::{Hidden, MetadataRecord};
+
+/// See the module. The operations thread borrows the ACLs for the time of a request.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Security {
+    pub mode: Mode,
+    /// From this node's configuration.
+    pub(crate) default_mode: Mode,
+    pub acls: Arc<Acls>,
+    pub users: Users,
+    pub quotas: Quotas,
+    /// Each grows with every change, so that what was derived earlier is dropped. The first covers the
+    /// mode.
+    pub acl_generation: u64,
+    pub user_generation: u64,
+    pub quota_generation: u64,
+}
+
+impl MetadataRecord {
+    /// Whether it is about ACLs, users or quotas.
+    #[must_use]
+    pub fn is_of_security(&self) -> bool {
+        self.has_secret()
+            || matches!(
+                self,
+                MetadataRecord::Acl { .. } | MetadataRecord::Quota { .. }
+            )
+    }
+
+    /// Whether its bytes must not be shown.
+    #[must_use]
+    pub fn has_secret(&self) -> bool {
+        matches!(
+            self,
+            MetadataRecord::Credential { .. } | MetadataRecord::UsersNoted { .. }
+        )
+    }
+
+    /// Adds or removes an entry.
+    #[must_use]
+    pub fn of_acl(acl: &Acl, is_present: bool) -> MetadataRecord {
+        let Acl {
+            name,
+            principal,
+            host,
+            ..
+        } = acl.clone();
+        MetadataRecord::Acl {
+            codes: acl.codes(),
+            is_present,
+            name,
+            principal,
+            host,
+        }
+    }
+
+    pub(crate) fn of_credential(user: &str, it: &Credential) -> MetadataRecord {
+        let keys = Hidden([it.stored_key.expose(), it.server_key.expose()].concat());
+        MetadataRecord::Credential {
+            mechanism: it.hash as i8,
+            iterations: it.iterations,
+            user: user.to_owned(),
+            salt: it.salt.clone(),
+            keys,
+        }
+    }
+
+    pub(crate) fn of_quota(entity: &Entity, values: &Values) -> MetadataRecord {
+        MetadataRecord::Quota {
+            entity: entity
+                .iter()
+                .map(|it| (it.0.clone(), it.1.clone().unwrap_or_default()))
+                .collect(),
+            values: values
+                .iter()
+                .map(|it| (it.0.clone(), it.1.to_string()))
+                .collect(),
+        }
+    }
+}
+
+impl Security {
+    pub(super) fn apply(&mut self, record: &MetadataRecord) -> Effect {
+        match record {
+            MetadataRecord::Acl {
+                codes,
+                is_present,
+                name,
+                principal,
+                host,
+            } => {
+                self.acl_generation += 1;
+                match Acl::from_parts(*codes, [name, principal, host]) {
+                    Ok(acl) => Arc::make_mut(&mut self.acls).set(&acl, *is_present),
+                    Err(why) => tracing::error!(why, "a stored ACL is ignored"),
+                }
+            }
+            MetadataRecord::Credential {
+                mechanism,
+                iterations,
+                user,
+                salt,
+                keys,
+            } => {
+                self.user_generation += 1;
+                let mut all = self.users.by_name.remove(user).unwrap_or_default();
+                all.retain(|it| it.hash as i8 != *mechanism);
+                if let Some(hash) = Hash::from_code(*mechanism)
+                    && let Some((stored, server)) = keys.0.split_at_checked(hash.bytes())
+                {
+                    all.push(Credential {
+                        hash,
+                        iterations: *iterations,
+                        salt: salt.clone(),
+                        stored_key: Secret::new(stored),
+                        server_key: Secret::new(server),
+                    });
+                }
+                all.sort_by_key(|it| it.hash);
+                self.users
+                    .by_name
+                    .extend((!all.is_empty()).then(|| (user.clone(), all)));
+            }
+            MetadataRecord::UsersNoted {
+                had_first,
+                salt_secret,
+            } => {
+                self.user_generation += 1;
+                self.users.had_first |= had_first;
+                self.users
+                    .salt_secret
+                    .get_or_insert_with(|| Secret::new(&salt_secret.0[..]));
+            }
+            MetadataRecord::Quota { entity, values } => self.put_quota(entity, values),
+            _ => {}
+        }
+        Effect::None
+    }
+
+    fn put_quota(&mut self, entity: &[(String, String)], values: &[(String, String)]) {
+        self.quota_generation += 1;
+        let entity = entity
+            .iter()
+            .cloned()
+            .map(|(kind, name)| (kind, Some(name).filter(|it| !it.is_empty())))
+            .collect();
+        let values: Values = values
+            .iter()
+            .filter_map(|it| Some((it.0.clone(), it.1.parse().ok()?)))
+            .collect();
+        match values.is_empty() {
+            true => self.quotas.0.remove(&entity),
+            false => self.quotas.0.insert(entity, values),
+        };
+    }
+
+    /// Its part of a snapshot.
+    pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let Users {
+            by_name,
+            salt_secret,
+            had_first,
+        } = &self.users;
+        let noted = salt_secret.iter().map(|it| MetadataRecord::UsersNoted {
+            had_first: *had_first,
+            salt_secret: Hidden(it.expose().to_vec()),
+        });
+        let credentials = by_name
+            .iter()
+            .flat_map(|(user, all)| all.iter().map(|it| MetadataRecord::of_credential(user, it)));
+        let acls = self
+            .acls
+            .matching(const { &AclFilter::ALL })
+            .map(|it| MetadataRecord::of_acl(it, true));
+        noted.chain(credentials).chain(acls).chain(
+            self.quotas
+                .0
+                .iter()
+                .map(|it| MetadataRecord::of_quota(it.0, it.1)),
+        )
+    }
+}
+
+impl Image {
+    pub(super) fn resolve_mode(&mut self) {
+        let security = &mut self.security;
+        let mode = self
+            .dynamic
+            .value(Layer::Cluster, MODE_KEY)
+            .map_or(security.default_mode, Mode::named);
+        security.acl_generation += u64::from(std::mem::replace(&mut security.mode, mode) != mode);
+    }
+
+    /// Whether a node has published that it accepts only peers with certificates.
+    #[must_use]
+    pub fn requires_peer_tls(&self, node: NodeId) -> bool {
+        published(&self.dynamic, node, PEER_TLS) == Some("require")
+    }
+
+    /// The advertised address of a listener of a registered node.
+    #[must_use]
+    pub fn listener_address(&self, node: NodeId, name: &str) -> Option<(&str, u16)> {
+        let Some(listeners) = published(&self.dynamic, node, LISTENERS) else {
+            let (host, port) = &self.cluster.node(node)?.registration.client_address;
+            return (name == crate::config::listeners::PLAINTEXT).then_some((host, *port));
+        };
+        let (host, port) = listeners
+            .split(',')
+            .find_map(|it| it.strip_prefix(name)?.strip_prefix("://"))?
+            .rsplit_once(':')?;
+        Some((host.trim_matches(['[', ']']), port.parse().ok()?))
+    }
+}

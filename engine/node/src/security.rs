@@ -1,0 +1,407 @@
+//! Loads a node's certificates, secrets and keys, and hands them to the reactor, the shards and the
+//! endpoint.
+
+mod audit_log;
+mod authority;
+pub mod init;
+mod reload;
+mod token_keys;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use highwater_broker::security::{Listener, NodeSecurity};
+use highwater_cli::text_file::SETTINGS_BYTES_MAX;
+use highwater_meta::config::{Advertise, NodeConfig, Origin};
+use highwater_ops::access::OpsSecurity;
+use highwater_reactor::{ListenerSecurity, PeerSecurity, PeerStep, TransportSecurity, now};
+use highwater_security::Secret;
+use highwater_security::principal_rules::PrincipalRules;
+use highwater_security::sasl::Protocol;
+use highwater_security::token::{TokenRules, TokenVerifier};
+use highwater_security::users::User;
+use highwater_tls::keys::{ClientAuth, KeyFiles, Keys};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::configuration;
+
+/// What the settings name, read and checked.
+#[derive(Clone)]
+pub(crate) struct Material {
+    /// By listener. The endpoint is `ops`, and the port for nodes is `peers`.
+    certificates: BTreeMap<String, Arc<Keys>>,
+    pub peers: Option<Arc<PeerSecurity>>,
+    tokens: Arc<TokenVerifier>,
+    first_user: Option<User>,
+}
+
+fn now_s() -> i64 {
+    now().wall_ms / 1000
+}
+
+/// A relative path in a configuration file starts at that file's directory.
+fn path_of(config: &NodeConfig, key: &str, value: &str) -> PathBuf {
+    match config.origins.get(key) {
+        Some(Origin::File(file)) => file.with_file_name("").join(value),
+        Some(_) | None => value.into(),
+    }
+}
+
+fn read(config: &NodeConfig, key: &str, value: &str) -> Result<Secret, String> {
+    highwater_cli::text_file::read(&path_of(config, key, value), SETTINGS_BYTES_MAX)
+        .map(Secret::new)
+        .map_err(|why| format!("{key}: {why}"))
+}
+
+fn read_secrets(config: &NodeConfig) -> Result<Vec<Secret>, String> {
+    let text = read(config, "peer_secret_file", &config.peer_secret_file)?;
+    let words = text
+        .expose()
+        .split(u8::is_ascii_whitespace)
+        .filter(|it| !it.is_empty());
+    let secrets = Option::<Vec<_>>::from_iter(words.map(|it| {
+        STANDARD
+            .decode(it)
+            .ok()
+            .filter(|it| it.len() == 32)
+            .map(Secret::new)
+    }));
+    secrets.filter(|it| (1..=4).contains(&it.len())).ok_or(
+        "peer_secret_file must have 1 to 4 lines, each from `openssl rand -base64 32`".into(),
+    )
+}
+
+fn read_first_user(config: &NodeConfig) -> Result<User, String> {
+    // The parser's error could quote a key.
+    let user =
+        serde_json::from_slice(read(config, "first_user_file", &config.first_user_file)?.expose())
+            .ok();
+    user.ok_or(format!(
+        "first_user_file {} is not as `highwater security init` wrote it",
+        config.first_user_file
+    ))
+}
+
+fn key_files(config: &NodeConfig) -> Vec<(&str, KeyFiles)> {
+    let files = |name, prefix: &str, values: [&String; 3], client_auth| {
+        let path = |kind: &str, value: &str| {
+            let (own, shared) = (
+                format!("listener.{name}.{prefix}_{kind}_file"),
+                format!("{prefix}_{kind}_file"),
+            );
+            path_of(
+                config,
+                if config.origins.contains_key(&own) {
+                    &own
+                } else {
+                    &shared
+                },
+                value,
+            )
+        };
+        (
+            name,
+            KeyFiles {
+                chain: path("cert", values[0]),
+                key: path("key", values[1]),
+                authorities: path("ca", values[2]),
+                client_auth,
+            },
+        )
+    };
+    let listeners = config
+        .listeners()
+        .filter(|it| it.1.protocol().has_tls)
+        .map(|(name, it)| {
+            let client_auth = match &it.client_auth[..] {
+                "required" => ClientAuth::Required,
+                "requested" => ClientAuth::Requested,
+                _ => ClientAuth::None,
+            };
+            files(
+                name,
+                "tls",
+                [&it.tls_cert_file, &it.tls_key_file, &it.tls_ca_file],
+                client_auth,
+            )
+        });
+    let ops = config.ops_tls.then(|| {
+        files(
+            "ops",
+            "tls",
+            [
+                &config.tls_cert_file,
+                &config.tls_key_file,
+                &config.tls_ca_file,
+            ],
+            ClientAuth::None,
+        )
+    });
+    let peers = (config.peer_tls != "off").then(|| {
+        files(
+            "peers",
+            "peer",
+            [
+                &config.peer_cert_file,
+                &config.peer_key_file,
+                &config.peer_ca_file,
+            ],
+            ClientAuth::Nodes,
+        )
+    });
+    listeners.chain(ops).chain(peers).collect()
+}
+
+fn is_public(address: &str) -> bool {
+    configuration::resolve(address).is_some_and(|it| !it.ip().to_canonical().is_loopback())
+}
+
+/// The ports beyond loopback that need no credentials.
+pub(crate) fn open_ports(config: &NodeConfig) -> Vec<String> {
+    let listeners = config
+        .listeners()
+        .filter(|it| it.1.is_open())
+        .map(|it| (it.0, it.1.address));
+    let ops = (!config.ops_login).then(|| ("ops_listen", config.ops_listen.clone()));
+    let peers = highwater_meta::config::cluster::peer_address(&config.peer_address)
+        .filter(|_| config.peer_tls != "require")
+        .map(|it| ("peer_address", it));
+    listeners
+        .chain(ops)
+        .chain(peers)
+        .filter(|it| is_public(&it.1))
+        .map(|(name, address)| format!("{name} at {address}"))
+        .collect()
+}
+
+impl Material {
+    /// It uses neither the network nor the data directory.
+    pub fn load(config: &NodeConfig) -> Result<Material, String> {
+        if config.ops_login && !config.ops_tls && is_public(&config.ops_listen) {
+            return Err(
+                "ops_login would send passwords in the clear; set ops_tls, or listen on loopback"
+                    .into(),
+            );
+        }
+        let mut certificates = BTreeMap::new();
+        for (name, files) in key_files(config) {
+            certificates.insert(
+                name.to_owned(),
+                Arc::new(
+                    Keys::load(files, now_s()).map_err(|why| format!("TLS of {name}: {why}"))?,
+                ),
+            );
+        }
+        let step = match &config.peer_tls[..] {
+            "accept" => PeerStep::Accept,
+            "dial" => PeerStep::Dial,
+            _ => PeerStep::Require,
+        };
+        let peers = match certificates.get("peers") {
+            Some(keys) => Some(Arc::new(PeerSecurity::new(
+                step,
+                Arc::clone(keys),
+                read_secrets(config)?,
+            ))),
+            None => None,
+        };
+        let tokens = Arc::new(TokenVerifier::new(TokenRules {
+            issuer: config.oauth_issuer.clone(),
+            audience: config.oauth_audience.clone(),
+            claim: config.oauth_principal_claim.clone(),
+            prefix: config.oauth_principal_prefix.clone(),
+        }));
+        token_keys::check(config, &tokens)?;
+        let first_user = (!config.first_user_file.is_empty())
+            .then(|| read_first_user(config))
+            .transpose()?;
+        Ok(Material {
+            certificates,
+            peers,
+            tokens,
+            first_user,
+        })
+    }
+
+    /// The days until the first certificate expires.
+    pub fn days_left(&self) -> Option<i64> {
+        self.certificates
+            .values()
+            .map(|it| (it.current().expires_s - now_s()) / 86_400)
+            .min()
+    }
+
+    /// The node that the certificate for peers names.
+    pub fn certified_node(&self) -> Option<i32> {
+        Some(
+            self.peers
+                .as_ref()?
+                .keys
+                .current()
+                .certificate
+                .node
+                .as_ref()?
+                .1,
+        )
+    }
+
+    /// For a member of a cluster, whose id is known.
+    pub fn check_member(&self, config: &NodeConfig) -> Result<(), String> {
+        match self.certified_node().filter(|it| *it != config.node_id) {
+            Some(node) => Err(format!(
+                "peer_cert_file is for node {node}, but this is node {}",
+                config.node_id
+            )),
+            None if config.authorization_mode == "enforce" && config.peer_tls != "require" => Err(
+                "authorization_mode = \"enforce\" needs peer_tls = \"require\" in a cluster".into(),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    /// Starts the audit log and the reloading. `bound` has the address of each listener.
+    pub fn start(self, config: &mut NodeConfig, bound: &[SocketAddr]) -> Result<Started, String> {
+        if !self.certificates.is_empty() || config.listeners().any(|it| !it.1.is_open()) {
+            turn_core_dumps_off()?;
+        }
+        let (machine, open) = (configuration::machine_name(), open_ports(config));
+        for port in &open {
+            tracing::warn!(
+                port,
+                "anyone who reaches this port can use it without credentials; see docs/security.md"
+            );
+        }
+        let mut transport = TransportSecurity {
+            listeners: BTreeMap::new(),
+            peers: self.peers.clone(),
+            pending_max: config.logins_pending_max,
+            pending_per_address_max: config.logins_pending_per_address_max,
+        };
+        let mut listeners = self.listeners(config, bound, &mut transport);
+        let addresses = || {
+            listeners
+                .iter()
+                .filter_map(|it| Some((&it.name, it.advertised.as_ref()?)))
+        };
+        config.advertised_listeners = Vec::from_iter(
+            addresses().map(|(name, (host, port))| format!("{name}://{}", join(host, *port))),
+        )
+        .join(",");
+        let hosts = addresses()
+            .map(|it| it.1.0.clone())
+            .chain([machine, "localhost".into()])
+            .chain(config.ops_hosts.clone())
+            .collect();
+        let audit = Some(audit_log::start(config)?);
+        let may_enforce = config.authorization_mode != "off" || !config.listener.is_empty();
+        let ops = OpsSecurity {
+            tls: self.certificates.get("ops").cloned(),
+            needs_login: config.ops_login,
+            hosts: (config.ops_login || !config.ops_hosts.is_empty()).then_some(hosts),
+            super_users: config.super_users.clone(),
+            tokens: Arc::clone(&self.tokens),
+            audit: audit.clone(),
+            is_restricted: Arc::new((config.ops_login || may_enforce).into()),
+            certificates: self.certificates.clone().into_iter().collect(),
+            open_listeners: open.len(),
+            failing_reloads: reload::start(config, &self)?,
+        };
+        let advertised = listeners[0]
+            .advertised
+            .take()
+            .expect("every listener has an address");
+        let principal_rules = PrincipalRules::parse(&config.tls_principal_rules)
+            .expect("the configuration was checked");
+        let node = NodeSecurity {
+            listeners,
+            secret: Secret::random(),
+            principal_rules,
+            tokens: self.tokens,
+            first_user: self.first_user,
+            audit,
+        };
+        Ok(Started {
+            transport,
+            node,
+            ops,
+            advertised,
+        })
+    }
+
+    fn listeners(
+        &self,
+        config: &NodeConfig,
+        bound: &[SocketAddr],
+        transport: &mut TransportSecurity,
+    ) -> Vec<Listener> {
+        config
+            .listeners()
+            .zip(bound)
+            .enumerate()
+            .map(|(socket, ((name, it), &address))| {
+                let Protocol { has_tls, has_sasl } = it.protocol();
+                // The ports of single cores follow the only listener, and are protected like it.
+                let last = socket
+                    + if config.advertise == Advertise::Core {
+                        config.direct_cores_max.min(CORES_MAX)
+                    } else {
+                        0
+                    };
+                for socket in (socket..=last).filter(|_| has_tls || has_sasl) {
+                    transport.listeners.insert(
+                        socket,
+                        ListenerSecurity {
+                            keys: self.certificates.get(name).cloned(),
+                            needs_login: has_sasl,
+                        },
+                    );
+                }
+                if !config.listener.is_empty() {
+                    tracing::info!(name, %address, protocol = it.protocol, "listener");
+                }
+                let advertised =
+                    Some(it.advertised_address(address, &configuration::machine_name()));
+                Listener {
+                    name: name.into(),
+                    mechanisms: it
+                        .mechanisms(config)
+                        .expect("the configuration was checked"),
+                    advertised,
+                }
+            })
+            .collect()
+    }
+}
+
+/// The most that `cores` allows.
+const CORES_MAX: usize = 1024;
+
+/// The shares of the reactor, the shards and the endpoint.
+pub(crate) struct Started {
+    pub transport: TransportSecurity,
+    pub node: NodeSecurity,
+    pub ops: OpsSecurity,
+    /// Of the first listener.
+    pub advertised: (String, u16),
+}
+
+fn join(host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}
+
+fn turn_core_dumps_off() -> Result<(), String> {
+    // A panic aborts, and a core dump would have keys and passwords.
+    let none = Rlimit {
+        current: Some(0),
+        maximum: getrlimit(Resource::Core).maximum,
+    };
+    setrlimit(Resource::Core, none).map_err(|error| format!("cannot turn core dumps off: {error}"))
+}

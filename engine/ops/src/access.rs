@@ -1,0 +1,305 @@
+//! Who may use the endpoint. It has the users and ACLs of the Kafka protocol, which it gets from core 0.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+use axum::extract::{Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use highwater_security::acl::{CLUSTER, Operation, ResourceType};
+use highwater_security::audit::{Action, AuditLog, Entry, Event};
+use highwater_security::authorizer::{Acls, Mode, Subject};
+use highwater_security::sasl::decode_basic;
+use highwater_security::scram::{Credential, WRONG_PASSWORD};
+use highwater_security::token::TokenVerifier;
+use highwater_security::{ANONYMOUS, Secret};
+use highwater_tls::keys::Keys;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::collect::query;
+use crate::view::View;
+use crate::{Answer, Node, Question};
+
+/// Without the right, these routes give only their status.
+const PROBES: [&str; 3] = ["/health", "/ready", "/in-sync"];
+const FAILURE_DELAY: Duration = Duration::from_millis(100);
+/// Passwords that need no second PBKDF2.
+const REMEMBERED_MAX: usize = 256;
+
+/// What a core has counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct SecurityCounts {
+    pub logins: u64,
+    pub failed_logins: u64,
+    /// Includes those that the mode `audit` has let through.
+    pub denials: u64,
+    pub throttled_ns: u64,
+}
+
+/// The rules in force.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AccessRules {
+    pub mode: Mode,
+    pub acls: Arc<Acls>,
+    /// Of the user in the question, or a decoy.
+    pub credential: Credential,
+}
+
+/// The node's security, as far as the endpoint applies or reports it.
+#[derive(Clone, Debug, Default)]
+pub struct OpsSecurity {
+    pub tls: Option<Arc<Keys>>,
+    pub needs_login: bool,
+    /// The names that `Host` may have, if it is checked.
+    pub hosts: Option<Vec<String>>,
+    pub super_users: Vec<String>,
+    pub tokens: Arc<TokenVerifier>,
+    pub audit: Option<Arc<dyn AuditLog>>,
+    /// Whether a request may need rights, which decides while no core responds.
+    pub is_restricted: Arc<AtomicBool>,
+    /// By listener.
+    pub certificates: Vec<(String, Arc<Keys>)>,
+    pub open_listeners: usize,
+    pub failing_reloads: Arc<AtomicU64>,
+}
+
+impl OpsSecurity {
+    pub(crate) fn expiries(&self) -> Vec<(&str, i64)> {
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
+        self.certificates
+            .iter()
+            .map(|(name, keys)| (&name[..], keys.current().expires_s - now_s))
+            .collect()
+    }
+
+    fn record(&self, principal: &str, address: IpAddr, event: Event<'_>) {
+        if let Some(log) = &self.audit {
+            log.record(&Entry {
+                event,
+                principal,
+                address,
+                listener: "ops",
+            });
+        }
+    }
+}
+
+/// By user: a credential, and a hash of the password that matched it.
+pub(crate) type Remembered = Mutex<BTreeMap<String, (Credential, Secret)>>;
+
+enum Claim {
+    Nothing,
+    Password(String, Secret),
+    Token(Secret),
+}
+
+fn claim_of(headers: &HeaderMap) -> Claim {
+    match headers
+        .get(header::AUTHORIZATION)
+        .and_then(|it| it.to_str().ok()?.split_once(' '))
+    {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
+            Claim::Token(Secret::new(token.trim()))
+        }
+        Some((scheme, pair)) if scheme.eq_ignore_ascii_case("basic") => {
+            decode_basic(pair.as_bytes()).map_or(Claim::Nothing, |it| Claim::Password(it.0, it.1))
+        }
+        Some(_) | None => Claim::Nothing,
+    }
+}
+
+/// A page whose DNS name was rebound to this node has a foreign name.
+fn is_own_host(hosts: &[String], headers: &HeaderMap) -> bool {
+    let authority = headers
+        .get(header::HOST)
+        .and_then(|it| Authority::try_from(it.as_bytes()).ok());
+    authority.is_some_and(|it| {
+        it.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || hosts
+                .iter()
+                .any(|host| host.eq_ignore_ascii_case(it.host()))
+    })
+}
+
+fn accepts(node: &Node, user: &str, password: &Secret, credential: &Credential) -> bool {
+    let mut known = node
+        .remembered
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    let pair = (
+        credential.clone(),
+        credential.server_key.derive(password.expose()),
+    );
+    let is_right = known.get(user) == Some(&pair) || credential.accepts(password);
+    if is_right && known.insert(user.to_owned(), pair).is_none() && known.len() > REMEMBERED_MAX {
+        known.pop_first();
+    }
+    is_right
+}
+
+type Rejection = (StatusCode, String);
+type Restriction = Option<(Arc<Acls>, Subject)>;
+
+async fn rules_for(node: &Node, user: &str) -> Result<Box<AccessRules>, String> {
+    match query(
+        node.cores().map_err(|it| it.reason)?,
+        0,
+        Question::Access {
+            user: user.to_owned(),
+        },
+    )
+    .await
+    {
+        Ok(Answer::Access(rules)) => Ok(rules),
+        Ok(_) => Err("core 0 answered another question".into()),
+        Err(silent) => Err(silent.to_string()),
+    }
+}
+
+async fn authorize(
+    node: &Node,
+    address: IpAddr,
+    path: &str,
+    claim: Claim,
+) -> Result<Restriction, Rejection> {
+    let security = &node.facts.security;
+    let user = if let Claim::Password(user, _) = &claim {
+        user
+    } else {
+        ""
+    };
+    let rules = match rules_for(node, user).await {
+        Ok(rules) => rules,
+        Err(why) if security.is_restricted.load(Ordering::Relaxed) => {
+            return Err((StatusCode::SERVICE_UNAVAILABLE, why));
+        }
+        Err(_) => return Ok(None),
+    };
+    let is_restricted = security.needs_login || rules.mode == Mode::Enforce;
+    security
+        .is_restricted
+        .store(is_restricted, Ordering::Relaxed);
+    let login = match &claim {
+        Claim::Nothing if security.needs_login => {
+            return Err((
+                StatusCode::UNAUTHORIZED,
+                "log in with a password or a token".into(),
+            ));
+        }
+        _ if !security.needs_login && rules.mode == Mode::Off => return Ok(None),
+        Claim::Nothing => Ok(ANONYMOUS.to_owned()),
+        Claim::Password(user, password) => accepts(node, user, password, &rules.credential)
+            .then(|| format!("User:{user}"))
+            .ok_or(WRONG_PASSWORD),
+        Claim::Token(token) => {
+            let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+            security
+                .tokens
+                .verify(token, None, now_ms)
+                .map(|it| format!("User:{}", it.0))
+        }
+    };
+    let subject = match login {
+        Ok(principal) => Subject::new(principal, address, &security.super_users),
+        Err(reason) => {
+            security.record(
+                &format!("User:{user}"),
+                address,
+                Event::LoginFailed {
+                    mechanism: "HTTP",
+                    reason,
+                },
+            );
+            tokio::time::sleep(FAILURE_DELAY).await;
+            return Err((StatusCode::UNAUTHORIZED, reason.into()));
+        }
+    };
+    check_right(security, &rules, &subject, path)?;
+    Ok((rules.mode == Mode::Enforce).then_some((rules.acls, subject)))
+}
+
+/// Runs before every route, and gives it the caller's [`View`].
+pub(crate) async fn guard(
+    State(node): State<Arc<Node>>,
+    Extension(address): Extension<IpAddr>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let path = request.uri().path().to_owned();
+    let verdict = match &node.facts.security.hosts {
+        Some(hosts) if !is_own_host(hosts, request.headers()) => Err((
+            StatusCode::FORBIDDEN,
+            "the Host header names another host; add it to ops_hosts".into(),
+        )),
+        Some(_) | None => authorize(&node, address, &path, claim_of(request.headers())).await,
+    };
+    let restriction = verdict.as_ref().ok().cloned().flatten();
+    request.extensions_mut().insert(View { node, restriction });
+    match verdict {
+        Ok(_) => next.run(request).await,
+        Err(_) if PROBES.contains(&&*path) => {
+            (next.run(request).await.status(), Json(json!({}))).into_response()
+        }
+        Err((status, why)) => {
+            let challenge = (status == StatusCode::UNAUTHORIZED)
+                .then_some([(header::WWW_AUTHENTICATE, "Basic realm=\"highwater\"")]);
+            (status, challenge, Json(json!({"error": why}))).into_response()
+        }
+    }
+}
+
+fn check_right(
+    security: &OpsSecurity,
+    rules: &AccessRules,
+    subject: &Subject,
+    path: &str,
+) -> Result<(), Rejection> {
+    let operation = if path == "/v1/config" {
+        Operation::DescribeConfigs
+    } else {
+        Operation::Describe
+    };
+    if rules.mode != Mode::Off
+        && !rules
+            .acls
+            .decide(subject, operation, (ResourceType::Cluster, CLUSTER))
+            .allows()
+    {
+        let event = if rules.mode == Mode::Enforce {
+            Event::Denied
+        } else {
+            Event::WouldDeny
+        };
+        if !PROBES.contains(&path) {
+            security.record(
+                &subject.principal,
+                subject.host,
+                event(Action {
+                    request: path,
+                    operation,
+                    resource_type: ResourceType::Cluster,
+                    resource: CLUSTER,
+                }),
+            );
+        }
+        if rules.mode == Mode::Enforce {
+            let status = if subject.principal == ANONYMOUS {
+                StatusCode::UNAUTHORIZED
+            } else {
+                StatusCode::FORBIDDEN
+            };
+            return Err((
+                status,
+                format!("{} lacks {operation:?} on the cluster", subject.principal),
+            ));
+        }
+    }
+    Ok(())
+}

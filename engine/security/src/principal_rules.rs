@@ -1,0 +1,93 @@
+//! Kafka's `ssl.principal.mapping.rules`: from the subject of a certificate to a user name.
+
+use regex::Regex;
+
+#[derive(Clone, Debug)]
+enum Rule {
+    Default,
+    /// A pattern, its replacement, and `L` or `U` for a change of case.
+    Replace(Regex, String, Option<char>),
+}
+
+/// The first rule that matches decides.
+#[derive(Clone, Debug, Default)]
+pub struct PrincipalRules(Vec<Rule>);
+
+/// Splits at the first slash that is not escaped.
+fn split(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|it| {
+        let ends = it == '/' && !is_escaped;
+        is_escaped = it == '\\' && !is_escaped;
+        ends
+    })
+}
+
+/// Java ends a group's number at the digit, and escapes with a backslash.
+fn from_java(replacement: &str) -> String {
+    let (mut characters, mut ours) = (replacement.chars().peekable(), String::new());
+    while let Some(character) = characters.next() {
+        match (
+            character,
+            characters
+                .next_if(|next| character == '\\' || character == '$' && next.is_ascii_digit()),
+        ) {
+            ('\\', Some('$')) => ours.push_str("$$"),
+            ('$', Some(digit)) => ours.extend(['$', '{', digit, '}']),
+            (_, Some(literal)) | (literal, None) => ours.push(literal),
+        }
+    }
+    ours
+}
+
+impl PrincipalRules {
+    /// For messages.
+    pub const ALLOWED: &str = "DEFAULT or RULE:PATTERN/REPLACEMENT/[L|U], separated by commas; \
+        patterns have no look-around and no back-references";
+
+    /// `None` unless the text is what [`PrincipalRules::ALLOWED`] describes.
+    #[must_use]
+    pub fn parse(mut text: &str) -> Option<PrincipalRules> {
+        let mut rules = Vec::new();
+        loop {
+            if let Some(rest) = text.trim_start().strip_prefix("DEFAULT") {
+                rules.push(Rule::Default);
+                text = rest;
+            } else {
+                let (pattern, rest) = split(text.trim_start().strip_prefix("RULE:")?)?;
+                let (replacement, rest) = split(rest)?;
+                let case = rest.chars().next().filter(|it| matches!(it, 'L' | 'U'));
+                rules.push(Rule::Replace(
+                    Regex::new(&format!("^(?:{pattern})$")).ok()?,
+                    from_java(replacement),
+                    case,
+                ));
+                text = &rest[usize::from(case.is_some())..];
+            }
+            if text.trim().is_empty() {
+                return Some(PrincipalRules(rules));
+            }
+            text = text.trim_start().strip_prefix(',')?;
+        }
+    }
+
+    /// The user for a subject in the form of RFC 2253; `None` if the rules give no valid name.
+    #[must_use]
+    pub fn apply(&self, subject: &str) -> Option<String> {
+        self.0
+            .iter()
+            .find_map(|rule| {
+                let Rule::Replace(pattern, replacement, case) = rule else {
+                    return Some(subject.to_owned());
+                };
+                let mut name = String::new();
+                pattern.captures(subject)?.expand(replacement, &mut name);
+                Some(match case {
+                    Some('L') => name.to_lowercase(),
+                    Some(_) => name.to_uppercase(),
+                    None => name,
+                })
+            })
+            .filter(|name| (1..=crate::NAME_BYTES_MAX).contains(&name.len()))
+    }
+}

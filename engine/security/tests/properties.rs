@@ -1,0 +1,160 @@
+//! Seeded properties of the parsers, exchanges and buckets.
+
+#![cfg(feature = "server")]
+
+use std::collections::BTreeSet;
+
+use highwater_base::prng::Prng;
+use highwater_security::buckets::Buckets;
+use highwater_security::principal_rules::PrincipalRules;
+use highwater_security::quota::Limit;
+use highwater_security::scram::{Client, Credential, Hash, Server};
+use highwater_security::seal::Seal;
+use highwater_security::{Secret, sasl};
+
+fn name(random: &mut Prng) -> String {
+    let pieces = ["a", "=", ",", "=2C", "=3D", "é", ":", "r=", "$1", "/"];
+    (0..=random.below(6))
+        .map(|_| pieces[random.below(10) as usize])
+        .collect()
+}
+
+/// Flips a bit or cuts the end off.
+fn corrupt(random: &mut Prng, bytes: &[u8]) -> Vec<u8> {
+    let (mut bytes, at) = (bytes.to_vec(), random.below(bytes.len() as u64) as usize);
+    if random.chance(1, 4) {
+        bytes.truncate(at);
+    } else {
+        bytes[at] ^= 1 << random.below(8);
+    }
+    bytes
+}
+
+#[test]
+fn scram_accepts_only_the_intact_exchange() {
+    for seed in 0..20 {
+        let (random, hash) = (&mut Prng::new(seed), Hash::ALL[seed as usize % 2]);
+        let (user, password) = (name(random), Secret::new(name(random)));
+        let credential = Credential::of_password(hash, &password, b"salt", 4096);
+        let begin = |first: &[u8], label: &[u8]| {
+            Server::begin(first, &password.derive(label), |_| credential.clone())
+        };
+        let (client, first) = Client::begin(hash, &user, &password.derive(b"client"));
+        let (server, challenge) = begin(first.as_bytes(), b"server").unwrap();
+        let (last, signature) = client.respond(challenge.as_bytes(), &password).unwrap();
+        assert_eq!(server.user, user);
+        assert_eq!(
+            server.finish(last.as_bytes()).map(Secret::new),
+            Ok(signature)
+        );
+        let replayed = begin(first.as_bytes(), b"later").unwrap().0;
+        assert!(replayed.finish(last.as_bytes()).is_err());
+        for _ in 0..200 {
+            assert!(
+                server.finish(&corrupt(random, last.as_bytes())).is_err(),
+                "seed {seed}"
+            );
+            let misled = begin(&corrupt(random, first.as_bytes()), b"server");
+            assert!(
+                misled.and_then(|it| it.0.finish(last.as_bytes())).is_err(),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn passwords_and_tokens_survive_their_encoding() {
+    for seed in 0..2000 {
+        let random = &mut Prng::new(seed);
+        let (user, secret) = (name(random), Secret::new(name(random)));
+        let (plain, bearer) = (
+            sasl::encode_plain(&user, &secret),
+            sasl::encode_bearer(&secret),
+        );
+        let login = Ok((user, secret.clone()));
+        assert_eq!(sasl::decode_plain(plain.expose()), login);
+        assert_ne!(sasl::decode_plain(&corrupt(random, plain.expose())), login);
+        assert_eq!(sasl::decode_bearer(bearer.expose()), Ok((None, secret)));
+    }
+}
+
+#[test]
+fn a_sealed_datagram_opens_once() {
+    let seal =
+        |secrets: &[&str]| Seal::new(secrets.iter().map(|it| Secret::new(*it)).collect(), [1; 16]);
+    let (mut sender, mut receiver) = (seal(&["old"]), seal(&["new", "old"]));
+    let sent: Vec<_> = (0..1100_u64)
+        .map(|it| sender.seal(0, &it.to_be_bytes()))
+        .collect();
+    let (random, mut seen) = (&mut Prng::new(1), BTreeSet::new());
+    for step in 0..1000 {
+        let index = step + random.below(100);
+        let datagram = &sent[index as usize];
+        assert!(receiver.open(0, &corrupt(random, datagram)).is_err());
+        assert_eq!(
+            receiver.open(0, datagram).ok(),
+            seen.insert(index).then(|| index.to_be_bytes().to_vec())
+        );
+    }
+    assert!(
+        seen.iter()
+            .all(|it| receiver.open(0, &sent[*it as usize]).is_err())
+    );
+    assert!(seal(&["new"]).open(0, &sent[0]).is_err());
+    assert!(seal(&["old"]).open(600_001, &sent[0]).is_err());
+}
+
+#[test]
+fn a_quota_holds_on_any_number_of_cores() {
+    let limit = Limit {
+        bucket: 1,
+        per_second: 1e6,
+    };
+    for count in [1, 2, 4, 16, 64] {
+        let mut cores: Vec<_> = (0..count).map(|_| (Buckets::default(), 0)).collect();
+        let mut total = 0;
+        for now_ns in (1000..11_000_u64).map(|ms| ms * 1_000_000) {
+            for index in 0..count {
+                let (buckets, until_ns) = &mut cores[index];
+                while *until_ns <= now_ns {
+                    *until_ns = buckets.charge(now_ns, limit, 500, count as u64);
+                    total += 500;
+                }
+                if buckets.report_at_ns().is_some_and(|at_ns| at_ns <= now_ns) {
+                    let report = buckets.take_report(now_ns);
+                    for other in (0..count).filter(|it| *it != index) {
+                        cores[other].0.learn(now_ns, &report);
+                    }
+                }
+            }
+        }
+        assert!(
+            (9_500_000..10_500_000).contains(&total),
+            "{count} cores: {total}"
+        );
+    }
+}
+
+#[test]
+fn the_first_matching_rule_names_the_user() {
+    let text = r"RULE:CN=(.*),OU=a\/b/$1_x/U, RULE:CN=(.*),O=none//, DEFAULT";
+    let rules = PrincipalRules::parse(text).unwrap();
+    for seed in 0..200 {
+        let random = &mut Prng::new(seed);
+        let name = name(random);
+        assert_eq!(
+            rules.apply(&format!("CN={name},OU=a/b")),
+            Some(format!("{}_X", name.to_uppercase()))
+        );
+        assert_eq!(rules.apply(&format!("CN={name},O=none")), None);
+        let longer = format!("CN={name},OU=a/bc");
+        assert_eq!(rules.apply(&longer).as_ref(), Some(&longer));
+        let mistyped =
+            PrincipalRules::parse(&String::from_utf8_lossy(&corrupt(random, text.as_bytes())));
+        assert_ne!(
+            mistyped.and_then(|it| it.apply(&longer)).as_deref(),
+            Some("")
+        );
+    }
+}

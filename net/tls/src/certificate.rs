@@ -1,0 +1,106 @@
+//! What the broker reads from a certificate.
+
+use x509_parser::asn1_rs::{Tag, ToDer};
+use x509_parser::x509::AttributeTypeAndValue;
+
+/// The attribute types that have names in RFC 2253.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certificate {
+    /// As Java's `X500Principal` prints it.
+    pub subject: String,
+    /// Seconds since 1970.
+    pub validity: std::ops::RangeInclusive<i64>,
+    /// The cluster and the node, if the subject has `O=CLUSTER` and `CN=node-ID`.
+    pub node: Option<(String, i32)>,
+}
+
+fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.attr_value().data;
+    match attribute.attr_value().tag() {
+        Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString if bytes.len().is_multiple_of(2) => {
+            char::decode_utf16(bytes.as_chunks().0.iter().map(|it| u16::from_be_bytes(*it)))
+                .collect::<Result<_, _>>()
+                .ok()
+        }
+        _ => attribute.as_str().ok().map(String::from),
+    }
+}
+
+fn escape(text: &str) -> String {
+    let blank = [' ', '\r'];
+    let inner =
+        text.len() - text.trim_start_matches(blank).len()..text.trim_end_matches(blank).len();
+    let mut escaped = String::new();
+    for (at, character) in text.char_indices() {
+        match character {
+            '\0' => escaped.push_str("\\00"),
+            _ if ",=+<>#;\"\\".contains(character) || !inner.contains(&at) => {
+                escaped.extend(['\\', character])
+            }
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+fn print(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let id = attribute.attr_type().to_id_string();
+    let keyword = KEYWORDS.iter().find(|it| it.0 == id).map(|it| it.1);
+    if let Some((keyword, text)) = keyword.zip(text_of(attribute)) {
+        return Some(format!("{keyword}={}", escape(&text)));
+    }
+    let hex = String::from_iter(
+        attribute
+            .attr_value()
+            .to_der_vec()
+            .ok()?
+            .iter()
+            .map(|byte| format!("{byte:02x}")),
+    );
+    Some(format!("{}=#{hex}", keyword.unwrap_or(&id)))
+}
+
+impl Certificate {
+    /// `None` unless the bytes are a certificate in DER.
+    #[must_use]
+    pub fn parse(der: &[u8]) -> Option<Certificate> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        let (name, validity) = (parsed.subject(), parsed.validity());
+        let mut parts: Vec<String> = name
+            .iter()
+            .map(|part| {
+                Some(
+                    part.iter()
+                        .map(print)
+                        .collect::<Option<Vec<_>>>()?
+                        .join("+"),
+                )
+            })
+            .collect::<Option<_>>()?;
+        parts.reverse();
+        let id = name
+            .iter_common_name()
+            .next()
+            .and_then(|it| text_of(it)?.strip_prefix("node-")?.parse().ok());
+        let node = name.iter_organization().next().and_then(text_of).zip(id);
+        Some(Certificate {
+            subject: parts.join(","),
+            validity: validity.not_before.timestamp()..=validity.not_after.timestamp(),
+            node,
+        })
+    }
+}

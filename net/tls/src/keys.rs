@@ -1,0 +1,228 @@
+//! The certificate, key and trusted CAs of a listener. They follow their files.
+
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use rustls::ServerConfig;
+use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection, WebPkiClientVerifier};
+use rustls::sign::SingleCertAndKey;
+
+use crate::certificate::Certificate;
+use crate::pem::{Pem, root_store};
+use crate::session::Side;
+use crate::{ClientTls, Session, provider};
+
+/// The DNS name in the certificate of every node. Its subject tells which node it is.
+pub const NODE_NAME: &str = "node.highwater.invalid";
+
+/// Who connects, and whether with a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientAuth {
+    None,
+    Requested,
+    Required,
+    /// Other nodes: certificates and TLS 1.3 are required.
+    Nodes,
+}
+
+/// Where the keys are.
+#[derive(Clone, Debug)]
+pub struct KeyFiles {
+    pub chain: PathBuf,
+    pub key: PathBuf,
+    /// Not read with [`ClientAuth::None`].
+    pub authorities: PathBuf,
+    pub client_auth: ClientAuth,
+}
+
+type Contents = (Pem, Pem, Option<Pem>);
+
+impl KeyFiles {
+    fn read(&self) -> Result<Contents, String> {
+        let authorities =
+            (self.client_auth != ClientAuth::None).then(|| Pem::read(&self.authorities));
+        Ok((
+            Pem::read(&self.chain)?,
+            Pem::read(&self.key)?,
+            authorities.transpose()?,
+        ))
+    }
+}
+
+/// The keys at one time.
+#[derive(Debug)]
+pub struct Loaded {
+    contents: Contents,
+    pub server: Arc<ServerConfig>,
+    /// For connections to other nodes.
+    client: Option<ClientTls>,
+    pub certificate: Certificate,
+    /// When the first certificate of the chain expires, in seconds since 1970.
+    pub expires_s: i64,
+}
+
+impl Loaded {
+    fn new(contents: Contents, client_auth: ClientAuth, now_s: i64) -> Result<Loaded, String> {
+        let ((chain, key, authorities), is_node) = (&contents, client_auth == ClientAuth::Nodes);
+        let pair = chain.with_key(key)?;
+        let parsed: Option<Vec<_>> = pair.cert.iter().map(|it| Certificate::parse(it)).collect();
+        let parsed = parsed.ok_or_else(|| format!("{chain:?} has an invalid certificate"))?;
+        let certificate = parsed[0].clone();
+        if !certificate.validity.contains(&now_s) {
+            let state = if now_s < *certificate.validity.start() {
+                "is not valid yet"
+            } else {
+                "has expired"
+            };
+            return Err(format!(
+                "the certificate in {chain:?} {state}; renew it, or correct the clock"
+            ));
+        }
+        let verifier = match authorities {
+            None => WebPkiClientVerifier::no_client_auth(),
+            Some(file) => {
+                let builder = WebPkiClientVerifier::builder_with_provider(
+                    root_store(Some(file))?.into(),
+                    provider(),
+                );
+                let builder = if client_auth == ClientAuth::Requested {
+                    builder.allow_unauthenticated()
+                } else {
+                    builder
+                };
+                builder
+                    .build()
+                    .map_err(|error| format!("{file:?}: {error}"))?
+            }
+        };
+        let versions = if is_node {
+            &[&rustls::version::TLS13][..]
+        } else {
+            rustls::ALL_VERSIONS
+        };
+        let builder = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(versions)
+            .map_err(|error| error.to_string())?;
+        let mut server = builder
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
+        // A resumed session would skip a changed list of CAs.
+        (server.session_storage, server.send_tls13_tickets) =
+            (Arc::new(NoServerSessionStorage {}), 0);
+        server.ignore_client_order = true;
+        let client = is_node
+            .then(|| ClientTls::new(authorities.as_ref(), Some((chain, key))))
+            .transpose()?;
+        let expires_s = parsed
+            .iter()
+            .map(|it| *it.validity.end())
+            .min()
+            .unwrap_or(0);
+        let loaded = Loaded {
+            contents,
+            server: Arc::new(server),
+            client,
+            certificate,
+            expires_s,
+        };
+        if is_node {
+            loaded.connect_to_itself().map_err(|why| {
+                format!("other nodes would reject {:?}: {why}", loaded.contents.0)
+            })?;
+        }
+        Ok(loaded)
+    }
+
+    fn connect_to_itself(&self) -> Result<i32, String> {
+        let (mut client, mut server) = (self.connect()?, self.accept()?);
+        while !client.output.is_empty() {
+            server.receive(&mut std::mem::take(&mut client.output), &mut |_| {})?;
+            client.receive(&mut std::mem::take(&mut server.output), &mut |_| {})?;
+        }
+        self.node_of(Some(&self.certificate))
+    }
+
+    /// Begins the session of an accepted connection.
+    ///
+    /// # Errors
+    /// rustls rejects the settings.
+    pub fn accept(&self) -> Result<Session, String> {
+        let connection = UnbufferedServerConnection::new(Arc::clone(&self.server));
+        Ok(Session::new(Side::Server(
+            connection.map_err(|error| error.to_string())?,
+        )))
+    }
+
+    /// Begins a session with another node.
+    ///
+    /// # Errors
+    /// These are not the keys of a node.
+    pub fn connect(&self) -> Result<Session, String> {
+        self.client
+            .as_ref()
+            .ok_or("these keys are for clients")?
+            .connect(NODE_NAME)
+    }
+
+    /// The node that a verified certificate names.
+    ///
+    /// # Errors
+    /// It names no node of the cluster that this node's certificate names.
+    pub fn node_of(&self, certificate: Option<&Certificate>) -> Result<i32, String> {
+        match (
+            certificate.and_then(|it| it.node.as_ref()),
+            &self.certificate.node,
+        ) {
+            (Some((theirs, node)), Some((ours, _))) if theirs == ours => Ok(*node),
+            (Some((theirs, _)), Some((ours, _))) => Err(format!(
+                "its certificate is for the cluster {theirs:?}, not {ours:?}"
+            )),
+            _ => Err("the certificate's subject lacks O=CLUSTER or CN=node-ID".into()),
+        }
+    }
+}
+
+/// Shared by the threads that do handshakes and the one that watches the files.
+#[derive(Debug)]
+pub struct Keys {
+    files: KeyFiles,
+    loaded: RwLock<Arc<Loaded>>,
+}
+
+impl Keys {
+    /// # Errors
+    /// A file is missing or invalid, the key does not match, or the certificate is not valid now.
+    pub fn load(files: KeyFiles, now_s: i64) -> Result<Keys, String> {
+        let loaded = RwLock::new(Arc::new(Loaded::new(
+            files.read()?,
+            files.client_auth,
+            now_s,
+        )?));
+        Ok(Keys { files, loaded })
+    }
+
+    /// For a new connection.
+    pub fn current(&self) -> Arc<Loaded> {
+        Arc::clone(&self.loaded.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns whether the files have changed.
+    ///
+    /// # Errors
+    /// As [`Keys::load`], or the certificate is for another node. The previous keys stay.
+    pub fn reload(&self, now_s: i64) -> Result<bool, String> {
+        let (contents, current) = (self.files.read()?, self.current());
+        if contents == current.contents {
+            return Ok(false);
+        }
+        let loaded = Loaded::new(contents, self.files.client_auth, now_s)?;
+        if loaded.client.is_some() && loaded.certificate.node != current.certificate.node {
+            return Err(format!(
+                "{:?} is for {}, not {}",
+                loaded.contents.0, loaded.certificate.subject, current.certificate.subject
+            ));
+        }
+        *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
+        Ok(true)
+    }
+}

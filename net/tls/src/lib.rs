@@ -1,0 +1,28 @@
+//! TLS with rustls and aws-lc-rs. A [`Session`] does no I/O: the reactor and the client bring the sockets.
+
+#![forbid(unsafe_code)]
+
+#[cfg(feature = "server")]
+pub mod certificate;
+mod client;
+#[cfg(feature = "server")]
+pub mod keys;
+pub mod pem;
+mod session;
+
+use std::sync::Arc;
+
+pub use client::ClientTls;
+pub use session::{ENCRYPTED_BYTES_MAX, PLAINTEXT_BYTES_MAX, Session};
+
+/// The cryptography for every use of rustls. AES-128 comes first, because it is the fastest.
+#[must_use]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    provider.cipher_suites.sort_by_key(|it| {
+        !it.suite()
+            .as_str()
+            .is_some_and(|name| name.contains("AES_128"))
+    });
+    Arc::new(provider)
+}

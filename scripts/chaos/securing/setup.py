@@ -1,0 +1,53 @@
+"""What the checks share."""
+
+import contextlib
+import json
+import sys
+from argparse import Namespace
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from kit.connection import Connection
+from kit.messages import call
+from kit.secure import SecureNode, Site
+from kit.waiting import until
+
+TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED = DENIALS = (29, 30, 31, 53)
+LOGIN_FAILED = 58
+SETTINGS = (
+    "idle=sleep", "offsets_topic_partitions=1", "transaction_state_log_num_partitions=1",
+    "group_initial_rebalance_delay_ms=0",
+)
+
+
+def new_site(args: Namespace, path: Path) -> Site:
+    return Site(args.binary, path / "site")
+
+
+@contextlib.contextmanager
+def serving(site: Site, *sets: str) -> Iterator[SecureNode]:
+    with SecureNode(site, [*SETTINGS, f"audit_log_file={site.directory}/audit", *sets]) as node:
+        try:
+            yield node
+        except BaseException:
+            print(node.output.tail(15), file=sys.stderr)
+            raise
+
+
+def audited(site: Site, event: str, *words: str) -> Any:
+    """Waits for an entry that has all these words."""
+    def lines() -> list[str]:
+        return (site.directory / "audit").read_text().splitlines()
+
+    def found() -> list[str]:
+        return [it for it in lines() if all(word in it for word in (f'"{event}"', *words))]
+
+    return json.loads(until(found, lambda: f"{event} with {words}, after {lines()[-2:]}", 10)[0])
+
+
+def is_served(connection: Connection) -> bool:
+    try:
+        return bool(call(connection, "DescribeCluster", 0)["brokers"])
+    except OSError:
+        return False
