@@ -444,7 +444,7 @@ class Directory:
         kind = value.data[len(value.data) - size]
         value.check(f"metadata record {kind}" in self.document.layouts, at, f"unknown kind {kind}")
         change = value.archive(f"metadata record {kind}", at, len(value.data))
-        if "name" in change:
+        if "name" in change and "topic_id" in change:
             self.topics[id_text(change["topic_id"])] = [change["name"], change["partitions"]]
         elif "total" in change:
             self.topics[id_text(change["topic_id"])][1] = change["total"]
