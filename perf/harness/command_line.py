@@ -10,8 +10,8 @@ from pathlib import Path
 from kit.binary import existing, target_dir
 
 from . import (
-    builds, cluster_command, compaction, consume, durable, footprint, isolation, many_partitions,
-    omission, peers_command, report, security, transactions,
+    builds, client, cluster_command, compaction, consume, durable, footprint, isolation,
+    many_partitions, omission, peers_command, report, security, stock_producer, transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -20,6 +20,8 @@ from .warm_kafka import warm_kafka
 SUITES = {
     "compaction": (compaction, "passes of log compaction, beside Apache Kafka"),
     "transactions": (transactions, "commits and large groups, beside Apache Kafka"),
+    "stock-producer": (stock_producer, "Kafka's ProducerPerformance, beside Apache Kafka"),
+    "client": (client, "the Rust client, beside librdkafka"),
     "security": (security, "TLS, logins and quotas, beside Apache Kafka"),
 }
 MEASURES = {

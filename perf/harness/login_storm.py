@@ -16,7 +16,7 @@ from kit.secure import PASSWORD
 
 from .machine import CannotMeasure, yield_to_others
 
-PROCESSES = 4
+PROCESSES = 16
 _salted = functools.cache(hashlib.pbkdf2_hmac)
 
 

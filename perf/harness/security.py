@@ -29,7 +29,7 @@ examples:
 """
 KEYS = [
     "tls_produce_p50_ratio", "tls_consume_per_cpu_ratio", "logins_p999_ratio", "flood_p999_ratio",
-    "quota_error_percent", "elections",
+    "quota_error_percent", "elections", "logins_per_s",
 ]
 LOGINS_PER_S, QUOTA_BYTES, QUOTA_S = 1000, 5_000_000, 10
 Samples = dict[str, list[float]]
@@ -132,15 +132,16 @@ def measure(bench: Bench, _options: Namespace) -> list[Line]:
         for key, what, unit, base, own in (
             (KEYS[0], "produce p50 under TLS, against plaintext", "us", "plain", "tls"),
             (KEYS[1], "consumed per CPU second, against Kafka", "MB", "theirs", "ours"),
-            (KEYS[2], f"p99.9 beside {median(found['rate']):.0f} logins/s", "us",
-             "quiet", "logins"),
+            (KEYS[2], "p99.9 beside logins", "us", "quiet", "logins"),
             (KEYS[3], "p99.9 beside a flood with a quota", "us", "quiet", "flood"),
         )
     )
+    rate = Line(KEYS[6], "logins that the load has achieved", "/s", [], found["rate"])
     errors, count = found["error"], elections(bench, work / "cluster")
     return [
         at_most(tls, tls.value, 1.15), at_least(consume, consume.value, 2.5),
         at_most(logins, logins.value, 1.5), at_most(flooded, flooded.value, 1.5),
+        at_least(rate, median(rate.broker), 0.95 * LOGINS_PER_S),
         at_most(Line(KEYS[4], "deviation from a quota", "%", [], errors), max(errors), 5),
         at_most(Line(KEYS[5], "elections on three nodes", "", [], [count]), count, 0),
     ]
