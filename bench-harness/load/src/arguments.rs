@@ -163,10 +163,19 @@ pub struct LoadArguments {
     /// Pin the threads to this CPU and those that follow it.
     #[arg(long, value_name = "CPU")]
     pub first_core: Option<usize>,
+    /// Never let the threads sleep. It saves a wake-up for each response, and uses their CPUs in full.
+    #[arg(long, requires = "first_core")]
+    pub busy_poll: bool,
+    /// Microseconds that a batch waits for more records.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub linger_us: u32,
 
     /// Write report.html, report.json and .hgrm files into this directory.
     #[arg(long, value_name = "DIR")]
     pub report_dir: Option<PathBuf>,
+    /// Show an earlier run beside this one: its report.json, or the directory with that file.
+    #[arg(long, value_name = "PATH")]
+    pub baseline: Option<PathBuf>,
     /// What the broker is called in the report, for example "Apache Kafka 4.2".
     #[arg(long, value_name = "NAME")]
     pub broker_name: Option<String>,
@@ -346,6 +355,8 @@ impl BenchCommand {
             cold_consumers,
             threads: usize::from(flags.threads),
             first_core: flags.first_core,
+            polls_busily: flags.busy_poll,
+            linger: std::time::Duration::from_micros(flags.linger_us.into()),
             warm_up_s: flags.warm_up_seconds,
             seconds: flags.seconds,
             drain_s: flags.drain_seconds,

@@ -92,12 +92,12 @@ async fn read_hot(reader: Reader, tasks: Tasks, common: Arc<Common>) {
     let recorder = tasks.recorders.of(SeriesKind::EndToEnd);
     let mut last_ns = now_ns();
     loop {
-        let fetched = monoio::time::timeout(LOOK_EVERY, reader.handle.next()).await;
+        let fetched = monoio::time::timeout(LOOK_EVERY, reader.handle.next_batch()).await;
         let now = now_ns();
         match fetched {
             Ok(Ok(fetched)) => {
                 let mut recorder = recorder.borrow_mut();
-                for value in fetched.records.iter().filter_map(|one| one.value.as_ref()) {
+                for value in fetched.records().filter_map(|one| one.value) {
                     if let Some(due_ns) = due_of(value, tasks.mark) {
                         recorder.succeeded(due_ns, now, value.len() as u64);
                         last_ns = now;
@@ -122,16 +122,20 @@ async fn read_cold(reader: Reader, tasks: Tasks) {
     let recorder = tasks.recorders.of(SeriesKind::Fetch);
     let mut requested_ns = now_ns();
     while now_ns() < tasks.times.end_ns() {
-        let fetched = monoio::time::timeout(LOOK_EVERY, reader.handle.next_before_end()).await;
+        let fetched =
+            monoio::time::timeout(LOOK_EVERY, reader.handle.next_batch_before_end()).await;
         let now = now_ns();
         match fetched {
             Ok(Ok(Some(fetched))) => {
-                let bytes = fetched.records.iter().map(|one| {
-                    one.key.as_ref().map_or(0, Vec::len) + one.value.as_ref().map_or(0, Vec::len)
-                });
-                let bytes = bytes.sum::<usize>() as u64;
+                let (mut records, mut bytes) = (0, 0);
+                for record in fetched.records() {
+                    records += 1;
+                    bytes += (record.key.unwrap_or_default().len()
+                        + record.value.unwrap_or_default().len())
+                        as u64;
+                }
                 let mut recorder = recorder.borrow_mut();
-                recorder.counted(now, fetched.records.len() as u64, bytes);
+                recorder.counted(now, records, bytes);
                 recorder.took(requested_ns, now);
                 requested_ns = now_ns();
             }

@@ -7,8 +7,7 @@
 //! (coordinated omission). A [`ladder`] of rates looks for the knee. The `highwater-bench-report`
 //! crate shows what came out.
 //!
-//! Deliberately absent: transactions, several machines under one command, and any knowledge of a
-//! particular broker.
+//! Deliberately absent: transactions, and several machines under one command.
 
 mod arguments;
 mod clock;
@@ -21,6 +20,7 @@ mod producers;
 mod progress;
 mod recorder;
 mod schedule;
+mod stages;
 mod topic;
 mod worker;
 mod workload;

@@ -257,6 +257,7 @@ impl Gathered<'_> {
             records_per_s: tally.records as f64 / measured_s,
             bytes_per_s: tally.bytes as f64 / measured_s,
             latency: Latency::of(&tally.latency),
+            stages: tally.stages.means(),
         });
         Run {
             label: label.to_string(),

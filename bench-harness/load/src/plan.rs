@@ -43,6 +43,8 @@ pub struct Plan {
     pub threads: usize,
     /// Pin thread `i` to CPU `first_core + i`.
     pub first_core: Option<usize>,
+    pub polls_busily: bool,
+    pub linger: std::time::Duration,
     pub warm_up_s: f64,
     pub seconds: f64,
     /// How long answers are waited for at the end.

@@ -12,7 +12,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use highwater_client::driver::ProducerHandle;
-use highwater_client::producer::{Delivery, ProducerSettings};
+use highwater_client::producer::{Delivery, ProducerSettings, StageTimes};
 use highwater_client::{ClientError, RecordToSend};
 
 use crate::clock::{Alarm, now_ns};
@@ -81,7 +81,7 @@ impl Due {
 }
 
 impl Waiting {
-    fn settle(&self, delivery: &Delivery) {
+    fn settle(&self, delivery: &Delivery, mut times: Option<StageTimes>) {
         let now = now_ns();
         let recorder = self.recorder.borrow();
         let mut recorder = recorder.as_ref().map(|one| one.borrow_mut());
@@ -91,7 +91,12 @@ impl Waiting {
             };
             self.outstanding.set(self.outstanding.get() - 1);
             match (&mut recorder, &delivery.outcome) {
-                (Some(recorder), Ok(_)) => recorder.succeeded(due_ns, now, self.record_bytes),
+                (Some(recorder), Ok(_)) => {
+                    recorder.succeeded(due_ns, now, self.record_bytes);
+                    if let Some(times) = times.take() {
+                        recorder.timed(due_ns, now, times);
+                    }
+                }
                 (Some(recorder), Err(error)) => recorder.failed(due_ns, 1, &error.to_string()),
                 (None, _) => {}
             }
@@ -138,9 +143,10 @@ pub async fn connect(worker: &Worker, count: usize) -> Result<Vec<Lane>, String>
             .mark
             .wrapping_add((index * plan.threads + worker.thread) as u64);
         let mut lane = Lane {
-            handle: ProducerHandle::start(&client, settings, move |delivery| {
-                settled.settle(delivery);
-            }),
+            handle: ProducerHandle::start_timed(&client, settings, move |delivery, times| {
+                settled.settle(delivery, times);
+            })
+            .with_linger(plan.linger),
             waiting,
             values: Values::new(&plan.payload, plan.record_bytes, seed)?.marked(worker.mark),
             topic: plan.topic.clone(),

@@ -8,6 +8,9 @@
 use std::ops::Range;
 
 use hdrhistogram::Histogram;
+use highwater_client::producer::StageTimes;
+
+use crate::stages::StageSums;
 
 /// Length of a piece.
 pub const PIECE_NS: u64 = 1_000_000_000;
@@ -41,6 +44,7 @@ pub struct Tally {
     pub bytes: u64,
     pub errors: u64,
     pub latency: Histogram<u64>,
+    pub stages: StageSums,
 }
 
 impl Tally {
@@ -50,6 +54,7 @@ impl Tally {
             records: 0,
             bytes: 0,
             errors: 0,
+            stages: StageSums::default(),
             latency: latency.expect("the bounds are in order"),
         }
     }
@@ -58,6 +63,7 @@ impl Tally {
         self.records += other.records;
         self.bytes += other.bytes;
         self.errors += other.errors;
+        self.stages.merge(&other.stages);
         self.latency
             .add(&other.latency)
             .expect("the bounds are the same");
@@ -110,6 +116,15 @@ impl Recorder {
         self.piece.latency.saturating_record(latency_ns);
         if self.measured_ns.contains(&due_ns) {
             self.total.latency.saturating_record(latency_ns);
+        }
+    }
+
+    /// A batch whose first record was due at `due_ns` succeeded at `now_ns`.
+    pub fn timed(&mut self, due_ns: u64, now_ns: u64, times: StageTimes) {
+        if self.measured_ns.contains(&due_ns) {
+            self.total
+                .stages
+                .record(now_ns.saturating_sub(due_ns), times);
         }
     }
 

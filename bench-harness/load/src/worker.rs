@@ -129,6 +129,10 @@ impl Worker {
     }
 
     async fn load(&self) -> Result<ThreadReport, String> {
+        if let Some(first) = self.plan.first_core.filter(|_| self.plan.polls_busily) {
+            highwater_client::driver::on_monoio::poll_busily(first + self.thread)
+                .map_err(|error| format!("--busy-poll: {error}"))?;
+        }
         let plan = &self.plan;
         let share = |all| share_of(all, self.thread, plan.threads);
         let lanes = producers::connect(self, share(plan.producers)).await?;

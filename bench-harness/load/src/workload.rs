@@ -73,6 +73,11 @@ fn bench(command: &BenchCommand) -> Result<Report, String> {
         .clone()
         .unwrap_or_else(|| format!("highwater-bench-{}", wall_ns() / 1_000_000));
     let mut plan = command.plan(&name)?;
+    let baseline = flags
+        .baseline
+        .as_deref()
+        .map(|it| read_baseline(it, &plan))
+        .transpose()?;
     let started_unix_ms = (wall_ns() / 1_000_000) as i64;
     let brokers = on_ring(prepare(flags, &mut plan))?;
     let measured = measure_all(command, &plan);
@@ -97,9 +102,32 @@ fn bench(command: &BenchCommand) -> Result<Report, String> {
         runs,
         knee,
         warnings: Vec::new(),
+        baseline,
     };
     report.warnings = warnings::all(&report, seen);
+    // A thread that polls is always busy.
+    report.warnings.retain(|it| {
+        !plan.polls_busily || it.kind != highwater_bench_report::WarningKind::ClientBottleneck
+    });
     Ok(report)
+}
+
+fn read_baseline(path: &std::path::Path, plan: &Plan) -> Result<Box<Report>, String> {
+    let file = if path.is_dir() {
+        path.join("report.json")
+    } else {
+        path.to_owned()
+    };
+    let invalid = |why: &dyn std::fmt::Display| {
+        format!("--baseline {file:?}: {why}; pass a report of the same workload")
+    };
+    let text = std::fs::read_to_string(&file).map_err(|it| invalid(&it))?;
+    let report: Report = serde_json::from_str(&text).map_err(|it| invalid(&it))?;
+    let mut series = report.runs.iter().flat_map(|it| &it.series);
+    match series.any(|it| plan.series().iter().any(|kind| kind.name() == it.name)) {
+        true => Ok(Box::new(report)),
+        false => Err(invalid(&"it measured something else")),
+    }
 }
 
 fn on_ring<T>(future: impl Future<Output = Result<T, String>>) -> Result<T, String> {
@@ -248,6 +276,8 @@ fn settings(plan: &Plan, flags: &LoadArguments) -> Vec<Setting> {
             "compression",
             format!("{:?}", flags.compression).to_lowercase(),
         ),
+        ("linger", format!("{} us", flags.linger_us)),
+        ("busy polling", flags.busy_poll.to_string()),
         ("topic", plan.topic.clone()),
         ("topic configuration", configs.join(" ")),
         ("partitions", plan.partitions.to_string()),

@@ -56,6 +56,17 @@ pub(crate) fn by_percentile(report: &Report) -> Vec<Chart> {
     series_names(report).into_iter().map(chart).collect()
 }
 
+/// The baseline and this run in one plot.
+pub(crate) fn comparison([before, after]: [&Series; 2]) -> Chart {
+    percentile_chart(
+        &format!("Latency by percentile: {}", after.name),
+        vec![
+            ("baseline".into(), &before.latency),
+            ("this run".into(), &after.latency),
+        ],
+    )
+}
+
 fn percentile_chart(title: &str, curves: Vec<(String, &Latency)>) -> Chart {
     let mut lines = Vec::new();
     let mut legend = Vec::new();

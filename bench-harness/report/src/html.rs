@@ -11,6 +11,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use crate::charts::{self, Chart};
 use crate::model::{Report, Run, Series, WarningKind};
 use crate::plot::{COLOURS, dash, hexadecimal};
+use crate::sections;
 use crate::words::{
     bytes_rate, capital, grouped, headline_run, latency, percents, rate, seconds, sentence,
 };
@@ -36,6 +37,7 @@ pub fn page(report: &Report) -> String {
                 p.facts { (origin(report)) }
                 (warnings(report))
                 (cards(report))
+                (sections(report))
                 (plots(report))
                 h2 { "Percentiles" }
                 div.box { div.scroll { (percentiles(report)) } }
@@ -162,6 +164,26 @@ fn cards_of(series: &Series) -> Markup {
             @for (name, value) in &cards {
                 div.card { b { (value) } span { (name) } }
             }
+        }
+    }
+}
+
+fn sections(report: &Report) -> Markup {
+    html! {
+        @for section in sections::all(report) {
+            h2 { (section.title) }
+            div.box { div.scroll { table.figures.short {
+                thead { tr { @for heading in section.headings { th { (heading) } } } }
+                tbody { @for row in &section.rows { tr { @for cell in row { td { (cell) } } } } }
+            } } }
+        }
+        @if let Some(baseline) = &report.baseline {
+            details {
+                summary { "Baseline: " (origin(baseline)) }
+                (warnings(baseline))
+                div.two { (settings(baseline)) (machine(baseline)) }
+            }
+            div.plots { @for pair in sections::compared(report) { (figure(&charts::comparison(pair))) } }
         }
     }
 }

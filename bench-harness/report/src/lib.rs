@@ -14,6 +14,7 @@ pub mod live;
 pub mod made_up;
 pub mod model;
 mod plot;
+mod sections;
 pub mod table;
 pub mod warnings;
 pub mod words;

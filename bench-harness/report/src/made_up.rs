@@ -76,6 +76,7 @@ fn empty(title: &str) -> Report {
         runs: Vec::new(),
         knee: None,
         warnings: Vec::new(),
+        baseline: None,
     }
 }
 
@@ -104,6 +105,7 @@ fn run(label: &str, rate: f64, length_s: u32, stall: Stall) -> Run {
             .filter(|interval| interval.series == name);
         let records = of_it.map(|interval| interval.records).sum();
         run.series.push(Series {
+            stages: Vec::new(),
             name: name.to_string(),
             records,
             bytes: records * RECORD_BYTES,

@@ -28,6 +28,9 @@ pub struct Report {
     pub knee: Option<Knee>,
     /// What a reader has to know before the figures are believed.
     pub warnings: Vec<Warning>,
+    /// An earlier report to show beside this one.
+    #[serde(skip)]
+    pub baseline: Option<Box<Report>>,
 }
 
 /// The cluster under load, as far as the client can know it.
@@ -101,6 +104,21 @@ pub struct Series {
     /// Bytes of those records per second of measured time.
     pub bytes_per_s: f64,
     pub latency: Latency,
+    /// Empty unless the broker reports its stages.
+    #[serde(default)]
+    pub stages: Vec<Stages>,
+}
+
+/// The mean microseconds that the slowest batches spent in each stage.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Stages {
+    /// 100 covers all batches.
+    pub slowest_percent: f64,
+    pub queue_us: f64,
+    pub disk_us: f64,
+    pub replication_us: f64,
+    /// In the client, the network and the broker's sockets, from when the first record of a batch was due.
+    pub outside_us: f64,
 }
 
 /// A distribution of latencies, each counted from the moment its record was due.

@@ -39,14 +39,17 @@ pub fn summary(report: &Report) -> String {
             table.add_row(cells(run, series));
         }
     }
-    for (at, column) in table.column_iter_mut().enumerate() {
-        column.set_padding((0, 2));
-        if at >= WORD_COLUMNS {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
+    align(&mut table, WORD_COLUMNS);
     let mut text = format!("{}\n\n{}\n", sentence(report), table.trim_fmt());
     text.push_str(&footnotes(report));
+    for section in crate::sections::all(report) {
+        let mut table = bare_table();
+        table
+            .set_header(section.headings.iter().map(|it| it.to_uppercase()))
+            .add_rows(section.rows);
+        align(&mut table, 1);
+        text.push_str(&format!("\n{}:\n{}\n", section.title, table.trim_fmt()));
+    }
     for warning in &report.warnings {
         text.push('\n');
         text.push_str(&wrapped(&format!(
@@ -125,6 +128,15 @@ fn wrapped(text: &str) -> String {
         column.set_padding((0, 0));
     }
     format!("{}\n", table.trim_fmt())
+}
+
+fn align(table: &mut Table, word_columns: usize) {
+    for (at, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        if at >= word_columns {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,8 @@
 //! Invariants: at most [`REQUESTS_IN_FLIGHT_MAX`] requests are outstanding; no frame above
 //! [`FRAME_BYTES_MAX`] is accepted. Timeouts and reconnecting are the driver's business.
 
+use crate::spares::Spares;
+
 use std::collections::VecDeque;
 
 use highwater_wire::ApiKey;
@@ -89,6 +91,9 @@ pub struct Connection {
     outbox: Vec<u8>,
     inbox: Vec<u8>,
     inbox_read: usize,
+    /// A response whose body is arriving, and how many bytes it lacks. They bypass the inbox.
+    arriving: Option<(Response, usize)>,
+    bodies: Spares<u8>,
 }
 
 impl Connection {
@@ -106,6 +111,8 @@ impl Connection {
             outbox: Vec::new(),
             inbox: Vec::new(),
             inbox_read: 0,
+            arriving: None,
+            bodies: Spares::default(),
         }
     }
 
@@ -190,7 +197,12 @@ impl Connection {
     }
 
     /// Takes in bytes read from the socket, in any portions.
-    pub fn handle_bytes(&mut self, bytes: &[u8]) {
+    pub fn handle_bytes(&mut self, mut bytes: &[u8]) {
+        if let Some((response, missing)) = &mut self.arriving {
+            let (own, rest) = bytes.split_at(bytes.len().min(*missing));
+            response.body.extend_from_slice(own);
+            (*missing, bytes) = (*missing - own.len(), rest);
+        }
         if self.inbox_read == self.inbox.len() {
             self.inbox.clear();
             self.inbox_read = 0;
@@ -204,11 +216,28 @@ impl Connection {
         self.inbox.extend_from_slice(bytes);
     }
 
+    /// Takes the body of a response back, for a later one.
+    pub fn recycle(&mut self, body: Vec<u8>) {
+        self.bodies.give(body);
+    }
+
     /// The next complete response, if its last byte has arrived.
     ///
     /// # Errors
     /// The stream makes no sense any more; close it and fail what is outstanding.
     pub fn poll_response(&mut self) -> Result<Option<Response>, ConnectionError> {
+        if self.arriving.is_none() {
+            self.arriving = self.begin_response()?;
+        }
+        let whole = self.arriving.take_if(|it| it.1 == 0).map(|it| it.0);
+        if whole.is_some() {
+            self.outstanding.pop_front();
+        }
+        Ok(whole)
+    }
+
+    /// The next response, once its header has arrived.
+    fn begin_response(&mut self) -> Result<Option<(Response, usize)>, ConnectionError> {
         let unread = &self.inbox[self.inbox_read..];
         let Some((length, rest)) = unread.split_first_chunk::<4>() else {
             return Ok(None);
@@ -222,11 +251,11 @@ impl Connection {
                 });
             }
         };
-        let Some(frame) = rest.get(..bytes) else {
-            let missing = bytes - rest.len();
-            self.inbox.reserve(missing.min(KEPT_BYTES_MAX));
+        let frame = &rest[..bytes.min(rest.len())];
+        let missing = bytes - frame.len();
+        if frame.len() < 4 {
             return Ok(None);
-        };
+        }
         let Some(request) = self.outstanding.front().copied() else {
             return Err(ConnectionError::WithoutRequest);
         };
@@ -238,23 +267,32 @@ impl Connection {
             let expected = request.correlation_id;
             return Err(ConnectionError::Correlation { found, expected });
         }
-        let body = match request.head.flexible_response {
-            true => skip_tagged_fields(body)
-                .ok_or(ConnectionError::Header)?
-                .to_vec(),
-            false => body.to_vec(),
+        let begun = match request
+            .head
+            .flexible_response
+            .then(|| skip_tagged_fields(body))
+        {
+            None => body,
+            Some(Some(body)) => body,
+            Some(None) if missing > 0 => return Ok(None),
+            Some(None) => return Err(ConnectionError::Header),
         };
-        self.outstanding.pop_front();
-        self.inbox_read += 4 + bytes;
+        let mut body = self.bodies.take();
+        body.reserve(begun.len() + missing.min(KEPT_BYTES_MAX));
+        body.extend_from_slice(begun);
+        self.inbox_read += 4 + frame.len();
         let RequestHead {
             api_key, version, ..
         } = request.head;
-        Ok(Some(Response {
-            tag: request.tag,
-            api_key,
-            version,
-            body,
-        }))
+        Ok(Some((
+            Response {
+                tag: request.tag,
+                api_key,
+                version,
+                body,
+            },
+            missing,
+        )))
     }
 }
 

@@ -6,8 +6,6 @@
 //! them on one thread, with monoio or with tokio; `threaded` has handles to it that may be sent.
 //!
 //! `README.md` in the crate's directory is a guide with examples.
-//!
-//! Deliberately absent: transactions and fetch sessions.
 
 #![forbid(unsafe_code)]
 
@@ -24,6 +22,7 @@ pub mod partitioner;
 pub mod producer;
 pub mod record;
 pub mod security;
+mod spares;
 #[cfg(feature = "tokio")]
 pub mod threaded;
 

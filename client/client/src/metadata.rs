@@ -135,7 +135,9 @@ impl MetadataCache {
             .ok_or_else(|| ClientError::UnknownTopic {
                 topic: name.to_string(),
             })?;
-        ClientError::check(&format!("topic {name:?}"), topic.error_code, None)?;
+        if topic.error_code != 0 {
+            ClientError::check(&format!("topic {name:?}"), topic.error_code, None)?;
+        }
         match i32::try_from(topic.partitions.len()) {
             Ok(count) if count > 0 => Ok(count),
             _ => Err(ClientError::UnknownTopic {
@@ -173,6 +175,23 @@ impl MetadataCache {
                 partition,
             }),
         }
+    }
+
+    /// Takes the leader that a response names (KIP-951), unless a later one is known. Returns whether
+    /// requests now go to it.
+    pub fn follow_hint(&mut self, (name, partition): (&str, i32), leader: i32, epoch: i32) -> bool {
+        let known = self
+            .topics
+            .get_mut(name)
+            .and_then(|it| it.partitions.get_mut(partition as usize));
+        known
+            .filter(|_| self.brokers.contains_key(&leader))
+            .is_some_and(|known| {
+                if epoch > known.leader_epoch {
+                    (known.leader, known.leader_epoch) = (Some(leader), epoch);
+                }
+                known.leader == Some(leader)
+            })
     }
 
     /// Topics of which a broker leads partitions, as far as is known.

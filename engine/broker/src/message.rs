@@ -153,6 +153,8 @@ pub struct ProduceResult {
     pub base_offset: i64,
     pub log_append_time: Timestamp,
     pub log_start: i64,
+    /// From the append until the batch was stored, and the part of that after it was durable here.
+    pub storing_ns: (u64, u64),
 }
 
 /// What a fetch reads from another core.

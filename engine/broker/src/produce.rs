@@ -379,7 +379,8 @@ impl Produces {
             slowest_ns = slowest_ns.max(took_ns);
             self.backlog.remove(waiter.bytes as usize);
             let pending = waiting(&mut self.pending, waiter.key);
-            pending.results[waiter.index as usize].is_in = true;
+            let result = &mut pending.results[waiter.index as usize];
+            (result.is_in, result.storing_ns) = (true, (took_ns, replication_ns));
             pending.missing -= 1;
             self.finish(core, waiter.key, out);
         }

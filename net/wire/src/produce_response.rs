@@ -15,6 +15,9 @@ const LEADER_FROM: i16 = 10;
 /// First version that names topics by id (KIP-516).
 const TOPIC_ID_FROM: i16 = 13;
 
+/// The tagged field of our own with which a request asks for stage times, and its response carries them.
+pub const STAGE_TIMES_TAG: u32 = 10000;
+
 /// A record because of which a batch was refused (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
@@ -42,6 +45,8 @@ pub struct ProduceResponseEncoder {
     version: i16,
     /// The throttle time of the response.
     pub throttle_ms: i32,
+    /// Microseconds in the queue, on the disk and in replication, if the client has asked.
+    pub stage_times: Option<[i32; 3]>,
 }
 
 /// A string cut to the maximum of a two-byte length.
@@ -70,6 +75,7 @@ impl ProduceResponseEncoder {
         ProduceResponseEncoder {
             version,
             throttle_ms: 0,
+            stage_times: None,
         }
     }
 
@@ -131,10 +137,20 @@ impl ProduceResponseEncoder {
     /// Ends the frame that starts at the front of `out`; with where the current leaders are.
     pub fn finish(&self, leaders: &[NodeEndpoint<'_>], out: &mut Vec<u8>) {
         self.throttle_ms.put(out);
+        let tag_count_at = out.len();
         match self.version >= LEADER_FROM {
             true => put_endpoints(leaders, out),
             false if self.flexible() => put_no_tags(out),
             false => {}
+        }
+        if let Some(times) = self.stage_times
+            && let Some(count) = out.get_mut(tag_count_at)
+        {
+            *count += 1;
+            put_unsigned_varint(out, STAGE_TIMES_TAG);
+            put_unsigned_varint(out, size_of_val(&times) as u32 + 1);
+            times.into_iter().for_each(|it| it.put(out));
+            put_no_tags(out);
         }
         let length = (out.len() - 4) as u32;
         if let Some(prefix) = out.get_mut(..4) {

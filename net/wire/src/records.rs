@@ -187,6 +187,16 @@ impl RecordBatchBuilder {
         RecordBatchBuilder::default()
     }
 
+    /// An empty batch in the memory of `buffer`.
+    #[must_use]
+    pub fn reusing(mut buffer: Vec<u8>) -> RecordBatchBuilder {
+        buffer.clear();
+        RecordBatchBuilder {
+            batch: buffer,
+            ..RecordBatchBuilder::default()
+        }
+    }
+
     /// Makes the batch idempotent: producer id, epoch, sequence of its first record (KIP-98).
     pub fn set_producer(&mut self, id: i64, epoch: i16, base_sequence: i32) {
         self.producer = Some((id, epoch, base_sequence));

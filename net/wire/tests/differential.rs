@@ -22,7 +22,10 @@ const NEWER: [(&str, i16, i16); 2] = [
 const UNKNOWN: [(&str, i16); 2] = [("OffsetCommitRequest", 10), ("OffsetFetchRequest", 10)];
 
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
-const OURS: [&str; 15] = [
+const OURS: [&str; 18] = [
+    "queue_us",
+    "disk_us",
+    "replication_us",
     "compacted_below",
     "compacted_bytes",
     "dirty_bytes",
@@ -39,7 +42,8 @@ const OURS: [&str; 15] = [
     "elected_at_ms",
     "absent_voters",
 ];
-const MESSAGES_WITH_OURS: [&str; 3] = [
+const MESSAGES_WITH_OURS: [&str; 4] = [
+    "ProduceResponse",
     "DescribeLogDirsResponse",
     "DescribeQuorumResponse",
     "DescribeClusterResponse",

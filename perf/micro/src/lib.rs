@@ -9,12 +9,14 @@
 #![forbid(unsafe_code)]
 
 pub mod append;
+pub mod client;
 pub mod codec;
 pub mod disk;
 pub mod inputs;
 pub mod meter;
 pub mod node;
 pub mod piece;
+pub mod tls;
 pub mod turn;
 
 pub use meter::Meter;

@@ -1,4 +1,4 @@
-//! A node of one core with one topic of one partition, stepped by hand: what the reactor does around
+//! A node with one topic, stepped by hand: what the reactor does around
 //! the shard, without sockets and with a disk that keeps nothing.
 
 use std::sync::Arc;
@@ -33,10 +33,11 @@ const TAIL_CACHE_BYTES: usize = 8 << 20;
 pub const FILL_RECORDS: u32 = 64;
 /// How many of them fill it twice over.
 pub const FILL_STEPS: usize = 2 * TAIL_CACHE_BYTES / (FILL_RECORDS as usize * 1024);
-/// A request is answered within so many turns: its own, and the one in which its write ends.
-const TURNS_MAX: usize = 4;
+/// A request is answered within so many turns.
+const TURNS_MAX: usize = 16;
 const CLUSTER: ClusterId = ClusterId([1; 16]);
-const TOPIC_NAME: &str = "orders";
+/// The only topic.
+pub const TOPIC_NAME: &str = "orders";
 
 /// A store over an empty disk.
 ///
@@ -86,10 +87,41 @@ fn enforce(config: &mut NodeConfig, image: &mut Image, count: usize) {
     }
 }
 
-/// The shard, one connection, and what is under way.
+/// What a node has.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    pub cores: usize,
+    pub partitions: usize,
+    pub acls: usize,
+}
+
+impl Shape {
+    /// One core and one partition.
+    pub const PLAIN: Shape = Shape {
+        cores: 1,
+        partitions: 1,
+        acls: 0,
+    };
+
+    /// 16 partitions, spread over the cores.
+    #[must_use]
+    pub fn of_cores(cores: usize) -> Shape {
+        Shape {
+            cores,
+            partitions: 16,
+            acls: 0,
+        }
+    }
+}
+
+/// The shards, one connection to the first, and what is under way.
 pub struct Node {
-    shard: Shard,
-    out: Outbox<Message>,
+    shards: Vec<Shard>,
+    /// Messages between cores that are not delivered yet: from, to, and what.
+    mail: Vec<(CoreId, CoreId, Message)>,
+    /// How many the last request has caused.
+    pub messages: usize,
+    outs: Vec<Outbox<Message>>,
     commands: Vec<Command<Message>>,
     requests: Vec<DiskRequest>,
     completions: Vec<DiskCompletion>,
@@ -105,50 +137,26 @@ impl Node {
     /// # Panics
     /// When the broker's own defaults are refused.
     #[must_use]
-    pub fn start(acls: usize) -> Node {
-        let mut config = NodeConfig::load(None, [], &[]).expect("the defaults are valid");
-        let mut image = Image::new(config.node_id, TopicConfig::default());
-        if acls > 0 {
-            enforce(&mut config, &mut image, acls);
-        }
-        image.apply(&MetadataRecord::Topic {
-            topic_id: TOPIC.0,
-            name: TOPIC_NAME.to_owned(),
-            partitions: 1,
-            core_slot_base: 0,
-            config: Vec::new(),
-        });
-        let (mut store, mut table) = (store(), PartitionTable::default());
-        let topic = image.topic(TOPIC).expect("it was applied");
-        let log = store.create(partition_spec(topic, 0, Quorum::OfOne));
-        table.put(&image, topic, &[(0, log)]);
-        let parts = ShardParts {
-            core: CoreId(0),
-            node: NodeIdentity {
-                security: Default::default(),
-                cluster_id: CLUSTER,
-                config: Arc::new(config),
-                advertised: ("localhost".to_owned(), 9092),
-                cores: 1,
-                volume: VolumeGauge::default(),
-            },
-            image,
-            store,
-            table,
-            replicas: Replicas::default(),
-            metadata: None,
-            cluster: None,
-            founders: Vec::new(),
-            group_id_seed: 1,
-            compaction_seed: 1,
-        };
-        let (mut shard, mut out) = (Shard::new(parts), Outbox::default());
+    pub fn start(shape: Shape) -> Node {
+        let (mut shards, mut outs): (Vec<_>, Vec<_>) = (0..shape.cores)
+            .map(|core| (new_shard(shape, core), Outbox::default()))
+            .unzip();
         let connection = ConnectionId(1);
-        shard.on_start(START, &mut out);
-        shard.on_connection(START, connection, &ConnectionInfo::in_memory(), &mut out);
+        shards
+            .iter_mut()
+            .zip(&mut outs)
+            .for_each(|(shard, out)| shard.on_start(START, out));
+        shards[0].on_connection(
+            START,
+            connection,
+            &ConnectionInfo::in_memory(),
+            &mut outs[0],
+        );
         Node {
-            shard,
-            out,
+            shards,
+            outs,
+            mail: Vec::new(),
+            messages: 0,
             commands: Vec::new(),
             requests: Vec::new(),
             completions: Vec::new(),
@@ -167,11 +175,14 @@ impl Node {
     /// Time passes; timers that are due fire.
     pub fn pass(&mut self) {
         self.now.monotonic_ns += STEP_NS;
-        if let Some(deadline_ns) = self.shard.next_deadline_ns()
-            && self.now.reached(deadline_ns)
-        {
-            self.shard.on_timer(self.now, &mut self.out);
-            self.turn(Meter::Idle);
+        for core in 0..self.shards.len() {
+            if self.shards[core]
+                .next_deadline_ns()
+                .is_some_and(|at| self.now.reached(at))
+            {
+                self.shards[core].on_timer(self.now, &mut self.outs[core]);
+                self.turn(core, Meter::Idle);
+            }
         }
     }
 
@@ -181,14 +192,15 @@ impl Node {
     /// When the connection would be closed or not read on.
     pub fn serve(&mut self, frame: Vec<u8>, meter: Meter) {
         self.answer.clear();
-        let (shard, out) = (&mut self.shard, &mut self.out);
+        self.messages = 0;
+        let (shard, out) = (&mut self.shards[0], &mut self.outs[0]);
         let (now, connection) = (self.now, self.connection);
         let verdict = Frame::show(frame, |frame| {
             meter.run(|| shard.on_frame(now, connection, frame, out))
         });
         assert_eq!(verdict, FrameVerdict::Continue);
         for _ in 0..TURNS_MAX {
-            self.turn(meter);
+            (0..self.shards.len()).for_each(|core| self.turn(core, meter));
             if !self.answer.is_empty() {
                 break;
             }
@@ -196,8 +208,12 @@ impl Node {
     }
 
     /// The end of a turn: the shard's own part is measured, the reactor's and the disk's is not.
-    fn turn(&mut self, meter: Meter) {
-        let (shard, out, now) = (&mut self.shard, &mut self.out, self.now);
+    fn turn(&mut self, core: usize, meter: Meter) {
+        let (shard, out, now) = (&mut self.shards[core], &mut self.outs[core], self.now);
+        let core = CoreId(core as u16);
+        for (from, _, message) in self.mail.extract_if(.., |it| it.1 == core) {
+            meter.run(|| shard.on_message(now, from, message, out));
+        }
         meter.run(|| shard.end_turn(now, out));
         out.swap(&mut self.commands, &mut self.requests);
         let mut has_sent = false;
@@ -214,6 +230,10 @@ impl Node {
                         out.recycle(bytes);
                     }
                 }
+                Command::Mail(to, message) => {
+                    self.messages += 1;
+                    self.mail.push((core, to, message));
+                }
                 other => panic!("one request at a time needs no {other:?}"),
             }
         }
@@ -228,4 +248,53 @@ impl Node {
             meter.run(|| shard.on_disk(now, completion, out));
         }
     }
+}
+
+fn new_shard(
+    Shape {
+        cores,
+        partitions,
+        acls,
+    }: Shape,
+    core: usize,
+) -> Shard {
+    let mut config = NodeConfig::load(None, [], &[]).expect("the defaults are valid");
+    let mut image = Image::new(config.node_id, TopicConfig::default());
+    if acls > 0 {
+        enforce(&mut config, &mut image, acls);
+    }
+    image.apply(&MetadataRecord::Topic {
+        topic_id: TOPIC.0,
+        name: TOPIC_NAME.to_owned(),
+        partitions: partitions as u32,
+        core_slot_base: 0,
+        config: Vec::new(),
+    });
+    let (mut store, mut table) = (store(), PartitionTable::default());
+    let topic = image.topic(TOPIC).expect("it was applied");
+    let own = (core as u32..partitions as u32).step_by(cores);
+    let logs =
+        Vec::from_iter(own.map(|at| (at, store.create(partition_spec(topic, at, Quorum::OfOne)))));
+    table.put(&image, topic, &logs);
+    let parts = ShardParts {
+        core: CoreId(core as u16),
+        node: NodeIdentity {
+            security: Default::default(),
+            cluster_id: CLUSTER,
+            config: Arc::new(config),
+            advertised: ("localhost".to_owned(), 9092),
+            cores,
+            volume: VolumeGauge::default(),
+        },
+        image,
+        store,
+        table,
+        replicas: Replicas::default(),
+        metadata: None,
+        cluster: None,
+        founders: Vec::new(),
+        group_id_seed: 1,
+        compaction_seed: 1,
+    };
+    Shard::new(parts)
 }

@@ -1,12 +1,16 @@
 //! What a piece is, and the list of them.
 
+use highwater_wire::ApiKey;
 use highwater_wire::compression::Codec;
 
 use crate::Meter;
 use crate::append::Append;
+use crate::client::ClientTurn;
 use crate::codec::{
     BatchCheck, BuildFetch, BuildProduce, IndexLookup, ParseFetch, ParseProduce, RecordsWalk,
 };
+use crate::node::Shape;
+use crate::tls::TlsExchange;
 use crate::turn::{FetchTurn, ProduceTurn};
 
 /// A part of the hot path that is run again and again.
@@ -30,7 +34,7 @@ pub trait Piece {
 }
 
 /// The names of all pieces, in the order of the data path.
-pub const NAMES: [&str; 20] = [
+pub const NAMES: [&str; 30] = [
     "parse_produce",
     "batch_check_1k",
     "batch_check_64k",
@@ -51,6 +55,16 @@ pub const NAMES: [&str; 20] = [
     "turn_produce_64k",
     "turn_fetch_1k",
     "turn_fetch_64k",
+    "tls_produce_1k",
+    "tls_fetch_64k",
+    "client_produce_1k",
+    "client_produce_64k",
+    "client_fetch_64k",
+    "shards_1",
+    "shards_2",
+    "shards_4",
+    "shards_8",
+    "shards_16",
 ];
 
 /// The piece of that name.
@@ -73,10 +87,26 @@ pub fn piece(name: &str) -> Option<Box<dyn Piece>> {
         "index_lookup" => Box::new(IndexLookup::new()),
         "build_fetch" => Box::new(BuildFetch::new()),
         "turn_produce_1k" => Box::new(ProduceTurn::new(1)),
-        "turn_produce_1k_acls" => Box::new(ProduceTurn::with_acls(1, 10_000)),
+        "turn_produce_1k_acls" => Box::new(ProduceTurn::on(
+            Shape {
+                acls: 10_000,
+                ..Shape::PLAIN
+            },
+            1,
+        )),
         "turn_produce_64k" => Box::new(ProduceTurn::new(64)),
         "turn_fetch_1k" => Box::new(FetchTurn::new(1)),
         "turn_fetch_64k" => Box::new(FetchTurn::new(64)),
+        "tls_produce_1k" => Box::new(TlsExchange::new(1200, 64)),
+        "tls_fetch_64k" => Box::new(TlsExchange::new(100, 65_536)),
+        "client_produce_1k" => Box::new(ClientTurn::new(ApiKey::Produce, 1)),
+        "client_produce_64k" => Box::new(ClientTurn::new(ApiKey::Produce, 64)),
+        "client_fetch_64k" => Box::new(ClientTurn::new(ApiKey::Fetch, 64)),
+        "shards_1" => Box::new(ProduceTurn::on(Shape::of_cores(1), 16)),
+        "shards_2" => Box::new(ProduceTurn::on(Shape::of_cores(2), 16)),
+        "shards_4" => Box::new(ProduceTurn::on(Shape::of_cores(4), 16)),
+        "shards_8" => Box::new(ProduceTurn::on(Shape::of_cores(8), 16)),
+        "shards_16" => Box::new(ProduceTurn::on(Shape::of_cores(16), 16)),
         _ => return None,
     })
 }

@@ -10,12 +10,13 @@ use highwater_wire::produce::ProduceResponse;
 use highwater_wire::{ApiKey, DecodeError};
 
 use crate::inputs::{Batches, FETCH_VERSION, PRODUCE_VERSION, Session, fetch_frame, produce_frame};
-use crate::node::{FILL_RECORDS, FILL_STEPS, Node};
+use crate::node::{FILL_RECORDS, FILL_STEPS, Node, Shape};
 use crate::{Meter, Piece};
 
 /// A producer that sends its next batch when the one before is acknowledged.
 pub struct ProduceTurn {
     node: Node,
+    shape: Shape,
     batches: Batches,
     records: u32,
     batch: Vec<u8>,
@@ -29,14 +30,15 @@ impl ProduceTurn {
     /// With batches of so many records of 1 KiB.
     #[must_use]
     pub fn new(records: u32) -> ProduceTurn {
-        ProduceTurn::with_acls(records, 0)
+        ProduceTurn::on(Shape::PLAIN, records)
     }
 
-    /// The same on a node that enforces this many ACLs.
+    /// The same on another node. A request has a batch for each partition.
     #[must_use]
-    pub fn with_acls(records: u32, acls: usize) -> ProduceTurn {
+    pub fn on(shape: Shape, records: u32) -> ProduceTurn {
         let mut turn = ProduceTurn {
-            node: Node::start(acls),
+            node: Node::start(shape),
+            shape,
             batches: Batches::default(),
             records: FILL_RECORDS,
             batch: Vec::new(),
@@ -58,7 +60,10 @@ fn produced_at(answer: &[u8]) -> Result<i64, String> {
     let (_, at) = decode_response_header(ApiKey::Produce, PRODUCE_VERSION, answer).map_err(say)?;
     let answer = ProduceResponse::parse(PRODUCE_VERSION, &answer[at..]).map_err(say)?;
     let topic = answer.responses.iter().next().ok_or("no topic")?;
-    let partition = topic.partition_responses.iter().next();
+    let partition = topic
+        .partition_responses
+        .iter()
+        .min_by_key(|it| it.base_offset);
     let partition = partition.ok_or("no partition")?;
     match partition.error_code {
         0 => Ok(partition.base_offset),
@@ -70,7 +75,7 @@ impl Piece for ProduceTurn {
     fn prepare(&mut self) {
         self.node.pass();
         self.batch = self.batches.next_of(self.records);
-        self.frame = produce_frame(&self.batch, 1);
+        self.frame = produce_frame(&self.batch, self.shape.partitions);
         self.base_offset = self.next_offset;
         self.next_offset += i64::from(self.records);
     }
@@ -80,6 +85,9 @@ impl Piece for ProduceTurn {
     }
 
     fn verify(&self) -> Result<(), String> {
+        if self.node.messages != 2 * (self.shape.cores - 1) {
+            return Err(format!("{} messages between cores", self.node.messages));
+        }
         let base_offset = produced_at(self.node.answer())?;
         match base_offset == self.base_offset {
             true => Ok(()),

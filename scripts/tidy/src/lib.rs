@@ -197,6 +197,8 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-perf-micro",
         &[
+            "highwater-client",
+            "highwater-tls",
             "highwater-base",
             "highwater-broker",
             "highwater-meta",

@@ -5,7 +5,7 @@ use highwater_wire::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTo
 use highwater_wire::{ApiKey, Array, EncodeError};
 
 use super::{AnswerError, Call};
-use crate::consumer::batches::unpack;
+use crate::consumer::batches::Unpacked;
 use crate::consumer::{ConsumerSettings, FETCH_VERSION_MAX};
 use crate::error::ClientError;
 
@@ -70,11 +70,11 @@ impl Call for FetchRecordTime {
         ClientError::check(&subject, data.error_code, None)?;
         let bytes_max = ConsumerSettings::default().unpacked_bytes_max;
         let bytes = data.records.unwrap_or_default();
-        let Ok((header, records)) = unpack(bytes, self.offset, bytes_max) else {
+        let Ok(batch) = Unpacked::new(bytes.to_vec().into(), self.offset, bytes_max) else {
             return Ok(RecordTime::Unknown);
         };
-        let next = header.next_offset().0;
-        Ok(match records.first() {
+        let next = batch.header.next_offset().0;
+        Ok(match batch.records().next() {
             Some(record) if record.timestamp >= 0 => RecordTime::At(record.timestamp),
             None if next > self.offset => RecordTime::Behind(next),
             Some(_) | None => RecordTime::Unknown,

@@ -1,12 +1,16 @@
 //! Record batches as a broker sends them: cutting them apart and unpacking one.
 
+use std::rc::Rc;
+
 use highwater_base::BatchHeader;
 use highwater_base::record_batch::{
     ATTRIBUTE_CONTROL, ATTRIBUTE_LOG_APPEND_TIME, BatchHeaderError, HEADER_BYTES,
 };
 use highwater_wire::compression::{Codec, decompress};
-use highwater_wire::records::RecordIterator;
+use highwater_wire::records::{Record, RecordIterator};
 
+use super::Fetched;
+use super::bodies::Piece;
 use crate::record::FetchedRecord;
 
 /// Bytes and the offset behind the whole batches at the front of `bytes`; what follows is cut off.
@@ -24,54 +28,114 @@ pub(crate) fn whole_batches(bytes: &[u8]) -> Result<(usize, Option<i64>), String
     Ok((end, next_offset))
 }
 
-/// The records from `from` on of the batch at the front of `bytes`, and the batch's header.
-pub(crate) fn unpack(
-    bytes: &[u8],
+/// A verified batch, without its records before an offset.
+#[derive(Clone, Debug)]
+pub(crate) struct Unpacked {
+    pub header: BatchHeader,
+    batch: Piece,
+    decompressed: Option<Vec<u8>>,
     from: i64,
-    unpacked_bytes_max: usize,
-) -> Result<(BatchHeader, Vec<FetchedRecord>), String> {
-    let header = BatchHeader::parse(bytes).map_err(|error| error.to_string())?;
-    header
-        .verify_crc(bytes)
-        .map_err(|error| error.to_string())?;
-    if header.attributes & ATTRIBUTE_CONTROL != 0 || header.last_offset().0 < from {
-        return Ok((header, Vec::new()));
-    }
-    let body = bytes
-        .get(HEADER_BYTES..header.total_bytes())
-        .unwrap_or_default();
-    let codec = Codec::from_attributes(header.attributes)
-        .ok_or_else(|| format!("codec {} is unknown", header.codec()))?;
-    let unpacked;
-    let body = match codec {
-        Codec::None => body,
-        Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => {
-            unpacked =
-                decompress(codec, body, unpacked_bytes_max).map_err(|error| error.to_string())?;
-            &unpacked
+    pub count: usize,
+}
+
+impl Unpacked {
+    /// Of the batch at the front of `batch`.
+    pub fn new(mut batch: Piece, from: i64, bytes_max: usize) -> Result<Unpacked, String> {
+        let header = BatchHeader::parse(batch.bytes()).map_err(|error| error.to_string())?;
+        header
+            .verify_crc(batch.bytes())
+            .map_err(|error| error.to_string())?;
+        batch.range.end = batch
+            .range
+            .end
+            .min(batch.range.start + header.total_bytes());
+        let mut unpacked = Unpacked {
+            header,
+            batch,
+            decompressed: None,
+            from,
+            count: 0,
+        };
+        if header.attributes & ATTRIBUTE_CONTROL != 0 || header.last_offset().0 < from {
+            return Ok(unpacked);
         }
-    };
-    let appended = header.attributes & ATTRIBUTE_LOG_APPEND_TIME != 0;
-    let mut records = Vec::with_capacity(header.record_count.clamp(0, 4096) as usize);
-    for record in RecordIterator::new(&header, body) {
-        let record = record.map_err(|error| error.to_string())?;
-        if record.offset < from {
-            continue;
+        let codec = Codec::from_attributes(header.attributes)
+            .ok_or_else(|| format!("codec {} is unknown", header.codec()))?;
+        if codec != Codec::None {
+            unpacked.decompressed = Some(
+                decompress(codec, unpacked.body(), bytes_max).map_err(|error| error.to_string())?,
+            );
         }
-        records.push(FetchedRecord {
-            offset: record.offset,
-            timestamp: if appended {
-                header.max_timestamp
-            } else {
-                record.timestamp
-            },
-            key: record.key.map(<[u8]>::to_vec),
-            value: record.value.map(<[u8]>::to_vec),
-            headers: record
-                .headers()
-                .map(|header| (header.key.to_string(), header.value.map(<[u8]>::to_vec)))
-                .collect(),
-        });
+        unpacked.count = RecordIterator::new(&header, unpacked.body())
+            .try_fold(0, |count, record| {
+                record.map(|it| count + usize::from(it.offset >= from))
+            })
+            .map_err(|error| error.to_string())?;
+        Ok(unpacked)
     }
-    Ok((header, records))
+
+    fn body(&self) -> &[u8] {
+        self.decompressed
+            .as_deref()
+            .or(self.batch.bytes().get(HEADER_BYTES..))
+            .unwrap_or_default()
+    }
+
+    pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        let appended = (self.header.attributes & ATTRIBUTE_LOG_APPEND_TIME != 0)
+            .then_some(self.header.max_timestamp);
+        RecordIterator::new(&self.header, self.body())
+            .map_while(Result::ok)
+            .filter(|it| it.offset >= self.from)
+            .take(self.count)
+            .map(move |mut record| {
+                record.timestamp = appended.unwrap_or(record.timestamp);
+                record
+            })
+    }
+}
+
+/// Records of one partition that are not copied. It keeps their whole response in memory.
+#[derive(Clone, Debug)]
+pub struct FetchedBatch {
+    pub topic: Rc<str>,
+    pub partition: i32,
+    pub(super) unpacked: Unpacked,
+    pub(super) keeps_batch: bool,
+}
+
+impl FetchedBatch {
+    /// The records in order; there is at least one.
+    pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        self.unpacked.records()
+    }
+}
+
+impl From<FetchedBatch> for Fetched {
+    fn from(fetched: FetchedBatch) -> Fetched {
+        let mut records = Vec::with_capacity(fetched.unpacked.count);
+        records.extend(fetched.records().map(|record| {
+            FetchedRecord {
+                offset: record.offset,
+                timestamp: record.timestamp,
+                key: record.key.map(<[u8]>::to_vec),
+                value: record.value.map(<[u8]>::to_vec),
+                headers: record
+                    .headers()
+                    .map(|header| (header.key.to_string(), header.value.map(<[u8]>::to_vec)))
+                    .collect(),
+            }
+        }));
+        let batch = if fetched.keeps_batch {
+            fetched.unpacked.batch.bytes()
+        } else {
+            &[]
+        };
+        Fetched {
+            topic: fetched.topic,
+            partition: fetched.partition,
+            records,
+            batch: batch.to_vec(),
+        }
+    }
 }

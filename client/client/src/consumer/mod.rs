@@ -1,12 +1,11 @@
 //! The consumer: assigned partitions in, records out, in order and from exactly the given start.
 //!
 //! Per partition: find the start offset if it is not a number, then fetch; one fetch is prefetched
-//! while the caller works on the one before. One Fetch is outstanding per broker and names all
-//! partitions that have room. Fetch sessions are not used (KIP-227 makes them optional).
+//! while the caller works on the one before. One Fetch is outstanding per broker and covers all
+//! partitions that have room, in a fetch session (KIP-227) if the consumer has several.
 //!
 //! A broker sends whole batches, so the first may begin before the wanted offset: those records are
-//! skipped here. The last may be cut: it is fetched again. Records of aborted transactions are not
-//! filtered: this is a read-uncommitted consumer.
+//! skipped here. The last may be cut: it is fetched again.
 //!
 //! A failure that may pass is waited out, partition by partition, and `trouble` names it meanwhile;
 //! one that does not pass by itself ends the partition and becomes an error of `poll`.
@@ -16,8 +15,11 @@
 
 mod aborted;
 pub(crate) mod batches;
+mod bodies;
+mod fetches;
 mod nearest;
 mod partition;
+mod session;
 #[cfg(test)]
 mod tests;
 
@@ -25,16 +27,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use highwater_base::{ErrorCode, Now};
-use highwater_wire::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
-};
-use highwater_wire::fetch_response::NO_REPLICA;
-use highwater_wire::{Array, EncodeError};
 
-use self::nearest::{Nearest, Source};
-use self::partition::{Partition, Stage};
+pub use self::batches::FetchedBatch;
+pub use highwater_wire::records::{Record, RecordHeader};
+
+use self::nearest::Source;
+use self::partition::Partition;
 use crate::Isolation;
-use crate::calls::{AnswerError, ListOffsets, OffsetAt, OffsetSpec};
+use crate::calls::{ListOffsets, OffsetAt, OffsetSpec};
 use crate::error::{ClientError, ErrorKind};
 use crate::metadata::MetadataCache;
 use crate::record::FetchedRecord;
@@ -124,6 +124,9 @@ pub struct Consumer {
     partitions: Vec<Partition>,
     outstanding: BTreeMap<u64, Outstanding>,
     request_next: u64,
+    /// By broker.
+    sessions: BTreeMap<i32, session::Session>,
+    bodies: bodies::Bodies,
     /// Where `poll` looks first, so that no partition starves.
     turn: usize,
     isolation: Isolation,
@@ -141,6 +144,8 @@ impl Consumer {
             partitions: Vec::new(),
             outstanding: BTreeMap::new(),
             request_next: 0,
+            sessions: BTreeMap::new(),
+            bodies: bodies::Bodies::default(),
             turn: 0,
             isolation: Isolation::ReadUncommitted,
             has_new_room: false,
@@ -303,6 +308,12 @@ impl Consumer {
             }
         }
         let broker = chosen?;
+        if self.partitions.len() > 1 {
+            self.sessions
+                .entry(broker)
+                .or_default()
+                .begin(&self.partitions, &members);
+        }
         let request = self.start(broker, true, members);
         Some(ConsumerRequest::Fetch { request, broker })
     }
@@ -340,60 +351,6 @@ impl Consumer {
         request
     }
 
-    /// Appends the body of a planned fetch.
-    ///
-    /// # Errors
-    /// A topic name longer than the protocol allows.
-    pub fn encode_fetch(
-        &self,
-        request: u64,
-        version: i16,
-        out: &mut Vec<u8>,
-    ) -> Result<(), EncodeError> {
-        let members = self
-            .outstanding
-            .get(&request)
-            .map_or(&[][..], |one| &one.partitions);
-        let mut topics: Vec<(&str, Vec<FetchPartition>)> = Vec::new();
-        for partition in members.iter().map(|at| &self.partitions[*at]) {
-            let Stage::Fetching { fetch_offset, .. } = partition.stage else {
-                continue;
-            };
-            let one = FetchPartition {
-                partition: partition.index,
-                current_leader_epoch: partition.leader_epoch,
-                fetch_offset,
-                partition_max_bytes: self.settings.partition_max_bytes,
-                ..Default::default()
-            };
-            match topics
-                .iter_mut()
-                .find(|(name, _)| *name == &*partition.topic)
-            {
-                Some((_, list)) => list.push(one),
-                None => topics.push((&partition.topic, vec![one])),
-            }
-        }
-        let topics: Vec<FetchTopic<'_>> = topics
-            .iter()
-            .map(|(topic, list)| FetchTopic {
-                topic,
-                partitions: Array::from(list),
-                ..Default::default()
-            })
-            .collect();
-        FetchRequest {
-            max_wait_ms: self.settings.max_wait_ms,
-            min_bytes: self.settings.min_bytes,
-            isolation_level: self.isolation as i8,
-            max_bytes: self.settings.max_bytes,
-            rack_id: self.settings.rack.as_deref().unwrap_or_default(),
-            topics: Array::from(&topics),
-            ..Default::default()
-        }
-        .encode(version, out)
-    }
-
     fn end(&mut self, request: u64) -> Vec<usize> {
         let members = self.outstanding.remove(&request).map(|one| one.partitions);
         let members = members.unwrap_or_default();
@@ -417,72 +374,10 @@ impl Consumer {
         }
     }
 
-    /// Takes the answer to a fetch.
-    ///
-    /// # Errors
-    /// Bytes that do not decode; the request still waits for its `handle_failure`.
-    pub fn handle_fetch(
-        &mut self,
-        now: Now,
-        request: u64,
-        version: i16,
-        body: &[u8],
-    ) -> Result<(), AnswerError> {
-        let response = FetchResponse::parse(version, body)?;
-        let members = self.end(request);
-        if let Some(error) = ClientError::from_code("fetch", response.error_code, None) {
-            for at in members {
-                self.trouble_at(now, at, error.clone());
-            }
-            return Ok(());
-        }
-        let mut left_out = members;
-        for topic in response.responses.iter() {
-            for data in topic.partitions.iter() {
-                let known = left_out.iter().position(|at| {
-                    let partition = &self.partitions[*at];
-                    *partition.topic == *topic.topic && partition.index == data.partition_index
-                });
-                if let Some(place) = known {
-                    let at = left_out.swap_remove(place);
-                    self.take_in(now, at, &data);
-                }
-            }
-        }
-        for at in left_out {
-            if !self.partitions[at].is_released() {
-                self.partitions[at].left_out(now);
-            }
-        }
-        Ok(())
-    }
-
-    fn take_in(&mut self, now: Now, at: usize, data: &PartitionData<'_>) {
-        let subject = self.partitions[at].subject();
-        if let Some(error) = ClientError::from_code(&subject, data.error_code, None) {
-            self.trouble_at(now, at, error);
-            return;
-        }
-        let partition = &mut self.partitions[at];
-        // Another replica may know of less than the leader told.
-        let known = partition.nearest.and(partition.high_water_mark);
-        partition.high_water_mark = known.max(Some(match self.isolation {
-            Isolation::ReadUncommitted => data.high_watermark,
-            Isolation::ReadCommitted => data.last_stable_offset,
-        }));
-        if data.preferred_read_replica != NO_REPLICA {
-            partition.nearest = Some(Nearest::named(now, data.preferred_read_replica));
-            return;
-        }
-        let taken = partition.take_in(data.records.unwrap_or_default(), aborted::Aborted::of(data));
-        if let Err(error) = taken {
-            self.trouble_at(now, at, error);
-        }
-    }
-
     /// A request got no answer that can be used: the connection broke, time ran out, or the two
     /// sides do not understand each other.
     pub fn handle_failure(&mut self, now: Now, request: u64, error: &ClientError) {
+        self.end_in_session(request, 0);
         for at in self.end(request) {
             self.trouble_at(now, at, error.clone());
         }
@@ -530,6 +425,14 @@ impl Consumer {
     /// does not exist. Returned once, after the records that came before; the other partitions go
     /// on.
     pub fn poll(&mut self) -> Result<Option<Fetched>, ClientError> {
+        Ok(self.poll_batch()?.map(Fetched::from))
+    }
+
+    /// The same without copying the records.
+    ///
+    /// # Errors
+    /// As [`Consumer::poll`].
+    pub fn poll_batch(&mut self) -> Result<Option<FetchedBatch>, ClientError> {
         for step in 0..self.partitions.len() {
             let at = (self.turn + step) % self.partitions.len();
             let partition = &mut self.partitions[at];

@@ -6,9 +6,10 @@ use std::rc::Rc;
 use highwater_base::Now;
 
 use super::aborted::Aborted;
-use super::batches::{unpack, whole_batches};
+use super::batches::{Unpacked, whole_batches};
+use super::bodies::Piece;
 use super::nearest::{Nearest, Source};
-use super::{ConsumerSettings, Fetched, Start};
+use super::{ConsumerSettings, FetchedBatch, Start};
 use crate::calls::OffsetSpec;
 use crate::error::ClientError;
 
@@ -32,8 +33,7 @@ pub(super) enum Stage {
 
 #[derive(Debug)]
 struct Chunk {
-    bytes: Vec<u8>,
-    read: usize,
+    unread: Piece,
     aborted: Aborted,
 }
 
@@ -173,7 +173,7 @@ impl Partition {
     }
 
     /// An attempt succeeded.
-    fn calm(&mut self) {
+    pub fn calm(&mut self) {
         self.backoff_ms = 0;
         self.trouble = None;
     }
@@ -200,7 +200,12 @@ impl Partition {
     }
 
     /// Keeps the whole batches of an answer.
-    pub fn take_in(&mut self, bytes: &[u8], aborted: Aborted) -> Result<(), ClientError> {
+    pub fn take_in(
+        &mut self,
+        body: Option<&Rc<Vec<u8>>>,
+        bytes: &[u8],
+        aborted: Aborted,
+    ) -> Result<(), ClientError> {
         self.calm();
         let Stage::Fetching {
             position,
@@ -231,8 +236,7 @@ impl Partition {
             )));
         }
         let chunk = Chunk {
-            bytes: bytes.get(..end).unwrap_or_default().to_vec(),
-            read: 0,
+            unread: Piece::of(body, &bytes[..end]),
             aborted,
         };
         self.chunks.push_back(chunk);
@@ -248,7 +252,7 @@ impl Partition {
     pub fn next_records(
         &mut self,
         settings: &ConsumerSettings,
-    ) -> Result<Option<Fetched>, ClientError> {
+    ) -> Result<Option<FetchedBatch>, ClientError> {
         match self.unpack_next(settings) {
             Ok(None) => {}
             Ok(Some(fetched)) => return Ok(Some(fetched)),
@@ -263,7 +267,10 @@ impl Partition {
         Err(error)
     }
 
-    fn unpack_next(&mut self, settings: &ConsumerSettings) -> Result<Option<Fetched>, ClientError> {
+    fn unpack_next(
+        &mut self,
+        settings: &ConsumerSettings,
+    ) -> Result<Option<FetchedBatch>, ClientError> {
         let Stage::Fetching {
             position,
             fetch_offset,
@@ -272,34 +279,27 @@ impl Partition {
             return Ok(None);
         };
         while let Some(chunk) = self.chunks.front_mut() {
-            let rest = chunk.bytes.get(chunk.read..).unwrap_or_default();
-            if rest.is_empty() {
-                self.chunks.pop_front();
-                continue;
-            }
-            let unpacked = unpack(rest, *position, settings.unpacked_bytes_max);
-            let (header, records) = unpacked.map_err(|reason| ClientError::CorruptBatch {
+            let unpacked =
+                Unpacked::new(chunk.unread.clone(), *position, settings.unpacked_bytes_max);
+            let unpacked = unpacked.map_err(|reason| ClientError::CorruptBatch {
                 subject: format!("{}-{}", self.topic, self.index),
                 offset: *position,
                 reason,
             })?;
-            let kept = rest
-                .get(..header.total_bytes())
-                .filter(|_| settings.keeps_batches);
-            let batch = kept.unwrap_or_default().to_vec();
-            chunk.read += header.total_bytes();
+            let header = unpacked.header;
+            chunk.unread.range.start += header.total_bytes();
             let is_aborted = chunk.aborted.hides(&header);
             *position = header.next_offset().0.max(*position);
             *fetch_offset = (*fetch_offset).max(*position);
-            if chunk.read >= chunk.bytes.len() {
+            if chunk.unread.range.is_empty() {
                 self.chunks.pop_front();
             }
-            if !records.is_empty() && !is_aborted {
-                return Ok(Some(Fetched {
+            if unpacked.count > 0 && !is_aborted {
+                return Ok(Some(FetchedBatch {
                     topic: Rc::clone(&self.topic),
                     partition: self.index,
-                    records,
-                    batch,
+                    unpacked,
+                    keeps_batch: settings.keeps_batches,
                 }));
             }
         }

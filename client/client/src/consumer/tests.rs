@@ -2,8 +2,9 @@
 
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::{Epoch, Offset};
+use highwater_wire::Array;
 use highwater_wire::compression::Codec;
-use highwater_wire::fetch::FetchableTopicResponse;
+use highwater_wire::fetch::{FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData};
 use highwater_wire::records::RecordBatchBuilder;
 
 use super::*;
@@ -375,4 +376,94 @@ fn what_was_fetched_before_a_failure_is_seen_before_it() {
     );
     assert_eq!(story.consumer.poll(), Ok(None), "returned once");
     assert!(story.consumer.reached_end());
+}
+
+/// Returns the next fetch's epoch, partitions and forgotten partitions. The response has `records` of
+/// partition 0.
+fn in_session(story: &mut Story, code: ErrorCode, records: &[u8]) -> (i32, Vec<i32>, Vec<i32>) {
+    let Some(ConsumerRequest::Fetch { request, .. }) = story.poll_request() else {
+        panic!("no fetch")
+    };
+    let (mut sent, mut body) = (Vec::new(), Vec::new());
+    story
+        .consumer
+        .encode_fetch(request, VERSION, &mut sent)
+        .expect("fits");
+    let sent = FetchRequest::parse(VERSION, &sent).expect("decodes");
+    let named = Vec::from_iter(
+        sent.topics
+            .iter()
+            .flat_map(|it| it.partitions)
+            .map(|it| it.partition),
+    );
+    let partitions = Vec::from_iter(named.iter().map(|it| PartitionData {
+        partition_index: *it,
+        records: (*it == 0).then_some(records),
+        ..Default::default()
+    }));
+    let responses = [FetchableTopicResponse {
+        topic: "t",
+        partitions: Array::from(&partitions),
+        ..Default::default()
+    }];
+    let response = FetchResponse {
+        error_code: code.code(),
+        session_id: 9,
+        responses: Array::from(&responses),
+        ..Default::default()
+    };
+    response.encode(VERSION, &mut body).expect("fits");
+    story
+        .consumer
+        .handle_fetch_in_place(story.now, request, VERSION, &mut body)
+        .expect("decodes");
+    (
+        sent.session_epoch,
+        named,
+        sent.forgotten_topics_data
+            .iter()
+            .flat_map(|it| it.partitions)
+            .collect(),
+    )
+}
+
+#[test]
+fn a_session_names_only_changes() {
+    let (story, ok) = (&mut Story::new(Start::Offset(0)), ErrorCode::None);
+    story.metadata.update(answer("t", &[(1, 3), (1, 3)]));
+    story.consumer.assign("t", 1, Start::Offset(0));
+    assert_eq!(
+        in_session(story, ok, &batch(0, 2, Codec::None)),
+        (0, vec![0, 1], vec![])
+    );
+    assert_eq!(in_session(story, ok, &[]), (1, vec![0], vec![]));
+    story.consumer.set_paused("t", 1, true);
+    assert_eq!(in_session(story, ok, &[]), (2, vec![], vec![1]));
+    story.consumer.set_paused("t", 1, false);
+    assert_eq!(
+        in_session(story, ErrorCode::FetchSessionIdNotFound, &[]),
+        (3, vec![1], vec![])
+    );
+    assert_eq!(in_session(story, ok, &[]), (0, vec![0, 1], vec![]));
+    story.consumer.unassign("t", 1);
+    story.consumer.assign("t", 1, Start::Offset(0));
+    assert_eq!(in_session(story, ok, &[]), (0, vec![0, 1], vec![]));
+    assert_eq!(story.offsets(), [0, 1]);
+}
+
+#[test]
+fn batches_that_the_caller_keeps_stay_intact() {
+    let (story, mut kept) = (&mut Story::new(Start::Offset(0)), Vec::new());
+    for offset in 0..20 {
+        in_session(story, ErrorCode::None, &batch(offset, 1, Codec::None));
+        kept.push(story.consumer.poll_batch().unwrap().unwrap());
+    }
+    for (offset, batch) in kept.iter().enumerate() {
+        assert!(
+            batch
+                .records()
+                .map(|it| it.value)
+                .eq([Some(format!("v{offset}").as_bytes())])
+        );
+    }
 }

@@ -4,9 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_base::Now;
 use highwater_wire::ApiKey;
 
 use super::client::Client;
+use super::in_flight::{InFlight, Outcome};
 use super::link::{Answer, Link};
 use super::runtime::Runtime;
 use super::signal::Signal;
@@ -14,7 +16,7 @@ use crate::Isolation;
 use crate::calls::{ListOffsets, ListStableOffsets, Target};
 use crate::connection::RequestHead;
 use crate::consumer::{
-    Consumer, ConsumerRequest, ConsumerSettings, FETCH_VERSION_MAX, Fetched, Start,
+    Consumer, ConsumerRequest, ConsumerSettings, FETCH_VERSION_MAX, Fetched, FetchedBatch, Start,
 };
 use crate::error::ClientError;
 
@@ -153,7 +155,15 @@ impl<R: Runtime> ConsumerHandle<R> {
     /// # Errors
     /// See [`Consumer::poll`].
     pub fn poll(&self) -> Result<Option<Fetched>, ClientError> {
-        let polled = self.shared.core.borrow_mut().poll()?;
+        Ok(self.poll_batch()?.map(Fetched::from))
+    }
+
+    /// [`Self::poll`] without copying the records.
+    ///
+    /// # Errors
+    /// See [`Consumer::poll`].
+    pub fn poll_batch(&self) -> Result<Option<FetchedBatch>, ClientError> {
+        let polled = self.shared.core.borrow_mut().poll_batch()?;
         if self.shared.core.borrow_mut().take_new_room() || polled.is_some() {
             self.shared.work.notify();
         }
@@ -165,9 +175,17 @@ impl<R: Runtime> ConsumerHandle<R> {
     /// # Errors
     /// See [`Consumer::poll`].
     pub async fn next(&self) -> Result<Fetched, ClientError> {
+        self.next_batch().await.map(Fetched::from)
+    }
+
+    /// [`Self::next`] without copying the records.
+    ///
+    /// # Errors
+    /// See [`Consumer::poll`].
+    pub async fn next_batch(&self) -> Result<FetchedBatch, ClientError> {
         loop {
             let seen = self.shared.arrived.seen();
-            if let Some(fetched) = self.poll()? {
+            if let Some(fetched) = self.poll_batch()? {
                 return Ok(fetched);
             }
             self.shared.arrived.changed_since(seen).await;
@@ -180,9 +198,17 @@ impl<R: Runtime> ConsumerHandle<R> {
     /// # Errors
     /// See [`Consumer::poll`].
     pub async fn next_before_end(&self) -> Result<Option<Fetched>, ClientError> {
+        Ok(self.next_batch_before_end().await?.map(Fetched::from))
+    }
+
+    /// [`Self::next_before_end`] without copying the records.
+    ///
+    /// # Errors
+    /// See [`Consumer::poll`].
+    pub async fn next_batch_before_end(&self) -> Result<Option<FetchedBatch>, ClientError> {
         loop {
             let seen = self.shared.arrived.seen();
-            if let Some(fetched) = self.poll()? {
+            if let Some(fetched) = self.poll_batch()? {
                 return Ok(Some(fetched));
             }
             if self.shared.core.borrow().reached_end() {
@@ -213,8 +239,13 @@ async fn forward_changes<R: Runtime>(shared: Rc<Shared<R>>) {
 }
 
 async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
+    let mut in_flight = InFlight::new("Fetch", shared.client.request_timeout().as_millis() as u64);
     while !shared.ended.get() {
         let seen = shared.work.seen();
+        let now = shared.client.now();
+        while let Some((request, link, outcome)) = in_flight.pop(now) {
+            settle(&shared, now, request, &link, outcome);
+        }
         while let Some(request) = next_request(&shared) {
             match request {
                 ConsumerRequest::Offsets {
@@ -224,21 +255,22 @@ async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
                 } => {
                     R::spawn(look_up(Rc::clone(&shared), request, broker, call));
                 }
-                ConsumerRequest::Fetch { request, broker } => fetch(&shared, request, broker),
+                ConsumerRequest::Fetch { request, broker } => {
+                    match send_fetch(&shared, request, broker) {
+                        Ok(answer) => in_flight.push(now, request, answer),
+                        Err(error) => shared
+                            .core
+                            .borrow_mut()
+                            .handle_failure(now, request, &error),
+                    }
+                }
             }
         }
         let wanted = shared.core.borrow_mut().take_metadata_wanted();
         shared.client.refresh_in_background(wanted);
-        let now = shared.client.now();
         let deadline_ns = shared.core.borrow().next_deadline_ns(now);
         let changed = shared.work.changed_since(seen);
-        match deadline_ns {
-            Some(at) => {
-                let wait = at.saturating_sub(now.monotonic_ns).max(1_000_000);
-                let _ = R::timeout(Duration::from_nanos(wait), changed).await;
-            }
-            None => changed.await,
-        }
+        in_flight.wait::<R>(now, deadline_ns, changed).await;
     }
 }
 
@@ -274,26 +306,11 @@ async fn look_up<R: Runtime>(shared: Rc<Shared<R>>, request: u64, broker: i32, c
     shared.arrived.notify();
 }
 
-fn fetch<R: Runtime>(shared: &Rc<Shared<R>>, request: u64, broker: i32) {
-    match send_fetch(shared, request, broker) {
-        Ok((link, version, answer)) => {
-            R::spawn(settle(Rc::clone(shared), request, link, version, answer));
-        }
-        Err(error) => {
-            let now = shared.client.now();
-            shared
-                .core
-                .borrow_mut()
-                .handle_failure(now, request, &error);
-        }
-    }
-}
-
 fn send_fetch<R: Runtime>(
     shared: &Rc<Shared<R>>,
     request: u64,
     broker: i32,
-) -> Result<(Rc<Link>, i16, Answer), ClientError> {
+) -> Result<Answer, ClientError> {
     let link = shared
         .client
         .open_link(broker)
@@ -304,32 +321,22 @@ fn send_fetch<R: Runtime>(
     let version = link.version(ApiKey::Fetch, FETCH_VERSION_MAX)?;
     let core = shared.core.borrow();
     let head = RequestHead::new(ApiKey::Fetch, version);
-    let answer = link.send(head, |out| core.encode_fetch(request, version, out))?;
-    Ok((Rc::clone(&link), version, answer))
+    link.send(head, |out| core.encode_fetch(request, version, out))
 }
 
-async fn settle<R: Runtime>(
-    shared: Rc<Shared<R>>,
-    request: u64,
-    link: Rc<Link>,
-    version: i16,
-    answer: Answer,
-) {
-    let timeout = shared.client.request_timeout();
-    let answer = link.within::<R>(timeout, "Fetch", answer).await;
-    let now = shared.client.now();
+fn settle<R: Runtime>(shared: &Shared<R>, now: Now, request: u64, link: &Link, outcome: Outcome) {
     let mut core = shared.core.borrow_mut();
-    match answer {
-        Ok(response) => {
-            if let Err(error) = core.handle_fetch(now, request, version, &response.body) {
+    match outcome.map(|it| it.expect("a fetch has a response")) {
+        Ok(mut response) => {
+            if let Err(error) =
+                core.handle_fetch_in_place(now, request, response.version, &mut response.body)
+            {
                 let error = link.protocol(&error.to_string());
                 core.handle_failure(now, request, &error);
                 link.close(error);
             }
+            link.recycle(response);
         }
         Err(error) => core.handle_failure(now, request, &error),
     }
-    drop(core);
-    shared.work.notify();
-    shared.arrived.notify();
 }

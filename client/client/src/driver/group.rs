@@ -27,7 +27,7 @@ use super::runtime::Runtime;
 use super::signal::Signal;
 use crate::ErrorCode;
 use crate::calls::{Call, CommittedOffset, OffsetCommit, OffsetFetch, OffsetSpec};
-use crate::consumer::{ConsumerSettings, Fetched, Start};
+use crate::consumer::{ConsumerSettings, Fetched, FetchedBatch, Start};
 use crate::error::{ClientError, ErrorKind};
 use crate::group::{Change, GroupSettings, Membership, TopicPartition};
 
@@ -140,8 +140,23 @@ impl<R: Runtime> GroupConsumer<R> {
     pub async fn poll_with(
         &self,
         wait: Duration,
-        mut on_rebalance: impl AsyncFnMut(Rebalance),
+        on_rebalance: impl AsyncFnMut(Rebalance),
     ) -> Result<Option<Fetched>, ClientError> {
+        Ok(self
+            .poll_batch(wait, on_rebalance)
+            .await?
+            .map(Fetched::from))
+    }
+
+    /// [`Self::poll_with`] without copying the records.
+    ///
+    /// # Errors
+    /// As [`Self::poll`].
+    pub async fn poll_batch(
+        &self,
+        wait: Duration,
+        mut on_rebalance: impl AsyncFnMut(Rebalance),
+    ) -> Result<Option<FetchedBatch>, ClientError> {
         let wait_ns = u64::try_from(wait.as_nanos()).unwrap_or(u64::MAX);
         let clock = &self.shared.client;
         let until_ns = clock.now().monotonic_ns.saturating_add(wait_ns);
@@ -163,7 +178,7 @@ impl<R: Runtime> GroupConsumer<R> {
                 continue;
             }
             self.commit_when_due();
-            if let Some(fetched) = self.fetcher.poll()? {
+            if let Some(fetched) = self.fetcher.poll_batch()? {
                 let at = TopicPartition::new(&fetched.topic, fetched.partition);
                 self.read.borrow_mut().insert(at);
                 return Ok(Some(fetched));

@@ -14,9 +14,11 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use highwater_base::LookupMap;
 use highwater_tls::Session;
 use highwater_wire::{ApiKey, EncodeError};
 
+use super::in_flight::Outcome;
 use super::runtime::{Reader, Runtime, Writer};
 use super::signal::{Signal, unless, wake};
 use crate::calls::{ApiVersions, BrokerVersions, Call};
@@ -36,7 +38,9 @@ pub struct Link {
     connection: RefCell<Connection>,
     tls: Option<RefCell<Session>>,
     interlude: RefCell<Option<secure::Interlude>>,
-    waiting: RefCell<BTreeMap<u64, Waiting>>,
+    waiting: RefCell<LookupMap<u64, Waiting>>,
+    /// By tag: who waits until a request without a response is written.
+    unwritten: RefCell<BTreeMap<u64, Waker>>,
     tag_next: Cell<u64>,
     versions: RefCell<BrokerVersions>,
     closed: RefCell<Option<ClientError>>,
@@ -99,6 +103,7 @@ impl Link {
             address: address.to_string(),
             connection: RefCell::new(Connection::new(client_id)),
             waiting: RefCell::default(),
+            unwritten: RefCell::default(),
             tag_next: Cell::new(0),
             versions: RefCell::default(),
             closed: RefCell::new(None),
@@ -210,6 +215,7 @@ impl Link {
         self.queued.set(place);
         self.output.notify();
         Ok(Answer {
+            is_answered: head.answered,
             link: Rc::clone(self),
             tag,
             place,
@@ -249,7 +255,19 @@ impl Link {
             }
         }
         self.ended.notify();
+        self.note_progress();
+    }
+
+    fn note_progress(&self) {
         self.progress.notify();
+        let next = || self.unwritten.borrow_mut().pop_first();
+        while let Some((_, waker)) = next() {
+            wake(waker);
+        }
+    }
+
+    pub(super) fn recycle(&self, response: Response) {
+        self.connection.borrow_mut().recycle(response.body);
     }
 
     /// Done when the link is closed.
@@ -386,18 +404,55 @@ async fn write(link: Rc<Link>, mut writer: impl Writer) {
             return;
         }
         link.written.set(taken);
-        link.progress.notify();
+        link.note_progress();
     }
 }
 
 /// The answer to one request.
 pub struct Answer {
-    link: Rc<Link>,
+    is_answered: bool,
+    pub(super) link: Rc<Link>,
     tag: u64,
     place: u64,
 }
 
 impl Answer {
+    /// Whether [`Answer::take`] has something.
+    pub(super) fn is_finished(&self) -> bool {
+        !self.link.is_open()
+            || match self.is_answered {
+                true => self
+                    .link
+                    .waiting
+                    .borrow()
+                    .get(&self.tag)
+                    .is_some_and(|it| it.response.is_some()),
+                false => self.link.written.get() >= self.place,
+            }
+    }
+
+    pub(super) fn take(&self) -> Option<Outcome> {
+        let response = self
+            .link
+            .waiting
+            .borrow_mut()
+            .get_mut(&self.tag)
+            .and_then(|it| it.response.take());
+        if response.is_some() || !self.is_answered && self.link.written.get() >= self.place {
+            return Some(Ok(response));
+        }
+        self.link.closed.borrow().clone().map(Err)
+    }
+
+    /// Wakes the task when the request may have finished.
+    pub(super) fn register(&self, context: &Context<'_>) {
+        let waker = context.waker().clone();
+        match self.link.waiting.borrow_mut().get_mut(&self.tag) {
+            Some(waiting) => waiting.waker = Some(waker),
+            None => drop(self.link.unwritten.borrow_mut().insert(self.tag, waker)),
+        }
+    }
+
     /// Waits until the socket took the request: all there is to wait for where none is answered.
     ///
     /// # Errors
@@ -420,17 +475,10 @@ impl Future for Answer {
     type Output = Result<Response, ClientError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut waiting = self.link.waiting.borrow_mut();
-        let Some(mine) = waiting.get_mut(&self.tag) else {
-            return Poll::Pending;
-        };
-        if let Some(response) = mine.response.take() {
-            return Poll::Ready(Ok(response));
+        if let Some(result) = self.take().and_then(Result::transpose) {
+            return Poll::Ready(result);
         }
-        if let Some(error) = self.link.closed.borrow().as_ref() {
-            return Poll::Ready(Err(error.clone()));
-        }
-        mine.waker = Some(context.waker().clone());
+        self.register(context);
         Poll::Pending
     }
 }

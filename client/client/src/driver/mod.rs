@@ -15,6 +15,7 @@ mod consumer;
 mod delivery;
 mod group;
 mod group_calls;
+mod in_flight;
 mod leader_calls;
 mod link;
 #[cfg(feature = "monoio")]

@@ -35,6 +35,29 @@ pub fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     Ok(runtime.block_on(future))
 }
 
+/// Pins this thread to a CPU and keeps its runtime from sleeping, which saves a wake-up for each response.
+/// Call it inside the runtime. The thread uses that CPU in full until the runtime ends.
+///
+/// # Errors
+/// The thread may not use the CPU, or the runtime is not on io_uring.
+pub fn poll_busily(cpu: usize) -> io::Result<()> {
+    if monoio::utils::is_legacy() {
+        return Err(io::Error::other(
+            "busy polling needs io_uring, but this runtime uses epoll",
+        ));
+    }
+    // A CPU set has 1,024 bits.
+    if cpu >= 1024 || !core_affinity::set_for_current(core_affinity::CoreId { id: cpu }) {
+        return Err(io::Error::other(format!(
+            "this thread cannot be pinned to CPU {cpu}"
+        )));
+    }
+    // The runtime fires timers only when it parks. A read that completes at once makes it park for no time.
+    let null = monoio::fs::File::from_std(std::fs::File::open("/dev/null")?)?;
+    monoio::spawn(async move { while null.read_at(Vec::new(), 0).await.0.is_ok() {} });
+    Ok(())
+}
+
 /// A runtime with timers, on either driver.
 pub type MonoioRuntime = FusionRuntime<TimeDriver<IoUringDriver>, TimeDriver<LegacyDriver>>;
 

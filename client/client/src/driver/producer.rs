@@ -2,20 +2,23 @@
 
 use std::cell::RefCell;
 use std::ops::Range;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_base::Now;
 use highwater_wire::ApiKey;
 
 use super::client::{Client, Source};
 use super::delivery::{Awaited, Delivered, DeliveryFuture};
+use super::in_flight::{InFlight, Outcome, TICK_NS};
 use super::link::{Answer, Link};
 use super::runtime::Runtime;
-use super::signal::Signal;
+use super::signal::{Signal, unless};
 use crate::calls::{AddPartitions, InitProducerId, Target};
 use crate::connection::RequestHead;
 use crate::error::ClientError;
-use crate::producer::{Delivery, ProduceRequestPlan, Producer, ProducerSettings};
+use crate::producer::{Delivery, ProduceRequestPlan, Producer, ProducerSettings, StageTimes};
 use crate::record::RecordToSend;
 
 /// Grace on top of what the broker may take for a request.
@@ -42,9 +45,11 @@ struct Shared<R: Runtime> {
     /// Something was delivered.
     delivered: Signal,
     ended: std::cell::Cell<bool>,
+    /// Deadlines need a finer timer than that of the runtime.
+    is_precise: std::cell::Cell<bool>,
 }
 
-type OnDelivery = Box<dyn FnMut(&Delivery)>;
+type OnDelivery = Box<dyn FnMut(&Delivery, Option<StageTimes>)>;
 
 struct Alive<R: Runtime>(Rc<Shared<R>>);
 
@@ -61,12 +66,43 @@ impl<R: Runtime> ProducerHandle<R> {
     pub fn start(
         client: &Client<R>,
         settings: ProducerSettings,
-        on_delivery: impl FnMut(&Delivery) + 'static,
+        mut on_delivery: impl FnMut(&Delivery) + 'static,
     ) -> Self {
+        Self::spawn(
+            client,
+            settings,
+            Box::new(move |delivery, _| on_delivery(delivery)),
+        )
+    }
+
+    /// The same, and asks the broker where each request spends its time. Other brokers than Highwater
+    /// ignore that.
+    #[must_use]
+    pub fn start_timed(
+        client: &Client<R>,
+        settings: ProducerSettings,
+        on_delivery: impl FnMut(&Delivery, Option<StageTimes>) + 'static,
+    ) -> Self {
+        let handle = Self::spawn(client, settings, Box::new(on_delivery));
+        handle.with_core(Producer::request_stage_times);
+        handle
+    }
+
+    /// Replaces `linger_ms` with a duration that is kept to within microseconds.
+    #[must_use]
+    pub fn with_linger(self, linger: Duration) -> Self {
+        self.with_core(|it| it.set_linger(linger));
+        self.shared.is_precise.set(!linger.is_zero());
+        self.shared.work.notify();
+        self
+    }
+
+    fn spawn(client: &Client<R>, settings: ProducerSettings, on_delivery: OnDelivery) -> Self {
         let shared = Rc::new(Shared {
             client: client.clone(),
             core: RefCell::new(Producer::new(settings)),
-            on_delivery: RefCell::new(Box::new(on_delivery)),
+            on_delivery: RefCell::new(on_delivery),
+            is_precise: false.into(),
             awaited: RefCell::default(),
             token_next: std::cell::Cell::new(0),
             work: Signal::default(),
@@ -218,15 +254,32 @@ async fn forward_changes<R: Runtime>(shared: Rc<Shared<R>>) {
 }
 
 async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
+    let timeout_ms = shared.core.borrow().settings().request_timeout_ms + ANSWER_GRACE_MS;
+    let mut in_flight = InFlight::new("Produce", timeout_ms);
+    let (mut timer, mut timer_at_ns) = (pin!(None), None);
     loop {
         let seen = shared.work.seen();
         let now = shared.client.now();
+        while let Some((plan, link, outcome)) = in_flight.pop(now) {
+            settle(&shared, now, plan, &link, outcome);
+        }
         shared.core.borrow_mut().handle_timeouts_if_due(now);
         if shared.core.borrow_mut().poll_identity(now) {
             R::spawn(identify(Rc::clone(&shared)));
         }
         while let Some(plan) = next_plan(&shared) {
-            dispatch(&shared, plan);
+            match send_plan(&shared, plan) {
+                Ok(answer) => in_flight.push(now, plan, answer),
+                Err(error) => {
+                    shared
+                        .core
+                        .borrow_mut()
+                        .handle_unsendable(now, plan.request, &error);
+                    shared
+                        .client
+                        .note::<()>(Source::Broker(plan.broker), &Err(error));
+                }
+            }
         }
         if let Some(call) = shared.core.borrow_mut().poll_addition() {
             R::spawn(add_partitions(Rc::clone(&shared), call));
@@ -239,12 +292,31 @@ async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
         }
         let deadline_ns = shared.core.borrow().next_deadline_ns(now);
         let changed = shared.work.changed_since(seen);
-        match deadline_ns {
-            Some(at) => {
-                let wait = at.saturating_sub(now.monotonic_ns).max(1_000_000);
-                let _ = R::timeout(Duration::from_nanos(wait), changed).await;
-            }
-            None => changed.await,
+        // The runtime's timer may be two ticks late, so the fine one takes over before that.
+        let early_ns = if shared.is_precise.get() {
+            3 * TICK_NS
+        } else {
+            0
+        };
+        let near_ns =
+            deadline_ns.filter(|at| (now.monotonic_ns..now.monotonic_ns + early_ns).contains(at));
+        if std::mem::replace(&mut timer_at_ns, near_ns) != near_ns {
+            timer.set(
+                near_ns.map(|at| R::sleep_precisely(Duration::from_nanos(at - now.monotonic_ns))),
+            );
+        }
+        let woken = in_flight.wait::<R>(
+            now,
+            deadline_ns.map(|at| at.saturating_sub(early_ns)),
+            changed,
+        );
+        let Some(running) = timer.as_mut().as_pin_mut() else {
+            woken.await;
+            continue;
+        };
+        if unless(running, woken).await.is_none() {
+            timer.set(None);
+            timer_at_ns = None;
         }
     }
 }
@@ -256,27 +328,10 @@ fn next_plan<R: Runtime>(shared: &Rc<Shared<R>>) -> Option<ProduceRequestPlan> {
     core.poll_request(now, &metadata, &mut |broker| shared.client.may_use(broker))
 }
 
-fn dispatch<R: Runtime>(shared: &Rc<Shared<R>>, plan: ProduceRequestPlan) {
-    let sent = send_plan(shared, plan);
-    if sent.is_err() {
-        shared.client.note(Source::Broker(plan.broker), &sent);
-    }
-    let now = shared.client.now();
-    match sent {
-        Ok((link, version, answer)) => {
-            R::spawn(settle(Rc::clone(shared), plan, link, version, answer));
-        }
-        Err(error) => shared
-            .core
-            .borrow_mut()
-            .handle_unsendable(now, plan.request, &error),
-    }
-}
-
 fn send_plan<R: Runtime>(
     shared: &Rc<Shared<R>>,
     plan: ProduceRequestPlan,
-) -> Result<(Rc<Link>, i16, Answer), ClientError> {
+) -> Result<Answer, ClientError> {
     let link = shared
         .client
         .open_link(plan.broker)
@@ -290,46 +345,31 @@ fn send_plan<R: Runtime>(
         ..RequestHead::new(ApiKey::Produce, version)
     };
     let core = shared.core.borrow();
-    let answer = link.send(head, |out| core.encode_request(&plan, version, out))?;
-    Ok((Rc::clone(&link), version, answer))
+    link.send(head, |out| core.encode_request(&plan, version, out))
 }
 
-async fn settle<R: Runtime>(
-    shared: Rc<Shared<R>>,
+fn settle<R: Runtime>(
+    shared: &Shared<R>,
+    now: Now,
     plan: ProduceRequestPlan,
-    link: Rc<Link>,
-    version: i16,
-    answer: Answer,
+    link: &Link,
+    outcome: Outcome,
 ) {
-    if !plan.answered {
-        match answer.written().await {
-            Ok(()) => shared.core.borrow_mut().handle_sent(plan.request),
-            Err(_) => shared
-                .core
-                .borrow_mut()
-                .handle_failure(shared.client.now(), plan.request),
-        }
-        report(&shared);
-        shared.work.notify();
-        return;
-    }
-    let timeout_ms = shared.core.borrow().settings().request_timeout_ms + ANSWER_GRACE_MS;
-    let answer = link
-        .within::<R>(Duration::from_millis(timeout_ms), "Produce", answer)
-        .await;
-    shared.client.note(Source::Broker(plan.broker), &answer);
-    let now = shared.client.now();
-    match answer {
-        Ok(response) => {
-            let mut core = shared.core.borrow_mut();
-            if let Err(error) = core.handle_response(now, plan.request, version, &response.body) {
+    shared.client.note(Source::Broker(plan.broker), &outcome);
+    let mut core = shared.core.borrow_mut();
+    match outcome {
+        Ok(Some(response)) => {
+            if let Err(error) =
+                core.handle_response(now, plan.request, response.version, &response.body)
+            {
                 link.close(link.protocol(&error.to_string()));
             }
+            core.follow_hints(&mut shared.client.inner.metadata.borrow_mut());
+            link.recycle(response);
         }
-        Err(_) => shared.core.borrow_mut().handle_failure(now, plan.request),
+        Ok(None) => core.handle_sent(plan.request),
+        Err(_) => core.handle_failure(now, plan.request),
     }
-    report(&shared);
-    shared.work.notify();
 }
 
 async fn add_partitions<R: Runtime>(shared: Rc<Shared<R>>, call: AddPartitions) {
@@ -354,12 +394,13 @@ async fn identify<R: Runtime>(shared: Rc<Shared<R>>) {
 fn report<R: Runtime>(shared: &Rc<Shared<R>>) {
     let mut any = false;
     loop {
-        let Some(delivery) = shared.core.borrow_mut().poll_delivery() else {
+        let Some((delivery, times)) = shared.core.borrow_mut().poll_timed_delivery() else {
             break;
         };
         any = true;
-        (shared.on_delivery.borrow_mut())(&delivery);
+        (shared.on_delivery.borrow_mut())(&delivery, times);
         shared.awaited.borrow_mut().settle(&delivery);
+        shared.core.borrow_mut().recycle(delivery);
     }
     if any {
         shared.delivered.notify();

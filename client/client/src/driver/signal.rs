@@ -52,8 +52,9 @@ impl Signal {
     /// Something changed.
     pub fn notify(&self) {
         self.changes.set(self.changes.get().wrapping_add(1));
-        let woken = std::mem::take(&mut self.waiting.borrow_mut().wakers);
-        for waker in woken.into_values() {
+        // Unlike taking the map, this keeps its memory.
+        let next = || self.waiting.borrow_mut().wakers.pop_first();
+        while let Some((_, waker)) = next() {
             wake(waker);
         }
     }

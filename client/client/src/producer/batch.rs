@@ -49,6 +49,14 @@ pub(super) struct Batch {
 }
 
 impl OpenBatch {
+    pub fn reusing(bytes: Vec<u8>, tokens: Vec<u64>) -> OpenBatch {
+        OpenBatch {
+            builder: RecordBatchBuilder::reusing(bytes),
+            tokens,
+            created_ns: 0,
+        }
+    }
+
     pub fn bytes(&self) -> usize {
         self.builder.bytes()
     }

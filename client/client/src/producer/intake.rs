@@ -64,7 +64,9 @@ impl Producer {
         {
             self.close(key);
         }
-        let open = self.topics[at].queues[key.1].open.get_or_insert_default();
+        let open = self.topics[at].queues[key.1].open.get_or_insert_with(|| {
+            OpenBatch::reusing(self.spare_bytes.take(), self.spare_tokens.take())
+        });
         let before = if open.is_empty() { 0 } else { open.bytes() };
         open.append(
             now.monotonic_ns,

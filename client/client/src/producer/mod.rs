@@ -28,20 +28,22 @@ mod tests;
 mod transaction;
 
 pub use highwater_wire::Acks;
-pub use settings::{Delivery, ProduceRequestPlan, ProducerSettings, Receipt};
+pub use settings::{Delivery, ProduceRequestPlan, ProducerSettings, Receipt, StageTimes};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::time::Duration;
 
-use highwater_base::Now;
-use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use highwater_wire::{Array, EncodeError};
+use highwater_base::{LookupMap, Now};
+use highwater_wire::EncodeError;
+use highwater_wire::produce::ProduceRequest;
 
 use self::batch::{Batch, OpenBatch};
 use self::queue::Queue;
 use crate::calls::ProducerIdentity;
 use crate::error::{ClientError, ErrorKind};
 use crate::metadata::MetadataCache;
+use crate::spares::Spares;
 
 /// Highest version of Produce that names topics instead of giving their ids.
 pub const PRODUCE_VERSION_MAX: i16 = 12;
@@ -80,9 +82,17 @@ pub struct Producer {
     by_name: BTreeMap<Rc<str>, usize>,
     /// Queues that may have something to send: all that are not empty are among them.
     ready: BTreeSet<Key>,
-    /// Memory of `poll_request`, empty between calls.
+    /// A copy of `ready` to iterate over, empty between calls.
     candidates: Vec<Key>,
-    requests: BTreeMap<u64, Vec<(Key, u64)>>,
+    /// The batches of each request, in the order of their keys.
+    requests: LookupMap<u64, Vec<(Key, u64)>>,
+    spare_parts: Spares<(Key, u64)>,
+    spare_bytes: Spares<u8>,
+    spare_tokens: Spares<u64>,
+    linger_ns: u64,
+    wants_stage_times: bool,
+    /// Leaders and their epochs that responses have named.
+    hints: BTreeMap<Key, (i32, i32)>,
     request_next: u64,
     batch_next: u64,
     timeouts_due_ns: u64,
@@ -90,7 +100,7 @@ pub struct Producer {
     flushed_ns: Option<u64>,
     queued_bytes: usize,
     queued_records: usize,
-    deliveries: VecDeque<Delivery>,
+    deliveries: VecDeque<(Delivery, Option<StageTimes>)>,
     metadata_wanted: BTreeSet<Rc<str>>,
     /// Why a broker refused a batch that is sent again; until one is delivered.
     refusal: Option<ClientError>,
@@ -106,6 +116,7 @@ impl Producer {
             Acks::None | Acks::Leader => Identity::Off,
         };
         Producer {
+            linger_ns: settings.linger_ms.saturating_mul(1_000_000),
             settings,
             identity,
             identity_retry_at_ns: 0,
@@ -113,7 +124,12 @@ impl Producer {
             by_name: BTreeMap::new(),
             ready: BTreeSet::new(),
             candidates: Vec::new(),
-            requests: BTreeMap::new(),
+            requests: LookupMap::default(),
+            spare_parts: Spares::default(),
+            spare_bytes: Spares::default(),
+            spare_tokens: Spares::default(),
+            wants_stage_times: false,
+            hints: BTreeMap::new(),
             request_next: 0,
             batch_next: 0,
             timeouts_due_ns: 0,
@@ -143,6 +159,16 @@ impl Producer {
     #[must_use]
     pub fn settings(&self) -> &ProducerSettings {
         &self.settings
+    }
+
+    /// Replaces `linger_ms` with a finer duration.
+    pub fn set_linger(&mut self, linger: Duration) {
+        self.linger_ns = u64::try_from(linger.as_nanos()).unwrap_or(u64::MAX);
+    }
+
+    /// Makes later requests ask for [`StageTimes`].
+    pub fn request_stage_times(&mut self) {
+        self.wants_stage_times = true;
     }
 
     fn queue(&mut self, key: Key) -> &mut Queue {
@@ -175,12 +201,15 @@ impl Producer {
         self.queued_bytes -= budget_bytes;
         self.queued_records -= tokens.len();
         let topic = Rc::clone(&self.topics[key.0].name);
-        self.deliveries.push_back(Delivery {
-            topic,
-            partition: key.1 as i32,
-            tokens,
-            outcome,
-        });
+        self.deliveries.push_back((
+            Delivery {
+                topic,
+                partition: key.1 as i32,
+                tokens,
+                outcome,
+            },
+            None,
+        ));
     }
 
     /// The next request to send, if there is one: every partition of one leader that has a batch
@@ -198,7 +227,7 @@ impl Producer {
             Identity::Off | Identity::Wanted | Identity::Requested => None,
         };
         let in_flight_max = self.settings.in_flight_per_partition_max;
-        let (mut broker, mut parts, mut bytes) = (None, Vec::new(), 0);
+        let (mut broker, mut parts, mut bytes) = (None, self.spare_parts.take(), 0);
         let mut candidates = std::mem::take(&mut self.candidates);
         candidates.extend(self.ready.iter().copied());
         for key in candidates.drain(..) {
@@ -244,7 +273,14 @@ impl Producer {
             parts.push((key, queue.batches[at].id));
         }
         self.candidates = candidates;
-        let broker = broker.filter(|_| !parts.is_empty())?;
+        self.plan(broker, parts)
+    }
+
+    fn plan(&mut self, broker: Option<i32>, parts: Vec<(Key, u64)>) -> Option<ProduceRequestPlan> {
+        let Some(broker) = broker.filter(|_| !parts.is_empty()) else {
+            self.spare_parts.give(parts);
+            return None;
+        };
         let request = self.request_next;
         self.request_next += 1;
         self.requests.insert(request, parts);
@@ -262,11 +298,11 @@ impl Producer {
 
     /// Until when a partition waits for more records, where its open batch is all it has to send.
     fn lingers_until_ns(&self, key: Key) -> Option<u64> {
-        let linger_ms = Some(self.settings.linger_ms).filter(|ms| *ms > 0)?;
+        let linger_ns = Some(self.linger_ns).filter(|ns| *ns > 0)?;
         let queue = &self.topics[key.0].queues[key.1];
         let created_ns = queue.open.as_ref()?.created_ns();
         let lingers = queue.waiting().is_none() && self.flushed_ns < Some(created_ns);
-        lingers.then(|| created_ns.saturating_add(linger_ms.saturating_mul(1_000_000)))
+        lingers.then(|| created_ns.saturating_add(linger_ns))
     }
 
     /// The leader to send to; none while it is unknown or another one still owes answers.
@@ -312,34 +348,27 @@ impl Producer {
             .requests
             .get(&plan.request)
             .map_or(&[][..], Vec::as_slice);
-        let mut topics: Vec<(usize, Vec<PartitionProduceData<'_>>)> = Vec::new();
-        for ((topic, partition), batch_id) in parts {
-            let queue = &self.topics[*topic].queues[*partition];
-            let batch = queue.batches.iter().find(|batch| batch.id == *batch_id);
-            let data = PartitionProduceData {
-                index: *partition as i32,
-                records: batch.map(|batch| batch.bytes.as_slice()),
-            };
-            match topics.last_mut() {
-                Some((at, list)) if at == topic => list.push(data),
-                _ => topics.push((*topic, vec![data])),
-            }
-        }
-        let topic_data: Vec<TopicProduceData<'_>> = topics
-            .iter()
-            .map(|(at, list)| TopicProduceData {
-                name: &self.topics[*at].name,
-                partition_data: Array::from(list),
-                ..Default::default()
-            })
-            .collect();
-        ProduceRequest {
+        let topics = parts
+            .chunk_by(|one, next| one.0.0 == next.0.0)
+            .map(|parts| {
+                let topic = &self.topics[parts[0].0.0];
+                let partitions = parts.iter().map(move |((_, partition), batch_id)| {
+                    let batch = topic.queues[*partition]
+                        .batches
+                        .iter()
+                        .find(|batch| batch.id == *batch_id);
+                    (*partition as i32, batch.map_or(&[][..], |it| &it.bytes))
+                });
+                (&*topic.name, partitions)
+            });
+        let request = ProduceRequest {
             transactional_id: self.transaction.as_ref().map(|it| &*it.writer.id),
             acks: self.settings.acks.code(),
             timeout_ms: self.settings.request_timeout_ms as i32,
-            topic_data: Array::from(&topic_data),
-        }
-        .encode(version, out)
+            wants_stage_times: self.wants_stage_times,
+            ..Default::default()
+        };
+        highwater_wire::produce_request::encode(&request, topics, version, out)
     }
 
     /// A request with acks=0 was handed to the socket: that is all there is to know about it.
@@ -348,7 +377,8 @@ impl Producer {
             self.settings.acks == Acks::None,
             "requests with acks are answered"
         );
-        for (key, batch_id) in self.requests.remove(&request).unwrap_or_default() {
+        let parts = self.requests.remove(&request).unwrap_or_default();
+        for &(key, batch_id) in &parts {
             self.complete(
                 key,
                 batch_id,
@@ -358,6 +388,7 @@ impl Producer {
                 },
             );
         }
+        self.spare_parts.give(parts);
     }
 
     fn complete(&mut self, key: Key, batch_id: u64, receipt: Receipt) {
@@ -369,6 +400,7 @@ impl Producer {
         self.refusal = None;
         let queue = self.queue(key);
         if let Some(batch) = queue.batches.remove(at) {
+            self.spare_bytes.give(batch.bytes);
             self.deliver(key, batch.tokens, batch.budget_bytes, Ok(receipt));
         }
         self.ready.insert(key);
@@ -438,7 +470,9 @@ impl Producer {
             now.reached(created_ns.saturating_add(timeout_ms.saturating_mul(1_000_000)))
         };
         let expired = |batch: &Batch| !batch.in_flight && is_late(batch.created_ns);
-        for key in self.ready_keys() {
+        let mut candidates = std::mem::take(&mut self.candidates);
+        candidates.extend(&self.ready);
+        for key in candidates.drain(..) {
             if self
                 .queue(key)
                 .open
@@ -451,6 +485,7 @@ impl Producer {
                 self.fail(key, at, ClientError::DeliveryTimeout { timeout_ms });
             }
         }
+        self.candidates = candidates;
     }
 
     /// [`Producer::handle_timeouts`], at most once in a while: it looks at every batch.
@@ -513,6 +548,16 @@ impl Producer {
 
     /// The next batch whose fate is known.
     pub fn poll_delivery(&mut self) -> Option<Delivery> {
+        self.poll_timed_delivery().map(|it| it.0)
+    }
+
+    /// The same, with the times of its request if the broker has sent them.
+    pub fn poll_timed_delivery(&mut self) -> Option<(Delivery, Option<StageTimes>)> {
         self.deliveries.pop_front()
+    }
+
+    /// Takes the memory of a delivery back, for a later batch.
+    pub fn recycle(&mut self, delivery: Delivery) {
+        self.spare_tokens.give(delivery.tokens);
     }
 }

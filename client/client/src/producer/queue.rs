@@ -122,6 +122,11 @@ impl Queue {
         self.backoff_ms = 0;
     }
 
+    /// Another leader is known, so there is nothing to wait for but what is in flight.
+    pub fn end_backoff(&mut self) {
+        (self.backoff_ms, self.retry_at_ns) = (0, 0);
+    }
+
     /// Keeps everything back until nothing is in flight and the backoff has passed.
     pub fn back_off(&mut self, now_ns: u64) {
         self.draining = self.in_flight > 0;

@@ -10,12 +10,29 @@
 //! | retriable, or no answer             | again, same sequence                                   |
 //! | anything else                       | failed                                                 |
 
-use highwater_base::{ErrorCode, Now};
-use highwater_wire::produce::ProduceResponse;
+use std::time::Duration;
 
-use super::{Identity, Key, Producer, Receipt};
+use highwater_base::{ErrorCode, Now};
+use highwater_wire::produce::{PartitionProduceResponse, ProduceResponse};
+
+use super::{Identity, Key, Producer, Receipt, StageTimes};
 use crate::calls::AnswerError;
 use crate::error::{ClientError, ErrorKind, needs_metadata};
+use crate::metadata::MetadataCache;
+
+/// Replaces the id of a batch whose partition a response has named.
+const ANSWERED: u64 = u64::MAX;
+
+fn stage_times_of(response: &ProduceResponse<'_>) -> Option<StageTimes> {
+    let (times, of) = (response.stage_times, |us: i32| {
+        us.try_into().ok().map(Duration::from_micros)
+    });
+    Some(StageTimes {
+        queue: of(times.queue_us)?,
+        disk: of(times.disk_us)?,
+        replication: of(times.replication_us)?,
+    })
+}
 
 impl Producer {
     /// Takes in the answer to a request.
@@ -36,37 +53,73 @@ impl Producer {
                 return Err(AnswerError::Decode(error));
             }
         };
-        let mut answers = Vec::new();
+        let mut parts = self.requests.remove(&request).unwrap_or_default();
+        let delivered_before = self.deliveries.len();
         for topic in response.responses.iter() {
-            if let Some(&at) = self.by_name.get(topic.name) {
-                let partitions = topic.partition_responses.iter();
-                answers.extend(partitions.map(|answer| ((at, answer.index as usize), answer)));
-            }
-        }
-        // Brokers answer in any order.
-        answers.sort_by_key(|(key, _)| *key);
-        for (key, batch_id) in self.requests.remove(&request).unwrap_or_default() {
-            let topic = &self.topics[key.0].name;
-            let found = answers.binary_search_by_key(&key, |(key, _)| *key);
-            let Ok((_, answer)) = found.map(|at| &answers[at]) else {
-                self.try_again(now, key, batch_id);
+            let Some(&at) = self.by_name.get(topic.name) else {
                 continue;
             };
-            let subject = (answer.error_code != 0).then(|| format!("{topic}-{}", key.1));
-            match subject
-                .and_then(|it| ClientError::from_code(&it, answer.error_code, answer.error_message))
-            {
-                None => {
-                    let receipt = Receipt {
-                        base_offset: Some(answer.base_offset).filter(|offset| *offset >= 0),
-                        log_append_time: Some(answer.log_append_time_ms).filter(|time| *time >= 0),
-                    };
-                    self.complete(key, batch_id, receipt);
+            for answer in topic.partition_responses.iter() {
+                // Brokers answer in any order.
+                let key = (at, answer.index as usize);
+                if let Ok(found) = parts.binary_search_by_key(&key, |it| it.0)
+                    && parts[found].1 != ANSWERED
+                {
+                    self.answered(
+                        now,
+                        key,
+                        std::mem::replace(&mut parts[found].1, ANSWERED),
+                        &answer,
+                    );
                 }
-                Some(error) => self.refused(now, key, batch_id, error),
             }
         }
+        for &(key, batch_id) in parts.iter().filter(|it| it.1 != ANSWERED) {
+            self.try_again(now, key, batch_id);
+        }
+        self.spare_parts.give(parts);
+        let times = stage_times_of(&response);
+        self.deliveries
+            .range_mut(delivered_before..)
+            .for_each(|it| it.1 = times);
         Ok(())
+    }
+
+    fn answered(
+        &mut self,
+        now: Now,
+        key: Key,
+        batch_id: u64,
+        answer: &PartitionProduceResponse<'_>,
+    ) {
+        let subject =
+            (answer.error_code != 0).then(|| format!("{}-{}", self.topics[key.0].name, key.1));
+        let Some(error) = subject
+            .and_then(|it| ClientError::from_code(&it, answer.error_code, answer.error_message))
+        else {
+            let receipt = Receipt {
+                base_offset: Some(answer.base_offset).filter(|offset| *offset >= 0),
+                log_append_time: Some(answer.log_append_time_ms).filter(|time| *time >= 0),
+            };
+            return self.complete(key, batch_id, receipt);
+        };
+        let hint = answer.current_leader;
+        if hint.leader_id >= 0 {
+            self.hints.insert(key, (hint.leader_id, hint.leader_epoch));
+        }
+        self.refused(now, key, batch_id, error);
+    }
+
+    /// Call it after [`Producer::handle_response`]: batches go to a leader that the response has named
+    /// (KIP-951) without a backoff.
+    pub fn follow_hints(&mut self, metadata: &mut MetadataCache) {
+        while let Some((key, (leader, epoch))) = self.hints.pop_first() {
+            if metadata.follow_hint((&self.topics[key.0].name, key.1 as i32), leader, epoch)
+                && self.queue(key).leader != leader
+            {
+                self.queue(key).end_backoff();
+            }
+        }
     }
 
     /// A request got no answer: the connection broke or time ran out.

@@ -1,6 +1,7 @@
 //! What a producer takes and returns: settings, receipts, deliveries, planned requests.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use highwater_base::Timestamp;
 use highwater_wire::Acks;
@@ -67,6 +68,19 @@ pub struct Receipt {
     pub base_offset: Option<i64>,
     /// The broker's time, where the topic stamps records with it.
     pub log_append_time: Option<Timestamp>,
+}
+
+/// Where a Highwater broker spent the time of a request. Disk and replication are those of its slowest
+/// partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StageTimes {
+    /// All other time between reading the request and queueing its response.
+    pub queue: Duration,
+    /// From the append until the batch was durable on the leader.
+    pub disk: Duration,
+    /// From then until it was durable on a quorum.
+    pub replication: Duration,
 }
 
 /// The fate of the records of one batch.

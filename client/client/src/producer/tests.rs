@@ -537,3 +537,53 @@ fn a_whole_batch_takes_its_place_in_the_order_and_the_next_sequence() {
         .collect();
     assert_eq!(sent, [(7, 1, 1), (7, 2, 3)]);
 }
+
+#[test]
+fn only_a_newer_leader_hint_ends_the_backoff() {
+    for (hint, next) in [
+        ((2, 6), Some(2)),
+        ((2, 5), None),
+        ((1, 6), None),
+        ((99, 6), None),
+    ] {
+        let mut story = Story::new(ProducerSettings::default(), &[(1, 5), (2, 0)]);
+        let plan = story.leaves_alone(0);
+        let mut partitions = [PartitionProduceResponse {
+            error_code: ErrorCode::NotLeaderOrFollower.code(),
+            ..Default::default()
+        }];
+        let leader = &mut partitions[0].current_leader;
+        (leader.leader_id, leader.leader_epoch) = hint;
+        let topics = [TopicProduceResponse {
+            name: "t",
+            partition_responses: Array::from(&partitions),
+            ..Default::default()
+        }];
+        let (response, mut body) = (
+            ProduceResponse {
+                responses: Array::from(&topics),
+                ..Default::default()
+            },
+            Vec::new(),
+        );
+        response.encode(10, &mut body).unwrap();
+        story
+            .producer
+            .handle_response(story.now, plan.request, 10, &body)
+            .unwrap();
+        story.producer.follow_hints(&mut story.metadata);
+        assert_eq!(story.poll().map(|it| it.0.broker), next, "{hint:?}");
+    }
+}
+
+#[test]
+fn a_linger_may_be_microseconds() {
+    let mut story = Story::acknowledged();
+    story.producer.set_linger(Duration::from_micros(150));
+    story.value();
+    assert_eq!(story.producer.next_deadline_ns(story.now), Some(150_001));
+    story.now.monotonic_ns = 150_000;
+    assert!(story.poll().is_none());
+    story.now.monotonic_ns += 1;
+    story.resends(7, 1);
+}

@@ -15,6 +15,9 @@ mod suite;
 mod threaded;
 mod transaction;
 
+#[global_allocator]
+static ALLOCATOR: highwater_reactor::CountingAllocator = highwater_reactor::CountingAllocator;
+
 /// Makes a test of each behaviour, for each runtime.
 macro_rules! on_every_runtime {
     ($($module:ident: $($behaviour:ident),* $(,)?;)*) => {
@@ -52,6 +55,8 @@ on_every_runtime! {
         a_record_too_large_is_refused_where_the_limit_is,
         a_record_of_a_megabyte_is_taken_where_the_topic_allows_it,
         every_partitioner_agrees_with_other_clients,
+        a_steady_producer_does_not_allocate,
+        a_fine_linger_ends,
         deliveries_come_to_callers_that_wait;
     consume:
         a_consumer_starts_at_the_given_place,

@@ -245,3 +245,42 @@ pub async fn deliveries_come_to_callers_that_wait<R: Runtime>(suite: Suite<R>) {
     producer.flush().await;
     assert_eq!(suite.read(&topic, 0, BEGINNING, 100).await.len(), 100);
 }
+
+pub async fn a_steady_producer_does_not_allocate<R: Runtime>(suite: Suite<R>) {
+    let topic = suite.topic("steady", 1).await;
+    let producer = suite.producer(ProducerSettings::default());
+    let allocations = async || {
+        let before = highwater_reactor::thread_allocations();
+        for _ in 0..200 {
+            producer
+                .send(&topic, &value_of(b"v"))
+                .await
+                .expect("queued");
+            producer.flush().await;
+        }
+        highwater_reactor::thread_allocations() - before
+    };
+    assert!(allocations().await > 0);
+    assert_eq!(allocations().await, 0);
+}
+
+pub async fn a_fine_linger_ends<R: Runtime>(suite: Suite<R>) {
+    let topic = suite.topic("linger", 1).await;
+    for linger_ns in [1, 200_000, 2_900_000, 20_000_000] {
+        let producer = suite
+            .producer(ProducerSettings::default())
+            .with_linger(std::time::Duration::from_nanos(linger_ns));
+        for _ in 0..5 {
+            let began = suite.client.now();
+            let sent = R::timeout(
+                crate::suite::PATIENCE,
+                producer.send_and_wait(&topic, &value_of(b"v")),
+            )
+            .await;
+            assert!(
+                matches!(sent, Some(Ok(_)))
+                    && suite.client.now().reached(began.monotonic_ns + linger_ns)
+            );
+        }
+    }
+}

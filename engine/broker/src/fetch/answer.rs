@@ -52,7 +52,7 @@ pub(super) fn answer(
         if read.preferred_read_replica != NO_REPLICA {
             note_trip(core, &fetch.request, target);
         }
-        let place = (target.topic_id, target.partition);
+        let place = (target.topic_id, &*target.topic, target.partition);
         let current_leader = hints.leader(core, place, read.error);
         let partition = row_of(target, read, current_leader);
         let aborted = (fetch.isolation == Isolation::ReadCommitted)

@@ -37,6 +37,7 @@ pub(super) fn handle(
     let acks = known_acks.unwrap_or(Acks::All);
     let wanted = (acks, decoded.timeout_ms);
     let mut pending = produces.entry_for_client(core, now, request, wanted);
+    pending.wants_stage_times = decoded.wants_stage_times;
     for topic in decoded.topic_data.iter() {
         list_topic(&mut pending, &topic);
     }

@@ -44,13 +44,16 @@ pub(super) fn answer(
     let mut bytes = out.take_bytes();
     let mut encoder = ProduceResponseEncoder::new(request.version);
     encoder.throttle_ms = core.throttle_ms(request);
+    encoder.stage_times = pending
+        .wants_stage_times
+        .then(|| stage_times(pending, took_ns));
     let mut hints = Hints::default();
     encoder.begin(request.correlation_id, pending.topics.len(), &mut bytes);
     for topic in &pending.topics {
         let name = pending.name_of(topic);
         encoder.topic(name, topic.topic_id, topic.count, &mut bytes);
         for result in &pending.results[topic.first..topic.first + topic.count] {
-            let place = (topic.topic_id, result.partition);
+            let place = (topic.topic_id, name, result.partition);
             let current_leader = hints.leader(core, place, result.error);
             encoder.partition(&produced(result, current_leader), &mut bytes);
         }
@@ -58,6 +61,22 @@ pub(super) fn answer(
     }
     hints.with_endpoints(core, request, |leaders| encoder.finish(leaders, &mut bytes));
     core.complete_bytes(request, bytes, out);
+}
+
+/// Disk and replication are those of the slowest partition. All other time in the broker counts as queue.
+fn stage_times(pending: &PendingProduce, took_ns: u64) -> [i32; 3] {
+    let (storing_ns, replication_ns) = pending
+        .results
+        .iter()
+        .map(|it| it.storing_ns)
+        .max()
+        .unwrap_or_default();
+    [
+        took_ns.saturating_sub(storing_ns),
+        storing_ns - replication_ns,
+        replication_ns,
+    ]
+    .map(|ns| i32::try_from(ns / 1000).unwrap_or(i32::MAX))
 }
 
 /// Chooses the errors that this connection's client handles safely, and records the rejections.

@@ -50,6 +50,7 @@ pub struct PendingProduce {
     pub deadline_ns: Option<u64>,
     /// When the request arrived at the core its client is connected to.
     pub arrived_ns: u64,
+    pub wants_stage_times: bool,
     pub missing: usize,
     pub topics: Vec<TopicSpan>,
     /// The names of all topics, one after the other.
@@ -68,6 +69,7 @@ impl PendingProduce {
             acks,
             deadline_ns: None,
             arrived_ns: 0,
+            wants_stage_times: false,
             missing: 0,
             topics: Vec::new(),
             names: Vec::new(),
@@ -122,6 +124,7 @@ impl ProduceResult {
             base_offset: -1,
             log_append_time: -1,
             log_start: -1,
+            storing_ns: (0, 0),
         }
     }
 }

@@ -18,7 +18,7 @@ impl Hints {
     pub fn leader(
         &mut self,
         core: &Core,
-        place: (TopicId, i32),
+        place: (TopicId, &str, i32),
         error: ErrorCode,
     ) -> Option<CurrentLeader> {
         let is_elsewhere = matches!(
@@ -38,8 +38,14 @@ impl Hints {
     fn find(
         &mut self,
         core: &Core,
-        (topic_id, partition): (TopicId, i32),
+        (topic_id, name, partition): (TopicId, &str, i32),
     ) -> Option<CurrentLeader> {
+        // The first versions with hints have no topic ids.
+        let topic_id = core
+            .image
+            .topic_by_name(name)
+            .filter(|_| topic_id.is_zero())
+            .map_or(topic_id, |it| it.id);
         let (topic, index) = (core.image.topic(topic_id)?, u32::try_from(partition).ok()?);
         let leader_id = core.leading_broker(topic, index)?;
         let key = (topic_id, PartitionIndex(partition));
@@ -97,7 +103,7 @@ mod tests {
         test.join_cluster(&[1, 2]);
         let (core, mut hints) = (&test.shard.core, Hints::default());
         let mut leader = |partition, error| {
-            let leader = hints.leader(core, (TOPIC, partition), error);
+            let leader = hints.leader(core, (TOPIC, "", partition), error);
             leader.map(|leader| leader.leader_id)
         };
         assert_eq!(leader(1, ErrorCode::KafkaStorageError), None);

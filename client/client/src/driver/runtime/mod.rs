@@ -47,6 +47,12 @@ pub trait Runtime: Copy + std::fmt::Debug + 'static {
 
     fn sleep(duration: Duration) -> impl Future<Output = ()>;
 
+    /// [`Runtime::sleep`] with a resolution of microseconds, where the runtime has that.
+    #[must_use]
+    fn sleep_precisely(duration: Duration) -> impl Future<Output = ()> {
+        Self::sleep(duration)
+    }
+
     /// The clock that goes with [`Runtime::sleep`].
     #[must_use]
     fn clock() -> Clock {
@@ -61,6 +67,33 @@ pub trait Runtime: Copy + std::fmt::Debug + 'static {
 
     /// `None` when `limit` passed first; the future is dropped then.
     fn timeout<F: Future>(limit: Duration, future: F) -> impl Future<Output = Option<F::Output>>;
+}
+
+/// A descriptor that becomes readable after `duration`.
+#[cfg(any(feature = "monoio", feature = "tokio"))]
+fn timer(duration: Duration) -> io::Result<std::os::fd::OwnedFd> {
+    use rustix::time::{
+        Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+        timerfd_settime,
+    };
+    let timer = timerfd_create(
+        TimerfdClockId::Monotonic,
+        TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK,
+    )?;
+    // Zero would disarm it.
+    let it_value = duration
+        .max(Duration::from_nanos(1))
+        .try_into()
+        .map_err(io::Error::other)?;
+    timerfd_settime(
+        &timer,
+        TimerfdTimerFlags::empty(),
+        &Itimerspec {
+            it_interval: Timespec::default(),
+            it_value,
+        },
+    )?;
+    Ok(timer)
 }
 
 /// The receiving direction of a stream.

@@ -1,5 +1,6 @@
 //! The driver's needs on monoio: one io_uring of this thread.
 
+use std::cell::RefCell;
 use std::future::Future;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -13,6 +14,11 @@ use monoio::net::tcp::{TcpOwnedReadHalf, TcpOwnedWriteHalf};
 
 use super::{Reader, Runtime, Transfer, Writer};
 use crate::driver::signal::{unless, while_ending};
+
+thread_local! {
+    /// Unused ones, at most two for each connection. A new one allocates.
+    static CANCELLERS: RefCell<Vec<Canceller>> = const { RefCell::new(Vec::new()) };
+}
 
 /// A monoio runtime whose timer is enabled.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +45,18 @@ impl Runtime for Monoio {
 
     async fn sleep(duration: Duration) {
         monoio::time::sleep(duration).await;
+    }
+
+    async fn sleep_precisely(duration: Duration) {
+        // Of monoio's types, only sockets can wait for readiness.
+        let precisely = async {
+            monoio::net::UnixStream::from_std(super::timer(duration)?.into())?
+                .readable(false)
+                .await
+        };
+        if precisely.await.is_err() {
+            Self::sleep(duration).await;
+        }
     }
 
     async fn timeout<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
@@ -77,7 +95,7 @@ impl Reader for TcpOwnedReadHalf {
         buffer: Vec<u8>,
         ended: impl Future<Output = ()>,
     ) -> Transfer<usize, Vec<u8>> {
-        let canceller = Canceller::new();
+        let canceller = CANCELLERS.with_borrow_mut(Vec::pop).unwrap_or_default();
         let operation = self.cancelable_read(buffer, canceller.handle());
         until_ended(operation, canceller, ended).await
     }
@@ -89,7 +107,7 @@ impl Writer for TcpOwnedWriteHalf {
         buffer: Vec<u8>,
         ended: impl Future<Output = ()>,
     ) -> Transfer<(), Vec<u8>> {
-        let canceller = Canceller::new();
+        let canceller = CANCELLERS.with_borrow_mut(Vec::pop).unwrap_or_default();
         let operation = CancelableAsyncWriteRentExt::write_all(self, buffer, canceller.handle());
         let (result, buffer) = until_ended(operation, canceller, ended).await?;
         Some((result.map(|_| ()), buffer))
@@ -108,6 +126,8 @@ async fn until_ended<T>(
     if outcome.is_none() {
         canceller.cancel();
         let _ = operation.await;
+    } else {
+        CANCELLERS.with_borrow_mut(|it| it.push(canceller));
     }
     outcome
 }

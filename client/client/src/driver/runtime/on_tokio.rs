@@ -40,6 +40,18 @@ impl Runtime for Tokio {
         tokio::time::sleep(duration).await;
     }
 
+    async fn sleep_precisely(duration: Duration) {
+        let precisely = async {
+            // Only its readiness is used.
+            tokio::net::UnixStream::from_std(super::timer(duration)?.into())?
+                .readable()
+                .await
+        };
+        if precisely.await.is_err() {
+            Self::sleep(duration).await;
+        }
+    }
+
     async fn timeout<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
         tokio::time::timeout(limit, future).await.ok()
     }
