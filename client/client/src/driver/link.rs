@@ -362,7 +362,8 @@ async fn read(link: Rc<Link>, mut reader: impl Reader) {
                         .receive(bytes, &mut |it| link.take_in(it))
                         .unwrap_or_else(|why| link.lost(why)),
                 }
-                if count >= FIRST_READ_BYTES {
+                // monoio shortens the buffer to what it has read, but reads into its whole capacity.
+                if count >= FIRST_READ_BYTES && buffer.capacity() < READ_BYTES {
                     buffer.resize(READ_BYTES, 0);
                 }
             }
