@@ -15,7 +15,6 @@ from kit.secure import PASSWORD, SecureCluster, SecureNode, Site
 from . import kafka
 from .bench import Bench, Line, at_least, at_most, median
 from .load_generator import FETCH, PRODUCE, series_of
-from .login_storm import storm
 from .machine import say, yield_to_others
 
 HELP = """\
@@ -71,11 +70,17 @@ def flood(bench: Bench, site: Site, kind: str) -> float:
     """Returns by how many percent the rate differs from the quota."""
     flags = ["--topic=old", "--fill-mb=1"] if kind == "consume" else [
         "--topic=flood", "--closed-loop", "--in-flight=64", "--connections=4"]
-    with ThreadPoolExecutor(initializer=yield_to_others) as pool:
-        series = pool.submit(
-            load, bench, kind, *flags, "--seconds", QUOTA_S, "--warm-up-seconds=1",
-            "--command-config", site.directory / "app").result()
+    series = load(
+        bench, kind, *flags, "--seconds", QUOTA_S, "--warm-up-seconds=1",
+        "--command-config", site.directory / "app")
     return float(abs(series["bytes_per_s"] / QUOTA_BYTES - 1) * 100)
+
+
+def storm(bench: Bench, site: Site) -> float:
+    """Returns the logins per second."""
+    return float(commands.output(
+        bench.floor, "login-load", "--connect", site.address, "--authority", site.authority,
+        "--user=app", "--rate", LOGINS_PER_S, "--seconds", int(bench.seconds) + 2, stdin=PASSWORD))
 
 
 def one_round(bench: Bench, site: Site, found: Samples) -> None:
@@ -84,10 +89,10 @@ def one_round(bench: Bench, site: Site, found: Samples) -> None:
     quiet = latency(bench, *admin)
     found["tls"].append(quiet["p50_us"])
     found["quiet"].append(quiet["p99_9_us"])
-    with storm(site.address, "app", LOGINS_PER_S) as rate:
+    with ThreadPoolExecutor(initializer=yield_to_others) as pool:
+        rate = pool.submit(storm, bench, site)
         found["logins"].append(latency(bench, *admin)["p99_9_us"])
-        found["rate"].append(rate())
-    with ThreadPoolExecutor() as pool:
+        found["rate"].append(rate.result())
         error = pool.submit(flood, bench, site, "produce")
         found["flood"].append(latency(bench, *admin)["p99_9_us"])
     found["error"].append(error.result())
@@ -106,8 +111,10 @@ def elections(bench: Bench, directory: Path) -> int:
             return int(sum(values(responses, "leader_epoch")))
 
         before = epochs()
-        with storm(cluster.site.address, "app", LOGINS_PER_S):
+        with ThreadPoolExecutor() as pool:
+            rate = pool.submit(storm, bench, cluster.site)
             flood(bench, cluster.site, "produce")
+        say(f"three nodes: {rate.result():.0f} logins/s")
         return epochs() - before
 
 

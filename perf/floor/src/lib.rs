@@ -18,6 +18,7 @@ pub mod floor_frames;
 pub mod frame_splitter;
 pub mod idle_connections;
 pub mod kafka_frames;
+pub mod login_load;
 pub mod memory;
 pub mod pacing;
 pub mod pinning;

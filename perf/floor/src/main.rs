@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use highwater_floor::{
     create_topic, dsync_latency, durable_load, durable_server, fetch_load, idle_connections,
-    sendfile_server, sequential_write,
+    login_load, sendfile_server, sequential_write,
 };
 
 /// Raw yardsticks and load generators; every load prints one JSON object on standard output.
@@ -32,6 +32,8 @@ enum Command {
     FetchLoad(fetch_load::FetchLoadArgs),
     /// Open many connections to a Kafka broker and leave them idle.
     IdleConnections(idle_connections::IdleConnectionsArgs),
+    /// Log in to a Kafka broker at a fixed rate.
+    LoginLoad(login_load::LoginLoadArgs),
     /// Create one topic on a Kafka broker.
     CreateTopic(create_topic::CreateTopicArgs),
 }
@@ -45,6 +47,7 @@ fn main() -> ExitCode {
         Command::SendfileServer(args) => sendfile_server::run(&args),
         Command::FetchLoad(args) => fetch_load::run(&args),
         Command::IdleConnections(args) => idle_connections::run(&args),
+        Command::LoginLoad(args) => login_load::run(&args),
         Command::CreateTopic(args) => create_topic::run(&args),
     };
     match result {
