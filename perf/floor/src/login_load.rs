@@ -109,7 +109,8 @@ fn logins_per_s(args: &LoginLoadArgs) -> Outcome<f64> {
     let (password, mut roots) = (io::read_to_string(io::stdin())?, RootCertStore::empty());
     roots.add(CertificateDer::from_pem_file(&args.authority)?)?;
     let config = Arc::new(
-        ClientConfig::builder()
+        ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth(),
     );
