@@ -78,15 +78,7 @@ impl Call for SetCredential {
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
-        let response = AlterUserScramCredentialsResponse::parse(version, body)?;
-        response.results.iter().try_for_each(|it| {
-            ClientError::check(
-                &format!("user {:?}", it.user),
-                it.error_code,
-                it.error_message,
-            )
-        })?;
-        Ok(())
+        decode_altered(version, body)
     }
 }
 
@@ -129,18 +121,22 @@ impl Call for DeleteCredential {
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
-        let response = AlterUserScramCredentialsResponse::parse(version, body)?;
-        response.results.iter().try_for_each(|it| {
-            ClientError::check(
-                &format!("user {:?}", it.user),
-                it.error_code,
-                it.error_message,
-            )
-        })?;
-        Ok(())
+        decode_altered(version, body)
     }
 
     fn found_done(&self, code: ErrorCode) -> Option<()> {
         (code == ErrorCode::ResourceNotFound).then_some(())
     }
+}
+
+fn decode_altered(version: i16, body: &[u8]) -> Result<(), AnswerError> {
+    let response = AlterUserScramCredentialsResponse::parse(version, body)?;
+    response.results.iter().try_for_each(|it| {
+        ClientError::check(
+            &format!("user {:?}", it.user),
+            it.error_code,
+            it.error_message,
+        )
+    })?;
+    Ok(())
 }
