@@ -126,7 +126,6 @@ fn connects_under_way_are_bounded_and_leave_nothing_behind() {
     let silent = Silent::new();
     let limit = Duration::from_millis(500);
     let peer = Peer::start(|setup| setup.peer_connect_timeout = limit);
-    let others = silent.attempts();
     for ticket in 0..=CONNECTS_MAX as u64 {
         peer.wish(Wish::Connect(silent.address, ticket));
     }
@@ -140,7 +139,7 @@ fn connects_under_way_are_bounded_and_leave_nothing_behind() {
     assert_eq!(failure(peer.next()), (CONNECTS_MAX as u64, too_many));
     // The core goes on with everything else.
     assert_eq!(peer.gauges().counted.peers.connections_refused, 1);
-    assert!(silent.attempts() > others, "they are under way");
+    assert!(silent.attempts() > 0, "they are under way");
     let mut tickets: Vec<u64> = (0..CONNECTS_MAX)
         .map(|_| {
             let (ticket, cause) = failure(peer.next());
@@ -150,7 +149,7 @@ fn connects_under_way_are_bounded_and_leave_nothing_behind() {
         .collect();
     tickets.sort_unstable();
     assert_eq!(tickets, (0..CONNECTS_MAX as u64).collect::<Vec<_>>());
-    assert_eq!(silent.attempts(), others, "the kernel has given them up");
+    assert_eq!(silent.attempts(), 0, "the kernel has given them up");
     let other = Node::start(1, |_| Echo);
     peer.connect(other.addresses[0]);
     other.stop();

@@ -159,7 +159,7 @@ impl Peer {
 pub struct Silent {
     pub address: SocketAddr,
     _listener: socket2::Socket,
-    _queued: Vec<socket2::Socket>,
+    queued: Vec<socket2::Socket>,
 }
 
 impl Silent {
@@ -183,19 +183,28 @@ impl Silent {
         });
         Silent {
             address,
-            _queued: queued.collect(),
+            queued: queued.collect(),
             _listener: listener,
         }
     }
 
-    /// Connects of this machine that the kernel still tries to make to the address.
+    /// Connects that the kernel still tries to make to the address, except those that fill its queue.
+    ///
+    /// The kernel's table is not a snapshot. It repeats or skips lines while other processes open sockets,
+    /// so compare the result only with zero.
     pub fn attempts(&self) -> usize {
         const SYN_SENT: &str = "02";
         let port = format!(":{:04X}", self.address.port());
+        let fills_the_queue = |local: &str| {
+            self.queued.iter().any(|socket| {
+                let address = socket.local_addr().expect("bound").as_socket();
+                local.ends_with(&format!(":{:04X}", address.expect("an address").port()))
+            })
+        };
         let table = std::fs::read_to_string("/proc/net/tcp").expect("procfs");
         let attempts = table.lines().filter(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
-            fields[2].ends_with(&port) && fields[3] == SYN_SENT
+            fields[2].ends_with(&port) && fields[3] == SYN_SENT && !fills_the_queue(fields[1])
         });
         attempts.count()
     }
