@@ -34,7 +34,7 @@ const AHEAD_BYTES_MIN: u64 = 1 << 20;
 /// Nothing is zeroed for a segment with less.
 const DATA_BYTES_MIN: u64 = 4 << 10;
 /// Nor for a log whose writes are larger than this on average.
-const WRITE_BYTES_MAX: usize = 16 << 10;
+const WRITE_BYTES_MAX: usize = 64 << 10;
 /// Nor before so many writes have gone into its segment in a row. The first records of a load over many
 /// logs find the journal idle, and those behind them do not.
 const DIRECT_WRITES_MIN: u8 = 4;
