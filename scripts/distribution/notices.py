@@ -39,8 +39,8 @@ def text(libc: str) -> str:
     metadata = _output("cargo", "metadata", "--locked", "--format-version=1",
                        f"--filter-platform={target}")
     rust = "The Rust standard library: MIT OR Apache-2.0, by The Rust Project Developers"
-    listed = [rust]
-    users: dict[str, list[str]] = {}
+    listed = [rust, "uPlot: MIT, by Leon Sorokin"]
+    users = {(ROOT / "engine/console/web/vendor/LICENSE").read_text().strip(): ["uPlot"]}
     for crate in json.loads(metadata)["packages"]:
         if crate["source"] is None or (crate["name"], crate["version"]) not in linked:
             continue

@@ -3,7 +3,7 @@
 mod addresses;
 pub(crate) mod balancer;
 mod log_dirs;
-mod maintenance;
+pub(crate) mod maintenance;
 mod replace;
 pub(crate) mod status;
 mod upgrade;

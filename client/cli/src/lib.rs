@@ -24,6 +24,7 @@ mod interrupt;
 mod loss;
 mod moment;
 mod names;
+pub mod node_actions;
 mod offsets;
 mod output;
 mod partition;

@@ -198,15 +198,7 @@ pub(crate) async fn drain(
     dry_run: bool,
 ) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
-    Layout::fetch(&client).await?.require_node(node)?;
-    let input = plan::input(&client).await?;
-    let mut moves = plan::drain(&input, node, fewer_replicas)?;
-    if input.remembers && !dry_run {
-        // Until this is set, the balancer may start moves to the node.
-        set_mode(&client, node, Some("drained")).await?;
-        moves = plan::drain(&plan::input(&client).await?, node, fewer_replicas)?;
-    }
-    input.resume_targets(&client, &moves, dry_run).await?;
+    let mut moves = begin_drain(&client, (node, fewer_replicas), dry_run).await?;
     let layout = Layout::fetch(&client).await?;
     // Those that are leaving the node already are waited for as well.
     moves.extend(
@@ -316,4 +308,22 @@ async fn list(client: &Client) -> Result<Report, CommandError> {
         false => table.render(),
     };
     Ok(Report::new(json!(rows), text))
+}
+
+/// Marks a node as drained, and returns the moves that empty it.
+pub(crate) async fn begin_drain(
+    client: &Client,
+    (node, fewer_replicas): (i32, bool),
+    dry_run: bool,
+) -> Result<Vec<Place>, CommandError> {
+    Layout::fetch(client).await?.require_node(node)?;
+    let input = plan::input(client).await?;
+    let mut moves = plan::drain(&input, node, fewer_replicas)?;
+    if input.remembers && !dry_run {
+        // Until this is set, the balancer may start moves to the node.
+        set_mode(client, node, Some("drained")).await?;
+        moves = plan::drain(&plan::input(client).await?, node, fewer_replicas)?;
+    }
+    input.resume_targets(client, &moves, dry_run).await?;
+    Ok(moves)
 }

@@ -57,16 +57,25 @@ pub(crate) struct Waiting {
     line: Option<Progress>,
     last: String,
     next_ns: u64,
+    is_silent: bool,
 }
 
 impl Waiting {
+    /// One that only pauses.
+    pub fn silent() -> Waiting {
+        Waiting {
+            is_silent: true,
+            ..Waiting::default()
+        }
+    }
+
     /// Shows the text, and pauses until the next look.
     pub async fn on(&mut self, now: Now, text: &str) {
-        if stderr().is_terminal() {
+        if !self.is_silent && stderr().is_terminal() {
             self.line
                 .get_or_insert_with(|| Progress::start(now))
                 .draw(text);
-        } else if text != self.last && now.reached(self.next_ns) {
+        } else if !self.is_silent && text != self.last && now.reached(self.next_ns) {
             let _ = stderr().write_all(line(text).as_bytes());
             (self.last, self.next_ns) = (text.to_owned(), now.plus_ms(2_000));
         }

@@ -21,6 +21,8 @@ use crate::metadata::CommittedBatch;
 /// One message. Tickets are the sender's keys and come back with the answer.
 #[derive(Debug)]
 pub enum Message {
+    /// Comes with a connection of the web console: the principal that it has authenticated.
+    Console(String),
     /// From core 0: apply this batch of the metadata log.
     Metadata(CommittedBatch),
     /// To core 0: the sender has applied the metadata log up to this offset.

@@ -9,6 +9,7 @@ mod slowest;
 use hdrhistogram::Histogram;
 use highwater_base::Now;
 use highwater_ops::figures::{ApiRequests, Distribution, Times};
+use highwater_ops::inspection::Latencies;
 use highwater_wire::ApiKey;
 
 use self::slowest::Slowest;
@@ -182,6 +183,26 @@ impl Meters {
             (requests > 0).then_some(ApiRequests { api, requests })
         });
         counts.collect()
+    }
+
+    /// The stages of a produce, in finer steps than [`Meters::times`] has.
+    #[must_use]
+    pub fn latencies(&self) -> [Latencies; 5] {
+        [
+            &self.produce,
+            &self.produce_queue,
+            &self.produce_disk,
+            &self.produce_replication,
+            &self.produce_reply,
+        ]
+        .map(|timer| {
+            let mut times = Latencies::default();
+            timer
+                .histogram
+                .iter_recorded()
+                .for_each(|it| times.add(it.value_iterated_to(), it.count_at_value()));
+            times
+        })
     }
 
     /// All times.

@@ -7,6 +7,8 @@ mod bounds;
 mod cluster;
 mod damage;
 mod groups;
+mod inspection;
+pub(crate) mod relay;
 #[cfg(test)]
 mod tests;
 
@@ -99,6 +101,10 @@ impl Shard {
         out: &mut Outbox<Message>,
     ) {
         let answer = match &open.question {
+            Question::Inspect(question) => match self.inspect(now, question) {
+                Some(found) => Answer::Found(found),
+                None => return self.core.inbox.collector = Some(open),
+            },
             Question::Core => Answer::Core(Box::new(self.core_figures(now, gauges))),
             Question::Topics {
                 from,
@@ -128,16 +134,13 @@ impl Shard {
                 groups_max,
                 offsets_max,
                 detail,
-            } => {
-                let after = after.as_ref();
-                Answer::Groups(self.groups.group_page(
-                    self.core.id,
-                    after,
-                    *groups_max,
-                    *offsets_max,
-                    *detail,
-                ))
-            }
+            } => Answer::Groups(self.groups.group_page(
+                self.core.id,
+                after.as_ref(),
+                *groups_max,
+                *offsets_max,
+                *detail,
+            )),
             Question::Access { user } => Answer::Access(Box::new(self.core.access_rules(user))),
             Question::Group { group } => {
                 Answer::Group(self.groups.group_figures(self.core.id, group))

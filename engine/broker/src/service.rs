@@ -228,6 +228,10 @@ impl Service for Shard {
         message: Message,
         out: &mut Outbox<Message>,
     ) {
+        if let Message::Console(principal) = message {
+            self.on_connection(now, connection, info, out);
+            return self.core.set_subject(connection, principal, u64::MAX);
+        }
         let Message::Adopt(travelling) = message else {
             assert_eq!(
                 info.class,
@@ -526,7 +530,9 @@ impl Shard {
             Message::Charges(report) => core.learn_charges(now, &report),
             Message::Compact => core.step_cleaner(now, out),
             Message::Ops(_) => unreachable!("the operations thread is no core"),
-            Message::Adopt(_) => unreachable!("travelling state arrives with its connection"),
+            Message::Adopt(_) | Message::Console(_) => {
+                unreachable!("it comes with a connection")
+            }
         }
     }
 

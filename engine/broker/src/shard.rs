@@ -118,6 +118,7 @@ impl Shard {
                 connections: Connections::new(config),
                 compaction: Compaction::new(config, parts.compaction_seed),
                 is_format_raised: false,
+                inbox: Default::default(),
                 calls: Calls::new(parts.group_id_seed),
                 guards: Guards::default(),
                 security: CoreSecurity::new(&parts.node.security, parts.core),

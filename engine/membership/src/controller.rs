@@ -3,6 +3,7 @@
 //! It knows nothing that a new one could not find out: whoever leads the metadata log next begins with
 //! [`Controller::new`], and every node tells it which partitions go on without a leader.
 
+pub(crate) mod history;
 mod schedule;
 mod unclean;
 
@@ -52,6 +53,7 @@ pub struct Controller {
     transferred: BTreeSet<Partition>,
     rebalance_at_ns: u64,
     schedule: Schedule,
+    history: std::collections::VecDeque<history::Ended>,
 }
 
 impl Controller {
@@ -72,6 +74,7 @@ impl Controller {
             transferred: BTreeSet::new(),
             rebalance_at_ns: now_ns + timing.rebalance_ns,
             schedule: Schedule::default(),
+            history: Default::default(),
         };
         controller.check_all(now_ns, cluster);
         controller
@@ -130,7 +133,9 @@ impl Controller {
         let leader = assignment.leader.filter(|it| cluster.is_current(*it));
         let is_down = leader.is_none_or(|it| !self.leases.is_valid(it.node, now_ns));
         let mut able: Vec<NodeId> = self.candidates(now_ns, assignment).collect();
+        let origin = self.origin(now_ns, cluster, partition, assignment);
         let election = self.elections.entry(partition).or_default();
+        election.origin.get_or_insert(origin);
         if has_leader && !election.is_needed() {
             self.elections.remove(&partition);
             return;
@@ -407,7 +412,7 @@ impl Controller {
             ) => {
                 let election = self.elections.get(&partition);
                 if election.is_some_and(|it| it.epoch() <= *epoch) {
-                    self.elections.remove(&partition);
+                    self.end_election(now_ns, partition);
                 }
                 self.ensure_leader_after_election(now_ns, cluster, partition);
             }

@@ -34,6 +34,7 @@ pub struct ElectionInDoubt {
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Election {
+    pub origin: Option<crate::controller::history::Origin>,
     stage: Stage,
     /// What replicas are fenced for; 0 before the first time.
     epoch: Epoch,

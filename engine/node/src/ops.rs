@@ -1,10 +1,16 @@
 //! What the operations thread has of the process, beside what the cores answer: the way to them, and
 //! the kernel's figures.
 
+use std::io;
+use std::sync::{Arc, OnceLock};
+
 use highwater_base::CoreId;
 use highwater_broker::message::Message;
+use highwater_console::{Level, Policy};
+use highwater_meta::config::NodeConfig;
 use highwater_ops::figures::ProcessFigures;
-use highwater_ops::{Cores, OpenQuestion};
+use highwater_ops::{Cores, Node, OpenQuestion};
+use highwater_port::ConnectionInfo;
 use highwater_reactor::OutsidePost;
 
 use crate::logging;
@@ -42,4 +48,48 @@ pub fn process_figures() -> ProcessFigures {
         uses_io_uring: drivers.io_uring > 0,
         uses_epoll: drivers.epoll > 0,
     }
+}
+
+/// The console's requests are small, except for a drain's list of partitions.
+const CONSOLE_FRAME_BYTES_MAX: usize = 32 << 20;
+
+/// Starts the console's thread, which other nodes ask even if this one has no endpoint. The caller sets the
+/// shards once they run.
+pub(crate) fn start_console(
+    config: &NodeConfig,
+    node: &Arc<Node>,
+) -> io::Result<Arc<OnceLock<Shards>>> {
+    let policy = Policy {
+        level: match &config.ops_console[..] {
+            "off" => Some(Level::Off),
+            "read" => Some(Level::Read),
+            "write" => Some(Level::Write),
+            _ => None,
+        },
+        is_public: crate::security::is_public(&config.ops_listen),
+        needs_login: config.ops_login || config.listeners().any(|it| !it.1.is_open()),
+    };
+    let shards = Arc::new(OnceLock::<Shards>::new());
+    let running = Arc::clone(&shards);
+    highwater_console::start(
+        Arc::clone(node),
+        policy,
+        Arc::new(move |subject| {
+            let info = ConnectionInfo {
+                peer: (subject.host, 0).into(),
+                ..ConnectionInfo::in_memory()
+            };
+            running
+                .get()
+                .ok_or(io::ErrorKind::NotConnected)?
+                .post
+                .connect(
+                    CoreId(0),
+                    info,
+                    CONSOLE_FRAME_BYTES_MAX,
+                    Message::Console(subject.principal.clone()),
+                )
+        }),
+    )?;
+    Ok(shards)
 }

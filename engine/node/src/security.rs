@@ -156,7 +156,7 @@ fn key_files(config: &NodeConfig) -> Vec<(&str, KeyFiles)> {
     listeners.chain(ops).chain(peers).collect()
 }
 
-fn is_public(address: &str) -> bool {
+pub(crate) fn is_public(address: &str) -> bool {
     configuration::resolve(address).is_some_and(|it| !it.ip().to_canonical().is_loopback())
 }
 
@@ -301,7 +301,8 @@ impl Material {
         let ops = OpsSecurity {
             tls: self.certificates.get("ops").cloned(),
             needs_login: config.ops_login,
-            hosts: (config.ops_login || !config.ops_hosts.is_empty()).then_some(hosts),
+            hosts,
+            checks_host: config.ops_login || !config.ops_hosts.is_empty(),
             super_users: config.super_users.clone(),
             tokens: Arc::clone(&self.tokens),
             audit: audit.clone(),

@@ -14,7 +14,7 @@ use highwater_gossip::discovery::Voter;
 use highwater_meta::config::cluster::peer_address;
 use highwater_meta::config::{Advertise, IoDriverChoice, NodeConfig};
 use highwater_ops::access::OpsSecurity;
-use highwater_ops::{Endpoint, MemoryPool, NodeFacts};
+use highwater_ops::{Endpoint, MemoryPool, Node, NodeFacts};
 use highwater_port::MemoryLimit;
 use highwater_reactor::{DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig};
 use highwater_store::{Superblock, SuperblockError};
@@ -68,7 +68,7 @@ pub fn serve(
         cores,
         volume,
     };
-    let endpoint = start_endpoint(&mut identity, security.ops)?;
+    let (node, endpoint) = start_endpoint(&mut identity, security.ops)?;
     let metrics = endpoint.as_ref().map(Endpoint::address);
     let ready_line = ready_line(&config, cores, listen, metrics);
     let membership = places.map(|(address, founders)| Membership {
@@ -83,7 +83,7 @@ pub fn serve(
         security: security.transport,
         ..boot::reactor_config(&config, &probe, cores, is_cluster)
     };
-    let node = endpoint.as_ref().map(Endpoint::node);
+    let console = crate::ops::start_console(&config, &node).map_err(BootError::of)?;
     let ending = highwater_reactor::run(
         reactor,
         addresses,
@@ -91,9 +91,8 @@ pub fn serve(
         move |_, post| {
             let cores = cores as u16;
             let shards = Shards { post, cores };
-            if let Some(node) = node {
-                node.serves(Box::new(shards.clone()));
-            }
+            node.serves(Box::new(shards.clone()));
+            console.get_or_init(|| shards.clone());
             supervisor.serves(shards, &format!("running on {listen}"));
             ready(listen, (!is_cluster).then_some(&ready_line));
         },
@@ -215,11 +214,9 @@ fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError
 fn start_endpoint(
     identity: &mut NodeIdentity,
     security: OpsSecurity,
-) -> Result<Option<Endpoint>, BootError> {
+) -> Result<(Arc<Node>, Option<Endpoint>), BootError> {
     let config = &identity.config;
-    let Some(address) = configuration::ops_address(config).map_err(BootError::of)? else {
-        return Ok(None);
-    };
+
     let (host, port) = &identity.advertised;
     let facts = NodeFacts {
         security,
@@ -233,10 +230,14 @@ fn start_endpoint(
         memory_budget: memory_pools(&MemoryBudget::of(config, identity.cores)),
     };
     let quarantine = quarantine_source(config.data_dir.clone());
-    let endpoint = Endpoint::start(address, facts, process_figures, quarantine);
+    let node = Arc::new(Node::new(facts, process_figures, quarantine));
+    let Some(address) = configuration::ops_address(config).map_err(BootError::of)? else {
+        return Ok((node, None));
+    };
+    let endpoint = Endpoint::start(address, Arc::clone(&node));
     let endpoint = endpoint.map_err(BootError::of)?;
     Arc::make_mut(&mut identity.config).ops_listen = endpoint.address().to_string();
-    Ok(Some(endpoint))
+    Ok((node, Some(endpoint)))
 }
 
 fn memory_pools(budget: &MemoryBudget) -> Vec<MemoryPool> {
@@ -358,7 +359,12 @@ fn ready_line(
 ) -> String {
     let ops = ops.map_or_else(String::new, |ops| {
         let scheme = if config.ops_tls { "https" } else { "http" };
-        format!(", metrics on {scheme}://{ops}/metrics")
+        let console = if config.ops_console == "off" {
+            String::new()
+        } else {
+            format!(", console on {scheme}://{ops}/")
+        };
+        format!("{console}, metrics on {scheme}://{ops}/metrics")
     });
     let mode = match config.advertise {
         Advertise::Node => "",

@@ -29,6 +29,8 @@ use crate::{Answer, Node, Question};
 
 /// Without the right, these routes give only their status.
 const PROBES: [&str; 3] = ["/health", "/ready", "/in-sync"];
+/// Why a request that fails [`is_own_host`] is rejected.
+pub const FOREIGN_HOST: &str = "the Host header names another host; add it to ops_hosts";
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 /// Passwords that need no second PBKDF2.
 const REMEMBERED_MAX: usize = 256;
@@ -57,8 +59,10 @@ pub struct AccessRules {
 pub struct OpsSecurity {
     pub tls: Option<Arc<Keys>>,
     pub needs_login: bool,
-    /// The names that `Host` may have, if it is checked.
-    pub hosts: Option<Vec<String>>,
+    /// The names that `Host` may have.
+    pub hosts: Vec<String>,
+    /// The console always checks.
+    pub checks_host: bool,
     pub super_users: Vec<String>,
     pub tokens: Arc<TokenVerifier>,
     pub audit: Option<Arc<dyn AuditLog>>,
@@ -79,7 +83,8 @@ impl OpsSecurity {
             .collect()
     }
 
-    fn record(&self, principal: &str, address: IpAddr, event: Event<'_>) {
+    /// Writes to the audit log.
+    pub fn record(&self, principal: &str, address: IpAddr, event: Event<'_>) {
         if let Some(log) = &self.audit {
             log.record(&Entry {
                 event,
@@ -94,13 +99,27 @@ impl OpsSecurity {
 /// By user: a credential, and a hash of the password that matched it.
 pub(crate) type Remembered = Mutex<BTreeMap<String, (Credential, Secret)>>;
 
-enum Claim {
+/// What a request presents.
+pub enum Claim {
     Nothing,
     Password(String, Secret),
     Token(Secret),
 }
 
-fn claim_of(headers: &HeaderMap) -> Claim {
+impl Claim {
+    /// Empty unless it has a password.
+    #[must_use]
+    pub fn user(&self) -> &str {
+        match self {
+            Claim::Password(user, _) => user,
+            Claim::Nothing | Claim::Token(_) => "",
+        }
+    }
+}
+
+/// Reads `Authorization`.
+#[must_use]
+pub fn claim_of(headers: &HeaderMap) -> Claim {
     match headers
         .get(header::AUTHORIZATION)
         .and_then(|it| it.to_str().ok()?.split_once(' '))
@@ -116,7 +135,8 @@ fn claim_of(headers: &HeaderMap) -> Claim {
 }
 
 /// A page whose DNS name was rebound to this node has a foreign name.
-fn is_own_host(hosts: &[String], headers: &HeaderMap) -> bool {
+#[must_use]
+pub fn is_own_host(hosts: &[String], headers: &HeaderMap) -> bool {
     let authority = headers
         .get(header::HOST)
         .and_then(|it| Authority::try_from(it.as_bytes()).ok());
@@ -144,10 +164,13 @@ fn accepts(node: &Node, user: &str, password: &Secret, credential: &Credential) 
     is_right
 }
 
-type Rejection = (StatusCode, String);
+/// A status and a reason.
+pub type Rejection = (StatusCode, String);
 type Restriction = Option<(Arc<Acls>, Subject)>;
 
-async fn rules_for(node: &Node, user: &str) -> Result<Box<AccessRules>, String> {
+/// # Errors
+/// Core 0 does not answer.
+pub async fn rules_for(node: &Node, user: &str) -> Result<Box<AccessRules>, String> {
     match query(
         node.cores().map_err(|it| it.reason)?,
         0,
@@ -170,12 +193,7 @@ async fn authorize(
     claim: Claim,
 ) -> Result<Restriction, Rejection> {
     let security = &node.facts.security;
-    let user = if let Claim::Password(user, _) = &claim {
-        user
-    } else {
-        ""
-    };
-    let rules = match rules_for(node, user).await {
+    let rules = match rules_for(node, claim.user()).await {
         Ok(rules) => rules,
         Err(why) if security.is_restricted.load(Ordering::Relaxed) => {
             return Err((StatusCode::SERVICE_UNAVAILABLE, why));
@@ -186,7 +204,7 @@ async fn authorize(
     security
         .is_restricted
         .store(is_restricted, Ordering::Relaxed);
-    let login = match &claim {
+    let subject = match &claim {
         Claim::Nothing if security.needs_login => {
             return Err((
                 StatusCode::UNAUTHORIZED,
@@ -194,32 +212,7 @@ async fn authorize(
             ));
         }
         _ if !security.needs_login && rules.mode == Mode::Off => return Ok(None),
-        Claim::Nothing => Ok(ANONYMOUS.to_owned()),
-        Claim::Password(user, password) => accepts(node, user, password, &rules.credential)
-            .then(|| format!("User:{user}"))
-            .ok_or(WRONG_PASSWORD),
-        Claim::Token(token) => {
-            let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
-            security
-                .tokens
-                .verify(token, None, now_ms)
-                .map(|it| format!("User:{}", it.0))
-        }
-    };
-    let subject = match login {
-        Ok(principal) => Subject::new(principal, address, &security.super_users),
-        Err(reason) => {
-            security.record(
-                &format!("User:{user}"),
-                address,
-                Event::LoginFailed {
-                    mechanism: "HTTP",
-                    reason,
-                },
-            );
-            tokio::time::sleep(FAILURE_DELAY).await;
-            return Err((StatusCode::UNAUTHORIZED, reason.into()));
-        }
+        _ => verify(node, address, &claim, &rules).await?,
     };
     check_right(security, &rules, &subject, path)?;
     Ok((rules.mode == Mode::Enforce).then_some((rules.acls, subject)))
@@ -233,12 +226,11 @@ pub(crate) async fn guard(
     next: Next,
 ) -> Response {
     let path = request.uri().path().to_owned();
-    let verdict = match &node.facts.security.hosts {
-        Some(hosts) if !is_own_host(hosts, request.headers()) => Err((
-            StatusCode::FORBIDDEN,
-            "the Host header names another host; add it to ops_hosts".into(),
-        )),
-        Some(_) | None => authorize(&node, address, &path, claim_of(request.headers())).await,
+    let verdict = match node.facts.security.checks_host {
+        true if !is_own_host(&node.facts.security.hosts, request.headers()) => {
+            Err((StatusCode::FORBIDDEN, FOREIGN_HOST.into()))
+        }
+        _ => authorize(&node, address, &path, claim_of(request.headers())).await,
     };
     let restriction = verdict.as_ref().ok().cloned().flatten();
     request.extensions_mut().insert(View { node, restriction });
@@ -255,7 +247,9 @@ pub(crate) async fn guard(
     }
 }
 
-fn check_right(
+/// # Errors
+/// The subject lacks the right on the cluster that the path needs.
+pub fn check_right(
     security: &OpsSecurity,
     rules: &AccessRules,
     subject: &Subject,
@@ -302,4 +296,46 @@ fn check_right(
         }
     }
     Ok(())
+}
+
+/// Finds out who has made a claim. `rules` are those for its user.
+///
+/// # Errors
+/// The password or token is wrong.
+pub async fn verify(
+    node: &Node,
+    address: IpAddr,
+    claim: &Claim,
+    rules: &AccessRules,
+) -> Result<Subject, Rejection> {
+    let (security, user) = (&node.facts.security, claim.user());
+    let login = match claim {
+        Claim::Nothing => Ok(ANONYMOUS.to_owned()),
+        Claim::Password(user, password) => accepts(node, user, password, &rules.credential)
+            .then(|| format!("User:{user}"))
+            .ok_or(WRONG_PASSWORD),
+        Claim::Token(token) => {
+            let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+            security
+                .tokens
+                .verify(token, None, now_ms)
+                .map(|it| format!("User:{}", it.0))
+        }
+    };
+    let subject = match login {
+        Ok(principal) => Subject::new(principal, address, &security.super_users),
+        Err(reason) => {
+            security.record(
+                &format!("User:{user}"),
+                address,
+                Event::LoginFailed {
+                    mechanism: "HTTP",
+                    reason,
+                },
+            );
+            tokio::time::sleep(FAILURE_DELAY).await;
+            return Err((StatusCode::UNAUTHORIZED, reason.into()));
+        }
+    };
+    Ok(subject)
 }

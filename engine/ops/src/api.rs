@@ -24,6 +24,7 @@ use crate::node::{Node, NotReady, readiness};
 use crate::refusals::refusals;
 use crate::text;
 use crate::view::View;
+use crate::visit;
 
 /// Topics in one answer, unless the request has a lower limit.
 const TOPICS_LISTED_MAX: usize = 1000;
@@ -85,9 +86,14 @@ pub(crate) fn router(node: Arc<Node>) -> Router {
     for (path, route) in routes() {
         router = router.route(path, route);
     }
-    router
+    let console = axum::routing::any(visit::pass_on).with_state(Arc::clone(&node));
+    let guarded = router
         .fallback(unknown)
-        .layer(from_fn_with_state(node, crate::access::guard))
+        .layer(from_fn_with_state(node, crate::access::guard));
+    // The console has a stricter guard of its own.
+    visit::PATHS
+        .iter()
+        .fold(guarded, |router, path| router.route(path, console.clone()))
 }
 
 async fn unknown() -> Response {
@@ -283,7 +289,18 @@ mod tests {
     fn every_route_is_described_and_nothing_else() {
         let described: serde_json::Value = serde_json::from_str(OPENAPI).expect("valid JSON");
         assert_eq!(described["openapi"], "3.1.0");
-        let paths = described["paths"].as_object().expect("an object of paths");
+        let mut paths = described["paths"]
+            .as_object()
+            .expect("an object of paths")
+            .clone();
+        // The console compares its own.
+        paths.retain(|_, methods| {
+            methods
+                .as_object()
+                .unwrap()
+                .values()
+                .all(|it| it["tags"][0] != "console")
+        });
         let described: BTreeSet<&str> = paths.keys().map(String::as_str).collect();
         let routed: BTreeSet<&str> = routes().iter().map(|(path, _)| *path).collect();
         assert_eq!(described, routed);

@@ -19,7 +19,7 @@ use crate::view::filtered;
 /// How long a core may take to answer.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// Partitions a core looks at for one question.
-const PARTITIONS_PER_QUESTION_MAX: usize = 4096;
+const PARTITIONS_PER_QUESTION_MAX: usize = 512;
 /// Topics in one answer of a core.
 const TOPICS_PER_QUESTION_MAX: usize = 1024;
 /// Connections listed per core.
@@ -69,19 +69,18 @@ impl Waiting {
 }
 
 /// The answer of one core.
-pub(crate) async fn query(
-    cores: &dyn Cores,
-    core: u16,
-    question: Question,
-) -> Result<Answer, Silent> {
+///
+/// # Errors
+/// It does not answer.
+pub async fn query(cores: &dyn Cores, core: u16, question: Question) -> Result<Answer, Silent> {
     Ok(filtered(cores, send(cores, core, question)?.wait().await?))
 }
 
 /// Queries all cores at once; their answers in the order of the cores.
-pub(crate) async fn query_all(
-    cores: &dyn Cores,
-    question: &Question,
-) -> Result<Vec<Answer>, Silent> {
+///
+/// # Errors
+/// A core that does not answer.
+pub async fn query_all(cores: &dyn Cores, question: &Question) -> Result<Vec<Answer>, Silent> {
     let waiting: Vec<Waiting> = (0..cores.count())
         .map(|core| send(cores, core, question.clone()))
         .collect::<Result<_, _>>()?;

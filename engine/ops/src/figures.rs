@@ -27,6 +27,7 @@ pub enum Question {
     Access {
         user: String,
     },
+    Inspect(crate::inspection::Inspect),
     /// Its own figures.
     Core,
     /// Its share of the topics in name order from `from` on: at most `topics_max`, and no further
@@ -97,6 +98,7 @@ pub struct GroupPlace {
 #[derive(Clone, Debug)]
 pub enum Answer {
     Access(Box<crate::access::AccessRules>),
+    Found(crate::inspection::Found),
     Core(Box<CoreFigures>),
     Topics {
         topics: Vec<TopicFigures>,

@@ -175,7 +175,10 @@ pub async fn one(cores: &dyn Cores, group: &str) -> Result<Option<GroupFigures>,
 }
 
 /// Gives each committed offset its distance to the high-water mark, in records and in time.
-async fn add_lags(cores: &dyn Cores, groups: &mut [GroupFigures]) -> Result<(), Silent> {
+///
+/// # Errors
+/// A core that does not answer.
+pub async fn add_lags(cores: &dyn Cores, groups: &mut [GroupFigures]) -> Result<(), Silent> {
     let mut marks: BTreeMap<(String, u32), Option<i64>> = BTreeMap::new();
     for committed in groups.iter().flat_map(|group| &group.committed) {
         marks.insert((committed.topic.clone(), committed.partition), None);

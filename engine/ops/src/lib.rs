@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod collect;
 pub mod figures;
 pub mod group_walk;
+pub mod inspection;
 pub mod metrics;
 pub mod node;
 pub mod refusals;
@@ -22,7 +23,8 @@ pub mod server;
 mod shipped;
 pub mod text;
 mod time_lag;
-mod view;
+pub mod view;
+pub mod visit;
 
 pub use collect::Cores;
 pub use figures::{Answer, OpenQuestion, Question};

@@ -49,6 +49,8 @@ pub struct Node {
     cores: OnceLock<Box<dyn Cores>>,
     is_stopping: AtomicBool,
     pub(crate) remembered: Remembered,
+    /// The way to the thread of the web console.
+    pub console: OnceLock<tokio::sync::mpsc::Sender<crate::visit::Visit>>,
 }
 
 /// Why a node is not ready.
@@ -70,7 +72,9 @@ impl NotReady {
 }
 
 impl Node {
-    pub(crate) fn new(
+    /// A node that does not serve yet.
+    #[must_use]
+    pub fn new(
         facts: NodeFacts,
         process: fn() -> ProcessFigures,
         quarantine: QuarantineSource,
@@ -82,6 +86,7 @@ impl Node {
             cores: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
             remembered: Remembered::default(),
+            console: OnceLock::new(),
         }
     }
 

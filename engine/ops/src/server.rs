@@ -21,13 +21,12 @@ use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
 
 use crate::api;
-use crate::figures::ProcessFigures;
-use crate::node::{Node, NodeFacts, QuarantineSource};
+use crate::node::Node;
 use places::{Places, Seat};
 
 /// Connections served at once; one more takes the place of another (`places`).
 const CONNECTIONS_MAX: usize = 64;
-/// Bytes of a request's head. Bodies are never read: a request that has one ends its connection.
+/// Bytes of a request's head. Only the console reads bodies.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 const HEADERS_MAX: usize = 64;
 /// How long a request's head may take to arrive, an idle connection included.
@@ -68,17 +67,12 @@ impl Endpoint {
     ///
     /// # Errors
     /// An address that cannot be bound, or no thread.
-    pub fn start(
-        address: SocketAddr,
-        facts: NodeFacts,
-        process: fn() -> ProcessFigures,
-        quarantine: QuarantineSource,
-    ) -> Result<Endpoint, OpsError> {
+    pub fn start(address: SocketAddr, node: Arc<Node>) -> Result<Endpoint, OpsError> {
         let listen = |error| OpsError::Listen { address, error };
         let listener = TcpListener::bind(address).map_err(listen)?;
         listener.set_nonblocking(true).map_err(listen)?;
         let bound = listener.local_addr().map_err(listen)?;
-        let node = Arc::new(Node::new(facts, process, quarantine));
+
         let (stop, stopped) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()

@@ -9,14 +9,15 @@ use crate::figures::GroupFigures;
 use crate::node::NotReady;
 use crate::{Answer, Cores, Node, OpenQuestion};
 
+/// See the module.
 #[derive(Clone)]
-pub(crate) struct View {
+pub struct View {
     pub node: Arc<Node>,
     pub restriction: Option<(Arc<Acls>, Subject)>,
 }
 
 impl View {
-    pub fn cores(&self) -> Result<&dyn Cores, NotReady> {
+    pub(crate) fn cores(&self) -> Result<&dyn Cores, NotReady> {
         self.node.cores().and(Ok(self))
     }
 }
@@ -56,6 +57,8 @@ pub(crate) fn filtered(cores: &dyn Cores, mut answer: Answer) -> Answer {
         | Answer::Marks(_)
         | Answer::Timestamps { .. }
         | Answer::Access(_) => {}
+        // The console shares these between its callers, and filters them itself.
+        Answer::Found(_) => {}
     }
     answer
 }

@@ -4,18 +4,24 @@
 //! Whoever writes from outside gets no mail back: an answer's way is part of the message.
 
 use std::collections::VecDeque;
+use std::io;
+use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use highwater_base::CoreId;
+use highwater_port::ConnectionInfo;
 
-use crate::mailbox::{CONTROL_OUTSIDE, Doorbell};
+use crate::mailbox::{CONTROL_OUTSIDE, Doorbell, Socket};
 
 /// Messages from outside that wait for one core, at most.
 pub const OUTSIDE_MESSAGES_MAX: usize = 256;
 
+/// A message, and the connection that it comes with.
+type Letter<M> = (M, Option<Socket>);
+
 /// What waits for one core.
 #[derive(Debug)]
-pub(crate) struct OutsideMail<M>(Mutex<VecDeque<M>>);
+pub(crate) struct OutsideMail<M>(Mutex<VecDeque<Letter<M>>>);
 
 impl<M> Default for OutsideMail<M> {
     fn default() -> OutsideMail<M> {
@@ -24,12 +30,12 @@ impl<M> Default for OutsideMail<M> {
 }
 
 impl<M> OutsideMail<M> {
-    fn list(&self) -> MutexGuard<'_, VecDeque<M>> {
+    fn list(&self) -> MutexGuard<'_, VecDeque<Letter<M>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The oldest message.
-    pub fn take(&self) -> Option<M> {
+    pub fn take(&self) -> Option<Letter<M>> {
         self.list().pop_front()
     }
 }
@@ -63,6 +69,32 @@ impl<M> OutsidePost<M> {
     /// # Errors
     /// The message, when [`OUTSIDE_MESSAGES_MAX`] wait or there is no such core.
     pub fn send(&self, to: CoreId, message: M) -> Result<(), OutsideFull<M>> {
+        self.post(to, message, None)
+    }
+
+    /// Opens a client connection within this process. The core gets the message in
+    /// [`highwater_port::Service::on_adopted`], and the limits on connections apply.
+    ///
+    /// # Errors
+    /// There are no descriptors, or too many messages wait.
+    pub fn connect(
+        &self,
+        to: CoreId,
+        info: ConnectionInfo,
+        frame_bytes_max: usize,
+        message: M,
+    ) -> io::Result<UnixStream> {
+        let (near, far) = UnixStream::pair()?;
+        self.post(
+            to,
+            message,
+            Some(Socket::new(far.into(), info, frame_bytes_max)),
+        )
+        .map_err(|_| io::ErrorKind::ResourceBusy)?;
+        Ok(near)
+    }
+
+    fn post(&self, to: CoreId, message: M, socket: Option<Socket>) -> Result<(), OutsideFull<M>> {
         let Some((mail, doorbell)) = self.cores.get(usize::from(to.0)) else {
             return Err(OutsideFull(message));
         };
@@ -70,7 +102,7 @@ impl<M> OutsidePost<M> {
         if list.len() >= OUTSIDE_MESSAGES_MAX {
             return Err(OutsideFull(message));
         }
-        list.push_back(message);
+        list.push_back((message, socket));
         drop(list);
         doorbell.set_control(CONTROL_OUTSIDE);
         Ok(())
@@ -92,7 +124,7 @@ mod tests {
         assert!(matches!(post.send(CoreId(0), 7), Err(OutsideFull(7))));
         assert!(matches!(post.send(CoreId(1), 8), Err(OutsideFull(8))));
         assert_ne!(doorbell.take_control() & CONTROL_OUTSIDE, 0);
-        let taken: Vec<usize> = std::iter::from_fn(|| mail.take()).collect();
+        let taken: Vec<usize> = std::iter::from_fn(|| mail.take().map(|it| it.0)).collect();
         assert_eq!(taken, (0..OUTSIDE_MESSAGES_MAX).collect::<Vec<_>>());
     }
 }

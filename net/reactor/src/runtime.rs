@@ -333,7 +333,13 @@ async fn read_mail<S: Service>(
             core.offload.wake();
         }
         if control & CONTROL_OUTSIDE != 0 {
-            while let Some(message) = outside.take() {
+            while let Some((message, socket)) = outside.take() {
+                if let Some(socket) = socket {
+                    if core.classes.admit(&socket.info).is_ok() {
+                        reader::start(&core, socket, &[], Origin::HandedOver { message });
+                    }
+                    continue;
+                }
                 let gauges = gauges::read(&core, &inbox);
                 core.step(|service, now, out| service.on_outside(now, &gauges, message, out));
             }

@@ -69,7 +69,7 @@ impl Batches {
     }
 }
 
-fn frame(api_key: ApiKey, version: i16) -> Vec<u8> {
+pub(crate) fn frame(api_key: ApiKey, version: i16) -> Vec<u8> {
     let mut frame = Vec::new();
     encode_request_header(
         api_key,
@@ -85,6 +85,10 @@ fn frame(api_key: ApiKey, version: i16) -> Vec<u8> {
 /// A produce request with the same batch for partitions 0 and up.
 #[must_use]
 pub fn produce_frame(batch: &[u8], partitions: usize) -> Vec<u8> {
+    produce_frame_to(TOPIC, batch, partitions)
+}
+
+pub(crate) fn produce_frame_to(topic_id: TopicId, batch: &[u8], partitions: usize) -> Vec<u8> {
     let data: Vec<PartitionProduceData<'_>> = (0..partitions)
         .map(|index| PartitionProduceData {
             index: index as i32,
@@ -92,7 +96,7 @@ pub fn produce_frame(batch: &[u8], partitions: usize) -> Vec<u8> {
         })
         .collect();
     let topics = [TopicProduceData {
-        topic_id: TOPIC,
+        topic_id,
         partition_data: Array::from(&data),
         ..Default::default()
     }];

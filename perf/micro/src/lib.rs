@@ -14,8 +14,10 @@ pub mod codec;
 pub mod disk;
 pub mod inputs;
 pub mod meter;
+mod metered;
 pub mod node;
 pub mod piece;
+pub mod replicated;
 pub mod tls;
 pub mod turn;
 

@@ -34,7 +34,7 @@ pub trait Piece {
 }
 
 /// The names of all pieces, in the order of the data path.
-pub const NAMES: [&str; 30] = [
+pub const NAMES: [&str; 31] = [
     "parse_produce",
     "batch_check_1k",
     "batch_check_64k",
@@ -53,6 +53,7 @@ pub const NAMES: [&str; 30] = [
     "turn_produce_1k",
     "turn_produce_1k_acls",
     "turn_produce_64k",
+    "replicated_produce_1k",
     "turn_fetch_1k",
     "turn_fetch_64k",
     "tls_produce_1k",
@@ -95,6 +96,7 @@ pub fn piece(name: &str) -> Option<Box<dyn Piece>> {
             1,
         )),
         "turn_produce_64k" => Box::new(ProduceTurn::new(64)),
+        "replicated_produce_1k" => Box::new(crate::replicated::ReplicatedProduce::start()),
         "turn_fetch_1k" => Box::new(FetchTurn::new(1)),
         "turn_fetch_64k" => Box::new(FetchTurn::new(64)),
         "tls_produce_1k" => Box::new(TlsExchange::new(1200, 64)),

@@ -55,7 +55,7 @@ impl ProduceTurn {
     }
 }
 
-fn produced_at(answer: &[u8]) -> Result<i64, String> {
+pub(crate) fn produced_at(answer: &[u8]) -> Result<i64, String> {
     let say = |error: DecodeError| error.to_string();
     let (_, at) = decode_response_header(ApiKey::Produce, PRODUCE_VERSION, answer).map_err(say)?;
     let answer = ProduceResponse::parse(PRODUCE_VERSION, &answer[at..]).map_err(say)?;

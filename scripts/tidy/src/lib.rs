@@ -46,6 +46,17 @@ pub const EDGES: &[(&str, &[&str])] = &[
     ("highwater-security", &["highwater-base"]),
     ("highwater-tls", &[]),
     ("highwater-ops", &["highwater-security", "highwater-tls"]),
+    (
+        "highwater-console",
+        &[
+            "highwater-base",
+            "highwater-cli",
+            "highwater-client",
+            "highwater-ops",
+            "highwater-security",
+            "highwater-wire",
+        ],
+    ),
     ("highwater-gossip", &["highwater-base"]),
     (
         "highwater-membership",
@@ -141,6 +152,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-node",
         &[
+            "highwater-console",
             "highwater-security",
             "highwater-tls",
             "highwater-gossip",
@@ -197,6 +209,8 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-perf-micro",
         &[
+            "highwater-gossip",
+            "highwater-sim-machines",
             "highwater-client",
             "highwater-tls",
             "highwater-base",

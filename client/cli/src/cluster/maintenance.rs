@@ -25,14 +25,20 @@ const TRANSFER_MS: u64 = 30_000;
 pub struct StopArguments {
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    stop: Stop,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Stop {
     /// ID of the node.
-    node: i32,
+    pub node: i32,
     /// Wait until it is safe, instead of exiting with 1.
     #[arg(long)]
-    wait: bool,
+    pub wait: bool,
     /// Accept an outage of partitions that need all their replicas, such as those with only one.
     #[arg(long)]
-    allow_unreplicated: bool,
+    pub allow_unreplicated: bool,
 }
 
 async fn min_insync(client: &Client, topic: &str) -> Result<usize, CommandError> {
@@ -48,10 +54,7 @@ async fn min_insync(client: &Client, topic: &str) -> Result<usize, CommandError>
 }
 
 /// What would stop without the node. Another node in maintenance counts as down, because it soon may be.
-async fn objections(
-    client: &Client,
-    arguments: &StopArguments,
-) -> Result<Vec<String>, CommandError> {
+async fn objections(client: &Client, arguments: &Stop) -> Result<Vec<String>, CommandError> {
     if client
         .call(Target::Any, &DescribeCluster)
         .await?
@@ -116,7 +119,7 @@ async fn objections(
     Ok(found)
 }
 
-async fn check(client: &Client, arguments: &StopArguments) -> Result<Vec<String>, CommandError> {
+async fn check(client: &Client, arguments: &Stop) -> Result<Vec<String>, CommandError> {
     let mut waiting = Waiting::default();
     loop {
         let found = objections(client, arguments).await?;
@@ -132,7 +135,7 @@ fn conclude(
     objections: &[String],
     success: &str,
 ) -> Result<(), CommandError> {
-    let (node, is_safe) = (arguments.node, objections.is_empty());
+    let (node, is_safe) = (arguments.stop.node, objections.is_empty());
     let text = match is_safe {
         true => format!("Node {node} {success}.\n"),
         false => format!(
@@ -157,26 +160,17 @@ pub(super) async fn can_stop(arguments: StopArguments) -> Result<(), CommandErro
     let client = arguments.common.connect.connect().await?;
     conclude(
         &arguments,
-        &check(&client, &arguments).await?,
+        &check(&client, &arguments.stop).await?,
         "can be stopped",
     )
 }
 
 pub(super) async fn maintain(arguments: StopArguments) -> Result<(), CommandError> {
-    let (client, node) = (arguments.common.connect.connect().await?, arguments.node);
-    let mut found = check(&client, &arguments).await?;
-    if found.is_empty() {
-        required(balancer::report(&client).await?)?;
-        set_mode(&client, node, Some("maintenance")).await?;
-        // Another operator may have done the same for another node meanwhile.
-        found = objections(&client, &arguments).await?;
-        if found.is_empty() {
-            found.extend(await_transfer(&client, node).await?);
-        }
-        if !found.is_empty() {
-            set_mode(&client, node, None).await?;
-        }
-    }
+    let (client, node) = (
+        arguments.common.connect.connect().await?,
+        arguments.stop.node,
+    );
+    let found = enter(&client, &arguments.stop, Waiting::default()).await?;
     conclude(
         &arguments,
         &found,
@@ -187,8 +181,12 @@ pub(super) async fn maintain(arguments: StopArguments) -> Result<(), CommandErro
 }
 
 /// Returns an objection if the node keeps leading.
-async fn await_transfer(client: &Client, node: i32) -> Result<Option<String>, CommandError> {
-    let (until_ns, mut waiting) = (client.now().plus_ms(TRANSFER_MS), Waiting::default());
+async fn await_transfer(
+    client: &Client,
+    node: i32,
+    mut waiting: Waiting,
+) -> Result<Option<String>, CommandError> {
+    let until_ns = client.now().plus_ms(TRANSFER_MS);
     loop {
         let layout = Layout::fetch(client).await?;
         let led = layout
@@ -205,9 +203,7 @@ async fn await_transfer(client: &Client, node: i32) -> Result<Option<String>, Co
 
 pub(super) async fn resume(common: Common, node: i32) -> Result<(), CommandError> {
     let (client, mut waiting) = (common.connect.connect().await?, Waiting::default());
-    Layout::fetch(&client).await?.require_node(node)?;
-    required(balancer::report(&client).await?)?;
-    set_mode(&client, node, None).await?;
+    leave(&client, node).await?;
     loop {
         let layout = Layout::fetch(&client).await?;
         layout.require_node(node)?;
@@ -234,4 +230,35 @@ pub(super) async fn resume(common: Common, node: i32) -> Result<(), CommandError
         &json!({ "resumed": node }),
         &format!("Node {node} is in service and in sync.\n"),
     )?)
+}
+
+/// Puts a node into maintenance, or returns the objections.
+pub(crate) async fn enter(
+    client: &Client,
+    stop: &Stop,
+    waiting: Waiting,
+) -> Result<Vec<String>, CommandError> {
+    let node = stop.node;
+    let mut found = check(client, stop).await?;
+    if found.is_empty() {
+        required(balancer::report(client).await?)?;
+        set_mode(client, node, Some("maintenance")).await?;
+        // Another operator may have done the same for another node meanwhile.
+        found = objections(client, stop).await?;
+        if found.is_empty() {
+            found.extend(await_transfer(client, node, waiting).await?);
+        }
+        if !found.is_empty() {
+            set_mode(client, node, None).await?;
+        }
+    }
+    Ok(found)
+}
+
+/// Ends the maintenance or drain of a node.
+pub(crate) async fn leave(client: &Client, node: i32) -> Result<(), CommandError> {
+    Layout::fetch(client).await?.require_node(node)?;
+    required(balancer::report(client).await?)?;
+    set_mode(client, node, None).await?;
+    Ok(())
 }

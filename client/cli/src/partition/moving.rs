@@ -112,12 +112,7 @@ async fn move_all(
     (moves, purpose): (&[Place], Purpose),
     patience: Patience,
 ) -> Result<(), CommandError> {
-    let partitions = moves.iter().map(|wanted| Reassignment {
-        topic: wanted.topic.clone(),
-        partition: wanted.partition,
-        brokers: Some(wanted.brokers.clone()),
-    });
-    reassign(client, partitions.collect(), purpose).await?;
+    start(client, moves, purpose).await?;
     if patience.no_wait {
         return Ok(());
     }
@@ -223,4 +218,18 @@ fn show_progress(done: usize, all: usize) {
         let _ = write!(stderr, "\r{done} of {all} partitions have moved{end}");
         let _ = stderr.flush();
     }
+}
+
+/// Requests moves without waiting for them.
+pub(crate) async fn start(
+    client: &Client,
+    moves: &[Place],
+    purpose: Purpose,
+) -> Result<(), CommandError> {
+    let partitions = moves.iter().map(|wanted| Reassignment {
+        topic: wanted.topic.clone(),
+        partition: wanted.partition,
+        brokers: Some(wanted.brokers.clone()),
+    });
+    reassign(client, partitions.collect(), purpose).await
 }

@@ -5,6 +5,7 @@
 
 mod acls;
 mod attempts;
+mod batches;
 mod cluster;
 mod compaction;
 mod configs;
@@ -30,6 +31,7 @@ mod versions;
 
 pub use acls::{CreateAcls, DeleteAcls, DescribeAcls};
 pub use attempts::{AfterFailure, Attempts};
+pub use batches::{FetchBatches, ProduceBatch};
 pub use cluster::{
     ClusterDescription, DescribeBalancer, DescribeCluster, DescribeVoters, DescribedBroker,
     ElectionInDoubt, ListElectionsInDoubt, UnregisterBroker,

@@ -52,9 +52,12 @@ pub struct Client<R: Runtime> {
     runtime: PhantomData<R>,
 }
 
+type Dial = Box<dyn Fn() -> std::io::Result<std::net::TcpStream>>;
+
 pub(super) struct Inner {
     settings: ClientSettings,
     bootstrap: Vec<String>,
+    dial: Option<Dial>,
     security: Security,
     clock: Clock,
     pub(super) metadata: RefCell<MetadataCache>,
@@ -136,12 +139,38 @@ impl<R: Runtime> Client<R> {
         settings: ClientSettings,
         security: Security,
     ) -> Result<Self, ClientError> {
-        let bootstrap = addresses_of(bootstrap)?;
+        Client::start(addresses_of(bootstrap)?, settings, security, None).await
+    }
+
+    /// On tokio: a client whose connections all come from `dial`, whichever broker they are meant for.
+    ///
+    /// # Errors
+    /// As [`Client::connect`].
+    pub async fn connect_through(
+        dial: Dial,
+        settings: ClientSettings,
+    ) -> Result<Self, ClientError> {
+        Client::start(
+            vec!["this node".to_owned()],
+            settings,
+            Security::default(),
+            Some(dial),
+        )
+        .await
+    }
+
+    async fn start(
+        bootstrap: Vec<String>,
+        settings: ClientSettings,
+        security: Security,
+        dial: Option<Dial>,
+    ) -> Result<Self, ClientError> {
         let client = Client {
             inner: Rc::new(Inner {
                 settings,
                 bootstrap,
                 security,
+                dial,
                 clock: R::clock(),
                 metadata: RefCell::default(),
                 links: RefCell::default(),
@@ -189,6 +218,17 @@ impl<R: Runtime> Client<R> {
     }
 
     pub(super) async fn open(&self, address: &str) -> Result<Rc<Link>, ClientError> {
+        if let Some(dial) = &self.inner.dial {
+            let connected = dial().and_then(R::adopt).map_err(|error| error.to_string());
+            return Link::over::<R>(
+                connected,
+                address,
+                &self.inner.settings.client_id,
+                self.connect_timeout(),
+                self.security(),
+            )
+            .await;
+        }
         Link::open_secure::<R>(
             address,
             &self.inner.settings.client_id,

@@ -84,11 +84,28 @@ impl Link {
         timeout: Duration,
         security: &Security,
     ) -> Result<Rc<Link>, ClientError> {
+        Link::over::<R>(
+            connect::<R>(address, timeout).await,
+            address,
+            client_id,
+            timeout,
+            security,
+        )
+        .await
+    }
+
+    pub(super) async fn over<R: Runtime>(
+        connected: Result<(R::Reader, R::Writer), String>,
+        address: &str,
+        client_id: &str,
+        timeout: Duration,
+        security: &Security,
+    ) -> Result<Rc<Link>, ClientError> {
         let failed = |reason: String| ClientError::Connect {
             address: address.to_string(),
             reason,
         };
-        let (mut reader, mut writer) = connect::<R>(address, timeout).await.map_err(failed)?;
+        let (mut reader, mut writer) = connected.map_err(failed)?;
         let tls = match &security.tls {
             Some(tls) => Some(
                 secure::handshake(tls, address, &mut reader, &mut writer, R::sleep(timeout))

@@ -6,8 +6,12 @@ use highwater_ops::figures::{
     BoundFigure, BoundScope, CommittedOffset, CoordinatorFigures, GroupDetail, GroupFigures,
     GroupPlace, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures, OFFSETS_LISTED_MAX,
 };
+use highwater_ops::inspection::{Found, PAGE_MAX};
 
 use crate::groups::Groups;
+
+/// Listing a group takes about as long as looking at this many offsets.
+const OFFSETS_PER_GROUP: usize = 8;
 
 impl Groups {
     /// The coordinator's own numbers.
@@ -87,6 +91,35 @@ impl Groups {
             }
         }
         page
+    }
+
+    /// A page of the groups, or of those with an offset in a topic.
+    pub(super) fn names(&self, after: Option<&GroupPlace>, topic: Option<&str>) -> Found {
+        let (mut names, mut work) = (Vec::new(), 0);
+        for view in self
+            .coordinator
+            .groups_after(after.map(|it| (it.partition, &it.group[..])))
+        {
+            let group = view.summary().group;
+            if topic.is_none_or(|topic| {
+                view.offsets()
+                    .inspect(|_| work += 1)
+                    .any(|it| it.topic == topic)
+            }) {
+                names.push(group.to_owned());
+            }
+            work += OFFSETS_PER_GROUP;
+            if work >= PAGE_MAX * OFFSETS_PER_GROUP {
+                return Found::GroupNames(
+                    names,
+                    Some(GroupPlace {
+                        partition: view.partition,
+                        group: group.to_owned(),
+                    }),
+                );
+            }
+        }
+        Found::GroupNames(names, None)
     }
 
     /// One group, if this core coordinates it.

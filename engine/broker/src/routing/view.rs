@@ -32,6 +32,8 @@ pub struct ClusterView {
     pub(crate) down: Vec<NodeId>,
     /// This node is cut off: its metadata may be stale.
     pub(super) is_isolated: bool,
+    /// Counts changes of the links and of the replicas in sync.
+    pub(crate) changes: u64,
 }
 
 impl ClusterView {
@@ -47,21 +49,25 @@ impl ClusterView {
             me,
             down: Vec::new(),
             is_isolated: false,
+            changes: 0,
         }
     }
 
     pub(crate) fn reach(&mut self, node: NodeId) {
         self.reachable.insert(node);
+        self.changes += 1;
         self.lost.remove(&node);
     }
 
     pub(crate) fn lose(&mut self, now: Now, node: NodeId) {
         if self.reachable.remove(&node) {
             self.lost.insert(node, now);
+            self.changes += 1;
         }
     }
 
     pub(crate) fn note_in_sync(&mut self, node: NodeId, state: NodeSync) {
+        self.changes += u64::from(self.in_sync.get(&node) != state.as_ref());
         match state {
             Some(state) => self.in_sync.insert(node, state),
             None => self.in_sync.remove(&node),

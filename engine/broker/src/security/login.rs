@@ -59,7 +59,7 @@ pub struct Verified {
 }
 
 impl Core {
-    fn set_subject(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
+    pub(crate) fn set_subject(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
         let connection = self
             .connections
             .get_mut(id)

@@ -44,7 +44,10 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
         Effect::Write(record) => metadata.node().queue((&record).into()),
         Effect::Request { from, ticket, body } => metadata.node().serve(cx, from, ticket, &body),
         Effect::Reply { ticket, body } => metadata.node().forwarding.receive(cx, ticket, &body),
-        Effect::Call(node, bytes) => serving::receive_bytes(cx, node, &bytes),
+        Effect::Call(node, bytes) => match bytes.strip_prefix(crate::ops::relay::PREFIX) {
+            Some(message) => cx.core.inbox.push(node, message),
+            None => serving::receive_bytes(cx, node, &bytes),
+        },
         Effect::Reached(node) => {
             cx.core.calls.resend_to(node);
             cx.core.cluster_view().reach(node);

@@ -111,6 +111,7 @@ pub struct Core {
     /// See [`crate::format`].
     pub is_format_raised: bool,
     pub calls: Calls,
+    pub(crate) inbox: crate::ops::relay::Inbox,
     pub guards: Guards,
     pub security: CoreSecurity,
     pub meters: Meters,

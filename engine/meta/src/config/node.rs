@@ -176,6 +176,7 @@ pub struct NodeConfig {
     pub ops_tls: bool,
     pub ops_login: bool,
     pub ops_hosts: Vec<String>,
+    pub ops_console: String,
     #[serde(default)]
     pub listener: BTreeMap<String, ListenerSettings>,
     /// `NAME://HOST:PORT` of each listener, once they are bound.

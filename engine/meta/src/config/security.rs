@@ -65,6 +65,13 @@ impl NodeConfig {
                 "off, accept, dial or require",
             );
         }
+        if !["auto", "off", "read", "write"].contains(&&self.ops_console[..]) {
+            return wrong(
+                "ops_console",
+                &self.ops_console[..],
+                "auto, off, read or write",
+            );
+        }
         if PrincipalRules::parse(&self.tls_principal_rules).is_none() {
             return wrong(
                 "tls_principal_rules",

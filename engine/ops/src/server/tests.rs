@@ -4,11 +4,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use super::*;
+use crate::NodeFacts;
 use crate::collect::Cores;
 use crate::figures::{
     Answer, ClusterFigures, CommittedOffset, CoreFigures, DamageFigures, DamagedPartition,
-    GroupDetail, GroupFigures, GroupPlace, GroupsPage, OpenQuestion, PartitionFigures, Question,
-    TopicFigures,
+    GroupDetail, GroupFigures, GroupPlace, GroupsPage, OpenQuestion, PartitionFigures,
+    ProcessFigures, Question, TopicFigures,
 };
 
 /// Two cores that answer at once; the second may be silent. Topics come one in a page.
@@ -153,7 +154,7 @@ impl Cores for TestCores {
             return false;
         }
         let answer = match &open.question {
-            Question::Access { .. } => return false,
+            Question::Access { .. } | Question::Inspect(_) => return false,
             Question::Core => Answer::Core(Box::new(CoreFigures {
                 core,
                 topics_of_node: 3,
@@ -218,7 +219,11 @@ fn endpoint(topics_max: usize) -> Endpoint {
     };
     let address = "127.0.0.1:0".parse().expect("an address");
     let quarantine = Box::new(Vec::new);
-    Endpoint::start(address, facts, ProcessFigures::default, quarantine).expect("a free port")
+    Endpoint::start(
+        address,
+        Arc::new(Node::new(facts, ProcessFigures::default, quarantine)),
+    )
+    .expect("a free port")
 }
 
 fn serving(topics_max: usize) -> Endpoint {
@@ -434,9 +439,11 @@ fn the_error_for_a_taken_port_has_the_remedy() {
     let endpoint = endpoint(1);
     let again = Endpoint::start(
         endpoint.address(),
-        NodeFacts::default(),
-        ProcessFigures::default,
-        Box::new(Vec::new),
+        Arc::new(Node::new(
+            NodeFacts::default(),
+            ProcessFigures::default,
+            Box::new(Vec::new),
+        )),
     );
     let error = again.err().expect("taken").to_string();
     assert!(error.contains("ops_listen"), "{error}");

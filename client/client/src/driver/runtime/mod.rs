@@ -42,6 +42,14 @@ pub trait Runtime: Copy + std::fmt::Debug + 'static {
         address: SocketAddr,
     ) -> impl Future<Output = io::Result<(Self::Reader, Self::Writer)>>;
 
+    /// The directions of a stream socket that is connected already.
+    ///
+    /// # Errors
+    /// The runtime cannot take it over.
+    fn adopt(_socket: std::net::TcpStream) -> io::Result<(Self::Reader, Self::Writer)> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Runs a task on this thread until it is done.
     fn spawn(task: impl Future<Output = ()> + 'static);
 

@@ -32,6 +32,11 @@ impl Runtime for Tokio {
         Ok(stream.into_split())
     }
 
+    fn adopt(socket: std::net::TcpStream) -> io::Result<(Self::Reader, Self::Writer)> {
+        socket.set_nonblocking(true)?;
+        Ok(TcpStream::from_std(socket)?.into_split())
+    }
+
     fn spawn(task: impl Future<Output = ()> + 'static) {
         tokio::task::spawn_local(task);
     }

@@ -1,0 +1,48 @@
+//! Carries messages between the consoles of two nodes, over the links that replicate. Messages may be lost.
+
+use std::collections::VecDeque;
+
+use highwater_base::NodeId;
+use highwater_ops::inspection::{Found, RELAYED_BYTES_MAX};
+use highwater_ops::{Answer, OpenQuestion};
+
+use crate::shard::core::Core;
+
+/// The calls of transactions begin with the number of a core, which is never this.
+pub const PREFIX: &[u8] = &[0xff; 2];
+const WAITING_MAX: usize = 128;
+
+/// Messages that the console has not collected, or its request for the next one.
+#[derive(Debug, Default)]
+pub struct Inbox {
+    waiting: VecDeque<Found>,
+    pub(super) collector: Option<OpenQuestion>,
+}
+
+impl Inbox {
+    pub fn push(&mut self, from: NodeId, bytes: &[u8]) {
+        if bytes.len() <= RELAYED_BYTES_MAX && self.waiting.len() < WAITING_MAX {
+            let message = Found::Inbox(from.0, bytes.to_vec());
+            match self.collector.take() {
+                Some(question) => question.answer(Answer::Found(message)),
+                None => self.waiting.push_back(message),
+            }
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Found> {
+        self.waiting.pop_front()
+    }
+}
+
+impl Core {
+    /// Nodes understand calls since the cluster version that has transactions.
+    pub(super) fn relay_to(&mut self, node: NodeId, bytes: &[u8]) -> bool {
+        self.stop.is_active()
+            && self.has_transactions()
+            && self
+                .replicator
+                .as_mut()
+                .is_some_and(|it| it.call(node, &[PREFIX, bytes].concat()))
+    }
+}

@@ -1,0 +1,198 @@
+//! The routes, and the tasks that they run on single nodes. `engine/ops/openapi.json` describes the routes.
+
+mod access;
+mod cluster;
+mod groups;
+mod records;
+mod topics;
+mod transactions;
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+
+use crate::Level::{self, Describe, Read, Write};
+use crate::arguments::Arguments;
+use crate::caller::Caller;
+use crate::failure::{Failure, Outcome};
+
+const ACL: &str = "principal host resource_type name pattern_type operation permission";
+
+/// Method, path after `/v1/`, the level that the console needs, and the fields.
+#[rustfmt::skip]
+const ROUTES: &[(&str, &str, Level, &str)] = &[
+    ("GET", "session", Describe, ""),
+    ("POST", "session", Describe, "user password token"),
+    ("DELETE", "session", Describe, ""),
+    ("GET", "cluster", Describe, ""),
+    ("GET", "cluster/history", Describe, "after span"),
+    ("GET", "cluster/moves", Describe, "skip"),
+    ("POST", "cluster/nodes", Write, "node action force"),
+    ("POST", "cluster/elections", Write, ""),
+    ("GET", "cluster/topics", Describe, "search skip"),
+    ("POST", "cluster/topics", Write, "topic partitions replication_factor settings"),
+    ("DELETE", "cluster/topics", Write, "topic"),
+    ("GET", "cluster/partitions", Describe, "topic skip"),
+    ("POST", "cluster/partitions", Write, "topic partitions"),
+    ("GET", "cluster/settings", Describe, "topic"),
+    ("POST", "cluster/settings", Write, "topic settings"),
+    ("GET", "cluster/offsets", Describe, "topic time"),
+    ("GET", "cluster/records", Read, "topic partition from to limit key value header"),
+    ("POST", "cluster/records", Write, "topic partition key value headers"),
+    ("GET", "cluster/download", Read, "topic partition offset part"),
+    ("GET", "cluster/groups", Describe, "search topic skip"),
+    ("GET", "cluster/group", Describe, "group"),
+    ("POST", "cluster/group", Write, "group topic offsets"),
+    ("GET", "cluster/transactions", Describe, "skip"),
+    ("GET", "cluster/users", Read, "search skip"),
+    ("POST", "cluster/users", Write, "user password replace"),
+    ("DELETE", "cluster/users", Write, "user"),
+    ("GET", "cluster/acls", Read, "search skip"),
+    ("POST", "cluster/acls", Write, ACL),
+    ("DELETE", "cluster/acls", Write, ACL),
+    ("GET", "cluster/quotas", Read, "search skip"),
+    ("POST", "cluster/quotas", Write, "entity quota value"),
+];
+
+pub(crate) fn find(method: &str, path: &str) -> Outcome<(Level, &'static str)> {
+    let mut of_path = ROUTES
+        .iter()
+        .filter(|it| path.strip_prefix("/v1/") == Some(it.1))
+        .peekable();
+    let status = if of_path.peek().is_some() {
+        StatusCode::METHOD_NOT_ALLOWED
+    } else {
+        StatusCode::NOT_FOUND
+    };
+    of_path
+        .find(|it| it.0 == method)
+        .map(|it| (it.2, it.3))
+        .ok_or(Failure(
+            status,
+            "no such route; /v1/openapi.json lists all".into(),
+        ))
+}
+
+/// A page of rows, and what is missing from it.
+fn listing(rows: Vec<Value>, total: usize, warnings: &[String]) -> Value {
+    Value::from_iter([
+        ("rows", Value::from(rows)),
+        ("total", total.into()),
+        ("warnings", warnings.into()),
+    ])
+}
+
+/// The partitions that the caller may see, as pairs of topic and index.
+fn visible(caller: &Caller, partitions: &[highwater_client::group::TopicPartition]) -> Value {
+    partitions
+        .iter()
+        .filter(|it| caller.sees_topic(&it.topic))
+        .map(|it| json!([it.topic, it.partition]))
+        .collect()
+}
+
+/// Runs a route that [`find`] has found.
+pub(crate) async fn respond(
+    caller: &Caller,
+    method: &str,
+    path: &str,
+    it: &Arguments,
+) -> Outcome<Response> {
+    let outcome = match (method, path.rsplit('/').next().unwrap_or_default()) {
+        ("GET", "cluster") => cluster::status(caller).await,
+        ("GET", "history") => cluster::history(caller, it).await,
+        ("GET", "moves") => cluster::moves(caller, it).await,
+        ("POST", "nodes") => cluster::act(caller, it).await,
+        ("POST", "elections") => cluster::elect(caller).await,
+        ("GET", "topics") => topics::list(caller, it).await,
+        ("POST", "topics") => topics::create(caller, it).await,
+        ("DELETE", "topics") => topics::delete(caller, it).await,
+        ("GET", "partitions") => topics::partitions(caller, it).await,
+        ("POST", "partitions") => topics::grow(caller, it).await,
+        ("GET", "settings") => topics::settings(caller, it).await,
+        ("POST", "settings") => topics::configure(caller, it).await,
+        ("GET", "offsets") => records::offsets(caller, it).await,
+        ("GET", "records") => records::at_leader(caller, "scan", it).await,
+        ("POST", "records") => records::produce(caller, it).await,
+        ("GET", "download") => return records::download(caller, it).await,
+        ("GET", "groups") => groups::list(caller, it).await,
+        ("GET", "group") => groups::describe(caller, it).await,
+        ("POST", "group") => groups::reset(caller, it).await,
+        ("GET", "transactions") => transactions::list(caller, it).await,
+        ("GET", "users") => access::users(caller, it).await,
+        ("POST", "users") => access::set_user(caller, it).await,
+        ("DELETE", "users") => access::delete_user(caller, it).await,
+        ("GET", "acls") => access::acls(caller, it).await,
+        (_, "acls") => access::set_acl(caller, it, method == "POST").await,
+        ("GET", "quotas") => access::quotas(caller, it).await,
+        ("POST", "quotas") => access::set_quota(caller, it).await,
+        _ => Err(Failure::missing("no such route")),
+    }?;
+    if method != "GET" {
+        caller.console.layout.expect_change().await;
+    }
+    Ok(Json(outcome).into_response())
+}
+
+/// The part of a route that needs this node's own state. Nodes of other releases call these too, so names
+/// and fields may be added but not changed.
+pub(crate) async fn run_here(caller: &Caller, task: &str, it: &Arguments) -> Outcome {
+    match task {
+        "status" => cluster::status_here(&caller.console).await,
+        "history" => Ok(caller.console.history.borrow().after(it.get("after")?)),
+        "shares" => topics::shares_here(caller, it).await,
+        "replicas" => topics::replicas_here(caller, it).await,
+        "offsets" => records::offsets_here(caller, it).await,
+        "scan" => records::scan_here(caller, it).await,
+        "download" => records::download_here(caller, it).await,
+        "produce" => records::produce_here(caller, it).await,
+        "group-names" => groups::names_here(caller, it).await,
+        "groups" => groups::summaries_here(caller, it).await,
+        "members" => groups::members_here(caller, it).await,
+        "lags" => groups::lags_here(caller, it).await,
+        "reset" => groups::reset_here(caller, it).await,
+        "transactions" => transactions::list_here(caller).await,
+        _ => Err(Failure::missing(format!(
+            "its release does not know {task:?}"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_route_is_described_with_its_fields_and_only_reads_are_open() {
+        let described: Value =
+            serde_json::from_str(include_str!("../../ops/openapi.json")).unwrap();
+        let all = described["paths"]
+            .as_object()
+            .unwrap()
+            .values()
+            .flat_map(|it| it.as_object().unwrap().values());
+        assert_eq!(
+            all.filter(|it| it["tags"][0] == "console").count(),
+            ROUTES.len()
+        );
+        for (method, path, level, fields) in ROUTES {
+            let route = &described["paths"][format!("/v1/{path}")][method.to_lowercase()];
+            let body = route["requestBody"]["content"]["application/json"]["schema"]["properties"]
+                .as_object();
+            let query = crate::caller::rows(&route["parameters"])
+                .iter()
+                .filter_map(|it| it["name"].as_str());
+            let names = std::collections::BTreeSet::from_iter(
+                body.into_iter().flatten().map(|it| &it.0[..]).chain(query),
+            );
+            assert!(route["summary"].is_string(), "{method} {path}");
+            assert_eq!(
+                names,
+                fields.split_whitespace().collect(),
+                "{method} {path}"
+            );
+            assert_eq!(*level == Write, *method != "GET" && *path != "session");
+        }
+    }
+}

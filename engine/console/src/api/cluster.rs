@@ -1,0 +1,195 @@
+//! Health, nodes, moves and elections.
+
+use highwater_cli::node_actions::{self, NodeAction};
+use highwater_client::calls::ElectPreferredLeaders;
+use highwater_ops::figures::DamageFigures;
+use highwater_ops::inspection::{Found, Inspect, Nodes};
+use highwater_ops::{cluster, collect, refusals};
+use serde_json::{Value, json};
+
+use super::listing;
+use crate::arguments::Arguments;
+use crate::caller::{Caller, rows};
+use crate::failure::{Failure, Outcome};
+use crate::layout::{Layout, lagging};
+use crate::{Console, MATCHING, wall_ms};
+
+/// What is wrong with the cluster and what to do, the worst first.
+fn findings(nodes: &Nodes, layout: &Layout) -> Vec<String> {
+    let mut findings = Vec::new();
+    if nodes.controller.is_none() {
+        findings.push("No controller is reachable. Start a majority of the nodes.".into());
+    }
+    if let count @ 1.. = layout.count(&|it| it.leader.is_none()) {
+        findings.push(format!(
+            "Partitions without a leader: {count}. They need a majority of their replicas."
+        ));
+    }
+    for node in &nodes.all {
+        let id = node.id;
+        findings.extend(match node.mode {
+            "replacing" => Some(format!(
+                "Node {id} is being replaced. Start its replacement."
+            )),
+            _ if !node.up => Some(format!(
+                "Node {id} is down. Restart it; its replicas catch up automatically."
+            )),
+            _ if layout.count(&|it| lagging(it).any(|it| it == id)) > 0 => Some(format!(
+                "Node {id} is catching up. Wait for it before you stop another node."
+            )),
+            "maintenance" => Some(format!(
+                "Node {id} is in maintenance. Resume it when the work is done."
+            )),
+            _ => None,
+        });
+    }
+    findings
+}
+
+pub(super) async fn status(caller: &Caller) -> Outcome {
+    let (reports, layout) =
+        futures_util::future::join(caller.on_all("status", &|_| Value::Null), caller.layout())
+            .await;
+    let (reports, layout, nodes) = (reports?, layout?, caller.console.nodes().await?);
+    let mut findings = findings(&nodes, &layout);
+    let listed = Vec::from_iter(nodes.all.iter().map(|node| {
+        let (report, mut row) = (reports.of(Some(node.id)), json!(node));
+        findings.extend(
+            rows(&report["problems"])
+                .iter()
+                .filter_map(|it| Some(format!("Node {} {}.", node.id, it.as_str()?))),
+        );
+        row["leaders"] = layout.count(&|it| it.leader == Some(node.id)).into();
+        row["replicas"] = layout.count(&|it| it.replicas.contains(&node.id)).into();
+        row["lagging"] = layout
+            .count(&|it| lagging(it).any(|it| it == node.id))
+            .into();
+        for field in [
+            "version",
+            "uptime_ms",
+            "cores",
+            "disk_bytes",
+            "disk_usable_bytes",
+        ] {
+            row[field] = report[field].clone();
+        }
+        row
+    }));
+    Ok(json!({
+        "controller": nodes.controller, "standalone": nodes.is_standalone, "nodes": listed,
+        "topics": layout.topics.len(), "partitions": layout.count(&|_| true), "findings": findings,
+        "elections": rows(&reports.of(nodes.controller)["elections"]), "warnings": reports.warnings,
+    }))
+}
+
+/// What only this node knows of its health. All callers share it, so it has no names.
+async fn health(console: &Console) -> Outcome {
+    let (mut cores, mut damage) = (
+        collect::core_figures(console.node.cores()?).await?,
+        DamageFigures::default(),
+    );
+    collect::damage(console.node.cores()?, 0)
+        .await?
+        .into_iter()
+        .for_each(|it| damage.add(it, 0));
+    // The layout tells what the cluster lacks.
+    cores[0]
+        .cluster
+        .iter_mut()
+        .for_each(|it| it.unreachable.clear());
+    let mut problems = Vec::from_iter(
+        cluster::lacks(&cores, &Default::default())
+            .iter()
+            .map(|it| format!("lacks {}: {}", it.what, it.because)),
+    );
+    cores[0].cluster = None;
+    problems.extend(
+        refusals::refusals(&cores, &damage)
+            .iter()
+            .map(|it| format!("rejects {}: {}", it.work, it.because)),
+    );
+    problems.extend(
+        damage
+            .any()
+            .then(|| "has corrupt or unverified partitions; its /health lists them".to_owned()),
+    );
+    Ok(json!({
+        "problems": problems, "version": console.node.facts.version,
+        "disk_bytes": cores[0].disk_bytes, "disk_usable_bytes": cores[0].disk_usable_bytes,
+    }))
+}
+
+pub(super) async fn status_here(console: &Console) -> Outcome {
+    let mut status = Value::clone(
+        &*console
+            .health
+            .get(console.nodes().await?.version, health(console))
+            .await?,
+    );
+    let Found::Elections(elections) = console.inspect(0, Inspect::Elections).await? else {
+        unreachable!("{MATCHING}")
+    };
+    status["elections"] = json!(elections);
+    status["uptime_ms"] = (wall_ms() - console.node.facts.started_ms).into();
+    status["cores"] = console.history.borrow().cores.clone().into();
+    Ok(status)
+}
+
+pub(super) async fn history(caller: &Caller, it: &Arguments) -> Outcome {
+    let after = it
+        .number("after", i64::MAX, Some(0))?
+        .max(wall_ms() - it.number("span", i64::MAX, Some(i64::MAX))?);
+    let found = caller
+        .on_all("history", &|_| json!({"after": after}))
+        .await?;
+    Ok(json!({
+        "now_ms": wall_ms(), "interval_ms": crate::history::INTERVAL_MS,
+        "nodes": found.results, "warnings": found.warnings,
+    }))
+}
+
+pub(super) async fn moves(caller: &Caller, it: &Arguments) -> Outcome {
+    let layout = caller.layout().await?;
+    let all = layout.topics.iter().flat_map(|(topic, partitions)| {
+        partitions
+            .iter()
+            .enumerate()
+            .filter_map(move |(index, it)| Some((topic, index, it.leader, it.moving.as_ref()?)))
+    });
+    let (page, total) = it.page(all.filter(|it| caller.sees_topic(it.0)))?;
+    let wanted = json!({"ranges": Vec::from_iter(page.iter().map(|it| (it.0, it.1, 1)))});
+    let found = caller.on_all("replicas", &|_| wanted.clone()).await?;
+    let listed = page.iter().map(|(topic, index, leader, (from, to))| {
+        let bytes = |node| found.of(node)[topic][index.to_string()]["log_bytes"].as_u64();
+        let copied = to.iter().map(|node| bytes(Some(*node)).unwrap_or(0)).min();
+        json!({
+            "topic": topic, "partition": index, "from": from, "to": to,
+            "bytes": bytes(*leader), "copied_bytes": copied,
+        })
+    });
+    Ok(listing(listed.collect(), total, &found.warnings))
+}
+
+pub(super) async fn act(caller: &Caller, it: &Arguments) -> Outcome {
+    let force = it.or_default("force")?;
+    let action = match &it.text("action")?[..] {
+        "maintain" => NodeAction::Maintain {
+            allow_unreplicated: force,
+        },
+        "drain" => NodeAction::Drain {
+            fewer_replicas: force,
+        },
+        "resume" => NodeAction::Resume,
+        other => {
+            return Err(Failure::invalid(format!(
+                "action is {other:?}; allowed is maintain, drain or resume"
+            )));
+        }
+    };
+    node_actions::perform(&caller.client().await?, it.int("node", None)?, action).await?;
+    Ok(json!({}))
+}
+
+pub(super) async fn elect(caller: &Caller) -> Outcome {
+    Ok(json!({"elected": caller.call(&ElectPreferredLeaders).await?}))
+}

@@ -1,0 +1,198 @@
+//! Topics, their partitions and their settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use highwater_client::calls::{
+    AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, CreatePartitions, CreateTopic,
+    DeleteTopic, DescribeConfigs,
+};
+use highwater_ops::figures::TopicFigures;
+use highwater_ops::inspection::{Found, Inspect, Placement};
+use highwater_ops::{Answer, Question, collect};
+use serde_json::json;
+
+use super::listing;
+use crate::MATCHING;
+use crate::arguments::{Arguments, ROWS_MAX};
+use crate::caller::{Caller, Gathered};
+use crate::failure::Outcome;
+use crate::layout::lagging;
+
+const TOPICS_PER_QUESTION: usize = 10;
+
+type Settings = BTreeMap<String, Option<String>>;
+
+pub(super) async fn list(caller: &Caller, it: &Arguments) -> Outcome {
+    let (layout, matches) = (caller.layout().await?, it.search()?);
+    let is_internal = |name: &str| name.starts_with("__");
+    let ordered = [false, true].into_iter().flat_map(|last| {
+        layout
+            .topics
+            .iter()
+            .filter(move |it| is_internal(it.0) == last)
+    });
+    let (page, total) = it.page(ordered.filter(|it| matches(it.0) && caller.sees_topic(it.0)))?;
+    let names = json!({"topics": Vec::from_iter(page.iter().map(|it| it.0))});
+    let shares = caller.on_all("shares", &|_| names.clone()).await?;
+    let listed = page
+        .iter()
+        .map(|(name, partitions)| row(name, partitions, &shares));
+    Ok(listing(listed.collect(), total, &shares.warnings))
+}
+
+pub(super) async fn shares_here(caller: &Caller, it: &Arguments) -> Outcome {
+    let mut sums = BTreeMap::<String, TopicFigures>::new();
+    for names in it.get::<Vec<String>>("topics")?.chunks(TOPICS_PER_QUESTION) {
+        for core in caller.console.cores()? {
+            let Found::Shares(shares) = caller
+                .console
+                .inspect(core, Inspect::Shares(names.to_vec()))
+                .await?
+            else {
+                unreachable!("{MATCHING}")
+            };
+            for share in shares {
+                sums.entry(share.name.clone())
+                    .and_modify(|sum| sum.add(&share))
+                    .or_insert(share);
+            }
+        }
+    }
+    Ok(json!(sums))
+}
+
+pub(super) async fn partitions(caller: &Caller, it: &Arguments) -> Outcome {
+    let (topic, partitions) = caller.topic(it).await?;
+    let ((page, total), skip) = (
+        it.page(partitions.iter().enumerate())?,
+        it.int("skip", Some(0))?,
+    );
+    let found = caller
+        .on_all(
+            "replicas",
+            &|_| json!({"ranges": [[topic, skip, ROWS_MAX]]}),
+        )
+        .await?;
+    let listed = page.into_iter().map(|(index, placement)| {
+        let mut row = json!(**placement);
+        row["partition"] = index.into();
+        row["log"] = found.of(placement.leader)[&topic][index.to_string()].clone();
+        row
+    });
+    Ok(listing(listed.collect(), total, &found.warnings))
+}
+
+/// This node's replicas by topic and index. A range is a topic, a first index and a count.
+pub(super) async fn replicas_here(caller: &Caller, it: &Arguments) -> Outcome {
+    let mut found = json!({});
+    for (topic, from, count) in it.get::<Vec<(String, u32, i64)>>("ranges")? {
+        for core in caller.console.cores()? {
+            let question = Question::Partitions {
+                topic: topic.clone(),
+                from,
+                partitions_max: ROWS_MAX.min(count as usize),
+            };
+            let Answer::Partitions { partitions, .. } =
+                collect::query(&caller.view, core, question).await?
+            else {
+                unreachable!("{MATCHING}")
+            };
+            for replica in partitions
+                .iter()
+                .filter(|it| i64::from(it.partition - from) < count)
+            {
+                found[&topic][replica.partition.to_string()] = json!(replica);
+            }
+        }
+    }
+    Ok(found)
+}
+
+pub(super) async fn create(caller: &Caller, it: &Arguments) -> Outcome {
+    let created = caller
+        .call(&CreateTopic {
+            name: it.text("topic")?,
+            partitions: it.int("partitions", Some(-1))?,
+            replication_factor: it.number("replication_factor", i16::MAX.into(), Some(-1))? as i16,
+            configs: it
+                .or_default::<Settings>("settings")?
+                .into_iter()
+                .filter_map(|it| Some((it.0, it.1?)))
+                .collect(),
+        })
+        .await?;
+    Ok(json!({"partitions": created.partitions, "replication_factor": created.replication_factor}))
+}
+
+pub(super) async fn delete(caller: &Caller, it: &Arguments) -> Outcome {
+    caller
+        .call(&DeleteTopic {
+            name: caller.topic(it).await?.0,
+        })
+        .await?;
+    Ok(json!({}))
+}
+
+pub(super) async fn grow(caller: &Caller, it: &Arguments) -> Outcome {
+    caller
+        .call(&CreatePartitions {
+            topic: caller.topic(it).await?.0,
+            total: it.int("partitions", None)?,
+        })
+        .await?;
+    Ok(json!({}))
+}
+
+pub(super) async fn settings(caller: &Caller, it: &Arguments) -> Outcome {
+    let entries = caller
+        .call(&DescribeConfigs {
+            resource: ConfigResource::Topic(caller.topic(it).await?.0),
+        })
+        .await?;
+    let listed = entries.iter().map(|it| {
+        json!({
+            "name": it.name, "value": it.value, "source": it.source.name(),
+            "read_only": it.read_only, "documentation": it.documentation,
+        })
+    });
+    Ok(listing(listed.collect(), entries.len(), &[]))
+}
+
+pub(super) async fn configure(caller: &Caller, it: &Arguments) -> Outcome {
+    let changes = it
+        .get::<Settings>("settings")?
+        .into_iter()
+        .map(|(name, value)| AlterConfig {
+            name,
+            operation: value.map_or(ConfigOperation::Unset, ConfigOperation::Set),
+        });
+    caller
+        .call(&AlterConfigs {
+            resource: ConfigResource::Topic(caller.topic(it).await?.0),
+            changes: changes.collect(),
+            validate_only: false,
+        })
+        .await?;
+    Ok(json!({}))
+}
+
+fn row(name: &str, partitions: &[Rc<Placement>], shares: &Gathered) -> Value {
+    let count = |is_counted: &dyn Fn(&Placement) -> bool| {
+        partitions.iter().filter(|it| is_counted(it)).count()
+    };
+    let nodes = BTreeSet::from_iter(partitions.iter().flat_map(|it| it.replicas.iter().copied()));
+    let nodes = nodes.into_iter().map(|node| json!({
+        "node": node, "leaders": count(&|it| it.leader == Some(node)),
+        "replicas": count(&|it| it.replicas.contains(&node)), "share": shares.of(Some(node))[name],
+    }));
+    let factor = partitions
+        .iter()
+        .map(|it| it.moving.as_ref().map_or(&it.replicas, |it| &it.1).len())
+        .min();
+    json!({
+        "topic": name, "partitions": partitions.len(), "replication_factor": factor,
+        "leaderless": count(&|it| it.leader.is_none()), "nodes": Vec::from_iter(nodes),
+        "under_replicated": count(&|it| lagging(it).next().is_some()),
+    })
+}

@@ -1,0 +1,302 @@
+//! Decides who is asking and whether they may, before any route runs.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::Json;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use highwater_base::mutants::mutant;
+use highwater_ops::access::{self, AccessRules, Claim};
+use highwater_ops::view::View;
+use highwater_ops::visit::Visit;
+use highwater_security::audit::Event;
+use highwater_security::authorizer::{Mode, Subject};
+use highwater_security::{ANONYMOUS, Secret};
+use serde_json::json;
+
+use crate::arguments::Arguments;
+use crate::caller::Caller;
+use crate::failure::{Failure, Outcome};
+use crate::sessions::Proof;
+use crate::{Console, api, assets};
+
+/// Trusted Types make the browser reject every assignment of HTML, so names and records stay text.
+const HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'; trusted-types 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("referrer-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// What the console offers. Each level includes those before it, and ACLs apply in addition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    Off,
+    /// Names, settings and figures.
+    Describe,
+    /// Records, and the lists of users, ACLs and quotas.
+    Read,
+    Write,
+}
+
+/// What the node's settings say.
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    /// `None` for `auto`.
+    pub level: Option<Level>,
+    /// The endpoint listens beyond loopback.
+    pub is_public: bool,
+    /// The endpoint or a listener authenticates its clients.
+    pub needs_login: bool,
+}
+
+impl Policy {
+    fn needs_login(self, rules: &AccessRules) -> bool {
+        self.needs_login && !mutant("A24") || rules.mode != Mode::Off
+    }
+
+    fn level(self, rules: &AccessRules) -> Level {
+        self.level
+            .unwrap_or(if self.is_public && !self.needs_login(rules) {
+                Level::Describe
+            } else {
+                Level::Write
+            })
+    }
+}
+
+pub(crate) async fn respond(console: &Rc<Console>, visit: &Visit) -> Response {
+    let mut response = route(console, visit)
+        .await
+        .unwrap_or_else(|Failure(status, why)| {
+            (status, Json(json!({"error": why}))).into_response()
+        });
+    for (name, value) in HEADERS {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+async fn route(console: &Rc<Console>, visit: &Visit) -> Outcome<Response> {
+    let (head, path) = (&visit.head, visit.head.uri.path());
+    if console.policy.level == Some(Level::Off) {
+        return Err(Failure::missing("the console is off; see ops_console"));
+    }
+    if !access::is_own_host(&console.node.facts.security.hosts, &head.headers) {
+        return Err(Failure::forbidden(access::FOREIGN_HOST));
+    }
+    if let (&Method::GET | &Method::HEAD, Some(asset)) = (&head.method, assets::find(path)) {
+        return Ok(asset);
+    }
+    check_origin(&head.method, &head.headers)?;
+    let (needed, fields) = api::find(head.method.as_str(), path)?;
+    let arguments = Arguments::of(head, &visit.body, fields)?;
+    if path == "/v1/session" {
+        return session(console, visit, &arguments).await;
+    }
+    let (subject, rules) = identify(console, visit).await?;
+    if console.policy.level(&rules) < needed && !mutant("A22") {
+        return Err(Failure::forbidden(match needed {
+            Level::Write => {
+                "this console cannot change anything; set ops_console = \"write\" to allow it"
+            }
+            _ => {
+                "without a login, this is shown only on loopback; set ops_console = \"read\" to allow it"
+            }
+        }));
+    }
+    api::respond(
+        &admit(console, subject, *rules, path)?,
+        head.method.as_str(),
+        path,
+        &arguments,
+    )
+    .await
+}
+
+/// Programs send neither header. No form can send JSON, and no response permits another origin's script to.
+fn check_origin(method: &Method, headers: &HeaderMap) -> Outcome<()> {
+    let text = |name: &str| headers.get(name).map(|it| it.to_str().unwrap_or_default());
+    let is_own = mutant("A21")
+        || text("origin").is_none_or(|it| {
+            it.split_once("://")
+                .is_some_and(|it| Some(it.1) == text("host"))
+        });
+    if !is_own || !matches!(text("sec-fetch-site"), None | Some("same-origin" | "none")) {
+        return Err(Failure::forbidden(
+            "cross-site requests are rejected; a proxy has to pass the Host header on",
+        ));
+    }
+    match method == Method::GET
+        || text("content-type").and_then(|it| it.split(';').next()) == Some("application/json")
+    {
+        true => Ok(()),
+        false => Err(Failure(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "send Content-Type: application/json".into(),
+        )),
+    }
+}
+
+async fn rules_for(console: &Console, user: &str) -> Outcome<Box<AccessRules>> {
+    access::rules_for(&console.node, user)
+        .await
+        .map_err(Failure::unavailable)
+}
+
+fn is_confidential(console: &Console, visit: &Visit) -> bool {
+    console.node.facts.security.tls.is_some() || visit.address.to_canonical().is_loopback()
+}
+
+async fn verify(
+    console: &Console,
+    visit: &Visit,
+    claim: &Claim,
+) -> Outcome<(Subject, Box<AccessRules>)> {
+    let rules = rules_for(console, claim.user()).await?;
+    // A proxy may send credentials of its own.
+    let claim = if console.policy.needs_login(&rules) {
+        claim
+    } else {
+        &Claim::Nothing
+    };
+    if console.policy.needs_login(&rules) && !is_confidential(console, visit) {
+        return Err(Failure::forbidden(
+            "the console needs a login, which it accepts only with ops_tls or over loopback",
+        ));
+    }
+    Ok((
+        access::verify(&console.node, visit.address, claim, &rules).await?,
+        rules,
+    ))
+}
+
+/// Without valid credentials the subject is anonymous.
+async fn identify(console: &Console, visit: &Visit) -> Outcome<(Subject, Box<AccessRules>)> {
+    let facts = &console.node.facts;
+    let session = console.sessions.borrow().find(facts, &visit.head.headers);
+    match session.map(|it| (it.user, it.proof)) {
+        Some((_, Proof::Token(token))) => {
+            return verify(console, visit, &Claim::Token(token)).await;
+        }
+        Some((user, Proof::Credential(credential))) => {
+            let rules = rules_for(console, &user).await?;
+            if rules.credential == credential || mutant("A23") {
+                return Ok((
+                    Subject::new(
+                        format!("User:{user}"),
+                        visit.address,
+                        &facts.security.super_users,
+                    ),
+                    rules,
+                ));
+            }
+        }
+        None => {}
+    }
+    verify(console, visit, &access::claim_of(&visit.head.headers)).await
+}
+
+fn require_login(console: &Console, subject: &Subject, rules: &AccessRules) -> Outcome<()> {
+    match console.policy.needs_login(rules) && subject.principal == ANONYMOUS {
+        true => Err(Failure(
+            StatusCode::UNAUTHORIZED,
+            "log in with a password or a token".into(),
+        )),
+        false => Ok(()),
+    }
+}
+
+fn admit(
+    console: &Rc<Console>,
+    subject: Subject,
+    rules: AccessRules,
+    path: &str,
+) -> Outcome<Caller> {
+    require_login(console, &subject, &rules)?;
+    access::check_right(&console.node.facts.security, &rules, &subject, path)?;
+    console.last_used.set(Instant::now());
+    let view = View {
+        node: Arc::clone(&console.node),
+        restriction: (rules.mode == Mode::Enforce).then(|| (rules.acls, subject.clone())),
+    };
+    Ok(Caller {
+        console: Rc::clone(console),
+        subject,
+        view,
+    })
+}
+
+/// This node applies its own rules, which may be stricter than those of the node that asks.
+pub(crate) async fn admit_relayed(
+    console: &Rc<Console>,
+    principal: String,
+    address: IpAddr,
+) -> Outcome<Caller> {
+    let facts = &console.node.facts;
+    let subject = Subject::new(principal, address, &facts.security.super_users);
+    admit(
+        console,
+        subject,
+        *rules_for(console, "").await?,
+        "/v1/cluster",
+    )
+    .map_err(|it| Failure::forbidden(format!("node {}: {}", facts.node_id, it.1)))
+}
+
+async fn session(console: &Console, visit: &Visit, arguments: &Arguments) -> Outcome<Response> {
+    let facts = &console.node.facts;
+    let cookie = match visit.head.method {
+        Method::POST => {
+            let claim = match arguments.get::<Option<String>>("token")? {
+                Some(token) => Claim::Token(Secret::new(token)),
+                None => Claim::Password(
+                    arguments.text("user")?,
+                    Secret::new(arguments.text("password")?),
+                ),
+            };
+            let (subject, rules) = verify(console, visit, &claim).await?;
+            if subject.principal == ANONYMOUS {
+                return Err(Failure::invalid("this console needs no login"));
+            }
+            facts.security.record(
+                &subject.principal,
+                visit.address,
+                Event::Login { mechanism: "HTTP" },
+            );
+            let proof = if let Claim::Token(token) = claim {
+                Proof::Token(token)
+            } else {
+                Proof::Credential(rules.credential)
+            };
+            console
+                .sessions
+                .borrow_mut()
+                .begin(facts, subject.user(), proof)
+        }
+        Method::DELETE => console
+            .sessions
+            .borrow_mut()
+            .end(facts, &visit.head.headers),
+        _ => {
+            let (subject, rules) = identify(console, visit).await?;
+            require_login(console, &subject, &rules)?;
+            return Ok(Json(json!({
+                "user": (subject.principal != ANONYMOUS).then(|| subject.user()), "node": facts.node_id,
+                "may_change": console.policy.level(&rules) == Level::Write,
+            })).into_response());
+        }
+    };
+    Ok(([(header::SET_COOKIE, cookie)], Json(json!({}))).into_response())
+}

@@ -1,0 +1,199 @@
+//! Requests between the consoles of two nodes. Nodes trust each other's word on who the caller is.
+//!
+//! A request and its reply are JSON, cut into messages. The sender waits for a receipt after each message,
+//! so that a large record never fills a link that replicates. A lost message fails the request.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use highwater_ops::inspection::{Found, Inspect, RELAYED_BYTES_MAX};
+use highwater_ops::{Answer, OpenQuestion, Question};
+use highwater_security::Secret;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::task::spawn_local;
+
+use crate::Console;
+use crate::arguments::Arguments;
+use crate::caller::Caller;
+use crate::failure::{Failure, Outcome};
+
+const HEADER_BYTES: usize = 9;
+const DOCUMENT_BYTES_MAX: usize = 160 << 20;
+/// With more exchanges in progress, requests of other nodes are dropped.
+const EXCHANGES_MAX: usize = 512;
+const SILENCE: Duration = Duration::from_secs(10);
+
+/// Bits of a message's first byte. A receipt has neither of the last two.
+const FROM_CALLER: u8 = 1;
+const FIRST: u8 = 2;
+const LAST: u8 = 4;
+
+/// The other node, whether it is the caller, and the caller's number for the exchange.
+type Key = (i32, bool, u64);
+
+#[derive(Default)]
+pub(crate) struct Relay(RefCell<BTreeMap<Key, mpsc::Sender<Part>>>);
+
+type Part = (u8, Vec<u8>);
+
+struct Exchange {
+    console: Rc<Console>,
+    key: Key,
+    parts: mpsc::Receiver<Part>,
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        self.console.relay.0.borrow_mut().remove(&self.key);
+    }
+}
+
+impl Exchange {
+    fn open(console: &Rc<Console>, key: Key) -> Exchange {
+        let (sender, parts) = mpsc::channel(1);
+        console.relay.0.borrow_mut().insert(key, sender);
+        Exchange {
+            console: Rc::clone(console),
+            key,
+            parts,
+        }
+    }
+
+    fn failure(&self, what: &str) -> Failure {
+        Failure::unavailable(format!("node {} {what}", self.key.0))
+    }
+
+    async fn post(&self, flags: u8, bytes: &[u8]) -> Outcome<()> {
+        let (node, is_reply, number) = self.key;
+        let message = [
+            &[if is_reply { flags } else { flags | FROM_CALLER }],
+            &number.to_le_bytes()[..],
+            bytes,
+        ]
+        .concat();
+        match self
+            .console
+            .inspect(0, Inspect::Relay(node, message))
+            .await?
+        {
+            Found::Relay(true) => Ok(()),
+            _ => {
+                Err(self
+                    .failure("is unreachable, or the cluster needs `highwater cluster upgrade`"))
+            }
+        }
+    }
+
+    async fn next(&mut self) -> Outcome<Part> {
+        tokio::time::timeout(SILENCE, self.parts.recv())
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(|| self.failure("does not respond"))
+    }
+
+    async fn send(&mut self, document: Value) -> Outcome<()> {
+        let text = document.to_string();
+        drop(document);
+        let (mut rest, mut flags) = (text.as_bytes(), FIRST);
+        while let Some(part) = rest.split_off(..RELAYED_BYTES_MAX - HEADER_BYTES) {
+            self.post(std::mem::take(&mut flags), part).await?;
+            self.next().await?;
+        }
+        self.post(flags | LAST, rest).await
+    }
+
+    async fn receive(&mut self) -> Outcome {
+        let mut text = Vec::new();
+        while text.len() < DOCUMENT_BYTES_MAX {
+            let (flags, part) = self.next().await?;
+            text.extend(part);
+            if flags & LAST != 0 {
+                return serde_json::from_slice(&text)
+                    .ok()
+                    .filter(Value::is_object)
+                    .ok_or_else(|| self.failure("sent an invalid message"));
+            }
+            self.post(0, &[]).await?;
+        }
+        Err(self.failure("sent more than 160 MiB"))
+    }
+
+    async fn serve(mut self) -> Outcome<()> {
+        let mut request = Arguments(self.receive().await?);
+        let outcome = async {
+            let address = request
+                .text("address")?
+                .parse()
+                .map_err(|_| Failure::invalid("invalid address"))?;
+            let caller =
+                crate::guard::admit_relayed(&self.console, request.text("principal")?, address)
+                    .await?;
+            crate::api::run_here(
+                &caller,
+                &request.text("task")?,
+                &Arguments(request.0["arguments"].take()),
+            )
+            .await
+        };
+        let reply = match outcome.await {
+            Ok(result) => Value::from_iter([("result", result)]),
+            Err(Failure(status, why)) => json!({"status": status.as_u16(), "error": why}),
+        };
+        self.send(reply).await
+    }
+}
+
+/// Runs a task of [`crate::api::run_here`] on another node.
+pub(crate) async fn ask(caller: &Caller, node: i32, task: &str, arguments: Value) -> Outcome {
+    // Random, because a reply may reach the next process.
+    let number = Secret::random()
+        .expose()
+        .iter()
+        .fold(0, |number, byte| number << 8 | u64::from(*byte));
+    let mut exchange = Exchange::open(&caller.console, (node, false, number));
+    exchange
+        .send(json!({
+            "principal": caller.subject.principal, "address": caller.subject.host.to_string(),
+            "task": task, "arguments": arguments,
+        }))
+        .await?;
+    let mut reply = Arguments(exchange.receive().await?);
+    match reply.get("error")? {
+        Some(why) => Err(Failure(
+            StatusCode::from_u16(reply.int("status", None)? as u16)
+                .unwrap_or(StatusCode::BAD_GATEWAY),
+            why,
+        )),
+        None => Ok(reply.0["result"].take()),
+    }
+}
+
+/// Takes the messages that arrive on one core, until the node stops.
+pub(crate) async fn listen(console: Rc<Console>, core: u16) {
+    while let Ok(cores) = console.node.cores() {
+        let (question, answer) = OpenQuestion::new(Question::Inspect(Inspect::Inbox));
+        cores.send(core, question);
+        let Ok(Answer::Found(Found::Inbox(node, message))) = answer.await else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let Some(([flags, number @ ..], part)) = message.split_first_chunk::<HEADER_BYTES>() else {
+            continue;
+        };
+        let (key, open) = (
+            (node, flags & FROM_CALLER != 0, u64::from_le_bytes(*number)),
+            &console.relay.0,
+        );
+        if key.1 && flags & FIRST != 0 && open.borrow().len() < EXCHANGES_MAX {
+            spawn_local(Exchange::open(&console, key).serve());
+        }
+        if let Some(exchange) = open.borrow().get(&key) {
+            drop(exchange.try_send((*flags, part.to_vec())));
+        }
+    }
+}

@@ -1,0 +1,180 @@
+// Where replicas and leaders are, what moves, and the actions on nodes.
+
+import { get, send } from "../api.js";
+import { badge, h, muted, table, topicLink } from "../dom.js";
+import { bytes, count, duration } from "../format.js";
+import { dialog, select } from "../forms.js";
+import { health, nodeState } from "./overview.js";
+
+/** @import { View } from "../view.js" */
+
+/** The button, what it does, and what forcing it accepts. */
+const ACTIONS = {
+  maintain: [
+    "Start maintenance",
+    "If the cluster can do without the node, its leaders move away and you can stop it.",
+    "Accept an outage of partitions that need all their replicas (--allow-unreplicated)",
+  ],
+  drain: [
+    "Drain",
+    "All its replicas move to other nodes, and it gets no new ones.",
+    "Accept fewer replicas if too few nodes remain (--fewer-replicas)",
+  ],
+  resume: ["Resume", "The node can lead and get replicas again.", ""],
+};
+
+/**
+ * @param {View} view
+ * @param {number} node
+ * @param {keyof typeof ACTIONS} action
+ */
+function nodeAction(view, node, action) {
+  const [title, effect, risk] = ACTIONS[action];
+  return view.action(
+    title,
+    () =>
+      dialog(
+        `${title}: node ${node}`,
+        [h("p", {}, effect), risk && select(risk, "force", ["No", "Yes"])],
+        title,
+        async ({ force }) => {
+          await send("POST", "cluster/nodes", { node, action, force: force === "Yes" });
+          return `Node ${node} is ${{ maintain: "in maintenance and can be stopped", drain: "being drained", resume: "in service" }[action]}.`;
+        },
+      ),
+    `node ${node}`,
+  );
+}
+
+function electLeaders() {
+  dialog(
+    "Elect preferred leaders",
+    h("p", {}, "Each partition's first replica takes over, if it is in sync."),
+    "Elect",
+    async () => `Leaders that changed: ${(await send("POST", "cluster/elections")).elected}.`,
+  );
+}
+
+/**
+ * @param {View} view
+ * @param {Cluster} cluster
+ */
+function racks(view, cluster) {
+  const max = Math.max(1, ...cluster.nodes.map((it) => it.replicas));
+  /**
+   * @param {string} name
+   * @param {number} value
+   */
+  const bar = (name, value) => h("label", {}, `${name}: ${count(value)}`, h("progress", { value, max }));
+  /** @param {ClusterNode} node */
+  const card = (node) =>
+    h(
+      "div",
+      { class: "node" },
+      h("h3", {}, `Node ${node.id} `, nodeState(cluster, node)),
+      bar("Leaders", node.leaders),
+      bar("Replicas", node.replicas),
+      !cluster.standalone &&
+        h(
+          "div",
+          { class: "row" },
+          nodeAction(view, node.id, node.mode === "active" ? "maintain" : "resume"),
+          node.replicas > 0 && nodeAction(view, node.id, "drain"),
+        ),
+    );
+  return h(
+    "div",
+    { class: "grid" },
+    [...Map.groupBy(cluster.nodes, (it) => it.rack || it.id).values()].map((own) =>
+      h("div", { class: "card" }, muted(own[0].rack ? `Rack ${own[0].rack}` : "No rack"), own.map(card)),
+    ),
+  );
+}
+
+/** @param {View} view */
+async function moves(view) {
+  const listing = await get("cluster/moves", { skip: view.fields.moves });
+  return view.paged(
+    listing,
+    table("Moves", listing.rows, "No replica is moving.", [
+      ["Topic", (it) => topicLink(it.topic), "text"],
+      ["Partition", (it) => it.partition, "number"],
+      ["From", (it) => it.from.join(", ")],
+      ["To", (it) => it.to.join(", ")],
+      [
+        "Progress",
+        (it) => [
+          h("progress", { value: it.copied_bytes, max: it.bytes || 1, "aria-label": "Copied" }),
+          ` ${bytes(it.copied_bytes)} of ${bytes(it.bytes)}`,
+        ],
+      ],
+    ]),
+    "moves",
+  );
+}
+
+/** @param {View} view */
+async function replicaMap(view) {
+  const listing = await get("cluster/topics", view.selection);
+  const ids = [...new Set(listing.rows.flatMap((it) => it.nodes.map((it) => it.node)))].sort(
+    (a, b) => a - b,
+  );
+  /**
+   * @param {number} id
+   * @returns {[string, (topic: Topic) => Child]}
+   */
+  const column = (id) => [
+    `Node ${id}`,
+    (topic) => {
+      const it = topic.nodes.find((it) => it.node === id);
+      return (
+        it && badge(it.leaders ? "good" : "muted", `leads ${count(it.leaders)} of ${count(it.replicas)}`)
+      );
+    },
+  ];
+  return view.paged(
+    listing,
+    table("Replicas by topic", listing.rows, view.empty("There are no topics."), [
+      ["Topic", (it) => topicLink(it.topic), "text"],
+      ...ids.map(column),
+    ]),
+  );
+}
+
+/** @param {View} view */
+export function clusterPage(view) {
+  const top = view.live(async () => {
+    const [cluster, moving] = await Promise.all([get("cluster"), moves(view)]);
+    return [
+      health(cluster),
+      h("h2", {}, "Nodes by rack"),
+      racks(view, cluster),
+      h("h2", {}, "Moves"),
+      moving,
+      h("h2", {}, "Recent elections"),
+      table(
+        "Elections",
+        cluster.elections.slice(0, 20),
+        cluster.standalone
+          ? "A standalone node holds no elections."
+          : "The current controller has held no election.",
+        [
+          ["When", (it) => `${duration(it.ago_ms)} ago`],
+          ["Cause", (it) => it.cause, "text"],
+          ["Former leader", (it) => it.former_leader, "number"],
+          ["Partitions", (it) => count(it.partitions), "number"],
+          ["Longest", (it) => duration(it.longest_us / 1000), "number"],
+        ],
+      ),
+      !cluster.standalone &&
+        h("div", { class: "row" }, view.action("Elect preferred leaders", electLeaders)),
+    ];
+  });
+  return [
+    h("h1", {}, "Cluster"),
+    top,
+    h("h2", {}, "Replicas by topic"),
+    view.searchBar(),
+    view.live(() => replicaMap(view)),
+  ];
+}

@@ -1,0 +1,172 @@
+// Health, nodes, throughput, and where the time of a produce goes.
+
+import { get } from "../api.js";
+import { chart } from "../chart.js";
+import { address, badge, h, muted, notice, table, tiles, update, warnings } from "../dom.js";
+import { bytes, count, duration, rate, sum } from "../format.js";
+import { select, valuesOf } from "../forms.js";
+
+/** @import { View } from "../view.js" */
+
+const STAGES = ["total", "queue", "disk", "replication", "reply"];
+const SPANS = { 1: "Last minute", 5: "Last 5 minutes", 15: "Last 15 minutes", 60: "Last hour" };
+
+/** @param {Cluster} cluster */
+export function health(cluster) {
+  const all = [...cluster.findings, ...cluster.warnings];
+  const fine = cluster.partitions
+    ? "Healthy: every partition has a leader and all its replicas in sync."
+    : "Healthy, and without topics so far.";
+  return h("div", { role: "status" }, all.length ? warnings(all) : notice("good", fine));
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {ClusterNode} node
+ */
+export const nodeState = (cluster, node) => [
+  node.up ? badge("good", "up") : badge("bad", "down"),
+  node.up && node.lagging > 0 && badge("warn", "catching up"),
+  node.mode !== "active" && badge("warn", node.mode),
+  !cluster.standalone && node.id === cluster.controller && badge("muted", "controller"),
+];
+
+/**
+ * @param {ClusterNode[]} nodes
+ * @param {keyof Core} name
+ */
+function total(nodes, name) {
+  const cores = nodes.flatMap((it) => it.cores ?? []);
+  return cores.length ? sum(cores.map((it) => it[name])) : null;
+}
+
+/**
+ * @param {View} view
+ * @param {Cluster} cluster
+ */
+function nodeTables(view, cluster) {
+  const chosen = cluster.nodes.find((it) => cluster.standalone || String(it.id) === view.fields.node);
+  return [
+    h("h2", {}, "Nodes"),
+    table("Nodes", cluster.nodes, "No node has joined yet.", [
+      ["Node", (it) => h("a", { href: address("", { ...view.fields, node: it.id }) }, `Node ${it.id}`)],
+      ["State", (it) => nodeState(cluster, it)],
+      ["Address", (it) => it.address],
+      ["Version", (it) => it.version],
+      ["Uptime", (it) => duration(it.uptime_ms), "number"],
+      ["Cores", (it) => it.cores?.length || null, "number"],
+      ["Leaders", (it) => count(it.leaders), "number"],
+      ["In", (it) => rate(total([it], "bytes_in_per_s")), "number"],
+      ["Out", (it) => rate(total([it], "bytes_out_per_s")), "number"],
+      ["Disk free", (it) => bytes(it.disk_usable_bytes), "number"],
+    ]),
+    chosen && [
+      h("h2", {}, `Cores of node ${chosen.id}`),
+      table("Cores", [...(chosen.cores ?? []).entries()], "The node has not reported yet.", [
+        ["Core", ([core]) => core],
+        ["Replicas", ([, it]) => count(it.partitions), "number"],
+        ["Connections", ([, it]) => count(it.connections), "number"],
+        ["In", ([, it]) => rate(it.bytes_in_per_s), "number"],
+        ["Out", ([, it]) => rate(it.bytes_out_per_s), "number"],
+      ]),
+    ],
+  ];
+}
+
+/** @param {View} view */
+function charts(view) {
+  const { node } = view.fields;
+  const minutes = Object.hasOwn(SPANS, view.fields.minutes) ? view.fields.minutes : "5";
+  const spanMs = Number(minutes) * 60_000;
+  const latency = ["p50", "p99", "p99.9"].map((it) =>
+    chart(view, it, STAGES, (us) => duration(us && us / 1000)),
+  );
+  const traffic = [
+    chart(view, "Records per second", ["in", "out"], count),
+    chart(view, "Bytes per second", ["in", "out"], rate),
+  ];
+  /** @type {Map<number, Map<number, Sample>>} By time and node. */
+  const samples = new Map();
+  let after = 0;
+  const status = view.live(async () => {
+    const { nodes, now_ms, interval_ms } = await get("cluster/history", { after, span: spanMs });
+    // Not every node has taken the newest sample yet.
+    const end = Math.floor(now_ms / interval_ms - 0.25) * interval_ms;
+    after = end - 3 * interval_ms;
+    for (const [id, own] of nodes.filter(([id]) => !node || String(id) === node)) {
+      for (const it of own) samples.set(it[0], (samples.get(it[0]) ?? new Map()).set(id, it));
+    }
+    const times = Array.from(
+      { length: spanMs / interval_ms },
+      (_, back) => end - back * interval_ms,
+    ).reverse();
+    for (const time of samples.keys()) if (time < times[0]) samples.delete(time);
+    const columns = times.map((time) => [...(samples.get(time)?.values() ?? [])]);
+    for (const [at, it] of traffic.entries())
+      it.show(
+        times,
+        [at, at + 2].map((kind) =>
+          columns.map((all) => (all.length ? sum(all.map((it) => it[1][kind])) : null)),
+        ),
+      );
+    for (const [at, it] of latency.entries())
+      it.show(
+        times,
+        STAGES.map((_, stage) =>
+          columns.map((all) => Math.max(0, ...all.map((it) => it[2][stage][at] ?? 0)) || null),
+        ),
+      );
+    return muted(
+      columns.flat().some((it) => it[2][0][0])
+        ? `Percentiles over 2 s, of ${node ? `node ${node}` : "the slowest node"}. The stages' percentiles do not add up to the total.`
+        : "Nothing was produced in this period.",
+    );
+  }, 2000);
+  const period = h(
+    "form",
+    { class: "bar" },
+    select("Period", "minutes", SPANS, minutes),
+    node && h("a", { href: address("", { minutes }) }, "All nodes"),
+    status,
+  );
+  period.onchange = () => {
+    location.hash = address("", { node, ...valuesOf(period) });
+  };
+  return [
+    h("h2", {}, "Produce latency"),
+    period,
+    h(
+      "div",
+      { class: "grid" },
+      latency.map((it) => it.element),
+    ),
+    h("h2", {}, "Throughput"),
+    h(
+      "div",
+      { class: "grid" },
+      traffic.map((it) => it.element),
+    ),
+  ];
+}
+
+/** @param {View} view */
+export function overviewPage(view) {
+  const below = h("div");
+  const summary = view.live(async () => {
+    const cluster = await get("cluster");
+    const { nodes } = cluster;
+    update(below, nodeTables(view, cluster));
+    return [
+      health(cluster),
+      tiles({
+        "Nodes up": `${nodes.filter((it) => it.up).length} of ${nodes.length}`,
+        Topics: count(cluster.topics),
+        Partitions: count(cluster.partitions),
+        Connections: count(total(nodes, "connections")),
+        In: rate(total(nodes, "bytes_in_per_s")),
+        Out: rate(total(nodes, "bytes_out_per_s")),
+      }),
+    ];
+  });
+  return [h("h1", {}, "Overview"), summary, charts(view), below];
+}

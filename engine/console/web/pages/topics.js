@@ -1,0 +1,233 @@
+// The list of topics, and one topic with its partitions and settings.
+
+import { get, send } from "../api.js";
+import { address, badge, h, table, tabs, topicLink } from "../dom.js";
+import { bytes, count, rate, sum } from "../format.js";
+import { assignments, dialog, field, input } from "../forms.js";
+import { groupList } from "./groups.js";
+import { produceRecord, recordBrowser } from "./records.js";
+
+/** @import { View } from "../view.js" */
+
+const TABS = {
+  "topics/partitions": "Partitions",
+  "topics/records": "Records",
+  "topics/settings": "Settings",
+  "topics/groups": "Readers",
+};
+
+function createTopic() {
+  const optional = { type: "number", min: 1, placeholder: "The cluster's default" };
+  dialog(
+    "Create a topic",
+    [
+      input("Name", "topic", { required: true }),
+      input("Partitions", "partitions", optional),
+      input("Replication factor", "factor", optional),
+      field("Settings, one name=value per line", h("textarea", { name: "settings" })),
+    ],
+    "Create",
+    async (it) => {
+      const topic = it.topic.trim();
+      await send("POST", "cluster/topics", {
+        topic,
+        partitions: it.partitions || null,
+        replication_factor: it.factor || null,
+        settings: Object.fromEntries(assignments(it.settings)),
+      });
+      location.hash = address("topics/partitions", { topic });
+      return `Created ${topic}.`;
+    },
+  );
+}
+
+/** @param {string} topic */
+function growTopic(topic) {
+  dialog(
+    `Add partitions to ${topic}`,
+    [
+      h("p", {}, "Keys will map to other partitions than before. Partitions cannot be removed again."),
+      input("New total", "partitions", { type: "number", min: 2, required: true }),
+    ],
+    "Add",
+    async ({ partitions }) => {
+      await send("POST", "cluster/partitions", { topic, partitions });
+      return `${topic} has ${partitions} partitions.`;
+    },
+  );
+}
+
+/** @param {string} topic */
+function deleteTopic(topic) {
+  dialog(
+    `Delete ${topic}`,
+    [
+      h("p", {}, "Clients lose the topic and all its records."),
+      input("Type its name to confirm", "name", { required: true }),
+    ],
+    "Delete",
+    async ({ name }) => {
+      if (name.trim() !== topic) throw new Error(`That is not "${topic}".`);
+      await send("DELETE", "cluster/topics", { topic });
+      location.hash = address("topics");
+      return `Deleted ${topic}.`;
+    },
+  );
+}
+
+/**
+ * @param {string} topic
+ * @param {Setting} setting
+ * @param {boolean} isReset
+ */
+function configure(topic, setting, isReset) {
+  const { name } = setting;
+  dialog(
+    `${isReset ? "Reset" : "Change"} ${name}`,
+    [
+      h("p", {}, setting.documentation),
+      isReset
+        ? h("p", {}, `The cluster's default replaces ${setting.value}.`)
+        : input("Value", "value", { value: setting.value ?? "" }),
+    ],
+    "Apply",
+    async ({ value }) => {
+      await send("POST", "cluster/settings", { topic, settings: { [name]: value?.trim() ?? null } });
+      return `Changed ${name}.`;
+    },
+  );
+}
+
+/** @param {Topic} topic */
+function topicState(topic) {
+  if (topic.leaderless) return badge("bad", `${topic.leaderless} without leader`);
+  return topic.under_replicated
+    ? badge("warn", `${topic.under_replicated} under-replicated`)
+    : badge("good", "healthy");
+}
+
+/** @param {View} view */
+export function topicsPage(view) {
+  /** @type {{ at: number, rows: Topic[] }} */
+  let last = { at: 0, rows: [] };
+  const list = view.live(async () => {
+    const listing = await get("cluster/topics", view.selection);
+    const before = last;
+    last = { at: performance.now(), rows: listing.rows };
+    /**
+     * Node by node, because a node's counters begin at its start.
+     * @param {Topic} row
+     * @param {keyof Share} name
+     */
+    const growth = (row, name) => {
+      const earlier = before.rows.find((it) => it.topic === row.topic)?.nodes;
+      const steps = earlier?.map(
+        ({ node, share }) =>
+          share &&
+          Math.max(0, (row.nodes.find((it) => it.node === node)?.share?.[name] ?? 0) - share[name]),
+      );
+      return rate(steps && (sum(steps) * 1000) / (last.at - before.at));
+    };
+    return view.paged(
+      listing,
+      table("Topics", listing.rows, view.empty("There are no topics yet, or none that you may describe."), [
+        ["Topic", (it) => topicLink(it.topic), "text"],
+        ["State", topicState],
+        ["Partitions", (it) => count(it.partitions), "number"],
+        ["Replicas", (it) => it.replication_factor, "number"],
+        ["Size of all replicas", (it) => bytes(sum(it.nodes.map((it) => it.share?.log_bytes))), "number"],
+        ["In", (it) => growth(it, "bytes_in"), "number"],
+        ["Out", (it) => growth(it, "bytes_out"), "number"],
+      ]),
+    );
+  });
+  return [h("h1", {}, "Topics"), view.searchBar(view.action("Create topic", createTopic)), list];
+}
+
+/** @param {Compaction} state */
+function compaction(state) {
+  if (state.blocked) return badge("bad", state.blocked);
+  if (state.percent != null) return `compacting, ${state.percent}%`;
+  return `${state.compacted_below == null ? "no pass yet" : `compacted below ${state.compacted_below}`}, ${bytes(state.dirty_bytes)} dirty`;
+}
+
+/** @param {View} view */
+function partitionList(view) {
+  const { topic } = view.fields;
+  return view.live(async () => {
+    const listing = await get("cluster/partitions", { topic, skip: view.fields.skip });
+    return view.paged(
+      listing,
+      table("Partitions", listing.rows, "There are no more partitions.", [
+        [
+          "Partition",
+          ({ partition }) => h("a", { href: address("topics/records", { topic, partition }) }, partition),
+        ],
+        ["Leader", (it) => it.leader ?? badge("bad", "none")],
+        [
+          "Replicas",
+          (it) =>
+            it.replicas.map((node) =>
+              it.in_sync.includes(node) ? badge("good", node) : badge("warn", `${node} not in sync`),
+            ),
+        ],
+        ["Start offset", (it) => it.log?.log_start, "number"],
+        ["End offset", (it) => it.log?.high_watermark, "number"],
+        ["Size", (it) => bytes(it.log?.log_bytes), "number"],
+        listing.rows.some((it) => it.log?.compaction) && [
+          "Compaction",
+          (it) => it.log?.compaction && compaction(it.log.compaction),
+        ],
+      ]),
+    );
+  });
+}
+
+/** @param {View} view */
+function settingList(view) {
+  const { topic } = view.fields;
+  return view.live(async () =>
+    table(
+      "Settings",
+      (await get("cluster/settings", { topic })).rows.sort(
+        (a, b) => Number(b.source === "topic") - Number(a.source === "topic"),
+      ),
+      "There are no settings.",
+      [
+        ["Setting", (it) => it.name, "text"],
+        ["Value", (it) => it.value, "text"],
+        ["Source", (it) => badge(it.source === "default" ? "muted" : "good", it.source)],
+        view.mayChange && [
+          "Actions",
+          (it) =>
+            !it.read_only && [
+              it.source === "topic" && view.action("Reset", () => configure(topic, it, true), it.name),
+              view.action("Change", () => configure(topic, it, false), it.name),
+            ],
+          "number",
+        ],
+      ],
+    ),
+  );
+}
+
+/** @param {View} view */
+export function topicPage(view) {
+  const { topic } = view.fields;
+  const body =
+    { "topics/records": recordBrowser, "topics/settings": settingList, "topics/groups": groupList }[
+      view.path
+    ] ?? partitionList;
+  return [
+    h("h1", {}, topic),
+    h(
+      "div",
+      { class: "row" },
+      view.action("Produce a record", () => produceRecord(topic)),
+      view.action("Add partitions", () => growTopic(topic)),
+      view.action("Delete topic", () => deleteTopic(topic)),
+    ),
+    tabs("Topic", TABS, view.path, { topic }),
+    body(view),
+  ];
+}

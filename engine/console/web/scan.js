@@ -1,0 +1,101 @@
+// Reads the partitions of a topic in turns, one bounded request at a time.
+
+import { get } from "./api.js";
+import { sum } from "./format.js";
+
+/** Offsets that a backward scan covers in one turn, at most. */
+const SPAN_MAX = 100_000;
+
+/** @typedef {{ partition: number, low: number, high: number, span: number }} Range What is left to read. */
+
+export class Scan {
+  /** @type {Range[]} */
+  ranges = [];
+  /** @type {string[]} */
+  warnings = [];
+  scanned = 0;
+
+  /** @param {Fields} fields */
+  constructor(fields) {
+    this.fields = fields;
+    this.isBackward = (fields.start ?? "newest") === "newest";
+  }
+
+  get left() {
+    return sum(this.ranges.map((it) => Math.max(0, it.high - it.low)));
+  }
+
+  /** Learns where the partitions begin and end. Forward scans extend to the new ends. */
+  async locate() {
+    const { topic, partition, start, offset } = this.fields;
+    const time = start === "time" ? Date.parse(this.fields.time) : null;
+    const listing = await get("cluster/offsets", { topic, time });
+    this.warnings = listing.warnings;
+    if (Number(partition) >= listing.total)
+      throw new Error(`There is no partition ${partition}; the last is ${listing.total - 1}.`);
+    const known = new Map(this.ranges.map((it) => [it.partition, it]));
+    for (const it of listing.rows.filter((it) => !partition || Number(partition) === it.partition)) {
+      const low = { live: it.end, time: it.at_time ?? it.end, offset: Number(offset) || 0 }[start] ?? 0;
+      const range = known.get(it.partition) ?? { partition: it.partition, low, high: it.end, span: 0 };
+      if (!known.has(it.partition)) this.ranges.push(range);
+      range.low = Math.max(range.low, it.start);
+      if (!this.isBackward) range.high = it.end;
+    }
+  }
+
+  /**
+   * Reads from the next partition, which gets its share of `wanted`.
+   * @param {number} wanted
+   * @param {AbortSignal} signal
+   */
+  async step(wanted, signal) {
+    const open = this.ranges.filter((it) => it.low < it.high);
+    const [range] = open;
+    this.ranges.push(...this.ranges.splice(this.ranges.indexOf(range), 1));
+    const { topic, key, value, header } = this.fields;
+    const limit = Math.ceil(wanted / open.length);
+    const span = Math.max(range.span, limit);
+    const first = this.isBackward ? Math.max(range.low, range.high - span) : range.low;
+    const found = [];
+    let from = first;
+    do {
+      /** @type {Responses["cluster/records"]} */
+      const { records, next } = await get("cluster/records", {
+        topic,
+        partition: range.partition,
+        from,
+        to: range.high,
+        limit: limit - found.length,
+        key,
+        value,
+        header,
+      });
+      signal.throwIfAborted();
+      if (next === from)
+        throw new Error(
+          `Partition ${range.partition} has sent nothing at offset ${from}; it may be throttled. Try again.`,
+        );
+      found.push(...records);
+      from = next;
+    } while (this.isBackward && from < range.high && found.length < limit);
+    if (!this.isBackward) range.low = from;
+    else if (from < range.high) {
+      // Logs are read forward, and newer matches may follow these.
+      range.span = Math.floor((range.high - first) / 4);
+      return [];
+    } else
+      Object.assign(range, { high: first, span: found.length < limit ? Math.min(span * 4, SPAN_MAX) : 0 });
+    this.scanned += from - first;
+    return found;
+  }
+
+  /**
+   * Skips all but the last records, and returns how many it has skipped.
+   * @param {number} kept
+   */
+  skipToEnd(kept) {
+    const before = this.left;
+    for (const it of this.ranges) it.low = Math.max(it.low, it.high - kept);
+    return before - this.left;
+  }
+}

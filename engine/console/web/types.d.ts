@@ -1,0 +1,131 @@
+// The responses of the routes, as engine/ops/openapi.json describes them.
+
+type Child = Node | string | number | false | null | undefined | Child[];
+type Fields = Record<string, string>;
+type Pair = [topic: string, partition: number];
+type Listing<Row> = { rows: Row[]; total: number; warnings: string[] };
+type Session = { user: string | null; node: number; may_change: boolean };
+
+type Core = { connections: number; partitions: number; bytes_in_per_s: number; bytes_out_per_s: number };
+type ClusterNode = {
+  id: number;
+  address: string;
+  rack: string | null;
+  up: boolean;
+  mode: string;
+  leaders: number;
+  replicas: number;
+  lagging: number;
+  version: string | null;
+  uptime_ms: number | null;
+  disk_usable_bytes: number | null;
+  cores: Core[] | null;
+};
+type Election = {
+  ago_ms: number;
+  former_leader: number | null;
+  cause: string;
+  partitions: number;
+  longest_us: number;
+};
+type Cluster = {
+  controller: number | null;
+  standalone: boolean;
+  nodes: ClusterNode[];
+  topics: number;
+  partitions: number;
+  findings: string[];
+  elections: Election[];
+  warnings: string[];
+};
+type Sample = [ms: number, traffic: number[], stages: (number | null)[][]];
+type Move = {
+  topic: string;
+  partition: number;
+  from: number[];
+  to: number[];
+  bytes: number | null;
+  copied_bytes: number;
+};
+
+type Share = { log_bytes: number; bytes_in: number; bytes_out: number };
+type Topic = {
+  topic: string;
+  partitions: number;
+  replication_factor: number;
+  leaderless: number;
+  under_replicated: number;
+  nodes: { node: number; leaders: number; replicas: number; share: Share | null }[];
+};
+type Compaction = {
+  compacted_below: number | null;
+  dirty_bytes: number;
+  percent: number | null;
+  blocked: string | null;
+};
+type Partition = {
+  partition: number;
+  leader: number | null;
+  replicas: number[];
+  in_sync: number[];
+  log: {
+    log_start: number;
+    high_watermark: number;
+    log_bytes: number;
+    compaction: Compaction | null;
+  } | null;
+};
+type Setting = {
+  name: string;
+  value: string | null;
+  source: string;
+  read_only: boolean;
+  documentation: string | null;
+};
+
+type Offsets = { partition: number; start: number; end: number; at_time?: number | null };
+type Excerpt = { size: number; base64: string } | null;
+type StoredRecord = {
+  partition: number;
+  offset: number;
+  timestamp: number;
+  key: Excerpt;
+  value: Excerpt;
+  headers: Excerpt[][];
+  header_count: number;
+};
+
+type Lag = { lag: number | null; lag_ms: number | null };
+type GroupSummary = Lag & { group: string; state: string; member_count: number; lag_is_partial: boolean };
+type Group = GroupSummary & {
+  coordinator: number;
+  members: { member: string; client_id: string; host: string; assigned: Pair[] }[] | null;
+  offsets: (Lag & { topic: string; partition: number; offset: number })[];
+};
+type Transaction = {
+  id: string;
+  state: string;
+  producer_id: number;
+  age_ms: number | null;
+  timeout_ms: number;
+  partitions: Pair[];
+};
+type Quota = { entity: Record<string, string | null>; quota: string; value: number };
+
+type Responses = {
+  session: Session;
+  cluster: Cluster;
+  "cluster/history": { now_ms: number; interval_ms: number; nodes: [number, Sample[]][] };
+  "cluster/moves": Listing<Move>;
+  "cluster/topics": Listing<Topic>;
+  "cluster/partitions": Listing<Partition>;
+  "cluster/settings": Listing<Setting>;
+  "cluster/offsets": Listing<Offsets>;
+  "cluster/records": { records: StoredRecord[]; next: number };
+  "cluster/groups": Listing<GroupSummary>;
+  "cluster/group": Group;
+  "cluster/transactions": Listing<Transaction>;
+  "cluster/users": Listing<{ user: string; mechanisms: string[] }>;
+  "cluster/acls": Listing<Fields>;
+  "cluster/quotas": Listing<Quota>;
+};

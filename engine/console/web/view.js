@@ -1,0 +1,132 @@
+// One page while it is open: the fields of its URL, and the parts that refresh themselves.
+
+import { ApiError } from "./api.js";
+import { address, button, failure, h, muted, update, warnings } from "./dom.js";
+import { count } from "./format.js";
+import { field } from "./forms.js";
+
+export const ROWS_PER_PAGE = 50;
+const REFRESH_MS = 3000;
+const TYPING_MS = 200;
+
+export class View {
+  /**
+   * @param {Session} session
+   * @param {AbortSignal} signal
+   */
+  constructor(session, signal) {
+    const url = new URL(`page:${location.hash.slice(2).replace(/^\/+/, "")}`);
+    this.path = url.pathname;
+    /** @type {Fields} */
+    this.fields = Object.fromEntries(url.searchParams);
+    this.mayChange = session.may_change;
+    this.signal = signal;
+  }
+
+  /**
+   * Changes the URL, and refreshes without rebuilding the page.
+   * @param {Fields} fields
+   */
+  set(fields) {
+    if (this.signal.aborted) return;
+    Object.assign(this.fields, fields);
+    history.replaceState(null, "", address(this.path, this.fields));
+    dispatchEvent(new Event("changed"));
+  }
+
+  /**
+   * Runs `render` again and again while the tab is visible. After an error the last result stays.
+   * @param {() => Promise<Child>} render
+   */
+  live(render, everyMs = REFRESH_MS) {
+    const problem = h("div");
+    const content = h("div", {}, h("p", { class: "muted", "aria-busy": "true" }, "Loading…"));
+    let timer = 0;
+    let latest = 0;
+    let shownAt = "";
+    const refresh = async () => {
+      clearTimeout(timer);
+      if (this.signal.aborted || (document.hidden && latest)) return;
+      const own = ++latest;
+      try {
+        const result = await render();
+        if (own !== latest) return;
+        update(content, result);
+        update(problem, null);
+        shownAt = new Date().toLocaleTimeString();
+      } catch (error) {
+        if (own !== latest) return;
+        const status = error instanceof ApiError ? error.status : 0;
+        if (status >= 400 && status < 500) shownAt = "";
+        if (!shownAt) update(content, null);
+        update(problem, [failure(error), shownAt && muted(`Retrying. The data below is from ${shownAt}.`)]);
+        // Every denial is an entry in the audit log.
+        if (status === 401 || status === 403) return;
+      }
+      timer = setTimeout(refresh, everyMs);
+    };
+    for (const event of ["changed", "visibilitychange"])
+      addEventListener(event, refresh, { signal: this.signal });
+    refresh();
+    return h("div", {}, problem, content);
+  }
+
+  /**
+   * A button that only a console that may change things has.
+   * @param {string} text
+   * @param {() => unknown} open
+   */
+  action(text, open, subject = "") {
+    return this.mayChange && button(text, open, { "aria-label": Boolean(subject) && `${text} ${subject}` });
+  }
+
+  /** @param {Child} actions */
+  searchBar(actions = null) {
+    const box = h("input", { type: "search", value: this.fields.search });
+    let timer = 0;
+    box.oninput = () => {
+      clearTimeout(timer);
+      timer = setTimeout(() => this.set({ search: box.value, skip: "" }), TYPING_MS);
+    };
+    return h("div", { class: "bar" }, field("Search", box), actions);
+  }
+
+  get selection() {
+    return { search: this.fields.search, skip: this.fields.skip };
+  }
+
+  /** @param {string} text */
+  empty(text) {
+    return this.fields.search ? `Nothing matches "${this.fields.search}".` : text;
+  }
+
+  /**
+   * Puts warnings and page buttons around a list. `name` is the URL's field for its position.
+   * @param {{ total: number, warnings?: string[] }} listing
+   * @param {Child} list
+   */
+  paged(listing, list, name = "skip") {
+    const skip = Number(this.fields[name]) || 0;
+    const end = skip + ROWS_PER_PAGE;
+    /**
+     * @param {string} text
+     * @param {number} to
+     * @param {boolean} disabled
+     */
+    const turn = (text, to, disabled) =>
+      button(text, () => this.set({ [name]: to > 0 ? String(to) : "" }), { disabled });
+    const range = `${count(Math.min(skip + 1, listing.total))}–${count(Math.min(end, listing.total))} of ${count(listing.total)}`;
+    return [
+      warnings(listing.warnings ?? []),
+      list,
+      (skip > 0 || end < listing.total) &&
+        h(
+          "div",
+          { class: "row" },
+          turn("Previous", skip - ROWS_PER_PAGE, !skip),
+          turn("Next", end, end >= listing.total),
+          muted(range),
+        ),
+    ];
+  }
+}
