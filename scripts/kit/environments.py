@@ -1,10 +1,13 @@
 """Python packages that some programs need, pinned, each set in a virtual environment of its own."""
 
+import importlib
 import os
 import shutil
+import site
 import subprocess
 import sys
 from pathlib import Path
+from types import ModuleType
 
 from kit import packages
 
@@ -39,6 +42,12 @@ class Environment:
         install = [*create(self.directory), "install", "--quiet", "--only-binary=:all:"]
         packages.run([*install, *self.requirements])
 
+    def load(self, module: str) -> ModuleType:
+        """Imports one of its modules into the running program."""
+        self.install()
+        site.addsitedir(str(next(self.directory.glob("lib/*/site-packages"))))
+        return importlib.import_module(module)
+
     def enter(self):
         """Starts the running program again with this interpreter, unless it is that already."""
         if Path(sys.prefix) != self.directory:
@@ -61,6 +70,8 @@ PURE_PYTHON = Environment(
 COMMAND_LINE = Environment(
     "command-line", "command-line", *CONFLUENT.requirements, "pyte==0.8.2", "jsonschema==4.26.0"
 )
+# Drives the system's Chromium through the web console.
+BROWSER = Environment("browser", "browser", "playwright==1.66.1", *CONFLUENT.requirements)
 # What holds the example for Kubernetes to its schemas; it brings a reader of YAML.
 KUBERNETES = Environment("kubernetes", "kubernetes", "kubernetes-validate==1.37.0")
 # The schema of Compose files.

@@ -99,7 +99,7 @@ class CargoTool(Need):
     def installation(self) -> str | None:
         if shutil.which(self.name) or any(packages.TOOLS.glob(f"{self.name}-*/bin/{self.name}")):
             return None
-        return f"{self.name}, into {packages.TOOLS} (compiled, unless micromamba is there)"
+        return f"{self.name}, into {packages.TOOLS} (compiled, unless micromamba has it)"
 
     def provide(self) -> None:
         _prepare(f"prepare_{self.name.replace('-', '_')}")
@@ -156,6 +156,8 @@ APPLICATIONS = (
 )
 CONFLUENT = (VENV, Downloads("confluent-kafka", "confluent"))
 PURE_PYTHON = (VENV, Downloads("kafka-python and aiokafka", "pure-python"))
+NPM = Package("npm", "npm")
+BROWSER = (Package("chromium", "chromium"), NPM, VENV, Downloads("Playwright", "browser"))
 KCAT = Package("kcat", "kcat")
 GO = Package("go", "golang-go")
 NEXTEST, CARGO_DENY = CargoTool("cargo-nextest"), CargoTool("cargo-deny")

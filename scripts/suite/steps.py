@@ -53,6 +53,8 @@ def of_source(is_full: bool) -> list[Step]:
     linters = (needs.VENV, Downloads("ruff", "ruff"), Downloads("mypy", "mypy"))
     return [
         Step("python", "Python: lint, types, unit tests", "scripts/python-checks", linters),
+        Step("web", "the console's scripts: format, lint, types", "scripts/web-checks",
+             (needs.NPM,)),
         Step("format", "Rust: format", "cargo fmt --all --check"),
         Step("clippy", "Rust: lint", "cargo clippy --workspace --all-targets -- -D warnings"),
         # Advisories come and go without a change of ours: scripts/release looks at those.
@@ -159,6 +161,8 @@ def of_clusters(is_full: bool) -> list[Step]:
               needs.ROOT_USER, *needs.CONFLUENT, *needs.JAVA),
         _full("containers", "the Compose file and the Kubernetes cluster",
               "scripts/containers --binary $HIGHWATER", needs.ROOT_USER, Package("runc", "runc")),
+        Step("console", "the web console in Chromium, and its guards",
+             f"TEST_ALL_LOOKS={int(is_full)} {_chaos('console')}", (*needs.BROWSER, OPENSSL)),
         Step("allocations", "a replicated produce allocates nothing", _chaos("allocations")),
         Step("recovery", "lost disks, recovery and backups", _chaos("cluster_recover")),
     ]
