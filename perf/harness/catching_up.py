@@ -7,7 +7,7 @@ from timing.producers import RECORD_BYTES, during
 
 from .changes import Figure, live_figures
 
-ROUNDS, MANY_ROUNDS = 2, 1
+ROUNDS, MANY_ROUNDS = 3, 1
 BACKLOG_PARTITIONS = 6
 # Below what a broker takes by default.
 RECORDS_A_BATCH = 900
@@ -25,6 +25,13 @@ def fill(stage, topic):
     # Kafka has it in the page cache: that is not to be written while something is timed.
     os.sync()
     return written / 1e6
+
+
+def note_rate(stage, part, megabytes):
+    rate = megabytes / stage.samples[f"{part}_s"][-1]
+    device = stage.bench.device_rates("--dsync")["fallocated_gb_per_s"] * 1000
+    stage.note(f"{part}_mb_per_s", rate)
+    stage.note(f"{part}_device_ratio", rate / device)
 
 
 def come_back(stage, key, node, topic):
@@ -45,7 +52,7 @@ def measure_catch_up(stage):
             topic.wait_until_missed(node)
             megabytes = fill(stage, topic)
             busy = during(producers, come_back, stage, "catch_up", node, topic)
-        stage.note("catch_up_mb_per_s", megabytes / stage.samples["catch_up_s"][-1])
+        note_rate(stage, "catch_up", megabytes)
         stage.note_against_quiet("catch_up", 99, quiet, busy)
 
 
@@ -67,7 +74,7 @@ def measure_reassignment(stage):
         with stage.live_load() as producers:
             quiet = stage.quiet(producers)
             busy = during(producers, move, others)
-        stage.note("reassignment_mb_per_s", megabytes / stage.samples["reassignment_s"][-1])
+        note_rate(stage, "reassignment", megabytes)
         stage.note_against_quiet("reassignment", 99, quiet, busy)
 
 
@@ -97,14 +104,16 @@ def measure_partitions(stage):
 
 CATCH_UP = [
     Figure("catch_up_mb_per_s", "a node catches up", "MB/s"),
+    Figure("catch_up_device_ratio", "  over the device's durable rate", "", minimum=0.5),
     Figure("catch_up_s", "  from its start until in sync", "s"),
     Figure("catch_up_start_s", "    of that, until it is ready", "s"),
-    *live_figures("catch_up"),
+    *live_figures("catch_up", LIVE_RATIO_MAX),
 ]
 REASSIGNMENT = [
     Figure("reassignment_mb_per_s", "a replica moves", "MB/s"),
+    Figure("reassignment_device_ratio", "  over the device's durable rate", "", minimum=0.5),
     Figure("reassignment_s", "  until it has moved", "s"),
-    *live_figures("reassignment"),
+    *live_figures("reassignment", LIVE_RATIO_MAX),
 ]
 PARTITIONS = [
     Figure("partitions_create_s", f"{MANY:,} partitions: made, a record in each", "s"),

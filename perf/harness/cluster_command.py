@@ -81,6 +81,8 @@ def add_options(command):
                          help="measure only these parts")
     command.add_argument("--kafka", action="store_true",
                          help="beside three nodes of Apache Kafka, too")
+    command.add_argument("--alternate", action="store_true",
+                         help="take turns with Kafka, on a new cluster in each round")
     command.add_argument("--kafka-rounds", type=int, default=1, metavar="N",
                          help="its rounds in all parts but replicas (default 1)")
 
@@ -97,8 +99,14 @@ def measure(bench, options):
     rounds = 1 if options.quick else options.rounds
     highwater = functools.partial(Cluster, bench.broker)
     kafka = functools.partial(KafkaCluster, properties=KAFKA_PROPERTIES)
-    ours = samples_of(bench, "Highwater", highwater, names, rounds, failures)
-    kafkas = samples_of(bench, "Kafka", kafka, kafka_names, options.kafka_rounds, failures)
+    ours, kafkas = {}, {}
+    sides = [(ours, "Highwater", highwater, names, rounds),
+             (kafkas, "Kafka", kafka, kafka_names, options.kafka_rounds)]
+    if options.alternate:
+        sides = [(*side[:-1], 1) for side in sides] * bench.rounds
+    for samples, *side in sides:
+        for key, found in samples_of(bench, *side, failures).items():
+            samples.setdefault(key, []).extend(found)
     return lines + lines_of(ours, kafkas), failures
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from kit.binary import existing, target_dir
 
 from . import (
-    builds, client, cluster_command, compaction, consume, durable, footprint, isolation,
+    builds, client, cluster_command, compaction, console, consume, durable, footprint, isolation,
     many_partitions, omission, peers_command, report, security, stock_producer, transactions,
 )
 from .bench import Bench
@@ -22,6 +22,7 @@ SUITES = {
     "transactions": (transactions, "commits and large groups, beside Apache Kafka"),
     "stock-producer": (stock_producer, "Kafka's ProducerPerformance, beside Apache Kafka"),
     "client": (client, "the Rust client, beside librdkafka"),
+    "console": (console, "the web console on a large cluster"),
     "security": (security, "TLS, logins and quotas, beside Apache Kafka"),
 }
 MEASURES = {

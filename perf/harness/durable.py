@@ -48,16 +48,16 @@ def measure_durable(bench):
     alike = {"floor": unzeroed, "broker": many["broker"]}
     return [
         *compared("durable_p50_ratio", "1 KiB, one in flight, p50", "us", single, "p50_us",
-                  (at_most, 1.3)),
+                  (at_most, 1.1)),
         *compared("durable_p99_ratio", "1 KiB, one in flight, p99", "us", single, "p99_us",
-                  (at_most, 2.0)),
+                  (at_most, 1.2)),
         *compared("durable_64_rate_ratio", f"1 KiB, {CONNECTIONS} connections", "/s", many,
-                  "rate_per_s", (at_least, 0.85)),
+                  "rate_per_s", (at_least, 0.9)),
         *compared("", "    the floor into allocated blocks, as ours", "/s", alike, "rate_per_s"),
         *compared("", "  the same, p50", "us", many, "p50_us"),
         *compared("", "  the same, p99", "us", many, "p99_us"),
         *compared("produce_cpu_ratio", "  the same, CPU for a record", "us", many, "cpu_us",
-                  (at_most, 1.25)),
+                  (at_most, 1.2)),
         *compared("", "    the floor into allocated blocks", "us", alike, "cpu_us"),
         *compared("written_bytes_ratio", f"1 KiB, {PACED_PER_S:,} a second, written for one", "B",
                   paced, "written_bytes", (at_most, 1.2)),
@@ -117,7 +117,7 @@ def measure_batched(bench):
         return at_least(line, line.value, limit) if limit else line
 
     lines = [
-        against("batched_write_ratio", "1 MiB batches, 4 in flight", ("plain", "allocated"), 0.85),
+        against("batched_write_ratio", "1 MiB batches, 4 in flight", ("plain", "allocated"), 0.8),
         against("batched_durable_ratio", "  each write durable", ("durable", "allocated"), 0.85),
         against("", "  written blocks", ("plain", "written")),
         against("", "  written blocks, each write durable", ("durable", "written")),

@@ -84,7 +84,8 @@ ROWS = [
     ("", "    CPU of the broker for a record", "us", "single", "cpu_us", None, None),
     ("", "    CPU of the load for a record", "us", "single", "load_us", None, None),
     ("many_partitions_batched", "  64 in flight", "/s", "batched", "per_s", at_least, 0.5),
-    ("", "    CPU of the broker for a record", "us", "batched", "cpu_us", None, None),
+    ("many_partitions_cpu_us", "    CPU of the broker for a record", "us", "batched", "cpu_us",
+     at_most, 2.5),
     ("", "    CPU of the load for a record", "us", "batched", "load_us", None, None),
     ("many_partitions_p50_ratio", "  5,000 a second, p50", "us", "paced", "p50_us", at_most, 1.3),
     ("many_partitions_p99_ratio", "  5,000 a second, p99", "us", "paced", "p99_us", at_most, 1.3),
@@ -99,7 +100,8 @@ def lines_of(sides):
     for key, what, unit, load, metric, judge, limit in ROWS:
         for side, samples in sides.items():
             one, many = samples["one", load, metric], samples["many", load, metric]
-            value = median(many) / (1 if metric == "written" else median(one))
+            is_absolute = metric == "written" or key == "many_partitions_cpu_us"
+            value = median(many) / (1 if is_absolute else median(one))
             if side == "kafka":
                 lines.append(Line("", KAFKA_TITLE, unit, one, many, value))
             else:

@@ -26,7 +26,7 @@ KNEE_P99_MS = 200
 LADDER = ("--connections", 4, "--ladder", "--p99-bound-ms", KNEE_P99_MS, "--rate-from", 100,
           "--rate-to", 200_000, "--warm-up-seconds", 0.5)
 STEP_S = 2
-P50_RATIO_MAX = 1.9
+P50_RATIO_MAX = 1.6
 KAFKA_RATIO_MIN = 3
 # A batch of one record has more around it than this: it holds where records share batches.
 WIRE_RATIO_MAX = 1.03

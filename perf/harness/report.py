@@ -14,6 +14,7 @@ KEYS = [
     "batched_over_kafka",
     "many_partitions",
     "many_partitions_batched",
+    "many_partitions_cpu_us",
     "many_partitions_p50_ratio",
     "many_partitions_p99_ratio",
     "many_partitions_written",

@@ -18,6 +18,7 @@ from kit.secure import Site
 
 from . import kafka
 from .bench import Bench, Line, at_least, at_most, median
+from .load_generator import PRODUCE, series_of
 from .machine import CannotMeasure, say
 from .processes import ended_ticks
 
@@ -55,7 +56,7 @@ REPLICATED = (
     replace(LARGE, name="replicated_1k", records=300_000, target=2.5),
     replace(LZ4, name="replicated_lz4", target=2.5),
 )
-FIGURES = {"rate": "/s", "p99": "ms", "broker_cpu": "s", "client_cpu": "s"}
+FIGURES = {"rate": "/s", "p99": "ms", "broker_cpu": "s", "client_cpu": "s", "light_rate": "/s"}
 KEYS = [f"{it.name}_{name}_ratio" for it in (*STANDALONE, TLS, *REPLICATED) for name in FIGURES]
 RESULT = re.compile(r"(\d+) records sent, ([\d.]+) records/sec.* (\d+) ms 99th")
 DELETES_AT_ONCE = "log.segment.delete.delay.ms=100\nlog.initial.task.delay.ms=100\n"
@@ -70,6 +71,21 @@ def write_payloads(path: Path) -> None:
                   for _ in range(4)],
     } for index in range(20_000))
     path.write_text("\n".join(map(json.dumps, trades)))
+
+
+def light_rate(bench: Bench, load: Workload, topic: str, *reach: object) -> float:
+    """Similar records from `highwater bench`, which needs far less CPU than the JVM."""
+    settings = dict(it.split("=") for it in load.settings)
+    payload = "--payload=random" if load.record_bytes else f"--payload=file:{bench.work}/payloads"
+    record_bytes = load.record_bytes or 240
+    batch_bytes = int(settings.get("batch.size", 16384))
+    in_flight = 2 * 16 * batch_bytes // record_bytes
+    report = commands.output(
+        bench.broker, "bench", "produce", "--json", "--quiet", "--topic", topic, payload,
+        "-z", settings.get("compression.type", "none"), "--batch-bytes-max", batch_bytes,
+        "--closed-loop", "--in-flight", in_flight, "--spread=round-robin", "--seconds=1.5",
+        "--warm-up-seconds=0.3", "--record-bytes", record_bytes, "-b", *reach)
+    return float(series_of(json.loads(report), PRODUCE)["records_per_s"])
 
 
 def run(bench: Bench, load: Workload, nodes: Sequence[Any], *reach: object) -> dict[str, float]:
@@ -92,6 +108,7 @@ def run(bench: Bench, load: Workload, nodes: Sequence[Any], *reach: object) -> d
         "broker_cpu": (sum(it.cpu_ticks() for it in nodes) - ticks[0]) / per_s,
         "client_cpu": (ended_ticks() - ticks[1]) / per_s,
     }
+    figures["light_rate"] = light_rate(bench, load, topic, *(reach or [address]))
     commands.output(bench.broker, "topic", "delete", topic, "--yes", address=address)
     say(f"{load.name}, {nodes[0].NAME}: {figures}")
     return figures
@@ -100,7 +117,9 @@ def run(bench: Bench, load: Workload, nodes: Sequence[Any], *reach: object) -> d
 def compare(bench: Bench, load: Workload, is_quick: bool, *sides: Sequence[Any]) -> list[Line]:
     """`sides` are the last arguments of `run`, for Kafka and for Highwater."""
     sized = replace(load, records=load.records // 20) if is_quick else load
-    run(bench, sized, *sides[0])
+    # Kafka's JIT compiler needs longest for its first workload.
+    for _ in range(3 if load == STANDALONE[0] else 1):
+        run(bench, sized, *sides[0])
     rounds = [[run(bench, sized, *side) for side in sides] for _ in range(bench.rounds)]
     lines = []
     for name, unit in FIGURES.items():
