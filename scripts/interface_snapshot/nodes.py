@@ -98,7 +98,7 @@ def http_interfaces(base_url: str) -> Iterator[str]:
         if get(base_url + re.sub(r"\{\w+\}", name, route)) is None:
             continue
         yield f"route {route}"
-        content = methods["get"]["responses"]["200"].get("content", {})
+        content = methods.get("get", methods.get("post"))["responses"]["200"].get("content", {})
         schema = content.get("application/json", {}).get("schema", {})
         yield from (f"json {route} {path}" for path in json_fields.of_schema(schema, api))
 

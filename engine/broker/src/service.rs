@@ -529,9 +529,8 @@ impl Shard {
             Message::Verified(verified) => core.verified(now, *verified, out),
             Message::Charges(report) => core.learn_charges(now, &report),
             Message::Compact => core.step_cleaner(now, out),
-            Message::Ops(_) => unreachable!("the operations thread is no core"),
-            Message::Adopt(_) | Message::Console(_) => {
-                unreachable!("it comes with a connection")
+            Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
+                unreachable!("it comes from the operations thread, or with a connection")
             }
         }
     }
