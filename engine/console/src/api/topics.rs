@@ -10,7 +10,7 @@ use highwater_client::calls::{
 use highwater_ops::figures::TopicFigures;
 use highwater_ops::inspection::{Found, Inspect, Placement};
 use highwater_ops::{Answer, Question, collect};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::listing;
 use crate::MATCHING;
