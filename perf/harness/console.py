@@ -1,5 +1,6 @@
 """`perf/run console`: the web console on a large cluster, and what it costs a producer."""
 
+import random
 import threading
 import time
 from argparse import Namespace
@@ -81,7 +82,7 @@ def record(it: Console, name: str) -> Requests:
 def replay(cluster: Cluster, requests: Requests, done: threading.Event) -> None:
     """In place of a browser, which would compete with the nodes for the processors."""
     assert requests, "the page refreshes itself"
-    began = time.monotonic() - requests[0][0] + 1
+    began = time.monotonic() - requests[0][0] + random.uniform(0, CYCLE_S / 2)
     while True:
         for at, path in requests:
             if done.wait(max(0, began + at - time.monotonic())):
@@ -101,6 +102,7 @@ def measure(bench: Bench, options: Namespace) -> list[Line]:
                 times[name].append(time_page(it, name))
             say(f"pages: {dict(times)}")
             consoles = [record(it, name) for name in [*PAGES][:5]]
+        latency(bench, "-b", cluster.address)
         for count in (0, 5, 5, 0) * bench.rounds:
             done = threading.Event()
             with ThreadPoolExecutor(5) as pool:

@@ -130,7 +130,7 @@ pub(crate) async fn respond(
         _ => Err(Failure::missing("no such route")),
     }?;
     if method != "GET" {
-        caller.console.layout.expect_change().await;
+        caller.console.layout.expect_change();
     }
     Ok(Json(outcome).into_response())
 }

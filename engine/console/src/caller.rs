@@ -134,10 +134,9 @@ impl Caller {
     pub async fn layout(&self) -> Outcome<Rc<Layout>> {
         self.console
             .layout
-            .get(
-                self.console.nodes().await?.version,
-                Layout::collect(&self.console),
-            )
+            .get(self.console.nodes().await?.version, || {
+                Layout::collect(Rc::clone(&self.console))
+            })
             .await
     }
 

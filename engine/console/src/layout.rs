@@ -16,7 +16,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub async fn collect(console: &Console) -> Outcome<Layout> {
+    pub async fn collect(console: Rc<Console>) -> Outcome<Layout> {
         let (mut layout, mut from) = (Layout::default(), Some(Default::default()));
         while let Some((topic, index)) = from {
             let Found::Placements(topics, next) = console
@@ -38,6 +38,9 @@ impl Layout {
                     }));
             }
             from = next;
+            if from.is_some() {
+                console.layout.pause().await;
+            }
         }
         Ok(layout)
     }

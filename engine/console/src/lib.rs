@@ -59,8 +59,8 @@ struct Console {
     relay: relay::Relay,
     sessions: RefCell<sessions::Sessions>,
     history: RefCell<history::History>,
-    layout: Cache<layout::Layout>,
-    health: Cache<Value>,
+    layout: Rc<Cache<layout::Layout>>,
+    health: Rc<Cache<Value>>,
     scans: Semaphore,
     downloading: tokio::sync::Mutex<()>,
     idle_clients: RefCell<VecDeque<(Subject, Client)>>,
@@ -98,7 +98,8 @@ impl Console {
             // A silent core leaves a gap in the history.
             let _ = history::take_next_sample(&self).await;
             if self.last_used.get().elapsed() > IDLE {
-                self.layout.clear().await;
+                self.layout.clear();
+                self.health.clear();
                 self.idle_clients.take();
             }
         }
@@ -129,8 +130,8 @@ pub fn start(node: Arc<Node>, policy: Policy, dial: Dial) -> io::Result<()> {
             relay: Default::default(),
             sessions: Default::default(),
             history: Default::default(),
-            layout: Cache::default(),
-            health: Cache::default(),
+            layout: Cache::new(),
+            health: Cache::new(),
             scans: Semaphore::new(SCANS_MAX),
             downloading: Default::default(),
             idle_clients: Default::default(),

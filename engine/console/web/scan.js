@@ -2,6 +2,7 @@
 
 import { get } from "./api.js";
 import { sum } from "./format.js";
+import { ROWS_PER_PAGE } from "./view.js";
 
 /** Offsets that a backward scan covers in one turn, at most. */
 const SPAN_MAX = 100_000;
@@ -44,7 +45,7 @@ export class Scan {
   }
 
   /**
-   * Reads from the next partition, which gets its share of `wanted`.
+   * Reads from the next partition, which gets its share of a page.
    * @param {number} wanted
    * @param {AbortSignal} signal
    */
@@ -53,7 +54,7 @@ export class Scan {
     const [range] = open;
     this.ranges.push(...this.ranges.splice(this.ranges.indexOf(range), 1));
     const { topic, key, value, header } = this.fields;
-    const limit = Math.ceil(wanted / open.length);
+    const limit = Math.min(wanted, Math.ceil(ROWS_PER_PAGE / open.length));
     const span = Math.max(range.span, limit);
     const first = this.isBackward ? Math.max(range.low, range.high - span) : range.low;
     const found = [];

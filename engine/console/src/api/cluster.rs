@@ -1,10 +1,12 @@
 //! Health, nodes, moves and elections.
 
+use std::rc::Rc;
+
 use highwater_cli::node_actions::{self, NodeAction};
 use highwater_client::calls::ElectPreferredLeaders;
 use highwater_ops::figures::DamageFigures;
 use highwater_ops::inspection::{Found, Inspect, Nodes};
-use highwater_ops::{cluster, collect, refusals};
+use highwater_ops::{Answer, Question, cluster, collect, refusals};
 use serde_json::{Value, json};
 
 use super::listing;
@@ -13,6 +15,9 @@ use crate::caller::{Caller, rows};
 use crate::failure::{Failure, Outcome};
 use crate::layout::{Layout, lagging};
 use crate::{Console, MATCHING, wall_ms};
+
+/// Partitions that a core checks between two pauses.
+const CHECKED_PER_QUESTION: usize = 100;
 
 /// What is wrong with the cluster and what to do, the worst first.
 fn findings(nodes: &Nodes, layout: &Layout) -> Vec<String> {
@@ -83,15 +88,30 @@ pub(super) async fn status(caller: &Caller) -> Outcome {
 }
 
 /// What only this node knows of its health. All callers share it, so it has no names.
-async fn health(console: &Console) -> Outcome {
+async fn health(console: Rc<Console>) -> Outcome {
     let (mut cores, mut damage) = (
         collect::core_figures(console.node.cores()?).await?,
         DamageFigures::default(),
     );
-    collect::damage(console.node.cores()?, 0)
-        .await?
-        .into_iter()
-        .for_each(|it| damage.add(it, 0));
+    for core in console.cores()? {
+        let mut from = String::new();
+        loop {
+            let question = Question::Damage {
+                from,
+                partitions_max: CHECKED_PER_QUESTION,
+                listed_max: 0,
+            };
+            let Answer::Damage { damage: page, next } =
+                collect::query(console.node.cores()?, core, question).await?
+            else {
+                unreachable!("{MATCHING}")
+            };
+            damage.add(page, 0);
+            let Some(next) = next else { break };
+            from = next;
+            console.health.pause().await;
+        }
+    }
     // The layout tells what the cluster lacks.
     cores[0]
         .cluster
@@ -119,13 +139,15 @@ async fn health(console: &Console) -> Outcome {
     }))
 }
 
-pub(super) async fn status_here(console: &Console) -> Outcome {
-    let mut status = Value::clone(
-        &*console
-            .health
-            .get(console.nodes().await?.version, health(console))
-            .await?,
-    );
+pub(super) async fn status_here(console: &Rc<Console>) -> Outcome {
+    let mut status = match console
+        .health
+        .recent(Default::default(), health(Rc::clone(console)))
+        .await
+    {
+        Some(health) => Value::clone(&*health?),
+        None => json!({"problems": ["has not reported on its partitions yet"]}),
+    };
     let Found::Elections(elections) = console.inspect(0, Inspect::Elections).await? else {
         unreachable!("{MATCHING}")
     };
@@ -150,6 +172,9 @@ pub(super) async fn history(caller: &Caller, it: &Arguments) -> Outcome {
 
 pub(super) async fn moves(caller: &Caller, it: &Arguments) -> Outcome {
     let layout = caller.layout().await?;
+    if layout.count(&|it| it.moving.is_some()) == 0 {
+        return Ok(listing(Vec::new(), 0, &[]));
+    }
     let all = layout.topics.iter().flat_map(|(topic, partitions)| {
         partitions
             .iter()
