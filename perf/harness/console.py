@@ -82,7 +82,8 @@ def record(it: Console, name: str) -> Requests:
 def replay(cluster: Cluster, requests: Requests, done: threading.Event) -> None:
     """In place of a browser, which would compete with the nodes for the processors."""
     assert requests, "the page refreshes itself"
-    began = time.monotonic() - requests[0][0] + random.uniform(0, CYCLE_S / 2)
+    began, phase = time.monotonic(), random.uniform(0, CYCLE_S)
+    requests = sorted(((at + phase) % CYCLE_S, path) for at, path in requests)
     while True:
         for at, path in requests:
             if done.wait(max(0, began + at - time.monotonic())):

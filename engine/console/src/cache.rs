@@ -14,7 +14,9 @@ const KEPT_FACTOR: u32 = 50;
 const AGE_MAX: Duration = Duration::from_secs(60);
 /// Requests wait for a collection that is this quick.
 const QUICK: Duration = Duration::from_millis(100);
-const PAUSE: Duration = Duration::from_millis(1);
+/// Between two pages: if something is known to have changed, and otherwise.
+pub(crate) const PAUSE: Duration = Duration::from_millis(1);
+const ROUTINE_PAUSE: Duration = Duration::from_millis(10);
 
 type Version = (i64, u64);
 
@@ -28,7 +30,7 @@ struct Entry<T> {
 pub(crate) struct Cache<T> {
     entry: RefCell<Option<Entry<T>>>,
     is_collecting: Cell<bool>,
-    is_urgent: Cell<bool>,
+    pause: Cell<Option<Duration>>,
     expects_change: Cell<bool>,
     collected: Notify,
 }
@@ -38,7 +40,7 @@ impl<T: 'static> Cache<T> {
         Rc::new(Cache {
             entry: None.into(),
             is_collecting: false.into(),
-            is_urgent: false.into(),
+            pause: None.into(),
             expects_change: false.into(),
             collected: Notify::new(),
         })
@@ -60,9 +62,15 @@ impl<T: 'static> Cache<T> {
         version: Version,
         collect: impl Future<Output = Outcome<T>> + 'static,
     ) {
+        let pause = Some(if self.has(|it| it.version == version) {
+            ROUTINE_PAUSE
+        } else {
+            PAUSE
+        });
         if self.is_collecting.replace(true) {
-            return;
+            return self.pause.set(self.pause.get().min(pause));
         }
+        self.pause.set(pause);
         let (cache, at) = (Rc::clone(self), Instant::now());
         tokio::task::spawn_local(async move {
             let result = collect.await.map(Rc::new);
@@ -73,7 +81,7 @@ impl<T: 'static> Cache<T> {
                 cost: at.elapsed(),
             }));
             cache.is_collecting.set(false);
-            cache.is_urgent.set(false);
+
             cache.collected.notify_waiters();
         });
     }
@@ -107,8 +115,8 @@ impl<T: 'static> Cache<T> {
             return result;
         }
         loop {
-            self.is_urgent.set(true);
             self.start(version, collect());
+            self.pause.set(None);
             self.collected.notified().await;
             // A collection that was running may have begun before the change.
             if let Some(result) = self.last().filter(|_| !self.has(|it| it.version < version)) {
@@ -120,8 +128,8 @@ impl<T: 'static> Cache<T> {
 
     /// A collection calls this between two pages.
     pub async fn pause(&self) {
-        if !self.is_urgent.get() {
-            tokio::time::sleep(PAUSE).await;
+        if let Some(pause) = self.pause.get() {
+            tokio::time::sleep(pause).await;
         }
     }
 

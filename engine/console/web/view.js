@@ -7,6 +7,8 @@ import { field } from "./forms.js";
 
 export const ROWS_PER_PAGE = 50;
 const REFRESH_MS = 3000;
+/** For the lists that cost the nodes most. */
+export const SLOW_REFRESH_MS = 6000;
 const TYPING_MS = 200;
 
 export class View {

@@ -22,7 +22,10 @@ const CHECKED_PER_QUESTION: usize = 100;
 /// What is wrong with the cluster and what to do, the worst first.
 fn findings(nodes: &Nodes, layout: &Layout) -> Vec<String> {
     let mut findings = Vec::new();
-    if nodes.controller.is_none() {
+    if 2 * nodes.all.iter().filter(|it| it.up).count() <= nodes.all.len() {
+        findings
+            .push("This node reaches no majority. Start the others, or repair the network.".into());
+    } else if nodes.controller.is_none() {
         findings.push("No controller is reachable. Start a majority of the nodes.".into());
     }
     if let count @ 1.. = layout.count(&|it| it.leader.is_none()) {

@@ -1,6 +1,7 @@
 //! Consumer groups. The coordinator has a group's offsets, and the partitions' leaders work out their lag.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use highwater_client::calls::{
@@ -20,6 +21,8 @@ use crate::failure::{Failure, Outcome};
 
 /// Once a node has listed this many offsets for a request, the lag of its other groups stays unknown.
 const OFFSETS_MAX: usize = 10_000;
+/// For this long, a walk through the groups leaves the cores a pause after each page.
+const PACED_FOR: Duration = Duration::from_millis(200);
 
 /// Topic, partition and committed offset.
 type Position = (String, u32, i64);
@@ -128,7 +131,7 @@ pub(super) async fn list(caller: &Caller, it: &Arguments) -> Outcome {
 /// The first names, up to the end of the requested page.
 pub(super) async fn names_here(caller: &Caller, it: &Arguments) -> Outcome {
     let (matches, wanted) = (it.search()?, it.int("skip", Some(0))? as usize + ROWS_MAX);
-    let (mut names, mut total) = (BTreeSet::new(), 0);
+    let (mut names, mut total, began) = (BTreeSet::new(), 0, Instant::now());
     for core in caller.console.cores()? {
         let mut after = None;
         loop {
@@ -151,6 +154,9 @@ pub(super) async fn names_here(caller: &Caller, it: &Arguments) -> Outcome {
             after = next;
             if after.is_none() {
                 break;
+            }
+            if began.elapsed() < PACED_FOR {
+                tokio::time::sleep(crate::cache::PAUSE).await;
             }
         }
     }

@@ -4,6 +4,7 @@ import { get, send } from "../api.js";
 import { badge, h, muted, table, topicLink } from "../dom.js";
 import { bytes, count, duration } from "../format.js";
 import { dialog, select } from "../forms.js";
+import { SLOW_REFRESH_MS } from "../view.js";
 import { health, nodeState } from "./overview.js";
 
 /** @import { View } from "../view.js" */
@@ -175,6 +176,6 @@ export function clusterPage(view) {
     top,
     h("h2", {}, "Replicas by topic"),
     view.searchBar(),
-    view.live(() => replicaMap(view)),
+    view.live(() => replicaMap(view), SLOW_REFRESH_MS),
   ];
 }

@@ -5,7 +5,7 @@ import { chart } from "../chart.js";
 import { address, badge, h, notice, table, tiles, topicLink, update, warnings } from "../dom.js";
 import { count, duration, partitions, UNKNOWN } from "../format.js";
 import { dialog, input, select } from "../forms.js";
-import { ROWS_PER_PAGE } from "../view.js";
+import { ROWS_PER_PAGE, SLOW_REFRESH_MS } from "../view.js";
 
 /** @import { View } from "../view.js" */
 
@@ -83,7 +83,7 @@ export function groupList(view) {
         ],
       ),
     );
-  });
+  }, SLOW_REFRESH_MS);
 }
 
 /** @param {View} view */
