@@ -16,6 +16,7 @@ use super::CommittedBatch;
 use crate::message::Message;
 use crate::query::pending::PendingRead;
 use crate::shard::context::Context;
+use crate::shard::shutdown::Stop;
 
 /// The delay before a read or an append is retried.
 pub(super) const RETRY_MS: u64 = 20;
@@ -120,6 +121,29 @@ impl MetadataLog {
             .append(self.id, cx.now, &header, &batch, None)?;
         cx.core.note_appended(self.id);
         Ok(appended.next_offset)
+    }
+
+    /// This node has won an election. If a hole reaches past the committed end, it cannot send its log, and
+    /// no peer can repair it before a commit. Yet its log wins every further election. So it restarts,
+    /// which makes it abstain and copy the log, provided that the other voters are a majority.
+    pub(crate) fn restart_if_stuck(&self, cx: &mut Context<'_>) {
+        let committed = cx.core.store.committed_end(self.id);
+        let is_stuck = cx
+            .core
+            .store
+            .holes(self.id)
+            .iter()
+            .any(|it| it.to > committed.0);
+        let is_dispensable = cx
+            .core
+            .control()
+            .is_some_and(|it| it.voters().nodes().len() > 2);
+        if is_stuck && is_dispensable && cx.core.stop == Stop::Serving {
+            tracing::error!(
+                "the end of the metadata log is corrupt; this node restarts to copy the log"
+            );
+            cx.out.start_again();
+        }
     }
 
     /// More of the log is committed or durable.

@@ -41,7 +41,12 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
         Effect::Replica(log, notice) => leadership::on_notice(cx, log, &notice),
         Effect::Persist(state) => owners.member.persist(cx, state),
         Effect::VotersAre(voters) => metadata.node().voters_changed(&voters),
-        Effect::Write(record) => metadata.node().queue((&record).into()),
+        Effect::Write(record) => {
+            if let highwater_membership::Record::ControllerElected { .. } = record {
+                metadata.node().log.restart_if_stuck(cx);
+            }
+            metadata.node().queue((&record).into())
+        }
         Effect::Request { from, ticket, body } => metadata.node().serve(cx, from, ticket, &body),
         Effect::Reply { ticket, body } => metadata.node().forwarding.receive(cx, ticket, &body),
         Effect::Call(node, bytes) => match bytes.strip_prefix(crate::ops::relay::PREFIX) {
