@@ -15,6 +15,7 @@ export class Scan {
   /** @type {string[]} */
   warnings = [];
   scanned = 0;
+  isLocated = false;
 
   /** @param {Fields} fields */
   constructor(fields) {
@@ -26,11 +27,16 @@ export class Scan {
     return sum(this.ranges.map((it) => Math.max(0, it.high - it.low)));
   }
 
-  /** Learns where the partitions begin and end. Forward scans extend to the new ends. */
-  async locate() {
+  /**
+   * Learns where the partitions begin and end. Forward scans extend to the new ends.
+   * @param {AbortSignal} signal
+   */
+  async locate(signal) {
     const { topic, partition, start, offset } = this.fields;
     const time = start === "time" ? Date.parse(this.fields.time) : null;
     const listing = await get("cluster/offsets", { topic, time });
+    signal.throwIfAborted();
+    this.isLocated = true;
     this.warnings = listing.warnings;
     if (Number(partition) >= listing.total)
       throw new Error(`There is no partition ${partition}; the last is ${listing.total - 1}.`);

@@ -89,9 +89,15 @@ def records(it: Console, cluster: Cluster) -> None:
     it.audit("records")
     it.submit("Show", **{"as": "hex"})
     it.shows("6b 37 37 37")
+    cancel_and_continue(it, "offsets", "text")
+    cancel_and_continue(it, "records", "json")
+
+
+def cancel_and_continue(it: Console, slow_route: str, shape: str) -> None:
     held: list[Any] = []
-    it.page.route("**/records?*", lambda route: held.extend([route]), times=1)
-    it.submit("Show", **{"as": "text"})
+    it.shows("2 found in 900 of 900")
+    it.page.route(f"**/{slow_route}?*", lambda route: held.extend([route]), times=1)
+    it.submit("Show", **{"as": shape})
     until(lambda: it.page.get_by_role("progressbar").count() and held, "the scan waits")
     it.press("Cancel")
     held[0].continue_()

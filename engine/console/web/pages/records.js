@@ -212,18 +212,19 @@ class Results {
 
   /** @param {Child} problem */
   report(problem = null) {
-    const { scanned, left } = this.scan;
+    const { scanned, left, isLocated } = this.scan;
     const isReading = !this.reading.signal.aborted;
     let text = `${count(this.matches)} found in ${count(scanned)} of ${count(scanned + left)} offsets.`;
     if (this.isLive)
       text = `${isReading ? "Following" : "Paused"}: ${count(this.matches)} found${this.skipped ? `, ${count(this.skipped)} offsets skipped to keep up` : ""}.`;
-    else if (!scanned && !left) text = isReading ? "Loading…" : "There are no records in this range.";
+    else if (!isLocated) text = isReading ? "Loading…" : "Cancelled.";
+    else if (!scanned && !left) text = "There are no records in this range.";
     const control = isReading
       ? button(this.isLive ? "Pause" : "Cancel", () => {
           this.reading.abort();
           this.report();
         })
-      : Boolean(left || this.isLive || problem) &&
+      : Boolean(left || !isLocated || this.isLive || problem) &&
         button(this.isLive ? "Resume" : "Load more", () => this.read());
     update(this.status, [
       h(
@@ -252,7 +253,7 @@ class Results {
   async readPage(signal) {
     const { scan } = this;
     const goal = this.matches + ROWS_PER_PAGE;
-    await scan.locate();
+    await scan.locate(signal);
     const { key, value, header } = this.view.fields;
     if (this.isLive && !key && !value && !header) this.skipped += scan.skipToEnd(ROWS_PER_PAGE);
     while (scan.left && this.matches < goal) {
