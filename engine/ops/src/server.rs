@@ -104,12 +104,6 @@ impl Endpoint {
     pub fn address(&self) -> SocketAddr {
         self.address
     }
-
-    /// The node that it reports on.
-    #[must_use]
-    pub fn node(&self) -> Arc<Node> {
-        Arc::clone(&self.node)
-    }
 }
 
 impl Drop for Endpoint {

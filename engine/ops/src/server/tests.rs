@@ -51,7 +51,7 @@ fn damage_of(core: u16, damaged: Option<u16>, from: &str, listed_max: usize) -> 
 #[test]
 fn a_node_with_damage_is_healthy_and_reports_the_damage() {
     let endpoint = endpoint(10);
-    endpoint.node().serves(Box::new(TestCores {
+    endpoint.node.serves(Box::new(TestCores {
         damaged: Some(1),
         ..TestCores::default()
     }));
@@ -228,7 +228,7 @@ fn endpoint(topics_max: usize) -> Endpoint {
 
 fn serving(topics_max: usize) -> Endpoint {
     let endpoint = endpoint(topics_max);
-    endpoint.node().serves(Box::new(TestCores::default()));
+    endpoint.node.serves(Box::new(TestCores::default()));
     endpoint
 }
 
@@ -269,9 +269,9 @@ fn a_node_that_starts_is_not_ready_and_has_the_reason() {
         assert_eq!(status, 503, "{path}");
         assert!(body.contains("starting"), "{path}: {body}");
     }
-    endpoint.node().serves(Box::new(TestCores::default()));
+    endpoint.node.serves(Box::new(TestCores::default()));
     assert_eq!(get(&endpoint, "/ready").0, 200);
-    endpoint.node().stops();
+    endpoint.node.stops();
     let (status, body) = get(&endpoint, "/ready");
     assert_eq!(status, 503);
     assert!(body.contains("stopping"), "{body}");
@@ -281,7 +281,7 @@ fn a_node_that_starts_is_not_ready_and_has_the_reason() {
 fn a_member_of_a_cluster_is_ready_once_it_has_joined_and_healthy_throughout() {
     let member = |joined| {
         let endpoint = endpoint(10);
-        endpoint.node().serves(Box::new(TestCores {
+        endpoint.node.serves(Box::new(TestCores {
             cluster: Some(ClusterFigures {
                 joined,
                 coordinator: joined.then_some(1),
@@ -316,7 +316,7 @@ fn a_core_that_does_not_answer_is_named() {
         silent: Some(1),
         ..TestCores::default()
     };
-    endpoint.node().serves(Box::new(cores));
+    endpoint.node.serves(Box::new(cores));
     for path in ["/metrics", "/health", "/ready", "/v1/topics", "/v1/groups"] {
         let (status, body) = get(&endpoint, path);
         assert_eq!(status, 503, "{path}");
