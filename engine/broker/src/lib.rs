@@ -12,6 +12,7 @@ mod admission;
 mod balancing;
 pub mod batch_check;
 pub mod boot;
+pub mod client_state;
 pub mod cluster;
 mod compaction;
 mod connection;

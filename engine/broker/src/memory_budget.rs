@@ -17,19 +17,21 @@ use highwater_port::MemoryLimit;
 const PROCESS_BYTES: usize = 64 << 20;
 /// An idle connection: its receive buffer, its tasks, its place in the tables.
 const IDLE_CONNECTION_BYTES: usize = 8 << 10;
-/// A consumer group with a few members or committed offsets (`scripts/chaos/group_load`). One may
-/// have more, up to `group_bytes_max`.
+/// A group with a few committed offsets. Raising `groups_max` raises the default memory of groups too.
 const GROUP_BYTES: usize = 2 << 10;
 
 /// How much of the memory there is the reduced defaults take, in percent: topics, partitions and the page
 /// cache live from the rest.
 const SHARE_PERCENT: u64 = 75;
+/// The defaults for the state of clients take at most one in so many of those bytes.
+const CLIENT_STATE_SHARES: u64 = 3;
 /// What the defaults are not reduced below. Such a node serves a few clients, slowly.
 const TAIL_CACHE_MB_MIN: usize = 16;
 const FRAME_BYTES_MIN: usize = 16 << 20;
 const COMPACTION_MAP_BYTES_MIN: usize = 1 << 20;
 const CONNECTIONS_MIN: usize = 1000;
 const GROUPS_MIN: usize = 1000;
+const CLIENT_STATE_BYTES_MIN: usize = 512 << 10;
 
 /// The bounds in bytes, over all cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +46,14 @@ pub struct MemoryBudget {
     pub write_copies_bytes: usize,
     /// Idle connections (`connections_max`).
     pub connections_bytes: usize,
-    /// Consumer groups and their committed offsets (`groups_max`).
+    /// Consumer groups and their committed offsets (`group_memory_bytes`).
     pub groups_bytes: usize,
+    /// The producers of all partitions (`producer_memory_bytes`).
+    pub producers_bytes: usize,
+    /// The aborted transactions of all partitions (`aborted_transaction_memory_bytes`).
+    pub aborted_bytes: usize,
+    /// The transaction coordinator (`transactional_id_memory_bytes`).
+    pub transactional_ids_bytes: usize,
     /// The key maps of passes (`compaction_map_bytes`).
     pub compaction_bytes: usize,
 }
@@ -65,7 +73,15 @@ impl MemoryBudget {
             write_copies_bytes: DISK_OPERATIONS_MAX * WRITE_COPY_BYTES_MAX * cores,
             connections_bytes: config.connections_max * IDLE_CONNECTION_BYTES,
             compaction_bytes: config.compaction_map_bytes * cores,
-            groups_bytes: config.groups_max * GROUP_BYTES,
+            groups_bytes: match config.origins.get("group_memory_bytes") {
+                None | Some(Origin::Memory) => config
+                    .group_memory_bytes
+                    .max(config.groups_max * GROUP_BYTES),
+                Some(_) => config.group_memory_bytes,
+            },
+            producers_bytes: config.producer_memory_bytes,
+            aborted_bytes: config.aborted_transaction_memory_bytes,
+            transactional_ids_bytes: config.transactional_id_memory_bytes,
         }
     }
 
@@ -80,6 +96,9 @@ impl MemoryBudget {
             ("write_copies", self.write_copies_bytes),
             ("connections", self.connections_bytes),
             ("groups", self.groups_bytes),
+            ("producers", self.producers_bytes),
+            ("aborted_transactions", self.aborted_bytes),
+            ("transactional_ids", self.transactional_ids_bytes),
             ("compaction", self.compaction_bytes),
         ]
     }
@@ -116,7 +135,14 @@ pub fn fit(
 ) -> Result<NodeConfig, DoesNotFit> {
     let total = |config: &NodeConfig| MemoryBudget::of(config, cores).total_bytes() as u64;
     let share = limit.bytes / 100 * SHARE_PERCENT;
-    let reduced = (1..=100).rev().map(|percent| reduce(config, percent));
+    let state_bytes = config.group_memory_bytes
+        + config.producer_memory_bytes
+        + config.aborted_transaction_memory_bytes
+        + config.transactional_id_memory_bytes;
+    let state_permille = (share / CLIENT_STATE_SHARES) as usize / state_bytes.div_ceil(1000);
+    let reduced = (1..=1000)
+        .rev()
+        .map(|permille| reduce(config, permille, permille.min(state_permille)));
     let mut least = None;
     for candidate in reduced {
         if total(&candidate) <= share {
@@ -138,58 +164,54 @@ pub fn fit(
     }
 }
 
-/// The configuration with so many percent of the defaults that take memory.
-fn reduce(config: &NodeConfig, percent: usize) -> NodeConfig {
-    let mut reduced = config.clone();
-    let reduce = |key: &str, value: usize, least: usize| match config.origins.contains_key(key) {
-        true => value,
-        false => value.min((value * percent / 100).max(least)),
-    };
-    reduced.tail_cache_mb = reduce("tail_cache_mb", config.tail_cache_mb, TAIL_CACHE_MB_MIN);
-    reduced.frame_bytes_max = reduce("frame_bytes_max", config.frame_bytes_max, FRAME_BYTES_MIN);
-    // Two of the largest requests have to fit, whoever chose their size.
-    let two_frames_mb = (2 * reduced.frame_bytes_max).div_ceil(1 << 20);
-    let receive_mb = config.receive_buffers_mb;
-    reduced.receive_buffers_mb = reduce("receive_buffers_mb", receive_mb, two_frames_mb);
-    reduced.connections_max = reduce("connections_max", config.connections_max, CONNECTIONS_MIN);
-    reduced.groups_max = reduce("groups_max", config.groups_max, GROUPS_MIN);
-    let map_bytes = config.compaction_map_bytes;
-    reduced.compaction_map_bytes =
-        reduce("compaction_map_bytes", map_bytes, COMPACTION_MAP_BYTES_MIN);
-    for (key, before, after) in [
-        (
-            "compaction_map_bytes",
-            map_bytes,
-            reduced.compaction_map_bytes,
-        ),
-        ("tail_cache_mb", config.tail_cache_mb, reduced.tail_cache_mb),
-        (
-            "frame_bytes_max",
-            config.frame_bytes_max,
-            reduced.frame_bytes_max,
-        ),
-        (
-            "receive_buffers_mb",
-            config.receive_buffers_mb,
-            reduced.receive_buffers_mb,
-        ),
-        (
-            "connections_max",
-            config.connections_max,
-            reduced.connections_max,
-        ),
-        ("groups_max", config.groups_max, reduced.groups_max),
-    ] {
-        if before != after {
-            reduced.origins.insert(key.to_owned(), Origin::Memory);
+/// The configuration with so many thousandths of the defaults for buffers, and for the state of clients.
+fn reduce(config: &NodeConfig, permille: usize, state_permille: usize) -> NodeConfig {
+    let mut new = config.clone();
+    let mut reduce_to = |permille: usize, key: &str, value: &mut usize, least: usize| {
+        let smaller = (*value * permille / 1000).max(least);
+        if smaller < *value && !config.origins.contains_key(key) {
+            *value = smaller;
+            new.origins.insert(key.to_owned(), Origin::Memory);
         }
+    };
+    let mut reduce = |key, value: &mut usize, least| reduce_to(permille, key, value, least);
+    reduce("tail_cache_mb", &mut new.tail_cache_mb, TAIL_CACHE_MB_MIN);
+    reduce("frame_bytes_max", &mut new.frame_bytes_max, FRAME_BYTES_MIN);
+    // Two of the largest requests have to fit, whoever chose their size.
+    let two_frames_mb = (2 * new.frame_bytes_max).div_ceil(1 << 20);
+    reduce(
+        "receive_buffers_mb",
+        &mut new.receive_buffers_mb,
+        two_frames_mb,
+    );
+    reduce("connections_max", &mut new.connections_max, CONNECTIONS_MIN);
+    reduce("groups_max", &mut new.groups_max, GROUPS_MIN);
+    reduce(
+        "compaction_map_bytes",
+        &mut new.compaction_map_bytes,
+        COMPACTION_MAP_BYTES_MIN,
+    );
+    for (key, bytes) in [
+        ("group_memory_bytes", &mut new.group_memory_bytes),
+        ("producer_memory_bytes", &mut new.producer_memory_bytes),
+        (
+            "aborted_transaction_memory_bytes",
+            &mut new.aborted_transaction_memory_bytes,
+        ),
+        (
+            "transactional_id_memory_bytes",
+            &mut new.transactional_id_memory_bytes,
+        ),
+    ] {
+        reduce_to(state_permille, key, bytes, CLIENT_STATE_BYTES_MIN);
     }
-    reduced
+    new
 }
 
 /// The keys behind the two largest parts of the budget.
 fn heaviest_keys(config: &NodeConfig, cores: usize) -> String {
     let budget = MemoryBudget::of(config, cores);
+    let in_bytes = |key, bytes| (bytes, key, bytes);
     let mut keys = [
         (
             budget.tail_cache_bytes,
@@ -206,7 +228,17 @@ fn heaviest_keys(config: &NodeConfig, cores: usize) -> String {
             "connections_max",
             config.connections_max,
         ),
-        (budget.groups_bytes, "groups_max", config.groups_max),
+        if budget.groups_bytes > config.group_memory_bytes {
+            (budget.groups_bytes, "groups_max", config.groups_max)
+        } else {
+            in_bytes("group_memory_bytes", budget.groups_bytes)
+        },
+        in_bytes("producer_memory_bytes", budget.producers_bytes),
+        in_bytes("aborted_transaction_memory_bytes", budget.aborted_bytes),
+        in_bytes(
+            "transactional_id_memory_bytes",
+            budget.transactional_ids_bytes,
+        ),
     ];
     keys.sort_unstable_by_key(|(bytes, _, _)| std::cmp::Reverse(*bytes));
     let largest = keys[..2].iter().map(|(bytes, key, value)| {
@@ -270,20 +302,29 @@ mod tests {
     }
 
     #[test]
+    fn a_raised_groups_max_raises_the_default_memory_of_groups() {
+        let config = configured(&[("groups_max", "1048576")]);
+        assert_eq!(MemoryBudget::of(&config, 1).groups_bytes, 2 << 30);
+    }
+
+    #[test]
     fn the_budget_follows_the_keys_and_the_cores() {
         let sets = [
             ("tail_cache_mb".to_string(), "100".to_string()),
             ("receive_buffers_mb".to_string(), "256".to_string()),
             ("connections_max".to_string(), "1024".to_string()),
-            ("groups_max".to_string(), "2048".to_string()),
+            ("group_memory_bytes".to_string(), "4194304".to_string()),
         ];
         let config = NodeConfig::load(None, [], &sets).expect("valid");
         let one = MemoryBudget::of(&config, 1);
-        assert_eq!(one.total_bytes(), (64 + 100 + 256 + 4 + 64 + 8 + 4) << 20);
+        assert_eq!(
+            one.total_bytes(),
+            (64 + 100 + 256 + 4 + 64 + 8 + 4 + 512 + 128 + 256) << 20
+        );
         let four = MemoryBudget::of(&config, 4);
         assert_eq!(
             four.total_bytes(),
-            (64 + 4 * (100 + 256 + 64 + 4 + 64) + 8 + 4) << 20
+            (64 + 4 * (100 + 256 + 64 + 4 + 64) + 8 + 4 + 512 + 128 + 256) << 20
         );
     }
 }

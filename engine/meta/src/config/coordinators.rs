@@ -60,9 +60,27 @@ impl Image {
 
 impl NodeConfig {
     /// Each key with its value, and the lowest and highest one allowed.
-    pub(super) fn coordinator_ranges(&self) -> [(&'static str, i64, i64, i64); 6] {
+    pub(super) fn coordinator_ranges(&self) -> [(&'static str, i64, i64, i64); 10] {
         let max = i64::from(i32::MAX);
+        let memory = |key, bytes| {
+            (
+                key,
+                i64::try_from(bytes).unwrap_or(i64::MAX),
+                16 << 10,
+                1 << 40,
+            )
+        };
         [
+            memory("group_memory_bytes", self.group_memory_bytes),
+            memory("producer_memory_bytes", self.producer_memory_bytes),
+            memory(
+                "aborted_transaction_memory_bytes",
+                self.aborted_transaction_memory_bytes,
+            ),
+            memory(
+                "transactional_id_memory_bytes",
+                self.transactional_id_memory_bytes,
+            ),
             (
                 "group_consumer_session_timeout_ms",
                 self.group_consumer_session_timeout_ms,

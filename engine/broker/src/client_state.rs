@@ -1,0 +1,58 @@
+//! The node's limits on the state that clients leave behind.
+
+use highwater_base::allowance::{NodeLimit, Total};
+use highwater_meta::config::NodeConfig;
+
+use crate::memory_budget::MemoryBudget;
+
+/// The counters that the cores of a node share.
+#[derive(Clone, Debug, Default)]
+pub struct Totals {
+    groups: Total,
+    group_bytes: Total,
+    group_partitions: Total,
+    transactional_ids: Total,
+    transactional_id_bytes: Total,
+    producer_bytes: Total,
+    aborted_bytes: Total,
+}
+
+/// Each of the [`Totals`] with its configured limit.
+#[derive(Debug)]
+pub struct Limits {
+    pub groups: NodeLimit,
+    pub group_bytes: NodeLimit,
+    /// The partitions of `__consumer_offsets` that the node leads. They are only counted.
+    pub group_partitions: NodeLimit,
+    pub transactional_ids: NodeLimit,
+    pub transactional_id_bytes: NodeLimit,
+    pub producer_bytes: NodeLimit,
+    pub aborted_bytes: NodeLimit,
+}
+
+impl Totals {
+    #[must_use]
+    pub fn limits(&self, config: &NodeConfig, cores: usize) -> Limits {
+        let budget = MemoryBudget::of(config, cores);
+        let limit = |total: &Total, max| NodeLimit {
+            total: total.clone(),
+            max,
+            cores,
+        };
+        Limits {
+            groups: limit(&self.groups, config.groups_max),
+            group_partitions: limit(&self.group_partitions, 0),
+            group_bytes: limit(&self.group_bytes, budget.groups_bytes),
+            transactional_ids: limit(
+                &self.transactional_ids,
+                config.transactional_ids_max as usize,
+            ),
+            transactional_id_bytes: limit(
+                &self.transactional_id_bytes,
+                budget.transactional_ids_bytes,
+            ),
+            producer_bytes: limit(&self.producer_bytes, budget.producers_bytes),
+            aborted_bytes: limit(&self.aborted_bytes, budget.aborted_bytes),
+        }
+    }
+}
