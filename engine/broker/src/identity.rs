@@ -19,6 +19,8 @@ pub struct NodeIdentity {
     /// Size of the volume that the data directory is on.
     pub volume: VolumeGauge,
     pub security: Arc<NodeSecurity>,
+    /// How much state of clients all cores hold.
+    pub client_state: crate::client_state::Totals,
 }
 
 /// A broker as clients see it: the node, or in direct mode one of its cores.

@@ -61,6 +61,7 @@ pub fn serve(
     let config = Arc::new(config);
     let volume = highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?;
     let mut identity = NodeIdentity {
+        client_state: Default::default(),
         cluster_id: superblock.cluster_id,
         advertised: security.advertised,
         security: Arc::new(security.node),

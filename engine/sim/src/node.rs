@@ -249,6 +249,7 @@ impl Node {
         let address = Network::address(self.machine);
         let facts = BootFacts {
             identity: NodeIdentity {
+                client_state: Default::default(),
                 security: Default::default(),
                 cluster_id: superblock.cluster_id,
                 config: Arc::new(with_any_write_path(self.config.clone(), prng)),

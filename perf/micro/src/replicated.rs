@@ -73,6 +73,7 @@ fn start(
     };
     let facts = BootFacts {
         identity: NodeIdentity {
+            client_state: Default::default(),
             security: Default::default(),
             cluster_id: CLUSTER,
             config: Arc::new(config),
