@@ -43,6 +43,9 @@ pub(crate) struct Draft {
     pub rows: Vec<Row>,
     /// By role, then by topic and active node. The totals follow the last topic.
     counts: [Vec<i64>; 2],
+    /// By active node: its spare bytes, less the replicas that the plan adds. Replicas that leave free
+    /// nothing, because they may leave last.
+    spare_bytes: Vec<i128>,
     /// The number of changes so far.
     pub changes: usize,
     pub work: Cell<usize>,
@@ -54,6 +57,10 @@ impl Draft {
         let Layout { mut nodes, topics } = layout;
         nodes.sort_by_key(|it| (it.state != NodeState::Active, it.id));
         let mut draft = Draft {
+            spare_bytes: nodes[..active]
+                .iter()
+                .map(|it| it.spare_bytes().into())
+                .collect(),
             nodes,
             active,
             topics: Vec::with_capacity(topics.len()),
@@ -94,6 +101,7 @@ impl Draft {
                     rack: None,
                     cores: 1,
                     state: NodeState::Down,
+                    disk: None,
                 });
                 self.nodes.len() - 1
             })
@@ -119,7 +127,16 @@ impl Draft {
     }
 
     fn count(&mut self, row: usize, sign: i64) {
-        let Row { topic, nodes, .. } = &self.rows[row];
+        let Row {
+            topic,
+            nodes,
+            original,
+        } = &self.rows[row];
+        for node in nodes.iter().filter(|it| **it < self.active) {
+            if !original.replicas.contains(&self.nodes[*node].id) {
+                self.spare_bytes[*node] -= i128::from(sign) * i128::from(original.needed_bytes());
+            }
+        }
         for (counts, holders) in self.counts.iter_mut().zip([nodes.len(), 1]) {
             for node in nodes.iter().take(holders).filter(|it| **it < self.active) {
                 let totals = counts.len() - self.active;
@@ -172,6 +189,13 @@ impl Draft {
         self.rack_mates(row, from, Some(from)) as i64 - self.rack_mates(row, to, Some(from)) as i64
     }
 
+    /// Whether an active node has the disk space for a replica of a partition, or has its files already.
+    pub fn has_space(&self, row: usize, node: usize) -> bool {
+        let original = &self.rows[row].original;
+        self.spare_bytes[node] > original.needed_bytes().into()
+            || original.replicas.contains(&self.nodes[node].id)
+    }
+
     /// Whether a shift from a holder of the role is possible.
     pub fn allows(&self, role: Role, shift: Shift) -> bool {
         let Row {
@@ -179,7 +203,11 @@ impl Draft {
         } = &self.rows[shift.row];
         !original.is_pinned
             && match role {
-                Role::Replica => !nodes.contains(&shift.to) && self.rack_gain(shift) >= 0,
+                Role::Replica => {
+                    !nodes.contains(&shift.to)
+                        && self.rack_gain(shift) >= 0
+                        && self.has_space(shift.row, shift.to)
+                }
                 Role::Leader => nodes[1..].contains(&shift.to),
             }
     }

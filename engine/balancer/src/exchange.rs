@@ -34,7 +34,7 @@ struct Goal {
 const REPLICA_GOALS: [Goal; 3] = [
     // The fullest node then has less than 1.2 times the bytes of the emptiest.
     Goal {
-        weight: |it| it.bytes,
+        weight: Partition::weight_bytes,
         is_per_core: false,
         percent: (9, 9),
         slack: 16 << 20,
@@ -47,7 +47,7 @@ const REPLICA_GOALS: [Goal; 3] = [
     },
     // Cores share a disk, so this matters only for their reads.
     Goal {
-        weight: |it| it.bytes,
+        weight: Partition::weight_bytes,
         is_per_core: true,
         percent: (100, 50),
         slack: 1 << 30,
@@ -161,6 +161,13 @@ impl Scale {
         gain
     }
 
+    /// Whether the two nodes of a shift differ by more than the tolerance. A node with a small disk lowers
+    /// the mean for good, which must not make the others trade partitions over small differences.
+    fn spans_tolerance(&self, shift: Shift) -> bool {
+        self.goal.is_per_core
+            || self.sums[shift.from] - self.sums[shift.to] > self.tolerated.1 - self.mean
+    }
+
     /// The units to relieve, the heaviest first. None while all are within the tolerance.
     fn heavy_units(&self) -> Vec<usize> {
         let is_uneven = self.sums.iter().any(|it| self.excess(*it) > 0);
@@ -221,7 +228,9 @@ impl Search<'_> {
         let shifts = rows
             .into_iter()
             .flat_map(|(_, row)| self.draft.shifts(role, row));
-        shifts.filter(|it| leaves(self.draft, it)).collect()
+        shifts
+            .filter(|it| leaves(self.draft, it) && scale.spans_tolerance(*it))
+            .collect()
     }
 
     async fn best_exchange(&mut self, unit: usize) -> Vec<Shift> {

@@ -2,6 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::Disk;
+
+/// A log preallocates about as much as it holds, up to a segment of the default size.
+const PREALLOCATION_BYTES_MAX: u64 = 1 << 30;
+
 /// Only an active node gains or loses anything in a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -37,6 +42,17 @@ pub struct Node {
     pub rack: Option<String>,
     pub cores: u16,
     pub state: NodeState,
+    /// `None` until the node has reported it, which earlier releases do not.
+    #[serde(default)]
+    pub disk: Option<Disk>,
+}
+
+impl Node {
+    /// The bytes that a plan may add to this node. An unknown disk sets no limit.
+    #[must_use]
+    pub fn spare_bytes(&self) -> u64 {
+        self.disk.map_or(u64::MAX, Disk::spare_bytes)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,10 +65,26 @@ pub struct Partition {
     /// On each of its nodes it belongs to the core with this number, modulo their count.
     pub core_slot: u32,
     pub bytes: u64,
+    /// Its largest recent size ([`crate::Peak`]), or 0 if that is unknown.
+    #[serde(default)]
+    pub peak_bytes: u64,
     /// Bytes per second between its leader and clients.
     pub traffic: u64,
     /// It counts, but stays where it is.
     pub is_pinned: bool,
+}
+
+impl Partition {
+    /// The size that plans even out.
+    pub(crate) fn weight_bytes(&self) -> u64 {
+        self.bytes.max(self.peak_bytes)
+    }
+
+    /// An estimate of the disk space that a new replica takes.
+    pub(crate) fn needed_bytes(&self) -> u64 {
+        let bytes = self.weight_bytes();
+        bytes.saturating_add(bytes.min(PREALLOCATION_BYTES_MAX))
+    }
 }
 
 /// The nodes, and the partitions of each topic.
@@ -74,6 +106,12 @@ impl Layout {
     /// The nodes that may receive replicas.
     pub fn active_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|it| it.state == NodeState::Active)
+    }
+
+    /// The disk of a node, if the node has reported it.
+    #[must_use]
+    pub fn disk_of(&self, node: i32) -> Option<Disk> {
+        self.nodes.iter().find(|it| it.id == node)?.disk
     }
 
     /// `None` for a node that the cluster does not have.

@@ -10,18 +10,24 @@
 //! | bytes per node, and then replicas and bytes per core, are within a tolerance | `exchange` |
 //! | leaders per node differ by at most one, per topic and then in total | `leaders` |
 //! | traffic per node and core, and then leaders per core, are within a tolerance | `exchange` |
+//!
+//! Only the replication factor justifies a replica on a node that lacks the space for it (`disk`).
 
 #![forbid(unsafe_code)]
 
+mod disk;
 mod draft;
 mod exchange;
 mod layout;
 mod leaders;
+mod peak;
 mod planning;
 mod replicas;
 mod report;
 
+pub use disk::Disk;
 pub use layout::{Layout, Node, NodeState, Partition};
+pub use peak::Peak;
 pub use planning::{Move, Plan, Planning, drain, plan};
 pub use report::{Cursor, Report};
 

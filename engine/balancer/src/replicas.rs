@@ -10,6 +10,7 @@ impl Draft {
         let free = (0..self.active).filter(|it| !self.rows[row].nodes.contains(it));
         free.min_by_key(|it| {
             (
+                !self.has_space(row, *it),
                 self.rack_mates(row, *it, without),
                 in_topic[*it],
                 total[*it],

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use highwater_balancer::{Layout, Move, Node, NodeState, Partition, Planning, drain, plan};
+use highwater_balancer::{
+    Disk, Layout, Move, Node, NodeState, Partition, Peak, Planning, drain, plan,
+};
 use highwater_base::prng::Prng;
 
 const MIB: u64 = 1 << 20;
@@ -13,6 +15,7 @@ fn cluster(racks: &[&str], partitions: &[&[i32]]) -> Layout {
         rack: Some(rack.to_string()).filter(|it| !it.is_empty()),
         cores: 1,
         state: NodeState::Active,
+        disk: None,
     };
     let mut layout = Layout {
         nodes: (1..).zip(racks).map(node).collect(),
@@ -90,6 +93,7 @@ fn random(prng: &mut Prng) -> Layout {
                 bytes: prng.next_u64() >> (16 + prng.below(30)),
                 traffic: prng.below(100 * MIB) >> prng.below(10),
                 is_pinned: false,
+                peak_bytes: 0,
             };
             layout.push(&topic.to_string(), partition);
         }
@@ -252,4 +256,95 @@ fn a_large_plan_is_computed_in_slices() {
     let mut planning = Planning::new(cluster(&[""; 4], &vec![&[1, 2, 3][..]; 10_000]));
     let slices = (1..).take_while(|_| planning.step().is_pending()).count();
     assert!((100..2_000).contains(&slices), "{slices}");
+}
+
+/// Gives a node a disk of 1,000 MiB.
+fn set_free(layout: &mut Layout, node: usize, free_mib: u64) {
+    layout.nodes[node - 1].disk = Some(Disk {
+        total_bytes: 1_000 * MIB,
+        free_bytes: free_mib * MIB,
+        rejects_writes: false,
+    });
+}
+
+#[test]
+fn a_plan_leaves_the_reserve_of_a_disk_free() {
+    for (free_mib, expected) in [(0, 0), (150, 0), (215, 3), (1_000, 9)] {
+        let mut layout = cluster(&[""; 4], &[&[1, 2, 3][..]; 12]);
+        layout.topics[0]
+            .1
+            .iter_mut()
+            .for_each(|it| it.bytes = 10 * MIB);
+        set_free(&mut layout, 4, free_mib);
+        let gained = balance(&mut layout)
+            .iter()
+            .filter(|it| it.to.contains(&4))
+            .count();
+        assert_eq!(gained, expected, "with {free_mib} MiB free");
+    }
+}
+
+#[test]
+fn a_drain_prefers_free_space_but_keeps_the_replication_factor() {
+    let mut layout = cluster(&[""; 3], &[&[3], &[3, 2]]);
+    set_free(&mut layout, 1, 100);
+    let targets = Vec::from_iter(drain(layout, 3).into_iter().map(|it| it.to));
+    assert_eq!(targets, [vec![2], vec![1, 2]]);
+}
+
+#[test]
+fn a_node_without_space_does_not_make_the_others_trade() {
+    let mut layout = cluster(&[""; 3], &[&[1][..], &[2]].repeat(20));
+    set_free(&mut layout, 3, 100);
+    for partition in &mut layout.topics[0].1 {
+        partition.bytes = if partition.index < 3 && partition.replicas == [1] {
+            150
+        } else {
+            100
+        } * MIB;
+    }
+    assert_eq!(balance(&mut layout), []);
+}
+
+#[test]
+fn the_sawtooth_of_compaction_causes_no_moves() {
+    const FADE_MINUTES: u64 = 30;
+    let plans_in_a_day = |uses_peaks: bool| {
+        let mut layout = cluster(&[""; 3], &[&[1][..], &[2], &[3]].repeat(3));
+        let mut peaks = [Peak::default(); 9];
+        let has_plan = |minute: &u64| {
+            for (partition, peak) in layout.topics[0].1.iter_mut().zip(&mut peaks) {
+                partition.bytes = (1 + minute * (20 + partition.index as u64) % 1_024) * MIB;
+                peak.note(*minute, FADE_MINUTES, partition.bytes);
+                partition.peak_bytes = if uses_peaks { peak.bytes() } else { 0 };
+            }
+            !balance(&mut layout).is_empty()
+        };
+        (0..24 * 60).filter(has_plan).count()
+    };
+    assert!(plans_in_a_day(false) > 10);
+    assert_eq!(plans_in_a_day(true), 0);
+}
+
+#[test]
+fn a_peak_fades_when_a_partition_stays_small() {
+    let mut peak = Peak::default();
+    peak.note(0, 1, 100 * MIB);
+    (1..=22).for_each(|step| peak.note(step, 1, MIB));
+    assert_eq!(peak.bytes() / MIB, 49);
+    peak.note(22, 1, 0);
+    assert_eq!(peak.bytes(), 0);
+}
+
+#[test]
+fn a_large_disk_has_a_smaller_share_in_reserve() {
+    for (total_gib, reserve_gib) in [(100, 15), (300, 15), (3_000, 150)] {
+        let total_bytes = total_gib << 30;
+        let disk = Disk {
+            total_bytes,
+            free_bytes: total_bytes,
+            rejects_writes: false,
+        };
+        assert_eq!(total_bytes - disk.spare_bytes(), reserve_gib << 30);
+    }
 }

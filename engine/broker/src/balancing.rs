@@ -14,20 +14,23 @@ mod holds;
 pub(crate) mod loads;
 mod moves;
 mod survey;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::task::Poll;
 
-use highwater_balancer::{Cursor, Layout, Node, NodeState, Plan, Planning, Report};
+use highwater_balancer::{Cursor, Disk, Layout, Node, NodeState, Plan, Planning, Report};
 use highwater_base::{NodeId, Now, PartitionIndex, TopicId};
 use highwater_consensus::{Incarnation, Partition};
 use highwater_membership::version::BALANCER;
 use highwater_meta::MetadataRecord;
-use highwater_meta::change::Load;
+use highwater_meta::change::LoadReport;
 use highwater_meta::config::balancer::NodeMode;
 
 use self::applicants::Applicants;
 use self::holds::Holds;
+use self::loads::KnownLoad;
 use self::moves::Moves;
 use self::survey::{Findings, Survey};
 use crate::shard::context::Context;
@@ -62,7 +65,11 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(crate) struct Balancing {
     pub applicants: Applicants,
-    loads: BTreeMap<Partition, Load>,
+    loads: BTreeMap<Partition, KnownLoad>,
+    /// Of registered nodes, as their present processes last reported.
+    disks: BTreeMap<Incarnation, Disk>,
+    /// After a move has filled a disk, no plan is made until then.
+    paused_until_ns: u64,
     rejections: BTreeMap<String, u64>,
     /// The nodes and the switch, and when one of them last changed.
     nodes: Vec<(Incarnation, NodeState)>,
@@ -133,12 +140,13 @@ impl Balancing {
             .image
             .cluster
             .nodes()
-            .map(|it| &it.registration)
-            .map(|it| Node {
+            .map(|it| (&it.registration, self.disks.get(&it.incarnation).copied()))
+            .map(|(it, disk)| Node {
                 id: it.node.0,
                 rack: it.rack.clone(),
                 cores: it.cores,
                 state: self.state_of(core, now, it.node),
+                disk,
             });
         Layout {
             nodes: nodes.collect(),
@@ -146,13 +154,24 @@ impl Balancing {
         }
     }
 
-    /// A leader has reported.
-    pub fn note_loads(&mut self, core: &Core, loads: &[(Cursor, Load)]) {
-        for ((topic, index), Load(bytes, traffic)) in loads {
+    /// Handles the report of a core of `node`.
+    pub fn note_loads(&mut self, core: &Core, now: Now, node: NodeId, report: &LoadReport) {
+        for (at, ((topic, index), load)) in report.loads.iter().enumerate() {
             let partition = (TopicId(*topic), PartitionIndex(*index));
             if core.image.cluster.partition(partition).is_some() {
-                let known = self.loads.entry(partition).or_insert(Load(0, *traffic));
-                *known = Load(*bytes, known.1 / 4 * 3 + traffic / 4);
+                let peak_bytes = report.peak_bytes.get(at).copied().unwrap_or(0);
+                self.loads
+                    .entry(partition)
+                    .or_default()
+                    .note(core, now, *load, peak_bytes);
+            }
+        }
+        if let Some((node, disk)) = core.image.cluster.incarnation(node).zip(report.disk) {
+            let former = self.disks.insert(node, disk);
+            if disk.spare_bytes() == 0 && former.is_none_or(|it| it.spare_bytes() > 0) {
+                // The rest of the plan may count on space that is gone.
+                self.moves.planned.clear();
+                self.phase = Phase::Idle;
             }
         }
     }
@@ -231,6 +250,8 @@ impl Balancing {
                 self.findings.is_current,
             ) = (0, (0, 0), false);
             self.moves.forget_queued();
+            self.disks
+                .retain(|node, _| core.image.cluster.is_current(*node));
             for it in core.image.cluster.nodes().map(|it| &it.registration) {
                 self.holds
                     .note_address(it.node, it.address.ip(), after(core, now, PATIENCE));
@@ -316,7 +337,14 @@ impl Balancing {
         };
         self.idle_until_ns = now.plus_ms(SURVEY_MS + partitions);
         self.moves.refills = survey.refills;
-        if survey.plans && found.moving + found.short == 0 {
+        if found.overflowing > 0 {
+            tracing::warn!(
+                partitions = found.overflowing,
+                "cancelled moves to a full disk; the balancer pauses"
+            );
+            self.paused_until_ns = after(core, now, REST);
+        }
+        if survey.plans && found.moving + found.short == 0 && now.reached(self.paused_until_ns) {
             self.phase = Phase::Planning(Planning::new(survey.layout));
         } else {
             self.is_balanced = false;
@@ -355,7 +383,7 @@ impl Balancing {
         (self.moves.planned, self.survey_at_ns) = (plan.moves.into(), 0);
     }
 
-    fn activity(&self, core: &Core) -> String {
+    fn activity(&self, core: &Core, now: Now) -> String {
         let text = match self.absentee() {
             _ if self.moves.left(&core.image) > 0 => "moving partitions",
             _ if !self.is_on => "idle",
@@ -364,6 +392,7 @@ impl Balancing {
             }
             None if self.findings.short > 0 => "waiting for a node that replaces a lost one",
             None if self.findings.moving > 0 => "waiting for reassignments to end",
+            None if !now.reached(self.paused_until_ns) => "pausing, because a move filled a disk",
             None if self.findings.held > 0 => "waiting for clients to learn a new address",
             None if self.act_at_ns.is_some() => "waiting to see whether the uneven load lasts",
             None if self.is_balanced && self.surveyed == core.image.placement_version() => {
@@ -385,7 +414,7 @@ impl Balancing {
         Report {
             is_on: switch(core) == Some(true),
             is_undecided: switch(core).is_none(),
-            activity: self.activity(core),
+            activity: self.activity(core, now),
             is_balanced: self.is_balanced
                 && self.is_current(core, now)
                 && self.surveyed == core.image.placement_version(),

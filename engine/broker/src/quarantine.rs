@@ -10,7 +10,9 @@
 //!
 //! This file has the names, the note that is kept with an entry, and core 0's list of what is to be
 //! removed when. It does no I/O; a start moves what it finds (`boot::set_aside`), the deletion of a
-//! topic moves its partitions, each on its own core.
+//! topic moves its partitions, each on its own core. `moved` deletes copies early when space is short.
+
+mod moved;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -219,6 +221,8 @@ pub struct Removals {
     /// By when they go.
     due: BTreeSet<(i64, Entry)>,
     look_at_ns: Option<u64>,
+    /// An entry that is deleted early stays in `due`, for files that a slow core adds afterwards.
+    pub(crate) moved: moved::MovedCopies,
 }
 
 impl Removals {
@@ -229,6 +233,7 @@ impl Removals {
             retention,
             due: BTreeSet::new(),
             look_at_ns: None,
+            moved: moved::MovedCopies::default(),
         }
     }
 
@@ -237,6 +242,9 @@ impl Removals {
         match entry.reason {
             Reason::Deleted | Reason::Moved if self.due.len() < REMOVALS_MAX => {
                 self.due.insert((self.retention.ends_ms(entry), entry));
+                if entry.reason == Reason::Moved {
+                    self.moved.add(now, entry);
+                }
                 self.plan(now);
             }
             Reason::Deleted
@@ -257,6 +265,7 @@ impl Removals {
             return None;
         }
         self.due.pop_first();
+        self.moved.forget(entry);
         self.plan(now);
         Some(entry)
     }
@@ -279,7 +288,7 @@ impl Removals {
 mod tests {
     use super::*;
 
-    fn entry(since_ms: i64, reason: Reason, id: u8) -> Entry {
+    pub(super) fn entry(since_ms: i64, reason: Reason, id: u8) -> Entry {
         Entry {
             since_ms,
             reason,
@@ -287,7 +296,7 @@ mod tests {
         }
     }
 
-    fn at_ms(ms: i64) -> Now {
+    pub(super) fn at_ms(ms: i64) -> Now {
         Now {
             monotonic_ns: ms as u64 * 1_000_000,
             wall_ms: ms,

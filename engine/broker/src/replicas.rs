@@ -248,6 +248,7 @@ impl Replicas {
                 cx.core.store.discard(entry.path(), cx.out.disk());
             }
         }
+        self.evict_moved_copies(cx);
         if !self.unknown_topics.is_empty() && !cx.core.is_joining() {
             self.quarantine_unknown_topics(cx);
         }

@@ -1,7 +1,7 @@
 //! Requests to the controller, and their outcomes. Nodes forward them as JSON, so the names of their
 //! variants and fields are part of the peer protocol.
 
-use highwater_balancer::{Cursor, Report};
+use highwater_balancer::{Cursor, Disk, Report};
 use highwater_base::{CoreId, ErrorCode, NodeId, TopicId};
 use highwater_security::Secret;
 use highwater_security::acl::{Acl, AclFilter};
@@ -129,6 +129,18 @@ impl Pinning {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load(pub u64, pub u64);
 
+/// What a core has measured. Earlier releases send and read only `loads`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoadReport {
+    pub loads: Vec<(Cursor, Load)>,
+    /// The largest recent size of each of those partitions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peak_bytes: Vec<u64>,
+    /// From core 0: the disk of its node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Disk>,
+}
+
 /// Broker ids per added partition.
 pub type Assignments = Vec<Vec<i32>>;
 
@@ -185,9 +197,7 @@ pub enum Change {
         page: Option<Cursor>,
     },
     /// Since version 4: the loads of partitions that a core leads. They are not logged.
-    ReportLoads {
-        loads: Vec<(Cursor, Load)>,
-    },
+    ReportLoads(LoadReport),
     /// A broker has left for good.
     Unregister {
         broker: i32,

@@ -1,7 +1,7 @@
 //! `highwater cluster balancer`, and the requests that other commands share with it.
 
 use clap::Args;
-use highwater_balancer::{Cursor, Report};
+use highwater_balancer::{Cursor, Layout, Report};
 use highwater_client::ErrorKind;
 use highwater_client::calls::{
     AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, DescribeBalancer, Target,
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::output::{Lean, Table, line, print_either, size};
+use crate::output::{Lean, Table, line, or_dash, print_either, size};
 use crate::progress::Waiting;
 
 #[derive(Debug, Args)]
@@ -97,6 +97,19 @@ pub(crate) async fn set_mode(
     set(client, ConfigResource::Broker(node), NODE_MODE, mode).await
 }
 
+/// A sentence for each node that plans avoid for lack of space.
+pub(crate) fn space_notes(layout: &Layout) -> impl Iterator<Item = String> {
+    layout
+        .active_nodes()
+        .filter(|it| it.spare_bytes() == 0)
+        .map(|it| {
+            format!(
+                "Node {} is short of disk space, so balancing moves no replicas to it.",
+                it.id
+            )
+        })
+}
+
 /// A sentence, and the same as JSON.
 pub(super) fn summary(report: &Report) -> (String, Value) {
     let left = if report.moves_left > 0 {
@@ -158,6 +171,7 @@ fn shares(report: &Report) -> (Table, Vec<Value>) {
         "PINNED",
         "SIZE",
         "TRAFFIC/s",
+        "FREE",
     ];
     let mut table = Table::new(&headings.map(|it| {
         (
@@ -187,18 +201,21 @@ fn shares(report: &Report) -> (Table, Vec<Value>) {
             held.map(|it| it.bytes).fold(0, u64::saturating_add),
             led.map(|it| it.traffic).fold(0, u64::saturating_add),
         ];
+        let free_bytes = node.disk.map(|it| it.free_bytes);
         let names = [node.id.to_string(), node.state.words().to_owned()];
         table.row(
             [
                 &names[..],
                 &counts.map(|it| it.to_string()),
                 &sizes.map(size),
+                &[or_dash(free_bytes.map(size))],
             ]
             .concat(),
         );
         rows.push(json!({
             "id": node.id, "state": node.state, "leaders": counts[0], "replicas": counts[1],
             "pinned": counts[2], "size_bytes": sizes[0], "bytes_per_second": sizes[1],
+            "free_bytes": free_bytes,
         }));
     }
     (table, rows)

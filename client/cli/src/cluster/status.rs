@@ -245,6 +245,7 @@ fn notes(report: &highwater_balancer::Report) -> String {
         )
     });
     resting
+        .chain(super::balancer::space_notes(&report.layout))
         .chain([super::balancer::summary(report).0])
         .map(|it| line(&it))
         .collect()
@@ -267,6 +268,7 @@ pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
             .iter()
             .flat_map(|it| absences(&cluster, &metadata, it)),
     );
+    findings.extend(super::disks::findings(client, &cluster, balancer.as_ref()).await);
     let notes = balancer.as_ref().map(notes).unwrap_or_default();
     let (table, nodes) = nodes(&cluster, &health);
     let (doubts, elections) = describe_elections(&elections_in_doubt(client, &cluster).await);

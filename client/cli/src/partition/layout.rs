@@ -93,6 +93,7 @@ impl Layout {
             id: it.id,
             rack: it.rack.clone(),
             cores: 1,
+            disk: None,
             state: if it.fenced || self.is_being_drained(it.id) {
                 NodeState::Down
             } else {

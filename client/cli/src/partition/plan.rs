@@ -125,6 +125,7 @@ pub fn balance(
             node.state.words()
         ));
     }
+    crate::cluster::balancer::space_notes(&layout).for_each(|it| warn(&it));
     let (nodes, mut pinned) = (layout.active_nodes().count(), 0);
     if let Some(factor) = factor.filter(|it| !(1..=nodes).contains(it)) {
         return Err(CommandError::Failed(format!(
@@ -187,6 +188,7 @@ mod tests {
             id,
             rack: None,
             cores: 1,
+            disk: None,
             state: NodeState::Active,
         });
         let mut layout = Layout {

@@ -123,3 +123,23 @@ impl Call for DescribeDisks {
         Ok(found)
     }
 }
+
+/// Requests the log directories of one broker without their partitions.
+#[derive(Clone, Copy, Debug)]
+pub struct DescribeVolumes;
+
+impl Call for DescribeVolumes {
+    const API: ApiKey = ApiKey::DescribeLogDirs;
+    type Answer = Vec<LogDirectory>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        DescribeLogDirsRequest {
+            topics: Some(Default::default()),
+        }
+        .encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
+        DescribeDisks.decode(version, body)
+    }
+}

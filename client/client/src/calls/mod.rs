@@ -54,7 +54,9 @@ pub use group_offsets::{
     CommittedOffset, GENERATION_NONE, OffsetCommit, OffsetDelete, OffsetFetch, PartitionResults,
 };
 pub use group_standing::{FetchStanding, GroupStanding, Standing};
-pub use log_dirs::{DescribeDisks, DescribeLogDirs, LogDirectory, PartitionOnDisk};
+pub use log_dirs::{
+    DescribeDisks, DescribeLogDirs, DescribeVolumes, LogDirectory, PartitionOnDisk,
+};
 pub use metadata::FetchMetadata;
 pub use offsets::{DeleteRecords, ListOffsets, ListStableOffsets, OffsetAt, OffsetSpec};
 pub use producer_id::{InitProducerId, ProducerIdentity};

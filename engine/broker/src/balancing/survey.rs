@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::task::Poll;
 
-use highwater_balancer::{INTERNAL_REPLICAS, Layout, Move, NodeState};
+use highwater_balancer::{Disk, INTERNAL_REPLICAS, Layout, Move, NodeState};
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
 use highwater_consensus::{Assignment, Partition};
 use highwater_membership::Record;
-use highwater_meta::change::Load;
 use highwater_meta::image::is_internal;
 use highwater_meta::{Image, MetadataRecord};
 
+use super::loads::KnownLoad;
 use super::moves::{ids, reassignment};
 use crate::shard::core::Core;
 
@@ -25,6 +25,8 @@ pub(super) struct Findings {
     /// No node has changed since.
     pub is_current: bool,
     pub moving: usize,
+    /// With a move that was cancelled because its destination is full.
+    pub overflowing: usize,
     /// Led by another replica than the preferred one, which is in sync.
     pub misled: usize,
     /// The same, but the preferred one is on a node in `Survey::held`.
@@ -63,11 +65,11 @@ pub(super) fn describe(
     image: &Image,
     partition: Partition,
     assignment: &Assignment,
-    loads: &BTreeMap<Partition, Load>,
+    loads: &BTreeMap<Partition, KnownLoad>,
     layout: &mut Layout,
 ) {
     let topic = name_of(image, partition);
-    let Load(bytes, traffic) = loads.get(&partition).copied().unwrap_or_default();
+    let load = loads.get(&partition).copied().unwrap_or_default();
     let grows = is_internal(topic)
         && !assignment.is_pinned
         && layout.active_nodes().count() >= INTERNAL_REPLICAS;
@@ -79,8 +81,9 @@ pub(super) fn describe(
             .factor()
             .max(if grows { INTERNAL_REPLICAS } else { 1 }),
         core_slot: image.cluster.core_slot(partition).unwrap_or_default(),
-        bytes,
-        traffic,
+        bytes: load.bytes,
+        peak_bytes: load.peak.bytes(),
+        traffic: load.traffic.unwrap_or(0),
         is_pinned: assignment.is_pinned,
     };
     layout.push(topic, described);
@@ -95,7 +98,7 @@ impl Survey {
     pub fn step(
         &mut self,
         core: &Core,
-        loads: &mut BTreeMap<Partition, Load>,
+        loads: &mut BTreeMap<Partition, KnownLoad>,
         records: &mut Vec<MetadataRecord>,
     ) -> Poll<()> {
         let (image, first) = (&core.image, self.next.unwrap_or_default());
@@ -200,7 +203,7 @@ impl Survey {
         }
     }
 
-    /// An active node in a rack that has few of these replicas. Equal ones take turns.
+    /// An active node with free space, in a rack that has few of these replicas. Equal ones take turns.
     fn substitute(&self, replicas: &[NodeId]) -> Option<NodeId> {
         let holders = self
             .layout
@@ -218,17 +221,19 @@ impl Survey {
             .skip(self.refills.len().checked_rem(free.len())?)
             .take(free.len());
         let best = in_turn.min_by_key(|it| {
-            holders
+            let rack_mates = holders
                 .clone()
                 .filter(|holder| it.rack.is_some() && holder.rack == it.rack)
-                .count()
+                .count();
+            (it.spare_bytes() == 0, rack_mates)
         });
         best.map(|it| NodeId(it.id))
     }
 
-    /// A move to a node that stays down, or whose disk stays full, would never end.
+    /// A move to a node that stays down or unhealthy would never end. A move to a full disk would also harm
+    /// the other replicas there, so it ends at once, unless it raises the replication factor.
     fn cancel_if_stuck(
-        &self,
+        &mut self,
         partition: Partition,
         known: &Assignment,
         records: &mut Vec<MetadataRecord>,
@@ -237,10 +242,16 @@ impl Survey {
             known.is_arriving(it)
                 && (self.is(it, NodeState::Down) || self.is(it, NodeState::Unhealthy))
         };
-        if self.gives_up
-            && known.replicas().any(is_stuck)
+        let is_full = |it: NodeId| {
+            known.is_arriving(it) && self.layout.disk_of(it.0).is_some_and(Disk::is_full)
+        };
+        let overflows = known.target.nodes.len() == known.former.len()
+            && known.replicas().any(is_full)
+            && !mutant("B73");
+        if (overflows || self.gives_up && known.replicas().any(is_stuck))
             && known.former.iter().all(|it| known.has_replica(*it))
         {
+            self.findings.overflowing += usize::from(overflows);
             records.extend(reassignment(partition, known, known.former.clone(), &[]));
         }
     }

@@ -109,10 +109,11 @@ impl NodeMetadata {
                 .report(cx.core, cx.now, page);
             return self.respond(cx, origin, vec![Ok(Changed::Balancer(Box::new(report)))]);
         }
-        if let Change::ReportLoads { loads } = &change {
+        if let Change::ReportLoads(report) = &change {
+            let node = origin.node.unwrap_or(cx.core.node_id());
             self.balancing
                 .get_or_insert_default()
-                .note_loads(cx.core, loads);
+                .note_loads(cx.core, cx.now, node, report);
             return self.respond(cx, origin, vec![Ok(Changed::Done)]);
         }
         if let Change::ElectUncleanLeaders { partitions } = change {
