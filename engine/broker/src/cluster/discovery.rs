@@ -65,7 +65,8 @@ impl Core {
 }
 
 /// While core 0 misses a node, it tells the seeds that it exists. Empty seeds then found no second cluster,
-/// and a seed that has lost track of this node learns its address.
+/// and a seed that has lost track of this node learns its address. A seed that is no member, as after
+/// `cluster recover`, is always told.
 #[derive(Debug, Default)]
 pub(crate) struct Beacons {
     at_ns: u64,
@@ -80,13 +81,16 @@ impl Beacons {
         };
         self.at_ns = cx.now.plus_ms(BEACON_MS);
         let registered = cx.core.image.cluster.nodes().map(|it| it.incarnation.node);
-        if registered
-            .chain(control.voters().voters.iter().map(|it| it.node))
-            .all(|it| cx.core.is_up(it.0))
-        {
-            return;
+        let mut members = registered.chain(control.voters().voters.iter().map(|it| it.node));
+        let mut seeds = cx.core.node.config.seed_addresses();
+        if !seeds.is_empty() && members.all(|it| cx.core.is_up(it.0)) {
+            for node in cx.core.image.cluster.nodes() {
+                let address = cx.core.peer_address(node.incarnation.node);
+                seeds.retain(|seed| Some(seed) != address.as_ref() && !mutant("B74"));
+            }
         }
-        for seed in cx.core.node.config.seed_addresses() {
+        drop(members);
+        for seed in seeds {
             if let Ok(address) = seed.parse() {
                 send_beacon(cx, address);
             } else if self.pending.insert(seed.clone()) {
