@@ -104,6 +104,8 @@ pub enum ClusterCommand {
         dry_run: bool,
     },
     /// Remove a drained and stopped node from the cluster permanently.
+    ///
+    /// The cluster rejects its data directory from then on. To add the machine again, empty that directory.
     #[command(after_help = "Examples:
   highwater cluster drain 4                        then stop it
   highwater cluster remove 4")]

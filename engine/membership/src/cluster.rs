@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::mutants::mutant;
-use highwater_base::{CoreId, Epoch, NodeId};
+use highwater_base::{CoreId, DiskId, Epoch, NodeId};
 use highwater_consensus::{Assignment, Incarnation, Partition, Quorum};
 
 use crate::record::{Record, Registration};
@@ -48,6 +48,7 @@ pub struct Cluster {
     /// The last controller, and its term.
     controller: Option<(NodeId, Epoch)>,
     nodes: BTreeMap<NodeId, Node>,
+    removed_disks: BTreeMap<NodeId, Vec<DiskId>>,
     partitions: BTreeMap<Partition, Placement>,
     /// How many partitions that others could lead as well each node leads.
     led: BTreeMap<NodeId, usize>,
@@ -259,6 +260,17 @@ impl Cluster {
     #[must_use]
     pub fn refills_left(&self) -> usize {
         self.refills_left
+    }
+
+    /// The disks of the nodes with this id that an operator has removed, newest first. They may not register.
+    #[must_use]
+    pub fn removed_disks(&self, node: NodeId) -> &[DiskId] {
+        self.removed_disks.get(&node).map_or(&[], Vec::as_slice)
+    }
+
+    /// Replaces [`Cluster::removed_disks`] of a node.
+    pub fn set_removed_disks(&mut self, node: NodeId, disks: Vec<DiskId>) {
+        self.removed_disks.insert(node, disks);
     }
 
     /// See [`Record::BalanceByDefault`].

@@ -280,7 +280,8 @@ impl Controller {
             }
             // The same disk has one process: whoever registers from it again has ended the former one.
             Some(_) => (!mutant("C10")).then_some(Rejection::Taken),
-            None => None,
+            None => (cluster.removed_disks(node).contains(&registration.disk) && !mutant("C40"))
+                .then_some(Rejection::Removed),
         };
         Some(match refused {
             Some(refusal) => Output::Send(node, Order::Refuse(refusal)),

@@ -77,4 +77,9 @@ pub enum Rejection {
          is missing in this one: start it on that one, or see \"A lost disk\" in docs/operations.md"
     )]
     Taken,
+    #[error(
+        "this node was removed with `highwater cluster remove`. Disable its service; or, to add it again, \
+         empty its data directory and see \"Add a node\" in docs/cluster.md"
+    )]
+    Removed,
 }

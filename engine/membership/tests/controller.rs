@@ -682,3 +682,16 @@ fn an_operator_ends_the_wait_for_a_tail_in_doubt_without_an_unclean_election() {
     assert_eq!(nodes.doubts.len(), 1);
     assert!(!nodes.cluster.had_unclean_election());
 }
+
+#[test]
+fn a_removed_node_registers_only_with_a_new_disk() {
+    let mut nodes = Nodes::new();
+    nodes
+        .cluster
+        .set_removed_disks(NodeId(7), vec![DiskId([7; 16])]);
+    nodes.report(Report::Register(registration(7, 7, 2)));
+    assert_eq!(nodes.refusals, [Rejection::Removed]);
+    assert!(nodes.cluster.node(NodeId(7)).is_none());
+    nodes.report(Report::Register(registration(7, 8, 1)));
+    assert!(nodes.cluster.node(NodeId(7)).is_some());
+}

@@ -409,7 +409,9 @@ impl Controller {
             return refuse(ErrorCode::InvalidReplicaAssignment, message);
         }
         for (at, brokers) in assignments.iter().enumerate() {
-            self.check_brokers(topic.partitions as i32 + at as i32, brokers, image)?;
+            let index = topic.partitions as i32 + at as i32;
+            self.check_brokers(index, brokers, image)?;
+            placement::check_replica_count(index, brokers, (0, replicas_of(topic, image)))?;
         }
         Ok(added)
     }

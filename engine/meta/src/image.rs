@@ -3,7 +3,7 @@
 //! `apply` is the only way to change it. It also returns what the core that holds the image has to
 //! do about the change: open partitions, drop them, hand a new configuration to the store.
 
-mod nodes;
+pub(crate) mod nodes;
 mod replicas;
 pub mod security;
 mod settings;
@@ -247,6 +247,9 @@ impl Image {
     fn configure_broker(&mut self, node_id: Option<i32>, config: &[(String, String)]) -> Effect {
         let layer = node_id.map_or(Layer::Cluster, Layer::Node);
         self.dynamic.put(layer, config);
+        if let Some(node) = node_id {
+            self.load_removed_disks(node);
+        }
         self.resolve_mode();
         self.shared.resolve(&self.dynamic, &self.cluster);
         self.apply_defaults();

@@ -12,6 +12,8 @@ use crate::hello::{Hello, History};
 
 const OUTDATED: u8 = 1;
 const TAKEN: u8 = 2;
+/// An earlier release cannot decode it and closes the connection, so that node stays out too.
+const REMOVED: u8 = 3;
 const NOBODY: i32 = -1;
 /// Longest list in a table. A greeting has at most two entries more than there are voters.
 const LIST_MAX: usize = 64;
@@ -121,6 +123,7 @@ pub(crate) fn encode_refuse(refusal: Rejection) -> Vec<u8> {
     let reason = match refusal {
         Rejection::Outdated => OUTDATED,
         Rejection::Taken => TAKEN,
+        Rejection::Removed => REMOVED,
     };
     let body = table::Refuse::create(&mut builder, &table::RefuseArgs { reason });
     finish(builder, table::Body::Refuse, body)
@@ -162,6 +165,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Entry<'static>, FrameError> {
         Entry::Order(Order::Refuse(match refuse.reason() {
             OUTDATED => Rejection::Outdated,
             TAKEN => Rejection::Taken,
+            REMOVED => Rejection::Removed,
             _ => return Err(FrameError::Table),
         }))
     } else {

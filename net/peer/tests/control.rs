@@ -110,13 +110,14 @@ fn report(prng: &mut Prng) -> Report {
 }
 
 fn order(prng: &mut Prng) -> Order {
-    match prng.below(4) {
+    match prng.below(5) {
         0 => Order::Heard {
             sent_at_ns: prng.next_u64(),
             upto: position(prng).end,
         },
         1 => Order::Refuse(Rejection::Outdated),
         2 => Order::Refuse(Rejection::Taken),
+        3 => Order::Refuse(Rejection::Removed),
         _ => {
             let version = prng.below(3) as u32;
             let fences = (0..=prng.below(20)).map(|_| Fence {

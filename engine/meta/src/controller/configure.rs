@@ -18,7 +18,11 @@ use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
 use crate::config::topic::{self, ConfigType, TopicConfigError};
 use crate::config::units;
 use crate::image::Image;
+use crate::image::nodes::REMOVED_DISKS;
 use crate::record::MetadataRecord;
+
+/// Keys of a node's layer that the cluster maintains, and that no client deletes.
+const INTERNAL_KEYS: [&str; 2] = [PUBLISHED, REMOVED_DISKS];
 
 pub(super) fn check_configs(
     configs: &[(String, Option<String>)],
@@ -289,7 +293,7 @@ fn configure_broker(
     if change.replace {
         // Leaving the mode out must not turn authorization off.
         let keeps_mode = !config.iter().any(|it| it.0 == MODE_KEY);
-        let stays = |key: &str| key == PUBLISHED || key == MODE_KEY && keeps_mode;
+        let stays = |key: &str| INTERNAL_KEYS.contains(&key) || key == MODE_KEY && keeps_mode;
         config.extend(current.iter().filter(|it| stays(&it.0)).cloned());
     }
     config.sort();
@@ -376,7 +380,10 @@ fn fold_operations(
     for (name, operation, value) in &change.operations {
         let found = values.iter().find(|(key, _)| key == name);
         // A stored key can be deleted even if this release does not know it.
-        if found.is_some() && matches!(operation, ConfigOperation::Delete) && name != PUBLISHED {
+        if found.is_some()
+            && matches!(operation, ConfigOperation::Delete)
+            && !INTERNAL_KEYS.contains(&name.as_str())
+        {
             values.retain(|(key, _)| key != name);
             continue;
         }

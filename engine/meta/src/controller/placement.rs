@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
+use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use highwater_membership::place;
 use highwater_membership::version::BALANCER;
@@ -157,6 +158,8 @@ impl Controller {
         }
         for (index, brokers) in &topic.assignments {
             self.check_brokers(*index, brokers, image)?;
+            let (first, its_brokers) = &topic.assignments[0];
+            check_replica_count(*index, brokers, (*first, its_brokers.len()))?;
         }
         Ok(indexes.len() as u32)
     }
@@ -245,6 +248,24 @@ impl Controller {
         }
         Ok(factor as u16)
     }
+}
+
+/// A new partition needs as many replicas as the partition `other` of its topic. With fewer, `acks=all`
+/// would silently mean less for some keys.
+pub(super) fn check_replica_count(
+    index: i32,
+    brokers: &[i32],
+    (other, expected): (i32, usize),
+) -> Result<(), ChangeError> {
+    if brokers.len() == expected || mutant("B75") {
+        return Ok(());
+    }
+    let message = format!(
+        "the assignment gives partition {index} a replication factor of {}, but partition {other} has \
+         {expected}; assign the same number of brokers to every partition",
+        brokers.len()
+    );
+    refuse(ErrorCode::InvalidReplicaAssignment, message)
 }
 
 /// How many replicas the partitions of a topic are to have.
@@ -466,10 +487,46 @@ mod tests {
             let error = outcome[0].as_ref().expect_err("refused");
             assert!(error.message.contains("allowed is"), "{error:?}");
         }
-        let by_hand = create("a", -1, &[&[3, 1, 2], &[2]]);
+        let by_hand = create("a", -1, &[&[3, 1, 2], &[2, 1, 3]]);
         assert!(run(&mut controller, &mut image, by_hand)[0].is_ok());
         assert_eq!(voters(&image, "a", 0), [3, 1, 2]);
-        assert_eq!(voters(&image, "a", 1), [2]);
+        assert_eq!(voters(&image, "a", 1), [2, 1, 3]);
+    }
+
+    #[test]
+    fn assigned_partitions_have_equally_many_replicas() {
+        let (mut controller, mut image) = cluster_of(3);
+        let grow = |brokers: &[i32]| Change::CreatePartitions {
+            topics: vec![("a".to_owned(), 3, Some(vec![brokers.to_vec()]))],
+            validate_only: false,
+        };
+        let rejected = Some(ErrorCode::InvalidReplicaAssignment);
+        for (change, expected) in [
+            (create("a", -1, &[&[1, 2], &[3]]), rejected),
+            (create("a", -1, &[&[1], &[2, 3]]), rejected),
+            (create("a", -1, &[&[1, 2], &[2, 3]]), None),
+            (grow(&[1]), rejected),
+            (grow(&[1, 2, 3]), rejected),
+            (grow(&[3, 1]), None),
+        ] {
+            let result = run(&mut controller, &mut image, change.clone()).remove(0);
+            assert_eq!(result.err().map(|it| it.code), expected, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn the_disk_of_a_removed_node_is_remembered() {
+        let (mut controller, mut image) = cluster_of(3);
+        assert!(
+            run(
+                &mut controller,
+                &mut image,
+                Change::Unregister { broker: 3 }
+            )[0]
+            .is_ok()
+        );
+        assert_eq!(image.cluster.removed_disks(NodeId(3)), [DiskId([3; 16])]);
+        assert_eq!(image.cluster.removed_disks(NodeId(2)), []);
     }
 
     /// They went to the coordinator, whichever broker was named.

@@ -149,11 +149,11 @@ pub(super) fn unregister(
     image: &Image,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<Changed, ChangeError> {
-    let Some(incarnation) = image.cluster.incarnation(NodeId(broker)) else {
+    let Some(node) = image.cluster.node(NodeId(broker)) else {
         let message = format!("Broker ID {broker} is not currently registered");
         return refuse(ErrorCode::BrokerIdNotRegistered, message);
     };
-    if image.cluster.has_replicas(incarnation.node) {
+    if image.cluster.has_replicas(NodeId(broker)) {
         let message = format!(
             "node {broker} has replicas; `highwater cluster drain {broker}` moves them to others"
         );
@@ -166,7 +166,7 @@ pub(super) fn unregister(
         );
         return refuse(ErrorCode::RequestTimedOut, message);
     }
-    records.extend(image.removal(incarnation));
+    records.extend(image.permanent_removal(node));
     Ok(Changed::Done)
 }
 

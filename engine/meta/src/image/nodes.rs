@@ -1,8 +1,9 @@
-//! What the metadata says of a node beside its registration: its host name, its mode, and reserved ids.
+//! What the metadata says of a node beside its registration: its host name, its mode, reserved ids and
+//! removed disks.
 
-use highwater_base::NodeId;
+use highwater_base::{DiskId, NodeId};
 use highwater_consensus::Incarnation;
-use highwater_membership::Record;
+use highwater_membership::{Node, Record};
 use highwater_wire::NODE_MODE;
 
 use super::{Effect, Image};
@@ -10,6 +11,12 @@ use crate::config::balancer::NodeMode;
 use crate::config::broker::Layer;
 use crate::config::shared::{PEER_ADDRESS, published};
 use crate::record::MetadataRecord;
+
+/// The key in a node's broker layer that lists its removed disks, separated by commas. Earlier releases keep
+/// and ignore an unknown key, so it needs no cluster version.
+pub(crate) const REMOVED_DISKS: &str = "highwater.removed.disks";
+/// For each node id. Older disks are forgotten.
+const REMOVED_DISKS_MAX: usize = 16;
 
 impl Image {
     pub(super) fn admit(&mut self, node: i32, disk: [u8; 16], address: &str) -> Effect {
@@ -54,10 +61,40 @@ impl Image {
         })
     }
 
-    /// The records that remove a node. The next node with its id does not inherit its mode.
+    /// The records that remove a replaced node. The next node with its id does not inherit its mode.
     pub fn removal(&self, node: Incarnation) -> impl Iterator<Item = MetadataRecord> {
         [(&Record::Remove(node)).into()]
             .into_iter()
             .chain(self.activation(node.node))
+    }
+
+    /// Like [`Image::removal`], but the node's disk can never register again.
+    pub(crate) fn permanent_removal(&self, node: &Node) -> [MetadataRecord; 2] {
+        let id = node.incarnation.node;
+        let disks = [&node.registration.disk]
+            .into_iter()
+            .chain(self.cluster.removed_disks(id));
+        let disks = Vec::from_iter(disks.take(REMOVED_DISKS_MAX).map(DiskId::to_string));
+        let mut config = self.dynamic.layer(Layer::Node(id.0)).to_vec();
+        config.retain(|(key, _)| key != NODE_MODE && key != REMOVED_DISKS);
+        config.push((REMOVED_DISKS.to_owned(), disks.join(",")));
+        config.sort();
+        [
+            (&Record::Remove(node.incarnation)).into(),
+            MetadataRecord::BrokerConfig {
+                node_id: Some(id.0),
+                config,
+            },
+        ]
+    }
+
+    pub(super) fn load_removed_disks(&mut self, node: i32) {
+        let listed = self.dynamic.value(Layer::Node(node), REMOVED_DISKS);
+        let disks = listed
+            .unwrap_or_default()
+            .split(',')
+            .filter_map(DiskId::parse);
+        self.cluster
+            .set_removed_disks(NodeId(node), disks.collect());
     }
 }
