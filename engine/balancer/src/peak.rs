@@ -14,7 +14,7 @@ pub struct Peak {
 }
 
 impl Peak {
-    /// Adds a measurement. The peak fades once per `step_ns`. An emptied partition forgets its peak, because
+    /// Adds a measurement. The peak fades once per `step_ns`. An empty partition forgets its peak, because
     /// nodes do not keep reporting empty partitions.
     pub fn note(&mut self, now_ns: u64, step_ns: u64, bytes: u64) {
         if now_ns.saturating_sub(self.faded_at_ns) >= step_ns {

@@ -262,7 +262,7 @@ impl Cluster {
         self.refills_left
     }
 
-    /// The disks of the nodes with this id that an operator has removed, newest first. They may not register.
+    /// The disks of nodes with this id that an operator has removed, newest first. They may not register.
     #[must_use]
     pub fn removed_disks(&self, node: NodeId) -> &[DiskId] {
         self.removed_disks.get(&node).map_or(&[], Vec::as_slice)

@@ -30,7 +30,7 @@ fn fade_step_ns(core: &Core) -> u64 {
         .saturating_mul(FADE_DELAYS * 1_000_000)
 }
 
-/// The disk of this node, if its filesystem reports a size. Only core 0 knows of failed writes on other cores.
+/// The disk of this node, if its filesystem reports a size. Only core 0 sees failed writes on other cores.
 pub(crate) fn own_disk(core: &Core) -> Option<Disk> {
     let space = core.node.volume.read().filter(|it| it.total_bytes > 0)?;
     let condition = core.replicator.as_ref().and_then(|it| it.condition());

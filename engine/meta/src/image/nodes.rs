@@ -12,7 +12,7 @@ use crate::config::broker::Layer;
 use crate::config::shared::{PEER_ADDRESS, published};
 use crate::record::MetadataRecord;
 
-/// The key in a node's broker layer that lists its removed disks, separated by commas. Earlier releases keep
+/// The key in a node's broker layer that lists its removed disks, comma-separated. Earlier releases keep
 /// and ignore an unknown key, so it needs no cluster version.
 pub(crate) const REMOVED_DISKS: &str = "highwater.removed.disks";
 /// For each node id. Older disks are forgotten.
