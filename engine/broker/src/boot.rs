@@ -408,8 +408,14 @@ impl BootFacts<'_> {
 
     fn store_config(&self, core: CoreId) -> StoreConfig {
         let config = &self.identity.config;
+        let limits = self
+            .identity
+            .client_state
+            .limits(config, self.identity.cores);
         StoreConfig {
             core,
+            producer_bytes: limits.producer_bytes,
+            aborted_bytes: limits.aborted_bytes,
             tail_cache_bytes: config.tail_cache_mb << 20,
             barrier: self.barrier,
             ledger_lag_ms: config.ledger_lag_ms,

@@ -1,7 +1,9 @@
 //! The node's limits on the state that clients leave behind.
 
 use highwater_base::allowance::{NodeLimit, Total};
+use highwater_groups::GroupMemory;
 use highwater_meta::config::NodeConfig;
+use highwater_store::producer_memory::ProducerMemory;
 
 use crate::memory_budget::MemoryBudget;
 
@@ -55,4 +57,25 @@ impl Totals {
             aborted_bytes: limit(&self.aborted_bytes, budget.aborted_bytes),
         }
     }
+}
+
+pub(crate) fn warn_of_groups(memory: &GroupMemory) {
+    tracing::warn!(
+        groups = memory.groups.used(),
+        groups_max = memory.groups.max(),
+        bytes = memory.bytes_with_reserve(),
+        group_memory_bytes = memory.bytes.max(),
+        "groups are near a limit, and the node rejects new ones at groups_max or 90% of \
+         group_memory_bytes; delete unused groups, lower offsets_retention_minutes or raise the limit"
+    );
+}
+
+pub(crate) fn warn_of_producers(memory: &ProducerMemory) {
+    tracing::warn!(
+        evicted = memory.evicted,
+        bytes = memory.producers.used(),
+        producer_memory_bytes = memory.producers.max(),
+        "the node evicts idle producers, and delays new ones from 90% of producer_memory_bytes; \
+         reuse producers or raise the limit"
+    );
 }

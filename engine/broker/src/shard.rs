@@ -102,12 +102,13 @@ impl Shard {
     #[must_use]
     pub fn new(parts: ShardParts) -> Shard {
         let (config, cores) = (&parts.node.config, parts.node.cores);
+        let limits = parts.node.client_state.limits(config, cores);
         let (replicator, member) = parts.cluster.unzip();
         Shard {
             produces: Produces::new(config.tail_cache_mb << 20),
             fetches: Fetches::default(),
             queries: Queries::default(),
-            groups: Groups::of_node(config, cores, parts.group_id_seed),
+            groups: Groups::of_node(config, &limits, parts.group_id_seed),
             transactions: Transactions::of_node(config, cores),
             core: Core {
                 id: parts.core,

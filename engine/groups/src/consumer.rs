@@ -28,6 +28,7 @@ use self::member::{Member, Owners, Profile, Subscription};
 use self::messages::Rejection;
 use self::topics::Partitions;
 use crate::MemberIdentity;
+use crate::memory::{ALLOCATION_BYTES, free_if_empty, tree_bytes};
 use crate::turn::Turn;
 
 /// See the module.
@@ -69,6 +70,27 @@ impl ConsumerGroup {
             unsaved,
             ..ConsumerGroup::default()
         }
+    }
+
+    /// Frees empty tables, and returns the heap bytes of the members, in constant time.
+    pub fn measure(&mut self) -> usize {
+        /// A partition in a target, an assignment and the table of owners.
+        const PARTITION_BYTES: usize = 128;
+        free_if_empty(&mut self.members);
+        free_if_empty(&mut self.instances);
+        free_if_empty(&mut self.owners.0);
+        if self.members.is_empty() {
+            self.subscriptions.clear();
+        }
+        let member = 3 * tree_bytes::<[u8; 24]>(1) + 8 * ALLOCATION_BYTES;
+        size_of::<ConsumerGroup>()
+            + 8 * ALLOCATION_BYTES
+            + tree_bytes::<(Arc<str>, Member)>(self.members.len())
+            + tree_bytes::<(String, Arc<str>)>(self.instances.len())
+            + self.members.len() * member
+            + self.subscriptions.len() * 2 * tree_bytes::<String>(1)
+            + self.owners.0.len() * PARTITION_BYTES
+            + 2 * self.bytes
     }
 
     fn save(&mut self, kind: i16, member: &str) {
@@ -136,10 +158,11 @@ impl ConsumerGroup {
                 - known.map_or(0, |it| former.len() + it.bytes()),
         );
         if known.is_none() && self.members.len() >= config.group_members_max
-            || bytes > config.group_bytes_max.max(self.bytes)
+            || bytes > turn.group_bytes_max.max(self.bytes)
         {
             let message = format!(
-                "the group is full: group_members_max is {} and group_bytes_max {}",
+                "the group is full: group_members_max is {} and group_bytes_max {}, or the broker has \
+                 used up group_memory_bytes",
                 config.group_members_max, config.group_bytes_max
             );
             return Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message));

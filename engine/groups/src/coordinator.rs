@@ -19,6 +19,7 @@ use crate::answer::{GroupAnswer, JoinAnswer};
 use crate::consumer::topics::Topics;
 use crate::expiry::Sweep;
 use crate::group::Group;
+use crate::memory::GroupMemory;
 use crate::offsets_partition;
 use crate::partition::{Partition, PendingWrite, Phase, Records};
 use crate::port::{GroupConfig, Outbox, Output, Ticket, WriteId};
@@ -28,6 +29,8 @@ use crate::turn::{Action, Gate, GroupCounters, Turn};
 
 /// Groups whose deadlines are looked at in one tick; the others follow in the next.
 const FIRED_PER_TICK_MAX: usize = 1000;
+/// Without free memory, groups may still gain a few members, so that their consumers can restart.
+const GROUP_BYTES_WHEN_FULL: usize = 4096;
 
 /// All groups of one core.
 #[derive(Debug)]
@@ -41,6 +44,7 @@ pub struct Coordinator {
     /// Requests that have not been answered and whose clients still wait.
     open: BTreeSet<Ticket>,
     pub(crate) sweep: Sweep,
+    pub memory: GroupMemory,
 }
 
 impl Coordinator {
@@ -48,6 +52,7 @@ impl Coordinator {
     #[must_use]
     pub fn new(config: GroupConfig, id_seed: u64) -> Coordinator {
         Coordinator {
+            memory: GroupMemory::new(&config.limits),
             config,
             ids: Prng::new(id_seed),
             topics: Topics::default(),
@@ -79,6 +84,7 @@ impl Coordinator {
         here.loss_not_accepted(error, out);
         let groups = std::mem::take(&mut here.groups);
         let writes = here.reset(Phase::Absent);
+        self.count_memory();
         for group in groups.values() {
             self.timers.disarm(partition, group);
             for member in group.members.values() {
@@ -128,6 +134,10 @@ impl Coordinator {
         match refusal {
             Some(error) => self.answer(ticket, GroupAnswer::refusal(&request, error), out),
             None => self.dispatch(now, ticket, index, request, out),
+        }
+        self.count_memory();
+        if self.memory.is_short() {
+            self.sweep.hurry(now);
         }
     }
 
@@ -251,12 +261,6 @@ impl Coordinator {
         here.is_some_and(|here| here.groups.contains_key(id))
     }
 
-    /// Whether there is no room for another group.
-    pub(crate) fn is_full(&self) -> bool {
-        let groups = self.partitions.values().map(|here| here.groups.len());
-        groups.sum::<usize>() >= self.config.groups_max
-    }
-
     /// A request is no longer waited for: its client is gone. A member that was joining stays one.
     pub fn forget(&mut self, ticket: Ticket) {
         self.open.remove(&ticket);
@@ -284,6 +288,7 @@ impl Coordinator {
         if let Some(here) = self.partitions.get_mut(&partition) {
             here.snapshot_if_due(now, out);
         }
+        self.count_memory();
     }
 
     fn open_gate(&mut self, now: Now, index: u32, settled: PendingWrite, out: &mut Outbox) {
@@ -382,6 +387,7 @@ impl Coordinator {
             }
             self.drop_if_gone(partition, &given_up.keys);
         }
+        self.count_memory();
     }
 
     /// `next_deadline_ns` has been reached.
@@ -396,6 +402,7 @@ impl Coordinator {
             });
         }
         self.sweep_expired(now, out);
+        self.count_memory();
     }
 
     /// When `tick` is wanted next.
@@ -430,6 +437,11 @@ impl Coordinator {
         let mut turn = Turn {
             now,
             config: &self.config,
+            group_bytes_max: if self.memory.bytes.is_full() {
+                GROUP_BYTES_WHEN_FULL
+            } else {
+                self.config.group_bytes_max
+            },
             topics: &self.topics,
             ids: &mut self.ids,
             counters: &mut self.counters,
@@ -437,8 +449,7 @@ impl Coordinator {
         };
         act(group, &mut turn);
         self.timers.arm(index, group);
-        let (id, is_gone) = (Arc::clone(&group.id), group.is_gone());
-        let is_settled = turn.actions.is_empty();
+        let id = Arc::clone(&group.id);
         for action in turn.actions {
             match action {
                 Action::Write(records) => drop(here.append(records, Gate::None, out)),
@@ -459,19 +470,15 @@ impl Coordinator {
                 }
             }
         }
-        if is_gone || !is_settled {
-            self.remove_if_gone(index, &id);
-        }
+        self.remove_if_gone(index, &id);
     }
 
     pub(crate) fn remove_if_gone(&mut self, index: u32, id: &Arc<str>) {
         let Some(here) = self.partitions.get_mut(&index) else {
             return;
         };
-        let is_gone = here.groups.get(id).is_some_and(Group::is_gone);
-        if let (true, Some(group)) = (is_gone, here.groups.get(id)) {
-            self.timers.disarm(index, group);
-            here.groups.remove(id);
+        if let Some(group) = here.take_if_gone(id) {
+            self.timers.disarm(index, &group);
         }
     }
 

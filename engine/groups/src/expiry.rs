@@ -1,23 +1,28 @@
 //! Old committed offsets are removed: those of a group that has had no members for the retention time,
-//! and those of a group that never had any, each by its own age. A group without offsets and members is
-//! removed, too.
+//! and, each by its own age, those of a group that never had any and those of a topic that a running group
+//! no longer subscribes to. A group without offsets and members is removed, too.
 //!
 //! All groups are looked at once an interval, a few of them in each tick.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use highwater_base::Now;
+use highwater_base::mutants::mutant;
 
 use crate::coordinator::Coordinator;
 use crate::group::{Group, GroupState};
 use crate::log_records::StoredOffset;
-use crate::partition::{Partition, Phase, Records};
+use crate::partition::{Partition, Phase, RecordKey, Records};
 use crate::port::Outbox;
+use crate::transactional::PendingOffsets;
 use crate::turn::Gate;
 
 /// Between two rounds over all groups.
 const ROUND_INTERVAL_MS: u64 = 60 * 1000;
+/// The same while memory is short.
+const HURRIED_INTERVAL_MS: u64 = 1000;
 /// Between two ticks of one round.
 const STEP_INTERVAL_MS: u64 = 10;
 /// Groups looked at in one tick.
@@ -31,6 +36,7 @@ pub(crate) struct Sweep {
     at_ns: Option<u64>,
     /// The group looked at last.
     cursor: Option<(u32, Arc<str>)>,
+    warn_at_ns: u64,
 }
 
 impl Sweep {
@@ -39,9 +45,23 @@ impl Sweep {
         let at_ns = now.plus_ms(ROUND_INTERVAL_MS);
         self.at_ns.get_or_insert(at_ns);
     }
+
+    /// Memory is short: the next round begins soon.
+    pub(crate) fn hurry(&mut self, now: Now) {
+        self.at_ns = self.at_ns.min(Some(now.plus_ms(HURRIED_INTERVAL_MS)));
+    }
 }
 
 impl Coordinator {
+    /// Whether the host should warn that memory is short. True at most once per round interval.
+    pub fn take_memory_warning(&mut self, now: Now) -> bool {
+        let is_due = now.reached(self.sweep.warn_at_ns) && self.memory.is_short();
+        if is_due {
+            self.sweep.warn_at_ns = now.plus_ms(ROUND_INTERVAL_MS);
+        }
+        is_due
+    }
+
     pub(crate) fn sweep_deadline_ns(&self) -> Option<u64> {
         self.sweep.at_ns
     }
@@ -99,13 +119,14 @@ impl Coordinator {
         let Some(here) = self.partitions.get_mut(&index) else {
             return 0;
         };
-        let has_pending = here.pending_offsets.keys_of(id).next().is_some();
-        let Some(group) = here.groups.get_mut(id).filter(|_| !has_pending) else {
+        let Some(group) = here.groups.get_mut(id) else {
             return 0;
         };
         let mut records = Records::at(now.wall_ms);
         let retention_ms = self.config.offsets_retention_ms;
-        let all_gone = group.expire(now, retention_ms, budget, &mut records);
+        let pending = &here.pending_offsets;
+        let all_gone = group.expire(now, retention_ms, budget, pending, &mut records)
+            && pending.keys_of(id).next().is_none();
         self.counters.offsets_expired += records.count() as u64;
         if all_gone && group.record.latest().is_some() && group.pending_joins.is_empty() {
             records.group(id, None);
@@ -123,17 +144,47 @@ impl Coordinator {
 
 impl Group {
     /// Adds tombstones of its expired offsets. True if the group is empty and no offset is left.
-    fn expire(&self, now: Now, retention_ms: u64, budget: usize, records: &mut Records) -> bool {
-        if self.state != GroupState::Empty {
+    fn expire(
+        &self,
+        now: Now,
+        retention_ms: u64,
+        budget: usize,
+        pending: &PendingOffsets,
+        records: &mut Records,
+    ) -> bool {
+        // Reading the subscriptions compiles their patterns, so it waits until an offset is old enough.
+        let mut stored = self
+            .offsets
+            .values()
+            .flat_map(|it| it.values())
+            .filter_map(|it| it.latest());
+        if self.state != GroupState::Empty
+            && !stored.any(|it| self.has_expired(now, retention_ms, it))
+        {
             return false;
         }
-        let mut all_gone = true;
-        for (topic, slots) in &self.offsets {
+        let Some(subscribed) = self.topics_in_use() else {
+            return false;
+        };
+        let mut all_gone = self.state == GroupState::Empty;
+        let unused = self
+            .offsets
+            .iter()
+            .filter(|(topic, _)| !subscribed.contains(&***topic) || mutant("M07"));
+        for (topic, slots) in unused {
             for (partition, slot) in slots {
                 let Some(stored) = slot.latest() else {
                     continue;
                 };
-                if records.count() < budget && self.has_expired(now, retention_ms, stored) {
+                let key = || RecordKey::Offset {
+                    group: Arc::clone(&self.id),
+                    topic: Arc::clone(topic),
+                    partition: *partition,
+                };
+                if records.count() < budget
+                    && self.has_expired(now, retention_ms, stored)
+                    && !pending.has(&key())
+                {
                     records.offset(&self.id, topic, *partition, None);
                 } else {
                     all_gone = false;
@@ -143,12 +194,25 @@ impl Group {
         all_gone
     }
 
+    /// The topics whose offsets do not expire; `None` for all.
+    fn topics_in_use(&self) -> Option<BTreeSet<&str>> {
+        match self.state {
+            GroupState::Empty => Some(BTreeSet::new()),
+            GroupState::Stable if self.protocol_type.as_deref() == Some("consumer") => {
+                self.subscribed_topics()
+            }
+            GroupState::Stable
+            | GroupState::PreparingRebalance
+            | GroupState::CompletingRebalance => None,
+        }
+    }
+
     fn has_expired(&self, now: Now, retention_ms: u64, stored: &StoredOffset) -> bool {
         if stored.expire_timestamp >= 0 {
             return now.wall_ms >= stored.expire_timestamp;
         }
         let had_members = self.protocol_type.is_some() && self.state_timestamp >= 0;
-        let since = if had_members {
+        let since = if had_members && self.state == GroupState::Empty {
             // A commit after that, of an administrator for example, starts the time anew.
             self.state_timestamp.max(stored.commit_timestamp)
         } else {

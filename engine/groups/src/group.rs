@@ -108,7 +108,7 @@ pub(crate) struct Group {
     /// Members that have not sent SyncGroup in this generation.
     pub pending_syncs: BTreeSet<String>,
     pub joins_waiting: usize,
-    supported: BTreeMap<String, usize>,
+    pub supported: BTreeMap<String, usize>,
     /// Sum of [`Member::bytes`] and of the member ids.
     pub bytes: usize,
     pub join_deadline: Option<JoinDeadline>,
@@ -126,6 +126,8 @@ pub(crate) struct Group {
     pub wake_ns: u64,
     /// What the coordinator's timers hold for this group.
     pub armed_ns: Option<u64>,
+    /// What [`Group::measure`] last added to the bytes of its partition.
+    pub counted_bytes: usize,
 }
 
 impl Group {
@@ -156,6 +158,7 @@ impl Group {
             consumer_records: BTreeMap::new(),
             wake_ns: u64::MAX,
             armed_ns: None,
+            counted_bytes: 0,
         }
     }
 
@@ -437,6 +440,7 @@ impl Group {
             former.consumer_records,
             former.armed_ns,
         );
+        self.counted_bytes = former.counted_bytes;
         let Some(stored) = stored else {
             return;
         };

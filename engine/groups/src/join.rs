@@ -84,7 +84,13 @@ impl Group {
         };
         let former = former.map_or(0, |m| protocol_bytes(&m.protocols));
         let bytes = self.bytes + protocol_bytes(&request.protocols) - former;
-        if !has_room || bytes > turn.config.group_bytes_max {
+        // A lack of memory does not expel a member whose metadata grows in a rebalance.
+        let bytes_max = if former > 0 || self.members.is_empty() {
+            turn.config.group_bytes_max
+        } else {
+            turn.group_bytes_max
+        };
+        if !has_room || bytes > bytes_max {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
         if !self.supports(&request.protocol_type, &request.protocols) {

@@ -24,6 +24,7 @@ mod join;
 mod load;
 mod log_records;
 mod member;
+mod memory;
 mod offsets;
 mod partition;
 mod port;
@@ -54,6 +55,7 @@ pub use group::GroupState;
 pub use highwater_base::partitioning::partition_of_key as offsets_partition;
 pub use log_records::decode_key as decode_log_key;
 pub use log_records::{Key as LogKey, StoredGroup, StoredMember, StoredOffset};
+pub use memory::{GroupLimits, GroupMemory};
 pub use port::{GroupConfig, Outbox, Output, Ticket, WriteId};
 pub use request::{
     CommitRequest, CommittedOffset, GroupRequest, JoinRequest, LeavingMember, MemberIdentity,

@@ -71,6 +71,7 @@ impl Coordinator {
                 }
             }
         }
+        self.count_memory();
         problem.map_or(Ok(()), Err)
     }
 
@@ -88,7 +89,6 @@ impl Coordinator {
             return;
         };
         here.phase = Phase::Active;
-        here.groups.retain(|_, group| !group.is_gone());
         here.live_bytes = here.estimate_live_bytes();
         here.appended_bytes = here.appended_bytes.saturating_sub(here.live_bytes);
         here.dissolve_uncertain_groups(now, out);
@@ -116,6 +116,7 @@ impl Coordinator {
         }
         self.restore_loaded_consumers(now, partition, out);
         self.sweep.start(now);
+        self.count_memory();
     }
 }
 
@@ -149,6 +150,7 @@ impl Partition {
                     Ok(stored) => {
                         let loaded = self.group_or_new(&Arc::from(group));
                         loaded.restore(stored, record.value);
+                        self.take_if_gone(group);
                         self.note_last(key);
                     }
                     Err(error) => {
@@ -173,7 +175,10 @@ impl Partition {
                     ),
                     Ok(stored) => {
                         self.pending_offsets.supersede(&key());
-                        self.load_offset(group, topic, partition, stored);
+                        self.change_offset((&group.into(), &topic.into(), partition), |slot| {
+                            *slot = Slot::loaded(stored)
+                        });
+                        self.take_if_gone(group);
                         self.note_last(key);
                     }
                     Err(error) => {
@@ -191,37 +196,9 @@ impl Partition {
     /// The record is decoded when all are there, because a rewrite reorders them.
     fn load_consumer_record(&mut self, group: &str, record: &Record<'_>) {
         let (group, key) = (Arc::from(group), Arc::from(record.key.unwrap_or_default()));
-        let records = &mut self.group_or_new(&group).consumer_records;
-        match record.value {
-            Some(value) => records.insert(Arc::clone(&key), Slot::loaded(Some(Arc::from(value)))),
-            None => records.remove(&key),
-        };
+        let loaded = Slot::loaded(record.value.map(Arc::from));
+        self.change_consumer_record(&group, &key, |slot| *slot = loaded);
+        self.take_if_gone(&group);
         self.note_last(|| RecordKey::Consumer(group, key));
-    }
-
-    fn load_offset(
-        &mut self,
-        group: &str,
-        topic: &str,
-        partition: i32,
-        stored: Option<StoredOffset>,
-    ) {
-        let id = Arc::clone(&self.group_or_new(&Arc::from(group)).id);
-        if stored.is_some() {
-            let topic = self.note_topic(&Arc::from(topic), &id);
-            let loaded = self.group_or_new(&id);
-            let slots = loaded.offsets.entry(topic).or_default();
-            slots.insert(partition, Box::new(Slot::loaded(stored)));
-            return;
-        }
-        let loaded = self.group_or_new(&id);
-        let Some(slots) = loaded.offsets.get_mut(topic) else {
-            return;
-        };
-        slots.remove(&partition);
-        if slots.is_empty() {
-            loaded.offsets.remove(topic);
-            self.forget_topic(topic, &id);
-        }
     }
 }

@@ -81,7 +81,11 @@ impl Coordinator {
         let identity = &request.identity;
         let has_pending =
             |it: &Partition| it.pending_offsets.keys_of(&identity.group).next().is_some();
-        match here.and_then(|here| here.groups.get(identity.group.as_str())) {
+        let group = here.and_then(|here| here.groups.get(identity.group.as_str()));
+        match group.map(Box::as_ref) {
+            Some(group) if self.memory.bytes.is_full() && group.grows_by(request) => {
+                Err(ErrorCode::PolicyViolation)
+            }
             None if identity.generation >= 0 && here.is_some_and(has_pending) => {
                 Err(ErrorCode::UnknownMemberId)
             }

@@ -13,7 +13,9 @@ use highwater_wire::records::RecordBatchBuilder;
 use crate::damage::Damage;
 use crate::group::Group;
 use crate::log_records::{StoredOffset, group_key, offset_key};
+use crate::memory::{offset_bytes, record_bytes};
 use crate::port::{Outbox, Output, WriteId};
+use crate::slot::Slot;
 use crate::snapshot::Snapshot;
 use crate::transactional::{PendingOffsets, Transactional};
 use crate::turn::Gate;
@@ -153,7 +155,9 @@ pub(crate) struct PendingWrite {
 pub(crate) struct Partition {
     pub index: u32,
     pub phase: Phase,
-    pub groups: BTreeMap<Arc<str>, Group>,
+    pub groups: BTreeMap<Arc<str>, Box<Group>>,
+    /// The memory of `groups` and `topics`.
+    pub heap_bytes: usize,
     topics: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     writes: VecDeque<PendingWrite>,
     next_write: u64,
@@ -175,6 +179,7 @@ impl Partition {
             index,
             phase: Phase::Absent,
             groups: BTreeMap::new(),
+            heap_bytes: 0,
             topics: BTreeMap::new(),
             writes: VecDeque::new(),
             next_write: 0,
@@ -205,11 +210,81 @@ impl Partition {
     /// The group, made if there is none.
     pub(crate) fn group_or_new(&mut self, id: &Arc<str>) -> &mut Group {
         let group = self.groups.entry(Arc::clone(id));
-        group.or_insert_with(|| Group::new(Arc::clone(id)))
+        group.or_insert_with(|| Box::new(Group::new(Arc::clone(id))))
+    }
+
+    /// Updates `heap_bytes` after a group has changed.
+    pub(crate) fn count_group(&mut self, id: &str) {
+        if let Some(group) = self.groups.get_mut(id) {
+            self.heap_bytes -= group.counted_bytes;
+            group.counted_bytes = group.measure();
+            self.heap_bytes += group.counted_bytes;
+        }
+    }
+
+    /// Removes and returns a group of which nothing is left, or counts what is.
+    pub(crate) fn take_if_gone(&mut self, id: &str) -> Option<Box<Group>> {
+        if !self.groups.get(id)?.is_gone() {
+            self.count_group(id);
+            return None;
+        }
+        let group = self.groups.remove(id)?;
+        self.heap_bytes -= group.counted_bytes;
+        Some(group)
+    }
+
+    /// Changes the slot of an offset, which exists only while it is not vacant.
+    pub(crate) fn change_offset(
+        &mut self,
+        (group, topic, partition): (&Arc<str>, &Arc<str>, i32),
+        change: impl FnOnce(&mut Slot<StoredOffset>),
+    ) {
+        let known = self.group_or_new(group);
+        let id = Arc::clone(&known.id);
+        let is_new = !known.offsets.contains_key(topic);
+        let topic = if is_new {
+            self.note_topic(topic, &id)
+        } else {
+            Arc::clone(topic)
+        };
+        let offsets = &mut self.groups.get_mut(&id).expect("it was just made").offsets;
+        let slots = offsets.entry(Arc::clone(&topic)).or_default();
+        let slot = slots.entry(partition).or_default();
+        self.heap_bytes -= offset_bytes(slot);
+        change(slot);
+        self.heap_bytes += offset_bytes(slot);
+        if slot.is_vacant() {
+            slots.remove(&partition);
+        }
+        if slots.is_empty() {
+            offsets.remove(&topic);
+            self.forget_topic(&topic, &id);
+        }
+        if is_new {
+            self.count_group(&id);
+        }
+    }
+
+    /// Changes the slot of a record of KIP-848, which exists only while it is not vacant.
+    pub(crate) fn change_consumer_record(
+        &mut self,
+        group: &Arc<str>,
+        key: &Arc<[u8]>,
+        change: impl FnOnce(&mut Slot<Arc<[u8]>>),
+    ) {
+        let records = &mut self.group_or_new(group).consumer_records;
+        let slot = records.entry(Arc::clone(key)).or_default();
+        let before = record_bytes(key, slot);
+        change(slot);
+        let after = record_bytes(key, slot);
+        if slot.is_vacant() {
+            records.remove(key);
+        }
+        self.heap_bytes = self.heap_bytes + after - before;
     }
 
     /// The shared name of a topic, and the note that this group has offsets of it.
-    pub(crate) fn note_topic(&mut self, topic: &Arc<str>, group: &Arc<str>) -> Arc<str> {
+    fn note_topic(&mut self, topic: &Arc<str>, group: &Arc<str>) -> Arc<str> {
         if let Some((name, _)) = self.topics.get_key_value(topic) {
             let name = Arc::clone(name);
             if let Some(groups) = self.topics.get_mut(&name) {
@@ -297,11 +372,7 @@ impl Partition {
     fn note_change(&mut self, id: WriteId, key: &RecordKey, value: Value) {
         match (key, value) {
             (RecordKey::Consumer(group, key), Value::Group(value)) => {
-                self.group_or_new(group)
-                    .consumer_records
-                    .entry(Arc::clone(key))
-                    .or_default()
-                    .append(id, value);
+                self.change_consumer_record(group, key, |slot| slot.append(id, value));
             }
             (RecordKey::Group(group), Value::Group(value)) => {
                 self.group_or_new(group).record.append(id, value);
@@ -314,10 +385,7 @@ impl Partition {
                 },
                 Value::Offset(value),
             ) => {
-                let topic = self.note_topic(topic, group);
-                let offsets = &mut self.group_or_new(group).offsets;
-                let slots = offsets.entry(topic).or_default();
-                slots.entry(*partition).or_default().append(id, value);
+                self.change_offset((group, topic, *partition), |slot| slot.append(id, value));
             }
             _ => unreachable!("records pair keys and values of one kind"),
         }
@@ -368,38 +436,19 @@ impl Partition {
         };
         match key {
             RecordKey::Group(_) => update.apply(&mut group.record),
-            RecordKey::Consumer(_, key) => {
-                if let Some(slot) = group.consumer_records.get_mut(key) {
-                    update.apply(slot);
-                    if slot.is_vacant() {
-                        group.consumer_records.remove(key);
-                    }
-                }
+            RecordKey::Consumer(group, key) => {
+                self.change_consumer_record(group, key, |slot| update.apply(slot))
             }
             RecordKey::Offset {
-                topic, partition, ..
-            } => {
-                let Some(slots) = group.offsets.get_mut(topic) else {
-                    return;
-                };
-                let Some(slot) = slots.get_mut(partition) else {
-                    return;
-                };
-                update.apply(slot);
-                if slot.is_vacant() {
-                    slots.remove(partition);
-                }
-                if slots.is_empty() {
-                    group.offsets.remove(topic);
-                    let id = Arc::clone(&group.id);
-                    self.forget_topic(topic, &id);
-                }
-            }
+                group,
+                topic,
+                partition,
+            } => self.change_offset((group, topic, *partition), |slot| update.apply(slot)),
         }
     }
 
     /// A group has no offsets of a topic any more.
-    pub(crate) fn forget_topic(&mut self, topic: &str, group: &Arc<str>) {
+    fn forget_topic(&mut self, topic: &str, group: &Arc<str>) {
         if let Some(groups) = self.topics.get_mut(topic) {
             groups.remove(group);
             if groups.is_empty() {
@@ -445,7 +494,7 @@ enum SlotUpdate {
 }
 
 impl SlotUpdate {
-    fn apply<T>(self, slot: &mut crate::slot::Slot<T>) {
+    fn apply<T>(self, slot: &mut Slot<T>) {
         match self {
             SlotUpdate::Settle(write) => slot.settle(write),
             SlotUpdate::GiveUp(write) => slot.give_up(write),

@@ -4,6 +4,7 @@
 pub use highwater_base::coordinator::{Ticket, WriteId};
 
 use crate::answer::GroupAnswer;
+use crate::memory::GroupLimits;
 
 /// Bounds and delays, by their names in the configuration.
 #[derive(Clone, Debug)]
@@ -15,8 +16,7 @@ pub struct GroupConfig {
     pub initial_rebalance_delay_ms: u64,
     /// Members of one group.
     pub group_members_max: usize,
-    /// Groups of one core, those that are only offsets included.
-    pub groups_max: usize,
+    pub limits: GroupLimits,
     /// Metadata and assignments of all members of one group.
     pub group_bytes_max: usize,
     /// Longest metadata of a committed offset.

@@ -69,11 +69,20 @@ impl<T> Slot<T> {
         {
             self.durable = self.pending.remove(0).1;
         }
+        self.free_if_settled();
     }
 
     /// `write` and all later ones were given up.
     pub(crate) fn give_up(&mut self, write: WriteId) {
         self.pending.retain(|(pending, _)| *pending < write);
+        self.free_if_settled();
+    }
+
+    /// The list is several times as large as the value, and most keys are idle.
+    fn free_if_settled(&mut self) {
+        if self.pending.is_empty() {
+            self.pending = Vec::new();
+        }
     }
 
     /// Nothing in the log and nothing on its way there.

@@ -29,9 +29,41 @@ pub(crate) struct PendingOffsets {
     by_producer: BTreeMap<i64, BTreeSet<RecordKey>>,
     /// How many transactional records of a key are not committed yet.
     writing: BTreeMap<RecordKey, usize>,
+    /// The memory of each producer's offsets until its marker, and the sum.
+    bytes_by_producer: BTreeMap<i64, usize>,
+    bytes: usize,
 }
 
+/// A pending offset in both tables, without its texts.
+const PENDING_OFFSET_BYTES: usize = 640;
+
 impl PendingOffsets {
+    pub fn heap_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn add(&mut self, producer: i64, key: RecordKey, offset: StoredOffset) {
+        if self
+            .by_producer
+            .entry(producer)
+            .or_default()
+            .insert(key.clone())
+        {
+            let bytes = PENDING_OFFSET_BYTES + key.group().len() + offset.metadata.len();
+            *self.bytes_by_producer.entry(producer).or_default() += bytes;
+            self.bytes += bytes;
+        }
+        let pending = self.by_key.entry(key).or_default();
+        pending.retain(|it| it.0 != producer);
+        pending.push((producer, offset));
+    }
+
+    /// The keys that a producer's marker resolves.
+    fn take_keys(&mut self, producer: i64) -> BTreeSet<RecordKey> {
+        self.bytes -= self.bytes_by_producer.remove(&producer).unwrap_or(0);
+        self.by_producer.remove(&producer).unwrap_or_default()
+    }
+
     /// Whether a transaction may still change the key.
     pub fn has(&self, key: &RecordKey) -> bool {
         self.by_key.contains_key(key) || self.writing.contains_key(key)
@@ -120,23 +152,11 @@ impl Partition {
         match batch {
             Transactional::Offsets(producer, offsets) => {
                 for (key, offset) in offsets {
-                    self.pending_offsets
-                        .by_producer
-                        .entry(producer)
-                        .or_default()
-                        .insert(key.clone());
-                    let pending = self.pending_offsets.by_key.entry(key).or_default();
-                    pending.retain(|it| it.0 != producer);
-                    pending.push((producer, offset));
+                    self.pending_offsets.add(producer, key, offset);
                 }
             }
             Transactional::Marker(marker) => {
-                for key in self
-                    .pending_offsets
-                    .by_producer
-                    .remove(&marker.producer.id)
-                    .unwrap_or_default()
-                {
+                for key in self.pending_offsets.take_keys(marker.producer.id) {
                     if let (
                         Some(offset),
                         RecordKey::Offset {
@@ -146,14 +166,9 @@ impl Partition {
                         },
                     ) = (self.pending_offsets.resolve(&key, marker), &key)
                     {
-                        let topic = self.note_topic(topic, group);
-                        self.group_or_new(group)
-                            .offsets
-                            .entry(topic)
-                            .or_default()
-                            .entry(*partition)
-                            .or_default()
-                            .set_durable(offset);
+                        self.change_offset((group, topic, *partition), |slot| {
+                            slot.set_durable(offset)
+                        });
                         self.note_last(|| key.clone());
                     }
                 }

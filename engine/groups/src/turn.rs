@@ -78,6 +78,8 @@ pub struct GroupCounters {
 pub(crate) struct Turn<'a> {
     pub now: Now,
     pub config: &'a GroupConfig,
+    /// The size up to which joins may grow the members of a group now.
+    pub group_bytes_max: usize,
     pub topics: &'a Topics,
     pub ids: &'a mut Prng,
     pub counters: &'a mut GroupCounters,

@@ -202,7 +202,7 @@ fn refused_requests_get_the_error_of_their_reason() {
     let mut request = join_request("two", "");
     let ticket = join(&mut world, request.clone());
     assert_eq!(world.joined(ticket).error, ErrorCode::GroupMaxSizeReached);
-    small.groups_max = 1;
+    small.limits.groups.max = 1;
     world.coordinator.set_config(small);
     request.group = "another".into();
     let ticket = join(&mut world, request);

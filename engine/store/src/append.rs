@@ -60,14 +60,17 @@ pub enum AppendError {
          or deleted; `highwater topic describe` shows the offsets"
     )]
     Offline,
-    #[error("too many idempotent producers have batches in flight")]
+    #[error(
+        "too many idempotent producers are active; retry, reuse producers, or raise producer_memory_bytes"
+    )]
     TooManyProducers,
     #[error(
         "the producer has an open transaction of epoch {0}, which this batch does not belong to"
     )]
     OpenTransaction(i16),
     #[error(
-        "the partition has too many open or retained aborted transactions; retention frees the latter"
+        "the partition has too many open or retained aborted transactions; retention frees the \
+         latter, which aborted_transaction_memory_bytes also limits"
     )]
     TooManyTransactions,
 }
@@ -195,7 +198,7 @@ impl Store {
         state.tail.was_used = true;
         if stored.is_idempotent() {
             let producers = state.producers.get_or_insert_default();
-            producers.note(stored, base_offset, now.wall_ms);
+            let mut has_grown = producers.note(stored, base_offset, now.wall_ms);
             if stored.is_transactional()
                 && let Some(event) = Event::of(
                     stored,
@@ -205,6 +208,10 @@ impl Store {
                 )
             {
                 producers.note_event(event);
+                has_grown = true;
+            }
+            if has_grown {
+                self.count_producers(log);
             }
         }
         self.group_commit.dirty.push(log);
@@ -262,7 +269,12 @@ impl Store {
                 Some(open) if open != header.producer_epoch || !header.is_transactional() => {
                     return Err(AppendError::OpenTransaction(open));
                 }
-                None if header.is_transactional() && !transactions.has_room() => {
+                None if header.is_transactional()
+                    && !(transactions.has_room()
+                        && self
+                            .producer_memory
+                            .admits_transaction(self.aborted_count(log))) =>
+                {
                     return Err(AppendError::TooManyTransactions);
                 }
                 Some(_) | None => {}
@@ -271,6 +283,11 @@ impl Store {
         match verdict {
             // No limit rejects a marker.
             ProducerVerdict::TooMany if header.is_control() => Ok(None),
+            ProducerVerdict::Unknown
+                if self.producer_memory.producers.is_tight() && !header.is_control() =>
+            {
+                Err(AppendError::TooManyProducers)
+            }
             ProducerVerdict::Unknown => match (unknown, header.base_sequence) {
                 (UnknownProducers::StartAtZero, found @ 1..) => {
                     Err(AppendError::UnknownProducer { found })

@@ -1,6 +1,7 @@
 //! Settings of one core's store.
 
 use highwater_base::CoreId;
+use highwater_base::allowance::NodeLimit;
 
 /// Groups of writes that may be under way at once on a core, at most.
 pub const BARRIERS_IN_FLIGHT_MAX: usize = 16;
@@ -45,6 +46,10 @@ pub struct StoreConfig {
     pub preallocation_bytes: u64,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
+    /// The node's memory for producer tables.
+    pub producer_bytes: NodeLimit,
+    /// The node's memory for aborted ranges.
+    pub aborted_bytes: NodeLimit,
     /// `log.retention.check.interval.ms`
     pub retention_check_interval_ms: u64,
     /// How long copies of truncated bytes stay in quarantine; with 0 none are made.
@@ -70,6 +75,8 @@ impl Default for StoreConfig {
             producer_id_expiration_ms: 24 * 3600 * 1000,
             retention_check_interval_ms: 5 * 60 * 1000,
             quarantine_ms: 0,
+            producer_bytes: NodeLimit::of_one_core(512 << 20),
+            aborted_bytes: NodeLimit::of_one_core(128 << 20),
         }
     }
 }

@@ -235,6 +235,7 @@ impl Store {
             self.request_in_background(log, DiskOperation::Remove { path });
         }
         let mut state = self.logs.remove(log);
+        self.count_producers(log);
         self.housekeeping.forget(log, &state);
         self.ledger.record(Mark::Dropped { key: state.key });
         let prepared = state.segments.prepared.iter().map(|prepared| prepared.file);

@@ -11,6 +11,8 @@ use crate::store::TruncatedBytes;
 /// What the store tells its host.
 #[derive(Clone, Debug)]
 pub enum StoreEvent {
+    /// The store evicts or rejects producers to stay within its memory. At most once a minute.
+    ProducerMemoryShort,
     /// Everything before `durable` survives a power loss, everything before `committed` (the high-water
     /// mark) stays for good. One of them has moved, or both.
     Advanced {
@@ -126,6 +128,7 @@ impl StoreEvent {
             | StoreEvent::LookupRead { .. }
             | StoreEvent::DamagedHeader { .. }
             | StoreEvent::DamagedSidecar { .. }
+            | StoreEvent::ProducerMemoryShort
             | StoreEvent::PieceRead { .. }
             | StoreEvent::FormatRaised(_)
             | StoreEvent::Quarantined(_)

@@ -36,6 +36,7 @@ mod logs;
 pub mod lookup;
 pub mod marks;
 mod outbox;
+pub mod producer_memory;
 pub mod producer_state;
 pub mod read;
 mod read_only;

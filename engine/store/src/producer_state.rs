@@ -6,13 +6,14 @@
 //!
 //! The table follows from the batches of the log and nothing else, so that a replica that takes over
 //! knows what the leader knew: what is noted of batches that are not committed can be taken back exactly.
-//! There is one exception. A producer that was silent for long expires by the clock of each replica; it
-//! is too long ago to be one that sends again.
+//! There is one exception. A producer that was silent for long expires by the clock of each replica, or
+//! is evicted when its node is short of memory (`producer_memory`).
 //!
 //! The table also carries the partition's `transactions`, which are saved and truncated with it.
 
 use crate::transactions::{Event, Transactions};
 
+mod eviction;
 mod incomplete;
 mod repaired;
 mod saved;
@@ -123,7 +124,9 @@ pub enum UnknownProducers {
 /// All producers of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerTable {
-    producers: LookupMap<i64, Producer>,
+    /// Boxed, so that the memory follows their number and not the capacity of the map.
+    producers: LookupMap<i64, Box<Producer>>,
+    ages: eviction::Ages,
     /// Batches from here on may be taken back.
     committed: Offset,
     /// Batches from here on were lost unseen: a producer last seen earlier may have a gap.
@@ -255,8 +258,8 @@ impl ProducerTable {
     }
 
     /// Notes a batch that was appended at `base_offset`, or was found in the log: `header` has the
-    /// timestamp that the log has.
-    pub fn note(&mut self, header: &BatchHeader, base_offset: Offset, now_ms: Timestamp) {
+    /// timestamp that the log has. Returns whether the producer is new.
+    pub fn note(&mut self, header: &BatchHeader, base_offset: Offset, now_ms: Timestamp) -> bool {
         let may_be_taken_back = base_offset >= self.committed;
         let (producer, before) = match self.producers.get_mut(&header.producer_id) {
             Some(producer) => {
@@ -281,7 +284,7 @@ impl ProducerTable {
                     batches: Default::default(),
                 };
                 let entry = self.producers.entry(header.producer_id);
-                (entry.or_insert(producer), None)
+                (entry.or_insert(Box::new(producer)), None)
             }
         };
         if may_be_taken_back {
@@ -296,6 +299,7 @@ impl ProducerTable {
         if let Some(batch) = ProducerBatch::of(header, base_offset) {
             producer.push(batch);
         }
+        before.is_none()
     }
 
     /// Notes a transactional batch, beside [`ProducerTable::note`].
@@ -324,6 +328,7 @@ impl ProducerTable {
     /// After recovery nobody expires at once, however old the batches say they are: a producer may
     /// just be sending again what it was not answered before the crash.
     pub fn keep_for_resends(&mut self, now_ms: Timestamp, expiration_ms: i64) {
+        self.note_recovered(now_ms);
         let idle_ms_max = expiration_ms.saturating_sub(RESEND_GRACE_MS).max(0);
         let used_at_least_ms = now_ms.saturating_sub(idle_ms_max);
         for producer in self.producers.values_mut() {
@@ -374,7 +379,7 @@ impl ProducerTable {
             }
             let displaced = displaced.into_iter();
             self.producers
-                .extend(displaced.map(|producer| (producer.producer_id, producer)));
+                .extend(displaced.map(|producer| (producer.producer_id, Box::new(producer))));
         }
     }
 
@@ -388,11 +393,8 @@ impl ProducerTable {
                 || producer.last_offset() >= committed
                 || has_open(self.transactions.as_deref(), producer)
         });
-        self.transactions.take_if(|it| {
-            it.retain_producers(|id| self.producers.contains_key(&id));
-            it.is_empty()
-        });
-        self.undo.shrink();
+        self.release_memory();
+        self.transactions.take_if(|it| it.is_empty());
     }
 
     /// Whose last batches lie furthest back, as those offsets and their ids: they go together when the
@@ -414,14 +416,15 @@ impl ProducerTable {
 
     fn forget_first_to_go(&mut self) -> Vec<Producer> {
         let gone = self.first_to_go().into_iter();
-        gone.filter_map(|(_, producer_id)| self.producers.remove(&producer_id))
+        gone.filter_map(|(_, producer_id)| self.producers.remove(&producer_id).map(|it| *it))
             .collect()
     }
 
     /// All producers in id order, for a snapshot.
     #[must_use]
     pub fn snapshot(&self) -> Vec<Producer> {
-        let mut producers: Vec<Producer> = self.producers.values().cloned().collect();
+        let mut producers: Vec<Producer> =
+            self.producers.values().map(|it| (**it).clone()).collect();
         producers.sort_unstable_by_key(|producer| producer.producer_id);
         producers
     }
@@ -435,7 +438,7 @@ impl ProducerTable {
             .take(PRODUCERS_PER_PARTITION_MAX);
         ProducerTable {
             producers: kept
-                .map(|producer| (producer.producer_id, producer))
+                .map(|producer| (producer.producer_id, Box::new(producer)))
                 .collect(),
             ..ProducerTable::default()
         }

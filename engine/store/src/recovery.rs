@@ -27,6 +27,7 @@
 //! Truncation leaves zeros behind, up to [`STALE_REACH_BYTES`]: a stale batch behind the new end
 //! would be valid again once an equally long batch is written before it.
 
+mod aborted;
 mod cut;
 mod doubt;
 mod find;
@@ -188,6 +189,7 @@ impl Store {
         self.record_recovered(now, &log, &known, &report, trust);
         self.attach_segments(&mut log);
         let log = self.add_log(log);
+        self.evict_recovered_producers(now);
         if let Some(generation) = generation {
             self.open_recovered_generation(now, log, generation);
         }

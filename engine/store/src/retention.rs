@@ -100,6 +100,7 @@ impl Store {
                 return;
             };
             self.housekeep_log(now, log);
+            self.count_producers(log);
             let state = &mut self.logs[log];
             let interval_ms = state.look_interval_ms(self.config.retention_check_interval_ms);
             let next_ns = now.plus_ms(interval_ms);
@@ -187,6 +188,7 @@ impl Store {
         }
         state.ends.move_start(offset);
         state.forget_deleted_holes();
+        self.count_producers(log);
         self.outbox.event(StoreEvent::LogStart { log, offset });
         self.remove_below(log, offset);
     }

@@ -145,7 +145,7 @@ impl Store {
         match &mut state.producers {
             Some(producers) if !producers.is_empty() => {
                 if producers.saved.begin(end, epoch) {
-                    let bytes = sidecar::encode_producers(end, producers);
+                    let bytes = sidecar::encode_producers_beside(end, end, producers);
                     let write = DiskOperation::WriteWhole { path, bytes };
                     self.request_beside(TokenKind::Producers, log, write);
                 }

@@ -131,7 +131,12 @@ impl Store {
         self.outbox.event(event);
         match sidecar.extension {
             INDEX => self.save_repaired_index(sidecar.log, sidecar.segment.0),
-            _ => self.request_in_background(sidecar.log, DiskOperation::Remove { path }),
+            _ => {
+                if let Some(producers) = &mut self.logs[sidecar.log].producers {
+                    producers.saved.forget_anchors();
+                }
+                self.request_in_background(sidecar.log, DiskOperation::Remove { path });
+            }
         }
     }
 }

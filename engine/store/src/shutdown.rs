@@ -126,7 +126,7 @@ impl Store {
         let producers = producers.get_or_insert_default();
         producers.cut(committed);
         let path = segment_path(&directory, base, epoch, "producers");
-        let bytes = sidecar::encode_producers(committed, producers);
+        let bytes = sidecar::encode_producers_beside(base, committed, producers);
         self.request_in_background(log, DiskOperation::WriteWhole { path, bytes });
     }
 

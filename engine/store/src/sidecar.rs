@@ -9,7 +9,7 @@ use rkyv::util::AlignedVec;
 use crate::index::{IndexEntry, SparseIndex};
 use crate::producer_state::{Producer, ProducerTable};
 use crate::segment::Segment;
-use crate::transactions::{Transactions, TransactionsImage};
+use crate::transactions::{Omitted, Transactions, TransactionsImage};
 
 const FRAME_BYTES: usize = 16;
 /// Tells our files from others and names what is in them.
@@ -17,6 +17,8 @@ pub(crate) const INDEX_MAGIC: [u8; 8] = *b"HWINDEX2";
 pub(crate) const PRODUCERS_MAGIC: [u8; 8] = *b"HWPRODS2";
 /// Of a log with transactions.
 const PRODUCERS_MAGIC_3: [u8; 8] = *b"HWPRODS3";
+/// Leaves older aborted ranges to earlier snapshots.
+const PRODUCERS_MAGIC_4: [u8; 8] = *b"HWPRODS4";
 /// Has the last offset of a batch where its largest timestamp is now.
 const PRODUCERS_MAGIC_1: [u8; 8] = *b"HWPRODS1";
 pub(crate) const CHECKPOINT_MAGIC: [u8; 8] = *b"HWCHECK2";
@@ -70,6 +72,7 @@ pub(crate) fn is_whole(bytes: &[u8]) -> bool {
         PRODUCERS_MAGIC,
         PRODUCERS_MAGIC_1,
         PRODUCERS_MAGIC_3,
+        PRODUCERS_MAGIC_4,
     ]
     .into_iter();
     magics.any(|magic| payload(magic, bytes).is_some())
@@ -113,29 +116,52 @@ pub(crate) fn decode_index(bytes: &[u8]) -> Option<(IndexImage, SparseIndex)> {
     inside.then_some((image, index))
 }
 
+/// The whole state as of `offset`.
 pub(crate) fn encode_producers(offset: Offset, producers: &ProducerTable) -> Vec<u8> {
+    encode_producers_beside(Offset::ZERO, offset, producers)
+}
+
+/// The snapshot named `base`, without the aborted ranges that earlier snapshots have.
+pub(crate) fn encode_producers_beside(
+    base: Offset,
+    offset: Offset,
+    producers: &ProducerTable,
+) -> Vec<u8> {
     let image = ProducersImage {
         offset: offset.0,
         producers: producers.snapshot(),
     };
-    if let Some(transactions) = &producers.transactions {
-        let payload = rkyv::to_bytes::<rkyv::rancor::Error>(&(image, transactions.image()));
-        return frame(
-            PRODUCERS_MAGIC_3,
-            &payload.expect("serialising into memory"),
-        );
+    let from = producers.saved.aborted_saved_before(base);
+    let (magic, payload) = match producers.transactions.as_ref().map(|it| it.image(from)) {
+        None => (
+            PRODUCERS_MAGIC,
+            rkyv::to_bytes::<rkyv::rancor::Error>(&image),
+        ),
+        Some((all, None)) => (PRODUCERS_MAGIC_3, rkyv::to_bytes(&(image, all))),
+        Some((recent, Some(omitted))) => {
+            (PRODUCERS_MAGIC_4, rkyv::to_bytes(&(image, recent, omitted)))
+        }
+    };
+    frame(magic, &payload.expect("serialising into memory"))
+}
+
+fn decode_transactional(bytes: &[u8]) -> Option<(ProducersImage, Transactions)> {
+    type Version3 = (ProducersImage, TransactionsImage);
+    type Version4 = (ProducersImage, TransactionsImage, Omitted);
+    if let Some(payload) = unframe(PRODUCERS_MAGIC_3, bytes) {
+        let (image, all) = rkyv::from_bytes::<Version3, rkyv::rancor::Error>(&payload).ok()?;
+        return Some((image, Transactions::from_image((all, None))));
     }
-    let payload = rkyv::to_bytes::<rkyv::rancor::Error>(&image);
-    frame(PRODUCERS_MAGIC, &payload.expect("serialising into memory"))
+    let payload = unframe(PRODUCERS_MAGIC_4, bytes)?;
+    let (image, recent, omitted) =
+        rkyv::from_bytes::<Version4, rkyv::rancor::Error>(&payload).ok()?;
+    Some((image, Transactions::from_image((recent, Some(omitted)))))
 }
 
 pub(crate) fn decode_producers(bytes: &[u8]) -> Option<(Offset, ProducerTable)> {
-    if let Some(payload) = unframe(PRODUCERS_MAGIC_3, bytes) {
-        let (image, transactions) =
-            rkyv::from_bytes::<(ProducersImage, TransactionsImage), rkyv::rancor::Error>(&payload)
-                .ok()?;
+    if let Some((image, transactions)) = decode_transactional(bytes) {
         let mut table = ProducerTable::from_snapshot(image.producers);
-        table.transactions = Some(Box::new(Transactions::from_image(transactions)));
+        table.transactions = Some(Box::new(transactions));
         return Some((Offset(image.offset), table));
     }
     let former = unframe(PRODUCERS_MAGIC_1, bytes);

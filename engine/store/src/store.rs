@@ -33,6 +33,7 @@ use crate::log_queue::LogQueue;
 use crate::logs::Logs;
 use crate::lookup::Lookups;
 use crate::outbox::Outbox;
+use crate::producer_memory::ProducerMemory;
 use crate::removals::Removals;
 use crate::repair::Repair;
 use crate::retention::Housekeeping;
@@ -53,6 +54,8 @@ pub struct Store {
     pub(crate) files: Files,
     /// The memory that the logs share: append windows, the tail cache, and what readers have borrowed.
     pub(crate) buffers: Buffers,
+    /// The memory of their producer state.
+    pub(crate) producer_memory: ProducerMemory,
 
     /// Appends on their way to the disk.
     pub(crate) group_commit: GroupCommit,
@@ -119,6 +122,7 @@ impl Store {
             buffers: Buffers::new(config.tail_cache_bytes),
             group_commit: GroupCommit::new(config.barriers_in_flight_max),
             journal: Journal::new(&config),
+            producer_memory: ProducerMemory::new(&config),
             config,
             cluster_id,
             logs: Logs::default(),
@@ -169,6 +173,7 @@ impl Store {
     pub(crate) fn add_log(&mut self, log: Log) -> LogId {
         let id = self.logs.add(log);
         self.housekeeping.look_soon(id, &mut self.logs[id]);
+        self.count_producers(id);
         id
     }
 
@@ -286,6 +291,7 @@ impl Store {
             self.drop_old_chunks(now);
             self.wake_readers(now);
             self.housekeep_if_due(now);
+            self.evict_producers_if_due(now);
             self.step_scrub(now);
             self.step_quarantine(now);
         }
@@ -307,7 +313,10 @@ impl Store {
             return lag_ns.filter(|_| self.shutdown != Shutdown::Failed);
         }
         let all = [
-            self.housekeeping.deadline_ns(),
+            // Only logs have producers, and every log has housekeeping.
+            self.housekeeping
+                .deadline_ns()
+                .map(|at_ns| at_ns.min(self.producer_memory.deadline_ns())),
             self.lookups.checks.deadline_ns(),
             self.lookups.readers.deadline_ns(),
             self.full_disk.deadline_ns(),

@@ -16,6 +16,12 @@ use highwater_base::record_batch::BatchHeader;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{Offset, Timestamp};
 
+use crate::producer_memory::Footprint;
+
+/// Entries in the B-trees of [`Transactions`].
+const OPEN_BYTES: usize = 128;
+const COORDINATOR_EPOCH_BYTES: usize = 32;
+
 /// A transaction without a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct OpenTransaction {
@@ -73,6 +79,13 @@ pub(crate) struct TransactionsImage {
     coordinator_epochs: Vec<(i64, i32)>,
 }
 
+/// The aborted ranges that a snapshot leaves to earlier ones, by the offsets of their markers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub(crate) struct Omitted {
+    first_marker: i64,
+    last_marker: i64,
+}
+
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transactions {
@@ -82,6 +95,8 @@ pub(crate) struct Transactions {
     oldest: BTreeSet<(i64, i64)>,
     /// In the order of their markers.
     aborted: VecDeque<AbortedRange>,
+    /// The ranges before those, while recovery collects them.
+    omitted: Option<Omitted>,
     /// Of the last marker of each producer.
     coordinator_epochs: BTreeMap<i64, i32>,
     /// In the order of the log.
@@ -89,7 +104,7 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    pub fn from_image(image: TransactionsImage) -> Transactions {
+    pub fn from_image((image, omitted): (TransactionsImage, Option<Omitted>)) -> Transactions {
         let open = BTreeMap::from_iter(image.open.into_iter().map(|it| (it.producer_id, it)));
         Transactions {
             oldest: open
@@ -98,22 +113,82 @@ impl Transactions {
                 .collect(),
             open,
             aborted: image.aborted.into(),
+            omitted,
             coordinator_epochs: BTreeMap::from_iter(image.coordinator_epochs),
             pending: VecDeque::new(),
         }
     }
 
-    /// The state at the end of the log.
-    pub fn image(&self) -> TransactionsImage {
-        let mut all = self.clone();
+    /// The state at the end of the log, without the ranges whose markers are before `from`.
+    pub fn image(&self, from: Offset) -> (TransactionsImage, Option<Omitted>) {
+        let first = self.aborted.partition_point(|it| it.marker_offset < from.0);
+        let omitted = first.checked_sub(1).map(|last| Omitted {
+            first_marker: self.aborted[0].marker_offset,
+            last_marker: self.aborted[last].marker_offset,
+        });
+        let mut all = Transactions {
+            open: self.open.clone(),
+            oldest: self.oldest.clone(),
+            aborted: self.aborted.range(first..).copied().collect(),
+            omitted,
+            coordinator_epochs: self.coordinator_epochs.clone(),
+            pending: self.pending.clone(),
+        };
         all.apply_before(Offset(i64::MAX));
         if mutant("T04") {
             all.aborted.clear();
         }
-        TransactionsImage {
+        let image = TransactionsImage {
             open: all.open.into_values().collect(),
             aborted: all.aborted.into(),
             coordinator_epochs: Vec::from_iter(all.coordinator_epochs),
+        };
+        (image, omitted)
+    }
+
+    /// The last marker from `start` on whose range recovery has yet to find.
+    pub fn last_omitted(&self, start: Offset) -> Option<Offset> {
+        let omitted = self
+            .omitted
+            .filter(|it| it.last_marker >= it.first_marker.max(start.0))?;
+        Some(Offset(omitted.last_marker))
+    }
+
+    /// Takes omitted ranges from an earlier snapshot, if that has the last of them. Returns whether it has.
+    pub fn take_omitted_from(&mut self, earlier: &Transactions) -> bool {
+        let Some(omitted) = self.omitted else {
+            return false;
+        };
+        let end = earlier
+            .aborted
+            .partition_point(|it| it.marker_offset <= omitted.last_marker);
+        let has_last = end > 0 && earlier.aborted[end - 1].marker_offset == omitted.last_marker;
+        if has_last {
+            self.reserve_aborted(end);
+            for range in earlier.aborted.range(..end).rev() {
+                self.aborted.push_front(*range);
+            }
+            self.omitted = earlier.omitted.map(|it| Omitted {
+                last_marker: it.last_marker,
+                ..omitted
+            });
+        }
+        has_last
+    }
+
+    /// Grows by an eighth: doubling would overshoot the memory limit.
+    fn reserve_aborted(&mut self, count: usize) {
+        let len = self.aborted.len();
+        if len + count > self.aborted.capacity() {
+            self.aborted.reserve_exact(count + len / 8);
+        }
+    }
+
+    pub fn footprint(&self) -> Footprint {
+        Footprint {
+            producers: self.open.len() * OPEN_BYTES
+                + self.coordinator_epochs.len() * COORDINATOR_EPOCH_BYTES,
+            aborted: self.aborted.len() * size_of::<AbortedRange>() * 5 / 4,
         }
     }
 
@@ -175,6 +250,7 @@ impl Transactions {
         self.oldest.remove(&(first_offset, producer_id));
         if outcome == Outcome::Abort {
             let stable_offset = self.oldest.first().map_or(at.0, |it| it.0);
+            self.reserve_aborted(1);
             self.aborted.push_back(AbortedRange {
                 producer_id,
                 first_offset,
@@ -200,6 +276,10 @@ impl Transactions {
                 .aborted
                 .partition_point(|it| it.marker_offset < start.0),
         );
+        let len = self.aborted.len();
+        if self.aborted.capacity() > len + len / 4 {
+            self.aborted.shrink_to(len + len / 8);
+        }
     }
 
     pub fn retain_producers(&mut self, is_known: impl Fn(i64) -> bool) {

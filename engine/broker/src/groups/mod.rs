@@ -8,14 +8,15 @@ pub(crate) mod tests;
 use highwater_base::transaction::Claim;
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
-    Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupRequest,
-    OFFSETS_TOPIC, Output, offsets_partition,
+    Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupLimits,
+    GroupRequest, OFFSETS_TOPIC, Output, offsets_partition,
 };
-use highwater_meta::Change;
 use highwater_meta::config::NodeConfig;
+use highwater_meta::{Change, Image};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 
+use crate::client_state::{self, Limits};
 use crate::connection::Connection;
 use crate::coordinator::requests::Mail;
 use crate::coordinator::{Coordinator, Host, Input};
@@ -32,7 +33,7 @@ const GROUP_BYTES_SHARES: usize = 16;
 
 impl Groups {
     /// `id_seed` is fresh randomness for member ids.
-    pub fn of_node(config: &NodeConfig, cores: usize, id_seed: u64) -> Groups {
+    pub fn of_node(config: &NodeConfig, limits: &Limits, id_seed: u64) -> Groups {
         let cache_share = (config.tail_cache_mb << 20) / GROUP_BYTES_SHARES;
         let config = GroupConfig {
             offsets_partitions: config.offsets_topic_partitions,
@@ -40,7 +41,11 @@ impl Groups {
             session_timeout_max_ms: config.group_session_timeout_max_ms,
             initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms,
             group_members_max: config.group_members_max,
-            groups_max: config.groups_max.div_ceil(cores.max(1)),
+            limits: GroupLimits {
+                groups: limits.groups.clone(),
+                bytes: limits.group_bytes.clone(),
+                partitions: limits.group_partitions.clone(),
+            },
             group_bytes_max: config.group_bytes_max.min(cache_share),
             offset_metadata_bytes_max: config.offset_metadata_bytes_max,
             offsets_retention_ms: config.offsets_retention_minutes * 60_000,
@@ -128,7 +133,12 @@ impl Coordinator for GroupCoordinator {
         match input {
             Input::Request(ticket, request) => self.handle(now, ticket, request, out),
             Input::Forget(ticket) => self.forget(ticket),
-            Input::Tick => self.tick(now, out),
+            Input::Tick => {
+                self.tick(now, out);
+                if self.take_memory_warning(now) {
+                    client_state::warn_of_groups(&self.memory);
+                }
+            }
             Input::Partitions(offsets_partitions) => {
                 self.set_config(GroupConfig {
                     offsets_partitions,
@@ -156,6 +166,7 @@ impl Coordinator for GroupCoordinator {
             }
             Input::Lost(partition, from, to) => self.lost(partition, from, to),
             Input::Loaded(partition, _, image) => {
+                self.memory.hosted_partitions = hosted_partitions(image);
                 // Only a deletion that was read removes committed offsets.
                 self.finish_loading(now, partition, &|topic| !image.was_deleted(topic), out);
                 log_loss(self, partition);
@@ -178,6 +189,15 @@ impl Coordinator for GroupCoordinator {
             Input::StartMoved(partition, offset) => self.log_start_moved(partition, offset),
         }
     }
+}
+
+/// The partitions of `__consumer_offsets` that have a replica on this node.
+fn hosted_partitions(image: &Image) -> usize {
+    image.topic_by_name(OFFSETS_TOPIC).map_or(0, |topic| {
+        (0..topic.partitions)
+            .filter_map(|it| image.core_slot(topic, it))
+            .count()
+    })
 }
 
 fn log_loss(coordinator: &GroupCoordinator, partition: u32) {

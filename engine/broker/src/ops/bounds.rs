@@ -1,5 +1,6 @@
 //! The bounds in force on this core: how much of each is used, and how often it was come to.
 
+use highwater_base::allowance::Allowance;
 use highwater_base::limits::{
     CONNECTION_ANSWER_BYTES_MAX, FETCH_SESSION_PARTITIONS_MAX, FOREIGN_COPY_BYTES_MAX,
     PRODUCERS_PER_PARTITION_MAX,
@@ -22,6 +23,11 @@ fn process(name: &'static str, limit: usize, used: Option<usize>) -> BoundFigure
     }
 }
 
+/// A limit that the cores share.
+pub(super) fn of_node(name: &'static str, allowance: &Allowance) -> BoundFigure {
+    process(name, allowance.max(), Some(allowance.used()))
+}
+
 /// A bound of this core.
 fn core(name: &'static str, limit: usize, used: usize) -> BoundFigure {
     BoundFigure {
@@ -38,12 +44,26 @@ fn met(bound: BoundFigure, times: u64) -> BoundFigure {
 }
 
 impl Shard {
+    /// The memory of this core's groups.
+    #[must_use]
+    pub fn group_memory(&self) -> &highwater_groups::GroupMemory {
+        &self.groups.coordinator.memory
+    }
+
     /// All of them.
     pub(super) fn bounds(&self, gauges: &CoreGauges) -> Vec<BoundFigure> {
         let mut bounds = self.process_bounds(gauges);
         bounds.extend(self.connection_bounds(gauges));
         bounds.extend(self.memory_bounds(gauges));
         bounds.extend(self.groups.group_bounds());
+        let memory = self.core.store.producer_memory();
+        bounds.extend([
+            met(
+                of_node("producer_memory_bytes", &memory.producers),
+                memory.evicted,
+            ),
+            of_node("aborted_transaction_memory_bytes", &memory.aborted),
+        ]);
         bounds
     }
 

@@ -8,6 +8,7 @@ use highwater_ops::figures::{
 };
 use highwater_ops::inspection::{Found, PAGE_MAX};
 
+use super::bounds::of_node;
 use crate::groups::Groups;
 
 /// Listing a group takes about as long as looking at this many offsets.
@@ -54,9 +55,20 @@ impl Groups {
             met: None,
             scope: BoundScope::Core,
         };
+        let memory = &coordinator.memory;
         let groups = coordinator.group_count();
+        let on_other_cores = memory.groups.used() - memory.groups.own();
         vec![
-            bound("groups", limits.groups_max, Some(groups)),
+            bound(
+                "groups",
+                memory.groups.max().saturating_sub(on_other_cores),
+                Some(groups),
+            ),
+            of_node("node_groups", &memory.groups),
+            BoundFigure {
+                used: Some(memory.bytes_with_reserve() as u64),
+                ..of_node("group_memory_bytes", &memory.bytes)
+            },
             bound("group_bytes", limits.group_bytes_max, None),
         ]
     }

@@ -250,7 +250,8 @@ impl Coordinator {
         let full = has_no_room.then(|| {
             Rejection::new(
                 ErrorCode::GroupMaxSizeReached,
-                "the broker has as many groups as groups_max allows",
+                "the broker has as many groups as groups_max and group_memory_bytes allow; delete unused \
+                 groups, or raise the limit",
             )
         });
         if let Some(rejection) = request.validate().err().or(full) {

@@ -62,7 +62,7 @@ impl Profile {
 
 /// How many members hold each partition. Only a classic leader can have given one to several.
 #[derive(Debug, Default)]
-pub(super) struct Owners(BTreeMap<(TopicId, i32), u32>);
+pub(super) struct Owners(pub BTreeMap<(TopicId, i32), u32>);
 
 impl Owners {
     pub fn add<'a>(&mut self, partitions: impl IntoIterator<Item = &'a (TopicId, i32)>) {

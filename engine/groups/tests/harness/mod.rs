@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use highwater_base::allowance::NodeLimit;
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::{BatchHeader, Epoch, ErrorCode, Now, Offset};
 use highwater_groups::{
@@ -26,7 +27,11 @@ pub fn config() -> GroupConfig {
         session_timeout_max_ms: 300_000,
         initial_rebalance_delay_ms: 3000,
         group_members_max: 100,
-        groups_max: 1000,
+        limits: highwater_groups::GroupLimits {
+            groups: NodeLimit::of_one_core(1000),
+            bytes: NodeLimit::of_one_core(1 << 30),
+            partitions: NodeLimit::of_one_core(0),
+        },
         group_bytes_max: 1 << 20,
         offset_metadata_bytes_max: 4096,
         offsets_retention_ms: 7 * 24 * 3_600_000,

@@ -26,20 +26,20 @@ impl ProducerTable {
         let (id, base) = (header.producer_id, Offset(header.base_offset));
         match ProducerBatch::of(header, base).filter(|_| self.producers.contains_key(&id)) {
             Some(batch) => self.insert_committed(id, batch),
-            None => self.note(header, base, now_ms),
+            None => _ = self.note(header, base, now_ms),
         }
     }
 
     /// Notes a deleted batch that another replica knows of. A full table takes no further producer.
     pub(super) fn note_deleted(&mut self, id: i64, batch: ProducerBatch, now_ms: Timestamp) {
         if self.producers.len() < PRODUCERS_PER_PARTITION_MAX {
-            self.producers.entry(id).or_insert(Producer {
+            self.producers.entry(id).or_insert(Box::new(Producer {
                 producer_id: id,
                 epoch: batch.epoch,
                 last_used_ms: now_ms,
                 count: 0,
                 batches: Default::default(),
-            });
+            }));
         }
         self.insert_committed(id, batch);
     }

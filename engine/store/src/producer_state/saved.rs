@@ -14,6 +14,9 @@ pub(crate) struct Saved {
     writing: u32,
     /// A write has failed, so the newest snapshot may not be on disk.
     has_failed: bool,
+    /// The names of the last durable snapshots from which recovery can collect all aborted ranges, newest
+    /// first; zero for none.
+    anchors: [Offset; 3],
 }
 
 impl Saved {
@@ -54,7 +57,28 @@ impl Saved {
         self.has_failed |= !is_durable;
         if !self.has_failed {
             self.release();
+            if let Some((end, _)) = self.newest.filter(|_| self.writing == 0) {
+                self.note_anchor(end);
+            }
         }
+    }
+
+    /// The snapshot with this name is durable, and so are those that have the ranges that it omits.
+    pub fn note_anchor(&mut self, base: Offset) {
+        if base > self.anchors[0] {
+            self.anchors = [base, self.anchors[0], self.anchors[1]];
+        }
+    }
+
+    /// A snapshot is lost, so the next ones list all aborted ranges again.
+    pub fn forget_anchors(&mut self) {
+        self.anchors = Default::default();
+    }
+
+    /// The snapshot named `base` may omit the aborted ranges before the result: two others have them.
+    pub fn aborted_saved_before(&self, base: Offset) -> Offset {
+        let mut earlier = self.anchors.into_iter().filter(|it| *it < base);
+        earlier.nth(1).unwrap_or_default()
     }
 
     /// Whether the newest snapshot has to be written again.
@@ -74,5 +98,6 @@ impl Saved {
     pub fn cut(&mut self, upto: Offset) {
         self.upto = self.upto.min(upto);
         self.newest = None;
+        self.forget_anchors();
     }
 }

@@ -86,22 +86,37 @@ impl Walk<'_> {
             });
         }
         let end = Offset(image.end);
-        match self.log.segments.last() {
-            Some(last) => match self.read_producers(last.base_offset, last.epoch) {
-                Some((offset, table)) if offset == end => {
-                    self.take_producers(table, last.base_offset);
-                }
-                _ => self.replay_all()?,
-            },
-            None => {
-                // Retention has taken every segment; the snapshot at the log's end has stayed.
-                let saved = self.read_producers(end, Epoch(image.epoch));
-                if let Some((_, table)) = saved.filter(|saved| saved.0 == end) {
-                    self.take_producers(table, end);
-                }
-            }
+        let start = Offset(image.log_start);
+        if !self.take_producers_at((end, Epoch(image.epoch)), start)? {
+            return Ok(false);
         }
-        self.log.ends = Ends::recovered(Offset(image.log_start), self.log.end_at(end));
+        self.log.ends = Ends::recovered(start, self.log.end_at(end));
+        Ok(true)
+    }
+
+    /// Takes the producers that the clean stop has saved. False if aborted ranges are missing.
+    fn take_producers_at(
+        &mut self,
+        (end, epoch): (Offset, Epoch),
+        start: Offset,
+    ) -> Result<bool, RecoverError> {
+        let names = Vec::from_iter(
+            self.log
+                .segments
+                .iter()
+                .map(|it| (it.base_offset, it.epoch)),
+        );
+        // If retention has taken every segment, the snapshot at the log's end has stayed.
+        let (base, epoch) = names.last().copied().unwrap_or((end, epoch));
+        match self.read_producers(base, epoch) {
+            Some((offset, mut table)) if offset == end => {
+                if !self.collect_aborted(&mut table, (base, &names), start, &mut None) {
+                    return Ok(false);
+                }
+                self.take_producers(table, base);
+            }
+            _ => self.replay_all()?,
+        }
         Ok(true)
     }
 

@@ -375,12 +375,18 @@ impl Walk<'_> {
             first.is_some_and(|first| first.0 < it.0) && it.0 < self.log_start
         };
         let inside = self.snapshots.iter().copied().filter(is_inside).max();
+        // Without marks or peers, the log starts with its first segment.
+        let start = first
+            .filter(|_| self.trust != Trust::Marked && !self.has_peers)
+            .map_or(self.log_start, |it| it.0);
+        let mut missing = None;
         for (base, epoch) in places
-            .into_iter()
+            .iter()
+            .copied()
             .rev()
             .chain(inside.filter(|_| !mutant("K10")))
         {
-            let Some((offset, table)) = self.read_producers(base, epoch) else {
+            let Some((offset, mut table)) = self.read_producers(base, epoch) else {
                 continue;
             };
             // One that reaches behind its place was written by a clean stop, when all of the log was
@@ -391,6 +397,9 @@ impl Walk<'_> {
                 false => certain,
             };
             if (offset <= covered || mutant("S17")) && offset >= base {
+                if !self.collect_aborted(&mut table, (base, &places), start, &mut missing) {
+                    continue;
+                }
                 self.take_producers(table, base);
                 self.snapshot = Some((base, epoch));
                 self.replay_from = offset;
@@ -401,7 +410,9 @@ impl Walk<'_> {
         if let Some((base, epoch)) = first {
             let path = segment_path(&self.directory, base, epoch, "producers");
             let bytes = self.read_small(&path);
-            if bytes.is_some_and(|it| sidecar::decode_producers(&it).is_none()) {
+            if bytes.is_some_and(|it| sidecar::decode_producers(&it).is_none())
+                || missing.is_some_and(|it| it < base)
+            {
                 self.lose_producers(base);
             }
         }

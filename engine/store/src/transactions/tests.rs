@@ -36,7 +36,12 @@ fn the_state_equals_a_search_of_the_committed_log() {
                     log.truncate(somewhere);
                     state.cut(Offset(somewhere as i64));
                 }
-                1 => (state, committed) = (Transactions::from_image(state.image()), log.len()),
+                1 => {
+                    (state, committed) = (
+                        Transactions::from_image(state.image(Offset::ZERO)),
+                        log.len(),
+                    )
+                }
                 2 | 3 => committed = somewhere,
                 _ => {
                     let producer = ProducerEpoch::new(prng.below(3) as i64, 0);

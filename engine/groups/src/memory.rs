@@ -1,0 +1,184 @@
+//! The memory of groups, and what the coordinator rejects to stay within its limits.
+//!
+//! Committed offsets are never evicted. Near the limit the expiry runs every second, which removes empty
+//! groups without offsets. New groups are rejected first, so that existing ones keep working; at the limit
+//! itself, so are additional members and offsets.
+//!
+//! A follower holds no groups, but loads them when it takes over. New groups are therefore admitted as if the
+//! node led all its partitions of `__consumer_offsets`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_base::allowance::{Allowance, NodeLimit};
+use highwater_base::mutants::mutant;
+
+use crate::coordinator::Coordinator;
+use crate::group::Group;
+use crate::log_records::StoredOffset;
+use crate::member::Member;
+use crate::partition::Phase;
+use crate::request::CommitRequest;
+use crate::slot::Slot;
+
+/// The allocator's header and rounding, and the counts of an `Arc`.
+pub(crate) const ALLOCATION_BYTES: usize = 32;
+/// A member id that the coordinator makes from a typical client id.
+const MEMBER_ID_BYTES: usize = 96;
+/// A few partitions say little about the others, so their use is multiplied by at most this.
+const RESERVE_FACTOR_MAX: usize = 5;
+
+/// The node's limits on groups.
+#[derive(Clone, Debug)]
+pub struct GroupLimits {
+    /// Groups, including those that only store offsets.
+    pub groups: NodeLimit,
+    pub bytes: NodeLimit,
+    /// Counts the partitions that the node leads.
+    pub partitions: NodeLimit,
+}
+
+/// One core's use of the [`GroupLimits`].
+#[derive(Debug)]
+pub struct GroupMemory {
+    pub groups: Allowance,
+    pub bytes: Allowance,
+    led_partitions: Allowance,
+    /// The partitions of which the node has a replica.
+    pub hosted_partitions: usize,
+}
+
+impl GroupMemory {
+    pub(crate) fn new(limits: &GroupLimits) -> GroupMemory {
+        GroupMemory {
+            groups: Allowance::new(limits.groups.clone()),
+            bytes: Allowance::new(limits.bytes.clone()),
+            led_partitions: Allowance::new(limits.partitions.clone()),
+            hosted_partitions: 0,
+        }
+    }
+
+    /// The node's use, with a reserve for the partitions that it follows.
+    #[must_use]
+    pub fn bytes_with_reserve(&self) -> usize {
+        let led = self.led_partitions.used().max(1);
+        self.bytes.used() * self.hosted_partitions.clamp(led, RESERVE_FACTOR_MAX * led) / led
+    }
+
+    /// Whether the node uses four fifths of a limit.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.bytes_with_reserve() > self.bytes.max() / 5 * 4
+            || self.groups.used() > self.groups.max() / 5 * 4
+    }
+}
+
+/// The nodes of a B-tree with so many entries. A node has room for eleven and is at least half full.
+pub(crate) fn tree_bytes<Entry>(len: usize) -> usize {
+    let nodes = if len <= 11 { len.min(1) } else { len / 5 + 1 };
+    nodes * (11 * size_of::<Entry>() + ALLOCATION_BYTES)
+}
+
+/// A B-tree keeps its root when its last entry is removed.
+pub(crate) fn free_if_empty<K, V>(map: &mut BTreeMap<K, V>) {
+    if map.is_empty() {
+        map.clear();
+    }
+}
+
+/// The offset of one partition; 0 for a vacant slot.
+pub(crate) fn offset_bytes(slot: &Slot<StoredOffset>) -> usize {
+    let metadata = slot.latest().map_or(0, |it| it.metadata.len());
+    usize::from(!slot.is_vacant()) * (size_of_val(slot) + 32 + 3 * ALLOCATION_BYTES / 2 + metadata)
+}
+
+/// One record of a group of KIP-848, which is also held decoded; 0 for a vacant slot.
+pub(crate) fn record_bytes(key: &[u8], slot: &Slot<Arc<[u8]>>) -> usize {
+    let value = slot.latest().map_or(0, |it| it.len());
+    usize::from(!slot.is_vacant()) * (key.len() + value + 2 * ALLOCATION_BYTES)
+}
+
+impl Group {
+    /// Frees empty tables, and returns the heap bytes of the group, in constant time. Offsets and records of
+    /// KIP-848 are counted where they change.
+    pub(crate) fn measure(&mut self) -> usize {
+        free_if_empty(&mut self.members);
+        free_if_empty(&mut self.instances);
+        free_if_empty(&mut self.pending_joins);
+        free_if_empty(&mut self.supported);
+        free_if_empty(&mut self.offsets);
+        free_if_empty(&mut self.consumer_records);
+        if self.pending_syncs.is_empty() {
+            self.pending_syncs = BTreeSet::new();
+        }
+        let named = |len: usize| tree_bytes::<(String, String)>(len) + len * MEMBER_ID_BYTES;
+        let texts = [&self.protocol_type, &self.protocol, &self.leader]
+            .into_iter()
+            .flatten();
+        let texts = texts
+            .map(String::len)
+            .chain([self.id.len()])
+            .chain(self.record.latest().map(|it| it.len()));
+        // Its entries in the partition's tables and in the timers.
+        let entries = 128 + 48 * self.offsets.len();
+        size_of::<Group>()
+            + entries
+            + texts.map(|len| len + ALLOCATION_BYTES).sum::<usize>()
+            + tree_bytes::<(String, Member)>(self.members.len())
+            + self.members.len() * 8 * ALLOCATION_BYTES
+            + self.bytes
+            + [
+                self.instances.len(),
+                self.pending_joins.len(),
+                self.pending_syncs.len(),
+                self.supported.len(),
+            ]
+            .map(named)
+            .iter()
+            .sum::<usize>()
+            + tree_bytes::<(Arc<str>, BTreeMap<i32, usize>)>(self.offsets.len())
+            + self.offsets.len() * tree_bytes::<(i32, usize)>(1)
+            + tree_bytes::<(Arc<[u8]>, Slot<Arc<[u8]>>)>(self.consumer_records.len())
+            + self.consumers.as_mut().map_or(0, |it| it.measure())
+    }
+
+    /// Whether a commit stores more than it replaces.
+    pub(crate) fn grows_by(&self, request: &CommitRequest) -> bool {
+        /// Kafka Streams keeps a timestamp there, which has to be able to appear.
+        const SMALL_METADATA_BYTES: usize = 64;
+        request.offsets.iter().any(|(topic, offsets)| {
+            offsets.iter().any(|new| {
+                let slot = self
+                    .offsets
+                    .get(topic)
+                    .and_then(|it| it.get(&new.partition));
+                let old = slot.and_then(|it| it.latest());
+                old.is_none_or(|old| {
+                    new.metadata.len() > old.metadata.len().max(SMALL_METADATA_BYTES)
+                })
+            })
+        })
+    }
+}
+
+impl Coordinator {
+    /// Reports this core's use to the node.
+    pub(crate) fn count_memory(&mut self) {
+        let (mut groups, mut bytes, mut led) = (0, 0, 0);
+        for here in self.partitions.values() {
+            groups += here.groups.len();
+            bytes += here.heap_bytes + here.pending_offsets.heap_bytes();
+            led += usize::from(here.phase != Phase::Absent);
+        }
+        self.memory.groups.set(groups);
+        self.memory.bytes.set(bytes);
+        self.memory.led_partitions.set(led);
+    }
+
+    /// Whether there is no room for another group.
+    pub(crate) fn is_full(&self) -> bool {
+        let memory = &self.memory;
+        memory.groups.is_full()
+            || memory.bytes_with_reserve() >= memory.bytes.tight_at() && !mutant("M06")
+    }
+}

@@ -1,0 +1,198 @@
+//! Keeps the producer tables and aborted ranges of all logs within the node's memory limits.
+//!
+//! Leaders and followers evict alike, the longest idle producers first. A leader rejects new producers before
+//! the limit is reached. A follower cannot reject anything, so at the limit itself it also evicts producers
+//! that were active a moment ago. Aborted ranges are never evicted: consumers would see aborted records.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use highwater_base::allowance::Allowance;
+use highwater_base::mutants::mutant;
+use highwater_base::{Now, Timestamp};
+
+use crate::log::LogId;
+use crate::store::{Store, StoreConfig, StoreEvent};
+
+/// A producer that wrote this recently may still retry: clients wait 30 to 60 s for a response.
+const RETRY_WINDOW_MS: i64 = 60_000;
+/// Between two checks of the node's total, and between two slices of an eviction.
+const CHECK_INTERVAL_MS: u64 = 100;
+const SLICE_INTERVAL_MS: u64 = 1;
+/// A slice ends with the table in which it has examined this many producers.
+const SLICE_PRODUCERS: usize = 4096;
+const REPORT_INTERVAL_MS: u64 = 60_000;
+/// Partitions with this many aborted ranges reject transactions before the others have to.
+const MANY_ABORTED: usize = 1000;
+
+/// Heap bytes of producer state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Footprint {
+    pub producers: usize,
+    pub aborted: usize,
+}
+
+/// The memory of one core's producer state.
+#[derive(Debug)]
+pub struct ProducerMemory {
+    pub producers: Allowance,
+    pub aborted: Allowance,
+    /// Producers evicted since startup.
+    pub evicted: u64,
+    /// What each log contributes to the allowances, by its id.
+    counted: Vec<Footprint>,
+    eviction: Option<Eviction>,
+    check_at_ns: u64,
+    report_at_ns: u64,
+}
+
+#[derive(Debug)]
+struct Eviction {
+    bytes_left: usize,
+    /// No evictable producer of a log was last used before its time here.
+    logs: BinaryHeap<Reverse<(Timestamp, LogId)>>,
+}
+
+impl ProducerMemory {
+    pub(crate) fn new(config: &StoreConfig) -> ProducerMemory {
+        ProducerMemory {
+            producers: Allowance::new(config.producer_bytes.clone()),
+            aborted: Allowance::new(config.aborted_bytes.clone()),
+            evicted: 0,
+            counted: Vec::new(),
+            eviction: None,
+            check_at_ns: 0,
+            report_at_ns: 0,
+        }
+    }
+
+    /// `u64::MAX` while this core holds too little to matter.
+    #[inline]
+    pub(crate) fn deadline_ns(&self) -> u64 {
+        self.check_at_ns
+    }
+
+    pub(crate) fn count(&mut self, log: LogId, new: Footprint) {
+        let at = log.0 as usize;
+        if self.counted.len() <= at {
+            self.counted.resize(at + 1, Footprint::default());
+        }
+        let old = std::mem::replace(&mut self.counted[at], new);
+        self.producers
+            .set(self.producers.own() + new.producers - old.producers);
+        self.aborted
+            .set(self.aborted.own() + new.aborted - old.aborted);
+        let is_urgent = new.producers > old.producers && self.producers.is_full();
+        if is_urgent || self.check_at_ns == u64::MAX && self.needs_checks() {
+            self.check_at_ns = 0;
+        }
+    }
+
+    fn needs_checks(&self) -> bool {
+        self.producers.is_above_even_share() || self.producers.excess() > 0
+    }
+
+    /// Whether a partition that retains so many aborted ranges may begin another transaction.
+    pub(crate) fn admits_transaction(&self, retained: usize) -> bool {
+        match retained {
+            0 => true,
+            1..MANY_ABORTED => !self.aborted.is_full(),
+            _ => !self.aborted.is_tight(),
+        }
+    }
+
+    /// Producers that were used after the result stay.
+    fn evictable_until(&self, now: Now) -> Timestamp {
+        if self.producers.is_full() || mutant("M02") {
+            Timestamp::MAX - 1
+        } else {
+            now.wall_ms.saturating_sub(RETRY_WINDOW_MS)
+        }
+    }
+}
+
+impl Store {
+    #[must_use]
+    pub fn producer_memory(&self) -> &ProducerMemory {
+        &self.producer_memory
+    }
+
+    /// Updates the allowances after the producer state of a log has grown or shrunk.
+    pub(crate) fn count_producers(&mut self, log: LogId) {
+        let table = self.logs.live(log).and_then(|it| it.producers.as_ref());
+        let footprint = table.map(|it| it.footprint()).unwrap_or_default();
+        self.producer_memory.count(log, footprint);
+    }
+
+    /// Snapshots and the replay bring back producers that were evicted before the restart.
+    pub(crate) fn evict_recovered_producers(&mut self, now: Now) {
+        if self.producer_memory.producers.is_full() && !mutant("M04") {
+            self.evict_producers(now, usize::MAX);
+        }
+    }
+
+    pub(crate) fn evict_producers_if_due(&mut self, now: Now) {
+        if !now.reached(self.producer_memory.check_at_ns) {
+            return;
+        }
+        let before = self.producer_memory.evicted;
+        self.evict_producers(now, SLICE_PRODUCERS);
+        let memory = &mut self.producer_memory;
+        memory.check_at_ns = match memory.eviction {
+            Some(_) => now.plus_ms(SLICE_INTERVAL_MS),
+            None if memory.needs_checks() => now.plus_ms(CHECK_INTERVAL_MS),
+            None => u64::MAX,
+        };
+        let is_short = memory.evicted > before || memory.producers.is_tight();
+        if is_short && now.reached(memory.report_at_ns) {
+            memory.report_at_ns = now.plus_ms(REPORT_INTERVAL_MS);
+            self.outbox.event(StoreEvent::ProducerMemoryShort);
+        }
+    }
+
+    fn plan_eviction(&self, now: Now) -> Option<Eviction> {
+        let bytes_left = self.producer_memory.producers.excess();
+        let until = self.producer_memory.evictable_until(now);
+        let logs = self.logs.iter().filter_map(|(id, log)| {
+            let since = log.producers.as_ref()?.idle_since_ms();
+            (since <= until).then_some(Reverse((since, id)))
+        });
+        (bytes_left > 0 && !mutant("M01")).then(|| Eviction {
+            bytes_left,
+            logs: logs.collect(),
+        })
+    }
+
+    fn evict_producers(&mut self, now: Now, work_max: usize) {
+        let eviction = self.producer_memory.eviction.take();
+        let Some(mut eviction) = eviction.or_else(|| self.plan_eviction(now)) else {
+            return;
+        };
+        let mut work = 0;
+        while let Some(Reverse((since, log))) = eviction.logs.pop() {
+            let until = self.producer_memory.evictable_until(now);
+            if since > until || eviction.bytes_left == 0 {
+                return;
+            }
+            let Some(table) = self.logs.live(log).and_then(|it| it.producers.as_mut()) else {
+                continue;
+            };
+            let next_since = eviction.logs.peek().map_or(until, |it| it.0.0);
+            let (count, bytes) = (table.len(), table.footprint().producers);
+            let since = table.evict_idle(now.wall_ms, next_since, until);
+            eviction
+                .logs
+                .extend(since.map(|since| Reverse((since, log))));
+            eviction.bytes_left = eviction
+                .bytes_left
+                .saturating_sub(bytes - table.footprint().producers);
+            self.producer_memory.evicted += (count - table.len()) as u64;
+            self.count_producers(log);
+            work += count + 1;
+            if work >= work_max {
+                self.producer_memory.eviction = Some(eviction);
+                return;
+            }
+        }
+    }
+}

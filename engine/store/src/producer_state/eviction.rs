@@ -1,0 +1,109 @@
+//! The memory of one producer table, and which of its producers may be evicted.
+
+use highwater_base::Timestamp;
+use highwater_base::mutants::mutant;
+
+use super::{Producer, ProducerTable, has_open};
+use crate::producer_memory::Footprint;
+
+/// The allocation of a producer, and its slots in a map that is at least a quarter full.
+const PRODUCER_BYTES: usize = size_of::<Producer>() + 16 + 64;
+/// One call evicts up to one in so many producers, which pays for examining all of them.
+const EVICTED_ONE_IN: usize = 16;
+/// So many of the last writers of a recovered log count as used at the recovery. The replay only knows the
+/// timestamps of their records, which may be old although the producer is about to retry.
+const LAST_WRITERS: usize = 16;
+
+/// What eviction knows about the ages in a table.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Ages {
+    /// No producer that could be evicted at the last examination was used before.
+    idle_since_ms: Timestamp,
+    recovered_ms: Timestamp,
+    /// The last offset of the earliest of the [`LAST_WRITERS`].
+    last_writers_from: i64,
+}
+
+impl ProducerTable {
+    pub(crate) fn footprint(&self) -> Footprint {
+        let mut footprint = self
+            .transactions
+            .as_ref()
+            .map(|it| it.footprint())
+            .unwrap_or_default();
+        footprint.producers += self.producers.len() * PRODUCER_BYTES;
+        footprint
+    }
+
+    pub(crate) fn idle_since_ms(&self) -> Timestamp {
+        self.ages.idle_since_ms
+    }
+
+    pub(super) fn note_recovered(&mut self, now_ms: Timestamp) {
+        let mut offsets = Vec::from_iter(self.producers.values().map(|it| it.last_offset()));
+        offsets.sort_unstable();
+        let first = offsets.get(offsets.len().saturating_sub(LAST_WRITERS));
+        self.ages.last_writers_from = first.copied().unwrap_or(i64::MAX);
+        self.ages.recovered_ms = now_ms;
+    }
+
+    /// The producers that have neither an uncommitted batch nor an open transaction, as their last use, last
+    /// offset and id.
+    fn evictable(&self) -> Vec<(Timestamp, i64, i64)> {
+        let producers = self.producers.values().filter(|it| {
+            let is_needed =
+                it.last_offset() >= self.committed.0 || has_open(self.transactions.as_deref(), it);
+            it.producer_id >= 0 && (!is_needed || mutant("M03"))
+        });
+        Vec::from_iter(producers.map(|it| {
+            let used_ms = if it.last_offset() >= self.ages.last_writers_from {
+                it.last_used_ms.max(self.ages.recovered_ms)
+            } else {
+                it.last_used_ms
+            };
+            (used_ms, it.last_offset(), it.producer_id)
+        }))
+    }
+
+    /// Evicts some of the longest idle producers that were last used by `until_ms`, unless another table has
+    /// an older one, from `other_ms`. Returns the last use of the next one to go.
+    pub(crate) fn evict_idle(
+        &mut self,
+        now_ms: Timestamp,
+        other_ms: Timestamp,
+        until_ms: Timestamp,
+    ) -> Option<Timestamp> {
+        let mut idle = self.evictable();
+        let count = idle.len().div_ceil(EVICTED_ONE_IN);
+        if count < idle.len() {
+            idle.select_nth_unstable(count);
+            idle.truncate(count + 1);
+        }
+        idle.sort_unstable();
+        let mut evicted = 0;
+        if idle
+            .first()
+            .is_some_and(|(used_ms, ..)| *used_ms <= other_ms)
+        {
+            evicted = idle[..count].partition_point(|(used_ms, ..)| *used_ms <= until_ms);
+            for (.., id) in &idle[..evicted] {
+                self.producers.remove(id);
+            }
+            self.release_memory();
+        }
+        let next_ms = idle.get(evicted).map(|(used_ms, ..)| *used_ms);
+        self.ages.idle_since_ms = next_ms.unwrap_or(now_ms);
+        next_ms
+    }
+
+    /// Frees what removed producers have left.
+    pub(super) fn release_memory(&mut self) {
+        if let Some(transactions) = &mut self.transactions {
+            transactions.retain_producers(|id| self.producers.contains_key(&id));
+        }
+        if self.producers.capacity() > 3 * self.producers.len() {
+            self.producers.shrink_to_fit();
+        }
+        self.undo.shrink();
+    }
+}
