@@ -98,6 +98,10 @@ tests:
         values: 950x30
       - series: highwater_bound_limit{instance="a", bound="connections"}
         values: 1000x30
+      - series: highwater_bound_used{instance="a", bound="producer_memory_bytes"}
+        values: 750x30
+      - series: highwater_bound_limit{instance="a", bound="producer_memory_bytes"}
+        values: 1000x30
       - series: highwater_bound_used{instance="a", bound="tail_cache_bytes", core="0"}
         values: 1000x30
       - series: highwater_bound_limit{instance="a", bound="tail_cache_bytes", core="0"}
@@ -123,6 +127,13 @@ tests:
             exp_annotations:
               summary: a uses 95% of connections
               description: At the limit new ones are rejected. Raise the key of that name, or find out who uses it.
+      - eval_time: 20m
+        alertname: HighwaterClientStateHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, bound: producer_memory_bytes}
+            exp_annotations:
+              summary: a uses 75% of producer_memory_bytes
+              description: From 80% the node evicts idle state, and from 90% it rejects new clients.
       - {eval_time: 20m, alertname: HighwaterMemory, exp_alerts: []}
 
   - name: transactions

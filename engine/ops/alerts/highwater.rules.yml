@@ -135,12 +135,19 @@ groups:
           summary: "Core {{ $labels.core }} of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for one turn"
           description: "The core is overloaded, or other processes use its CPU."
       - alert: HighwaterBoundNear
-        expr: highwater_bound_used{bound=~"connections|topics|partitions|groups"} / highwater_bound_limit > 0.9
+        expr: highwater_bound_used{bound=~"connections|topics|partitions|groups|node_groups"} / highwater_bound_limit > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.bound }}"
           description: "At the limit new ones are rejected. Raise the key of that name, or find out who uses it."
+      - alert: HighwaterClientStateHigh
+        expr: highwater_bound_used{bound=~"(group|producer|aborted_transaction|transactional_id)_memory_bytes|transactional_ids"} / highwater_bound_limit > 0.7
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.bound }}"
+          description: "From 80% the node evicts idle state, and from 90% it rejects new clients."
       - alert: HighwaterConnectionsRefused
         expr: sum by (instance) (rate(highwater_bound_met_total{bound="connections"}[5m])) > 0
         for: 1m

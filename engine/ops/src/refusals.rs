@@ -22,7 +22,17 @@ const REFUSING_BOUNDS: [(&str, &str, &str); 4] = [
     ("connections", "new connections", "connections_max"),
     ("topics", "new topics", "topics_max"),
     ("partitions", "new partitions", "partitions_max"),
-    ("groups", "new consumer groups", "groups_max"),
+    ("node_groups", "new consumer groups", "groups_max"),
+];
+
+/// Limits on memory, named like their keys, with the work that they reject from 90% on.
+const MEMORY_BOUNDS: [(&str, &str); 3] = [
+    ("group_memory_bytes", "new consumer groups"),
+    ("producer_memory_bytes", "new idempotent producers"),
+    (
+        "aborted_transaction_memory_bytes",
+        "transactions in partitions with many aborted ones",
+    ),
 ];
 
 /// Everything that is refused now.
@@ -49,6 +59,17 @@ pub fn refusals(cores: &[CoreFigures], damage: &DamageFigures) -> Vec<Refusal> {
             refusals.push(Refusal {
                 work: work.to_owned(),
                 because: format!("there are {}, as many as {key} allows", bound.limit),
+                since: None,
+            });
+        }
+    }
+    for (key, work) in MEMORY_BOUNDS {
+        if let Some(bound) = bounds.clone().find(|it| it.name == key)
+            && let Some(used) = bound.used.filter(|used| used * 10 >= bound.limit * 9)
+        {
+            refusals.push(Refusal {
+                work: work.to_owned(),
+                because: format!("{used} bytes are in use, and {key} is {}", bound.limit),
                 since: None,
             });
         }
