@@ -3,8 +3,9 @@
 use std::ops::Range;
 
 use highwater_client::ClientError;
-use highwater_client::calls::OffsetSpec;
+use highwater_client::calls::{ListOffsets, ListStableOffsets, OffsetSpec};
 use highwater_client::driver::on_tokio::Client;
+use highwater_client::group::TopicPartition;
 
 /// These partitions of a topic, which exist, in order and once each; all of them where none is named.
 pub(crate) async fn chosen_partitions(
@@ -67,4 +68,18 @@ pub(crate) async fn offset_ranges(
     let ends = all_offsets(client, topic, partitions, until).await?;
     let pairs = starts.into_iter().zip(ends);
     Ok(pairs.map(|(start, end)| start..end).collect())
+}
+
+/// Where `read_committed` ends in a partition; `None` if its leader cannot tell at the moment.
+pub(crate) async fn last_stable_offset(
+    client: &Client,
+    at: &TopicPartition,
+) -> Result<Option<i64>, ClientError> {
+    let call = ListStableOffsets(ListOffsets {
+        topic: at.topic.clone(),
+        partitions: vec![at.partition],
+        spec: OffsetSpec::End,
+    });
+    let mut found = client.call_leader(&at.topic, at.partition, &call).await?;
+    Ok(found.pop().and_then(|it| it.offset.ok().flatten()))
 }

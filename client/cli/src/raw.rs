@@ -2,7 +2,11 @@
 //!
 //! ```text
 //! frame := "HWB1"  partition (int32, big-endian)  one record batch of Kafka's format 2
+//!        | "HWE1"  partition (int32, big-endian)  end offset (int64, big-endian)
 //! ```
+//!
+//! An end offset is written only where the batches do not imply it: for an emptied partition, or after
+//! transaction markers and aborted records.
 //!
 //! A batch has its own length, offset and CRC. Streams may be joined with `cat`. A batch is passed on as
 //! the broker sent it, unless a copy of it would show other records than those that were read: one of
@@ -21,40 +25,67 @@ use highwater_wire::compression::Codec;
 use highwater_wire::records::RecordBatchBuilder;
 
 const MAGIC: &[u8; 4] = b"HWB1";
+const END_MAGIC: &[u8; 4] = b"HWE1";
 const HEAD_BYTES: usize = 8;
 
 /// One frame of a stream.
 #[derive(Debug)]
 pub(crate) struct Frame<'a> {
     pub partition: i32,
-    pub header: BatchHeader,
-    pub batch: &'a [u8],
+    pub content: Content<'a>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Content<'a> {
+    Batch {
+        header: BatchHeader,
+        bytes: &'a [u8],
+    },
+    /// The source partition was read up to this offset.
+    End { offset: i64 },
 }
 
 impl Frame<'_> {
     pub fn bytes(&self) -> usize {
-        HEAD_BYTES + self.batch.len()
+        match self.content {
+            Content::Batch { bytes, .. } => HEAD_BYTES + bytes.len(),
+            Content::End { offset } => HEAD_BYTES + size_of_val(&offset),
+        }
     }
 }
 
 /// The frame at the front of `bytes`; `None` until all of it is there.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Frame<'_>>, String> {
-    if !bytes.iter().zip(MAGIC).all(|(byte, magic)| byte == magic) {
+    let magic = &bytes[..bytes.len().min(MAGIC.len())];
+    if !MAGIC.starts_with(magic) && !END_MAGIC.starts_with(magic) {
         return Err("this is not what `highwater consume --raw` prints".to_string());
     }
     let Some((&[_, _, _, _, a, b, c, d], rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
         return Ok(None);
     };
+    let partition = i32::from_be_bytes([a, b, c, d]);
+    if partition < 0 {
+        return Err(format!("invalid partition {partition}"));
+    }
+    let frame = |content| Frame { partition, content };
+    if magic == END_MAGIC {
+        let offset = rest.first_chunk().copied().map(i64::from_be_bytes);
+        return Ok(offset.map(|offset| frame(Content::End { offset })));
+    }
     let header = match BatchHeader::parse(rest) {
         Ok(header) => header,
         Err(BatchHeaderError::Truncated { .. }) => return Ok(None),
         Err(error) => return Err(error.to_string()),
     };
-    Ok(rest.get(..header.total_bytes()).map(|batch| Frame {
-        partition: i32::from_be_bytes([a, b, c, d]),
-        header,
-        batch,
-    }))
+    let batch = rest.get(..header.total_bytes());
+    Ok(batch.map(|bytes| frame(Content::Batch { header, bytes })))
+}
+
+/// Appends the frame for the end offset of a partition.
+pub(crate) fn push_end(partition: i32, offset: i64, out: &mut Vec<u8>) {
+    out.extend_from_slice(END_MAGIC);
+    out.extend_from_slice(&partition.to_be_bytes());
+    out.extend_from_slice(&offset.to_be_bytes());
 }
 
 /// Appends the frames of `records`, which are some or all of those that were fetched.
@@ -101,6 +132,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_end_offset_is_parsed_once_it_is_complete() {
+        let mut stream = Vec::new();
+        push_end(7, 300, &mut stream);
+        let frame = parse(&stream).expect("valid").expect("whole");
+        assert_eq!((frame.partition, frame.bytes()), (7, stream.len()));
+        assert!(matches!(frame.content, Content::End { offset: 300 }));
+        assert!((0..stream.len()).all(|cut| matches!(parse(&stream[..cut]), Ok(None))));
+    }
+
+    #[test]
     fn a_whole_batch_is_passed_on_and_parts_of_one_keep_their_offsets() {
         let mut builder = RecordBatchBuilder::new();
         (0..4).for_each(|_| builder.append(0, None, None, &[]));
@@ -122,7 +163,10 @@ mod tests {
         };
         let whole = stream(&[0, 1, 2, 3]);
         let frame = parse(&whole).expect("valid").expect("whole");
-        assert_eq!((frame.partition, frame.batch), (7, &fetched.batch[..]));
+        assert_eq!(frame.partition, 7);
+        assert!(
+            matches!(frame.content, Content::Batch { bytes, .. } if bytes == &fetched.batch[..])
+        );
         assert!((0..whole.len()).all(|cut| matches!(parse(&whole[..cut]), Ok(None))));
         assert!(parse(b"hello\n").is_err());
 
@@ -131,8 +175,12 @@ mod tests {
         let second = parse(&parts[first.bytes()..])
             .expect("valid")
             .expect("whole");
-        let told =
-            [first.header, second.header].map(|it| (it.base_offset, it.record_count, it.codec()));
+        let told = [first, second].map(|frame| match frame.content {
+            Content::Batch { header, .. } => {
+                (header.base_offset, header.record_count, header.codec())
+            }
+            Content::End { .. } => panic!("not a batch"),
+        });
         assert_eq!(told, [(0, 1, 3), (2, 2, 3)]);
     }
 }

@@ -94,7 +94,7 @@ pub(super) struct RangeArguments {
     #[arg(short, long)]
     pub exit_at_end: bool,
     /// read_committed leaves out aborted transactions and stops before open ones. The default is
-    /// read_uncommitted.
+    /// read_uncommitted; --raw always uses read_committed.
     #[arg(long, value_name = "LEVEL", value_parser = isolation_named)]
     pub isolation_level: Option<Isolation>,
     /// Read the topic as a table: from the beginning to the end, then print the last record of each key,
@@ -125,7 +125,7 @@ pub(super) struct OutputArguments {
     /// The same, indented.
     #[arg(long, group = "shape")]
     pub pretty: bool,
-    /// The batches as they are stored, for `highwater produce --raw`.
+    /// The batches as they are stored, for `highwater produce --raw`. Aborted records are left out.
     #[arg(long, group = "shape")]
     pub raw: bool,
     /// Print the key and this before the value.

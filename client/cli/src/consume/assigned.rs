@@ -19,7 +19,8 @@ use super::{Polled, Reader};
 use crate::CommandError;
 use crate::interrupt::LOOK_EVERY;
 use crate::names::Names;
-use crate::offsets::{all_offsets, chosen_partitions, offset_ranges};
+use crate::offsets::{all_offsets, chosen_partitions, last_stable_offset, offset_ranges};
+use crate::output::warn;
 use crate::settings::Settings;
 
 /// How often new topics and partitions are looked for.
@@ -33,6 +34,8 @@ pub(super) struct Assigned<'a> {
     names: Names,
     /// The partitions that are read, each with its end offset where that is known.
     reading: BTreeMap<TopicPartition, Option<i64>>,
+    /// The partitions that were read up to their end offset.
+    ended: BTreeMap<TopicPartition, i64>,
     end_ms: Option<i64>,
     is_end_time_over: bool,
     is_bounded: bool,
@@ -69,15 +72,12 @@ impl<'a> Assigned<'a> {
     ) -> Result<Assigned<'a>, CommandError> {
         let mut assigned = Assigned {
             client,
-            consumer: ConsumerHandle::idle(client, settings.consumer).with_isolation(
-                arguments
-                    .range
-                    .isolation_level
-                    .unwrap_or(settings.isolation),
-            ),
+            consumer: ConsumerHandle::idle(client, settings.consumer)
+                .with_isolation(settings.isolation),
             arguments,
             names: Names::parse(&arguments.topics, arguments.syntax)?,
             reading: BTreeMap::new(),
+            ended: BTreeMap::new(),
             end_ms: match to {
                 Some(Position::Time(moment)) => Some(moment.wall_ms(client.now().wall_ms)),
                 _ => None,
@@ -88,6 +88,9 @@ impl<'a> Assigned<'a> {
         };
         for topic in assigned.names.topics(client).await? {
             assigned.assign(&topic, from, to).await?;
+            if arguments.output.raw {
+                assigned.report_open_transactions(&topic).await?;
+            }
         }
         Ok(assigned)
     }
@@ -127,6 +130,30 @@ impl<'a> Assigned<'a> {
         Ok(())
     }
 
+    /// Warns of each open transaction that delays or shortens a copy.
+    async fn report_open_transactions(&self, topic: &str) -> Result<(), ClientError> {
+        let effect = if self.arguments.range.exit_at_end {
+            "stops there unless it ends meanwhile"
+        } else {
+            "waits until it ends"
+        };
+        let high_watermarks = self.client.list_offsets(topic, OffsetSpec::End).await?;
+        for (at, end) in self.reading.iter().filter(|(at, _)| at.topic == topic) {
+            let Some(Ok(Some(high_watermark))) = high_watermarks.get(&at.partition) else {
+                continue;
+            };
+            if let Some(stable) = last_stable_offset(self.client, at).await?
+                && stable < end.unwrap_or(i64::MAX).min(*high_watermark)
+            {
+                warn(&format!(
+                    "{at} has an open transaction at offset {stable}, and the copy {effect}; see \
+                     `highwater transaction list --topic {topic}`"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     async fn discover(&mut self) -> Result<(), CommandError> {
         for topic in self.names.topics(self.client).await? {
             self.assign(&topic, Position::AfterFirst(0), None).await?;
@@ -162,6 +189,9 @@ impl<'a> Assigned<'a> {
         if behind.is_some() || records.last().is_some_and(|last| last.offset + 1 >= end) {
             self.consumer.unassign(&at.topic, at.partition);
             self.reading.remove(&at);
+            if behind.is_none_or(|first| records[first].offset >= end) {
+                self.ended.insert(at, end);
+            }
         }
         records.truncate(behind.unwrap_or(usize::MAX));
     }
@@ -174,6 +204,7 @@ impl<'a> Assigned<'a> {
             let has_ended = end.is_some_and(|end| position().is_some_and(|it| it >= end));
             if has_ended {
                 consumer.unassign(&at.topic, at.partition);
+                self.ended.extend(end.map(|end| (at.clone(), end)));
             }
             !has_ended
         });
@@ -209,6 +240,16 @@ impl Reader for Assigned<'_> {
             self.cut(&mut fetched);
             Polled::Records(fetched)
         }))
+    }
+
+    fn ends(&self) -> BTreeMap<TopicPartition, i64> {
+        let mut ends = self.ended.clone();
+        for (at, end) in &self.reading {
+            if let Some(position) = self.consumer.position(&at.topic, at.partition) {
+                ends.insert(at.clone(), position.min(end.unwrap_or(i64::MAX)));
+            }
+        }
+        ends
     }
 
     fn trouble(&self) -> Option<ClientError> {

@@ -68,13 +68,7 @@ impl Member {
                 return Err(CommandError::Usage(why.to_owned()));
             }
         }
-        let options = GroupOptions::new(
-            protocol,
-            arguments
-                .range
-                .isolation_level
-                .unwrap_or(settings.isolation),
-        );
+        let options = GroupOptions::new(protocol, settings.isolation);
         let settings = GroupConsumerSettings {
             group,
             consumer: settings.consumer,

@@ -11,12 +11,14 @@ mod member;
 mod position;
 mod printer;
 
+use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr, stdout};
 
-use highwater_client::ClientError;
 use highwater_client::calls::OffsetSpec;
 use highwater_client::consumer::Fetched;
 use highwater_client::driver::on_tokio::Client;
+use highwater_client::group::TopicPartition;
+use highwater_client::{ClientError, Isolation};
 
 pub use self::arguments::ConsumeArguments;
 use self::assigned::Assigned;
@@ -25,7 +27,7 @@ use self::position::Position;
 use self::printer::Printer;
 use crate::CommandError;
 use crate::interrupt::Interrupt;
-use crate::output::{Waiting, counted, grouped, print};
+use crate::output::{Waiting, counted, grouped, print, warn};
 use crate::progress::Progress;
 
 /// How long a broker may wait for records when we only want what is there.
@@ -47,6 +49,11 @@ trait Reader {
 
     /// Only so many of these records are done with.
     fn give_back(&self, _fetched: &Fetched, _done: usize) {}
+
+    /// After [`Polled::End`]: the offset up to which each partition was read, where that is known.
+    fn ends(&self) -> BTreeMap<TopicPartition, i64> {
+        BTreeMap::new()
+    }
 
     /// Why no records come, while that lasts.
     fn trouble(&self) -> Option<ClientError>;
@@ -71,6 +78,18 @@ pub(crate) async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError
     let consumer = &mut settings.consumer;
     consumer.rack = arguments.rack.clone().or(consumer.rack.take());
     consumer.keeps_batches = arguments.output.raw;
+    settings.isolation = arguments
+        .range
+        .isolation_level
+        .unwrap_or(settings.isolation);
+    if arguments.output.raw {
+        if arguments.range.isolation_level == Some(Isolation::ReadUncommitted) {
+            warn("--raw ignores read_uncommitted, because a copy would commit aborted records");
+        }
+        settings.isolation = Isolation::ReadCommitted;
+        // An offset reset would leave records out of the copy without an error.
+        consumer.out_of_range = None;
+    }
     if arguments.range.exit_at_end {
         consumer.max_wait_ms = WAIT_AT_END_MS;
     }
@@ -114,7 +133,10 @@ async fn print_records(
     let (mut waiting, mut read_at_ns) = (Waiting::default(), client.now().monotonic_ns);
     while !printer.is_done() && !interrupt.has_come() {
         match reader.poll().await? {
-            Polled::End => break,
+            Polled::End => {
+                printer.print_ends(&reader.ends())?;
+                break;
+            }
             Polled::Records(fetched) => {
                 let done = printer.print(&fetched);
                 reader.give_back(&fetched, *done.as_ref().unwrap_or(&0));

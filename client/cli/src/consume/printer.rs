@@ -1,5 +1,6 @@
 //! Which of the records that were read are printed, and standard output, which takes them.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write, stdout};
 use std::os::fd::AsFd;
@@ -7,6 +8,7 @@ use std::os::unix::fs::FileTypeExt;
 
 use highwater_client::FetchedRecord;
 use highwater_client::consumer::Fetched;
+use highwater_client::group::TopicPartition;
 use regex::bytes::Regex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -22,6 +24,8 @@ pub(super) struct Printer<'a> {
     /// Not `Stdout`, which looks for line ends in everything.
     out: File,
     text: Vec<u8>,
+    /// With --raw: the offset after the last printed record of each partition.
+    raw_ends: BTreeMap<TopicPartition, i64>,
     pub printed: u64,
     printed_max: u64,
 }
@@ -64,6 +68,7 @@ impl<'a> Printer<'a> {
             },
             out: stdout().as_fd().try_clone_to_owned()?.into(),
             text: Vec::new(),
+            raw_ends: BTreeMap::new(),
             printed: 0,
             printed_max: printed_max.unwrap_or(u64::MAX),
         })
@@ -120,6 +125,10 @@ impl<'a> Printer<'a> {
         self.text.clear();
         if self.arguments.raw {
             raw::push(fetched, &chosen, &mut self.text)?;
+            if let Some(last) = chosen.last() {
+                let at = TopicPartition::new(&fetched.topic, fetched.partition);
+                self.raw_ends.insert(at, last.offset + 1);
+            }
         } else {
             for (record, count) in chosen.iter().zip(self.printed + 1..) {
                 self.format
@@ -129,5 +138,19 @@ impl<'a> Printer<'a> {
         self.out.write_all(&self.text)?;
         self.printed += chosen.len() as u64;
         Ok(done)
+    }
+
+    /// With --raw, prints the end offsets that do not follow from the printed batches.
+    pub fn print_ends(&mut self, ends: &BTreeMap<TopicPartition, i64>) -> io::Result<()> {
+        if !self.arguments.raw {
+            return Ok(());
+        }
+        self.text.clear();
+        for (at, end) in ends {
+            if *end > self.raw_ends.get(at).copied().unwrap_or(0) {
+                raw::push_end(at.partition, *end, &mut self.text);
+            }
+        }
+        self.out.write_all(&self.text)
     }
 }

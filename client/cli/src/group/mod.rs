@@ -53,7 +53,7 @@ TIME-LAG is the age of the oldest record that a group has not read."
   highwater group reset-offsets billing --from-file offsets.csv --execute
 
 Each line of a file is TOPIC,PARTITION,OFFSET. Offsets that are out of range are clamped to the
-start or end of the log.")]
+start or end of the log, each with a warning.")]
     ResetOffsets(reset::ResetArguments),
     /// After data loss in `__consumer_offsets`, resume groups from their last surviving commits.
     /// Consumers may reread records. A dry run unless --execute is given.

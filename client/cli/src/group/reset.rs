@@ -17,7 +17,7 @@ use super::describe::ends_of;
 use super::{TopicPart, offsets_file, partitions_of, topic_part};
 use crate::arguments::Common;
 use crate::moment::{self, Moment};
-use crate::output::{Lean, Table, print_either};
+use crate::output::{Lean, Table, print_either, warn};
 use crate::{CommandError, text_file};
 
 #[derive(Debug, Args)]
@@ -190,7 +190,14 @@ async fn wanted(
         } else {
             start
         };
-        wanted.insert(at.clone(), offset.clamp(start, end.max(start)));
+        let clamped = offset.clamp(start, end.max(start));
+        if clamped != offset {
+            let bound = if offset < start { "start" } else { "end" };
+            warn(&format!(
+                "{at}: offset {offset} is out of range; using the log {bound} offset {clamped}"
+            ));
+        }
+        wanted.insert(at.clone(), clamped);
     }
     Ok(wanted)
 }

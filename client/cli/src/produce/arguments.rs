@@ -67,7 +67,8 @@ pub(super) struct InputArguments {
         "timestamp", "tombstones", "max_records", "ignore_partition"])]
     pub raw: bool,
     /// With --raw: preserve the original offsets, or fail. An empty partition is advanced to the first
-    /// offset by writing and deleting filler records; no other client may use it meanwhile.
+    /// offset, or to the end of an emptied original, by writing and deleting filler records; no other
+    /// client may use it meanwhile.
     #[arg(long, requires = "raw")]
     pub keep_offsets: bool,
     /// Each line is a JSON object with key, value, headers, timestamp and partition; reports are JSON too.

@@ -1,8 +1,8 @@
 //! `produce --raw --keep-offsets`: a copy whose records have the offsets of the original.
 //!
 //! Kafka's protocol cannot ask for an offset. So a batch is sent only where its partition will end at its
-//! offset, and the ends are checked afterwards. An empty partition is moved up to the first offset with
-//! empty records, which are deleted again.
+//! offset, and the ends are checked afterwards. An empty partition is moved up to the first offset, or
+//! to the end of an emptied original, with empty records, which are deleted again.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use highwater_client::producer::ProducerSettings;
 use super::deliveries::{Deliveries, Reports};
 use crate::CommandError;
 use crate::offsets::{all_offsets, chosen_partitions, offset_ranges};
-use crate::output::grouped;
+use crate::output::{grouped, warn};
 
 /// Empty records for one partition at most; each takes about 10 bytes until it is deleted.
 const FILLERS_MAX: i64 = 100_000_000;
@@ -47,10 +47,7 @@ impl<'a> KeptOffsets<'a> {
         header: &BatchHeader,
     ) -> Result<(), CommandError> {
         let (topic, wanted) = (self.topic, header.base_offset);
-        let end = match self.ends.get(&partition) {
-            Some(end) => *end,
-            None => self.move_up(partition, wanted).await?,
-        };
+        let end = self.move_up(partition, wanted).await?;
         if end != wanted {
             return Err(CommandError::Failed(format!(
                 "{topic}-{partition} would give offset {end} to the record that had {wanted}; copy to \
@@ -61,8 +58,24 @@ impl<'a> KeptOffsets<'a> {
         Ok(())
     }
 
+    /// Gives an empty partition the end offset of its original, and reports any other that differs.
+    pub async fn end_at(&self, partition: i32, wanted: i64) -> Result<(), CommandError> {
+        let end = self.move_up(partition, wanted).await?;
+        if end != wanted {
+            warn(&format!(
+                "{}-{partition} ends at offset {end}, but the original was read up to {wanted}; only \
+                 an empty partition can skip offsets, so later records cannot keep theirs",
+                self.topic
+            ));
+        }
+        Ok(())
+    }
+
     /// Where the partition ends, after it was moved up if it is empty.
     async fn move_up(&self, partition: i32, wanted: i64) -> Result<i64, CommandError> {
+        if let Some(end) = self.ends.get(&partition) {
+            return Ok(*end);
+        }
         let (client, topic) = (self.client, self.topic);
         let partitions = chosen_partitions(client, topic, &[partition]).await?;
         let mut ranges = offset_ranges(client, topic, &partitions, OffsetSpec::End).await?;

@@ -190,7 +190,7 @@ impl<'a> Sender<'a> {
                 while let Some(frame) =
                     raw::parse(&bytes[sent..]).map_err(|why| self.failure(why))?
                 {
-                    self.send_batch(&frame).await?;
+                    self.send_frame(&frame).await?;
                     sent += frame.bytes();
                 }
             }
@@ -209,15 +209,19 @@ impl<'a> Sender<'a> {
         }
     }
 
-    async fn send_batch(&mut self, frame: &raw::Frame<'_>) -> Result<(), CommandError> {
+    async fn send_frame(&mut self, frame: &raw::Frame<'_>) -> Result<(), CommandError> {
         let partition = self.arguments.record.partition.unwrap_or(frame.partition);
+        let (header, batch) = match (&frame.content, &self.kept_offsets) {
+            (raw::Content::Batch { header, bytes }, _) => (header, *bytes),
+            (raw::Content::End { offset }, Some(kept)) => {
+                return kept.end_at(partition, *offset).await;
+            }
+            (raw::Content::End { .. }, None) => return Ok(()),
+        };
         if let Some(kept_offsets) = &mut self.kept_offsets {
-            kept_offsets.prepare(partition, &frame.header).await?;
+            kept_offsets.prepare(partition, header).await?;
         }
-        let sent = self
-            .producer
-            .send_batch(self.topic, partition, frame.batch)
-            .await;
+        let sent = self.producer.send_batch(self.topic, partition, batch).await;
         self.count(sent.map(drop))
     }
 
