@@ -4,8 +4,8 @@
 //! groups without offsets. New groups are rejected first, so that existing ones keep working; at the limit
 //! itself, so are additional members and offsets.
 //!
-//! A follower holds no groups, but loads them when it takes over. New groups are therefore admitted as if the
-//! node led all its partitions of `__consumer_offsets`.
+//! A follower holds no groups, but loads them when it takes over. New groups are therefore admitted as if
+//! the node led all its partitions of `__consumer_offsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -99,8 +99,8 @@ pub(crate) fn record_bytes(key: &[u8], slot: &Slot<Arc<[u8]>>) -> usize {
 }
 
 impl Group {
-    /// Frees empty tables, and returns the heap bytes of the group, in constant time. Offsets and records of
-    /// KIP-848 are counted where they change.
+    /// Frees empty tables, and returns the heap bytes of the group, in constant time. Offsets and records
+    /// of KIP-848 are counted where they change.
     pub(crate) fn measure(&mut self) -> usize {
         free_if_empty(&mut self.members);
         free_if_empty(&mut self.instances);

@@ -1,8 +1,9 @@
 //! Keeps the producer tables and aborted ranges of all logs within the node's memory limits.
 //!
-//! Leaders and followers evict alike, the longest idle producers first. A leader rejects new producers before
-//! the limit is reached. A follower cannot reject anything, so at the limit itself it also evicts producers
-//! that were active a moment ago. Aborted ranges are never evicted: consumers would see aborted records.
+//! Leaders and followers evict alike, the longest idle producers first. A leader rejects new producers
+//! before the limit is reached. A follower cannot reject anything, so at the limit itself it also evicts
+//! producers that were active a moment ago. Aborted ranges are never evicted: consumers would see aborted
+//! records.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -82,10 +83,15 @@ impl ProducerMemory {
             .set(self.producers.own() + new.producers - old.producers);
         self.aborted
             .set(self.aborted.own() + new.aborted - old.aborted);
-        let is_urgent = new.producers > old.producers && self.producers.is_full();
+        let is_urgent = new.producers > old.producers && self.is_overfull();
         if is_urgent || self.check_at_ns == u64::MAX && self.needs_checks() {
             self.check_at_ns = 0;
         }
+    }
+
+    /// A core with a small share does not give up active producers for the idle ones of another core.
+    fn is_overfull(&self) -> bool {
+        self.producers.is_full() && self.producers.is_above_even_share()
     }
 
     fn needs_checks(&self) -> bool {
@@ -103,7 +109,7 @@ impl ProducerMemory {
 
     /// Producers that were used after the result stay.
     fn evictable_until(&self, now: Now) -> Timestamp {
-        if self.producers.is_full() || mutant("M02") {
+        if self.is_overfull() || mutant("M02") {
             Timestamp::MAX - 1
         } else {
             now.wall_ms.saturating_sub(RETRY_WINDOW_MS)
@@ -126,7 +132,7 @@ impl Store {
 
     /// Snapshots and the replay bring back producers that were evicted before the restart.
     pub(crate) fn evict_recovered_producers(&mut self, now: Now) {
-        if self.producer_memory.producers.is_full() && !mutant("M04") {
+        if self.producer_memory.is_overfull() && !mutant("M04") {
             self.evict_producers(now, usize::MAX);
         }
     }

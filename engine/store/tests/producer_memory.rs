@@ -2,7 +2,7 @@
 
 mod support;
 
-use highwater_base::allowance::NodeLimit;
+use highwater_base::allowance::{Allowance, NodeLimit};
 use highwater_base::crc::crc32c;
 use highwater_base::disk::BootDisk;
 use highwater_base::record_batch::patch_offset_and_epoch;
@@ -138,6 +138,22 @@ fn new_producers_wait_while_all_others_may_still_retry() {
     assert!(world.append(log, &first_batch(0)).unwrap().duplicate);
     world.pass_ms(60_000);
     world.append(log, &first_batch(1000)).unwrap();
+}
+
+#[test]
+fn a_core_keeps_its_few_active_producers_while_another_fills_the_limit() {
+    let mut config = limited();
+    config.producer_bytes.cores = 2;
+    let mut other_core = Allowance::new(config.producer_bytes.clone());
+    let mut world = World::new(config.clone());
+    let log = world.create(partition(0));
+    world.append(log, &first_batch(1)).unwrap();
+    world.settle();
+    let image = world.restart(config, Keep::Nothing);
+    other_core.set(LIMIT);
+    let (log, _) = world.recover(&image, partition(0)).unwrap();
+    world.pass_ms(1000);
+    assert!(world.append(log, &first_batch(1)).unwrap().duplicate);
 }
 
 #[test]

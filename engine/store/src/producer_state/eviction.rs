@@ -47,8 +47,8 @@ impl ProducerTable {
         self.ages.recovered_ms = now_ms;
     }
 
-    /// The producers that have neither an uncommitted batch nor an open transaction, as their last use, last
-    /// offset and id.
+    /// The producers that have neither an uncommitted batch nor an open transaction, as their last use,
+    /// last offset and id.
     fn evictable(&self) -> Vec<(Timestamp, i64, i64)> {
         let producers = self.producers.values().filter(|it| {
             let is_needed =
@@ -65,8 +65,8 @@ impl ProducerTable {
         }))
     }
 
-    /// Evicts some of the longest idle producers that were last used by `until_ms`, unless another table has
-    /// an older one, from `other_ms`. Returns the last use of the next one to go.
+    /// Evicts some of the longest idle producers that were last used by `until_ms`, unless another table
+    /// has an older one, from `other_ms`. Returns the last use of the next one to go.
     pub(crate) fn evict_idle(
         &mut self,
         now_ms: Timestamp,

@@ -8,9 +8,9 @@ use super::walk::Walk;
 use crate::producer_state::ProducerTable;
 
 impl Walk<'_> {
-    /// Adds the ranges from `start` on that the snapshot named `base` has omitted. `names` has all snapshots in
-    /// the order of the log. Returns false if the table must not be used, and notes in `missing` the abort
-    /// marker that no snapshot has, so that later calls do not search for it again.
+    /// Adds the ranges from `start` on that the snapshot named `base` has omitted. `names` has all
+    /// snapshots in the order of the log. Returns false if the table must not be used, and notes in
+    /// `missing` the abort marker that no snapshot has, so that later calls do not search for it again.
     pub(super) fn collect_aborted(
         &self,
         table: &mut ProducerTable,
