@@ -8,11 +8,67 @@ use highwater_base::disk::{BootDisk, DiskError};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, MetadataRecord};
 
-use super::set_aside::{entries, holds_files};
+use super::set_aside::{can_join, entries, holds_files};
 use crate::quarantine::{Entry, Note, Reason};
 
 /// Longest note that is read.
 const NOTE_BYTES_MAX: usize = 1 << 20;
+
+/// Why [`put_back`] has failed.
+#[derive(Debug)]
+pub enum PutBackError {
+    Occupied { path: String },
+    Disk { path: String, error: DiskError },
+}
+
+fn at(path: &str) -> impl Fn(DiskError) -> PutBackError + '_ {
+    move |error| PutBackError::Disk {
+        path: path.to_owned(),
+        error,
+    }
+}
+
+/// Writes the note by which the next start registers the topic, then moves the data: after an
+/// interruption the command can be repeated.
+///
+/// # Errors
+/// The disk fails, or the topic's directory has some of the partitions.
+pub fn put_back(
+    disk: &mut dyn BootDisk,
+    entry: Entry,
+    former: &str,
+    note: &Note,
+) -> Result<(), PutBackError> {
+    let from = entry.topic_path(former);
+    let parent = format!("topics/{}", note.topic);
+    let to = format!("{parent}/{}", entry.topic_id);
+    let is_empty = !holds_files(disk, &to).map_err(at(&to))?;
+    if is_empty {
+        disk.remove(&to).map_err(at(&to))?;
+    } else if !can_join(disk, &from, &to) {
+        return Err(PutBackError::Occupied { path: to });
+    }
+    let restoring = Entry {
+        reason: Reason::Restoring,
+        ..entry
+    };
+    let path = restoring.note_path();
+    let written = disk.write_whole(&path, &note.encode());
+    written.map_err(at(&path))?;
+    if is_empty {
+        disk.rename(&from, &to).map_err(at(&from))?;
+    } else {
+        for child in disk.list(&from).map_err(at(&from))? {
+            let (from, to) = (
+                format!("{from}/{}", child.name),
+                format!("{to}/{}", child.name),
+            );
+            disk.rename(&from, &to).map_err(at(&from))?;
+        }
+    }
+    let path = entry.path();
+    disk.remove(&path).map_err(at(&path))
+}
 
 /// What the start does about the entries `restoring`.
 #[derive(Debug, Default)]

@@ -10,8 +10,8 @@ use std::path::Path;
 use clap::{Args, Subcommand};
 use highwater_base::TopicId;
 use highwater_base::disk::{BootDisk, DiskError};
-use highwater_broker::boot::restored::read_note;
-use highwater_broker::boot::set_aside::{can_join, directories, entries, holds_files};
+use highwater_broker::boot::restored::{PutBackError, put_back, read_note};
+use highwater_broker::boot::set_aside::{directories, entries};
 use highwater_broker::quarantine::{Entry, Note, Reason};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_reactor::{OsBootDisk, lock_data_dir};
@@ -39,6 +39,7 @@ under its old id, with the partitions and the configuration it had. Of a topic t
 (unknown) the number of partitions is not known: it is taken from the directories there are, and
 keys find their partitions only if it is right, so give --partitions where you know better.
 Committed offsets of groups are not part of a topic and do not come back with it.
+Transactions that are open in the topic are aborted, unless their coordinator proves a commit.
 
 Example:
   highwater log quarantine restore highwater-data 1764559200000-unknown-AAAAAAAAAAAAAAAAAAAAAA";
@@ -225,7 +226,12 @@ fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), LogToolError> 
         partitions,
         config: held.note.map_or_else(Vec::new, |note| note.config),
     };
-    put_back(&mut disk, entry, &former, &note)?;
+    put_back(&mut disk, entry, &former, &note).map_err(|error| match error {
+        PutBackError::Occupied { path } => {
+            LogToolError::Usage(format!("{path} has some of these partitions already"))
+        }
+        PutBackError::Disk { path, error } => LogToolError::Disk { path, error },
+    })?;
     writeln!(
         out,
         "{} partitions of topic {topic} are back; the next start of the node registers it with \
@@ -252,45 +258,6 @@ fn check_name(disk: &OsBootDisk, topic: &str, id: TopicId) -> Result<(), LogTool
         )),
         false => Ok(()),
     }
-}
-
-/// Writes the note by which the next start registers the topic, then moves the data: after an
-/// interruption the command can be repeated.
-fn put_back(
-    disk: &mut OsBootDisk,
-    entry: Entry,
-    former: &str,
-    note: &Note,
-) -> Result<(), LogToolError> {
-    let from = entry.topic_path(former);
-    let parent = format!("topics/{}", note.topic);
-    let to = format!("{parent}/{}", entry.topic_id);
-    let is_empty = !holds_files(disk, &to).map_err(at(&to))?;
-    if is_empty {
-        disk.remove(&to).map_err(at(&to))?;
-    } else if !can_join(disk, &from, &to) {
-        return usage(format!("{to} has some of these partitions already"));
-    }
-    let restoring = Entry {
-        reason: Reason::Restoring,
-        ..entry
-    };
-    let path = restoring.note_path();
-    let written = disk.write_whole(&path, &note.encode());
-    written.map_err(at(&path))?;
-    if is_empty {
-        disk.rename(&from, &to).map_err(at(&from))?;
-    } else {
-        for child in disk.list(&from).map_err(at(&from))? {
-            let (from, to) = (
-                format!("{from}/{}", child.name),
-                format!("{to}/{}", child.name),
-            );
-            disk.rename(&from, &to).map_err(at(&from))?;
-        }
-    }
-    let path = entry.path();
-    disk.remove(&path).map_err(at(&path))
 }
 
 fn purge(args: &PurgeArgs, out: &mut dyn Write) -> Result<(), LogToolError> {
