@@ -123,7 +123,7 @@ pub(crate) async fn run(command: TransactionCommand) -> Result<(), CommandError>
         TransactionCommand::AcceptLoss { common, .. } => {
             let text = "Nothing was changed. In corrupt partitions of __transaction_state, --execute ends \
                         the transactions whose last record may be lost, and their producers have to start \
-                        again. Then look for hanging ones with `highwater transaction list --topic`\n";
+                        again. Leaders then abort the transactions that no coordinator knows\n";
             Ok(print_either(
                 common.json,
                 &json!({"executed": false}),

@@ -59,6 +59,10 @@ pub trait Coordinator: Debug + Sized {
     fn rejection(request: &Self::Request, error: ErrorCode) -> Self::Response;
     /// The key of a request that only the latest leader may answer from memory.
     fn key_to_confirm(request: &Self::Request) -> Option<&str>;
+    /// The partition of such a request that has no key.
+    fn partition_to_confirm(_request: &Self::Request) -> Option<u32> {
+        None
+    }
     /// A request that the coordinator returns, to get it again after a check.
     fn pop_unconfirmed(&mut self) -> Option<(Ticket, Self::Request)> {
         None

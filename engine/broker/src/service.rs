@@ -21,7 +21,7 @@ use crate::fetch::nearest::find_sources_for;
 use crate::message::Message;
 use crate::shard::Shard;
 use crate::shard::shutdown::{Progress, Stop};
-use crate::transactions::serving;
+use crate::transactions::{inquiries, serving};
 
 impl Service for Shard {
     type Message = Message;
@@ -291,6 +291,7 @@ impl Service for Shard {
         self.produces.expire(&mut self.core, now, out);
         self.groups.tick(&mut self.core, now, out);
         self.transactions.tick(&mut self.core, now, out);
+        inquiries::tick(&mut self.core, now);
         self.unpack_on(now, out);
         self.core.tick_cleaner(now, out);
         self.core.connections.close_idle(now, out);
@@ -321,6 +322,7 @@ impl Service for Shard {
             self.groups.deadline_ns(),
             self.transactions.deadline_ns(),
             core.calls.deadline_ns(),
+            core.guards.inquiries.deadline_ns(),
             core.unpacking.deadline_ns(),
             core.cleaner_deadline_ns(),
             core.stop.deadline_ns(),

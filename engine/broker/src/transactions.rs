@@ -2,10 +2,12 @@
 //! part of a partition's leader in a transaction.
 //!
 //! `guards` decides whether a batch needs a verification, and `markers` appends markers. Both talk to the
-//! coordinator by `calls`, which `serving` sends, performs and concludes.
+//! coordinator by `calls`, which `serving` sends, performs and concludes. `inquiries` ends the transactions
+//! that a loss has left open.
 
 pub mod calls;
 pub mod guards;
+pub mod inquiries;
 pub mod markers;
 pub mod serving;
 
@@ -19,10 +21,11 @@ use highwater_ops::figures::transactions::{TopicTransactions, TransactionFigures
 use highwater_security::acl::ResourceType;
 use highwater_store::LogId;
 use highwater_transactions::{
-    Config, Coordinator as TransactionCoordinator, EPOCH_MAX, Output, Request, Response,
+    Config, Coordinator as TransactionCoordinator, EPOCH_MAX, Limits, Output, Request, Response,
     STATE_TOPIC,
 };
 
+use crate::client_state;
 use crate::connection::Connection;
 use crate::coordinator::requests::Mail;
 use crate::coordinator::{Coordinator, Host, Input};
@@ -38,14 +41,25 @@ pub type Transactions = Host<TransactionCoordinator>;
 
 impl Transactions {
     pub fn of_node(config: &NodeConfig, cores: usize) -> Transactions {
-        Host::new(TransactionCoordinator::new(Config {
+        Transactions::with_limits(
+            config,
+            &client_state::Totals::default().limits(config, cores),
+        )
+    }
+
+    pub fn with_limits(config: &NodeConfig, limits: &client_state::Limits) -> Transactions {
+        let limits = Limits {
+            ids: limits.transactional_ids.clone(),
+            bytes: limits.transactional_id_bytes.clone(),
+        };
+        let config = Config {
             partitions: config.transaction_state_log_num_partitions,
             timeout_max_ms: config.transaction_max_timeout_ms,
             id_expiration_ms: config.transactional_id_expiration_ms,
-            ids_max: (config.transactional_ids_max as usize).div_ceil(cores.max(1)),
             epoch_max: EPOCH_MAX,
             rewrite_records_min: REWRITE_RECORDS_MIN,
-        }))
+        };
+        Host::new(TransactionCoordinator::new(config, limits))
     }
 
     pub fn figures(&self) -> TransactionFigures {
@@ -119,7 +133,18 @@ impl Coordinator for TransactionCoordinator {
             Request::One {
                 id, is_confirmed, ..
             } => is_confirmed.then_some(id),
-            Request::List(_) => None,
+            Request::List(_) | Request::Inquire { .. } => None,
+        }
+    }
+
+    fn partition_to_confirm(request: &Request) -> Option<u32> {
+        match request {
+            Request::Inquire {
+                index,
+                is_confirmed,
+                ..
+            } => is_confirmed.then_some(*index),
+            Request::One { .. } | Request::List(_) => None,
         }
     }
 
@@ -145,8 +170,17 @@ impl Coordinator for TransactionCoordinator {
             Input::Loading(partition) => self.begin_loading(partition),
             Input::Batch(partition, header, batch) => self.load(partition, header, batch),
             Input::Lost(partition, _, to) => self.lose(partition, to),
-            Input::Loaded(partition, epoch, _) => {
-                self.finish_loading(now, partition, epoch.as_leader_epoch(), out);
+            Input::Loaded(partition, epoch, image) => {
+                let unclean_epoch = image
+                    .topic_by_name(STATE_TOPIC)
+                    .and_then(|topic| {
+                        image
+                            .cluster
+                            .partition(topic.partition(partition))?
+                            .unclean_epoch
+                    })
+                    .map(|it| it.as_leader_epoch());
+                self.finish_loading(now, partition, epoch.as_leader_epoch(), unclean_epoch, out);
                 if self.has_lost_records(partition) {
                     tracing::error!(
                         partition,
@@ -169,6 +203,15 @@ impl Coordinator for TransactionCoordinator {
                 Err(error) => out.push(Output::LossNotAccepted { partition, error }),
             },
             Input::StartMoved(partition, offset) => self.start_moved(partition, offset),
+        }
+        if let Some(totals) = self.take_warning(now) {
+            tracing::warn!(
+                evicted = totals.evicted,
+                rejected = totals.rejected,
+                "transactional ids are near transactional_ids_max or transactional_id_memory_bytes: the \
+                 longest idle ones are evicted, and requests are rejected if none is idle; raise these \
+                 limits, or lower transactional.id.expiration.ms"
+            );
         }
     }
 }

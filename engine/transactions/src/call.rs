@@ -24,6 +24,27 @@ pub enum Call {
         outcome: Outcome,
         stamp: Stamp,
     },
+    /// To a coordinator. The reply is a [`Verdict`]. Earlier releases drop this call.
+    Inquire(Inquiry),
+}
+
+/// A leader's question about a transaction that is open in its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inquiry {
+    pub producer: ProducerEpoch,
+    pub partition: Address,
+    /// The log may lack records or the marker of the transaction, which therefore has to end now.
+    pub is_suspect: bool,
+}
+
+/// A coordinator's reply to an [`Inquiry`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// No transactional id of this coordinator has the producer id.
+    Unknown,
+    /// The partition will get a marker.
+    Open,
+    Ended(Outcome),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +55,7 @@ pub enum Body {
         call: Call,
     },
     Reply(Result<Stamp, ErrorCode>),
+    Verdict(Verdict),
 }
 
 /// A call or its reply, with the caller's core and its name for the call.
@@ -83,6 +105,11 @@ impl Call {
                 put_text(out, &*claim.transactional_id);
                 put_address(out, *partition);
             }
+            Call::Inquire(inquiry) => {
+                out.push(4 + u8::from(inquiry.is_suspect));
+                put_producer(out, inquiry.producer);
+                put_address(out, inquiry.partition);
+            }
         }
     }
 
@@ -105,6 +132,11 @@ impl Call {
                 },
                 partition: read_address(reader)?,
             }),
+            4 | 5 => Ok(Call::Inquire(Inquiry {
+                producer,
+                partition: read_address(reader)?,
+                is_suspect: kind == 5,
+            })),
             _ => Err(unknown("kind of call", kind)),
         }
     }
@@ -133,6 +165,9 @@ impl Envelope {
                 out.push(2);
                 code.code().put(out);
             }
+            Body::Verdict(Verdict::Unknown) => out.push(3),
+            Body::Verdict(Verdict::Open) => out.push(4),
+            Body::Verdict(Verdict::Ended(outcome)) => out.push(5 + *outcome as u8),
         }
     }
 
@@ -157,6 +192,10 @@ impl Envelope {
                     .filter(|_| code != 0)
                     .ok_or(unknown("error code", code))?))
             }
+            3 => Body::Verdict(Verdict::Unknown),
+            4 => Body::Verdict(Verdict::Open),
+            5 => Body::Verdict(Verdict::Ended(Outcome::Abort)),
+            6 => Body::Verdict(Verdict::Ended(Outcome::Commit)),
             kind => return Err(unknown("kind", kind)),
         };
         reader.finish().map(|()| Envelope { core, ticket, body })

@@ -1,9 +1,12 @@
 //! The transaction coordinator of one core.
 //!
 //! `requests` applies the rules, `completion` gets markers written and handles timeouts, and `leadership`
-//! loads and gives up partitions. The host calls [`Coordinator::end_turn`] and performs the [`Order`]s.
+//! loads and gives up partitions. `inquiries` responds to partition leaders, and `eviction` removes idle
+//! ids. The host calls [`Coordinator::end_turn`] and performs the [`Order`]s.
 
 mod completion;
+mod eviction;
+mod inquiries;
 mod leadership;
 mod requests;
 
@@ -15,9 +18,11 @@ use highwater_base::coordinator::{Ticket, WriteId};
 use highwater_base::partitioning::partition_of_key;
 use highwater_base::{Now, Offset};
 
+pub use self::eviction::Limits;
 use crate::Output;
 use crate::call::{Address, Call};
-use crate::partition::{Entry, Partition};
+use crate::ids::Entry;
+use crate::partition::Partition;
 use crate::request::{Request, Response};
 
 #[derive(Clone, Debug)]
@@ -28,8 +33,6 @@ pub struct Config {
     pub timeout_max_ms: i64,
     /// `transactional.id.expiration.ms`
     pub id_expiration_ms: i64,
-    /// Transactional ids of this core.
-    pub ids_max: usize,
     /// [`crate::EPOCH_MAX`], but for tests.
     pub epoch_max: i16,
     /// A log with fewer records is not rewritten.
@@ -63,6 +66,10 @@ pub struct Totals {
     pub committed: u64,
     pub aborted: u64,
     pub timed_out: u64,
+    /// Idle ids that were removed because of the [`Limits`].
+    pub evicted: u64,
+    /// Requests that exceeded the [`Limits`] while no id was idle.
+    pub rejected: u64,
 }
 
 /// See the module.
@@ -76,17 +83,20 @@ pub struct Coordinator {
     held: VecDeque<requests::Held>,
     unconfirmed: VecDeque<(Ticket, Request)>,
     timeouts: BTreeSet<(u64, Arc<str>)>,
-    expiry: completion::Expiry,
+    usage: eviction::Usage,
+    sweep_at_ns: u64,
     producer_ids: Range<i64>,
     is_refilling: bool,
     wants_ids: bool,
     orders: VecDeque<Order>,
     totals: Totals,
+    /// The time and the totals of the last warning about the limits.
+    warned: Option<(Now, Totals)>,
 }
 
 impl Coordinator {
     #[must_use]
-    pub fn new(config: Config) -> Coordinator {
+    pub fn new(config: Config, limits: Limits) -> Coordinator {
         Coordinator {
             config,
             partitions: BTreeMap::new(),
@@ -94,7 +104,9 @@ impl Coordinator {
             held: VecDeque::new(),
             unconfirmed: VecDeque::new(),
             timeouts: BTreeSet::new(),
-            expiry: completion::Expiry::default(),
+            usage: eviction::Usage::new(limits),
+            sweep_at_ns: 0,
+            warned: None,
             producer_ids: 0..0,
             is_refilling: false,
             wants_ids: false,
@@ -165,12 +177,6 @@ impl Coordinator {
         self.totals
     }
 
-    /// Transactional ids in memory.
-    #[must_use]
-    pub fn id_count(&self) -> usize {
-        self.partitions.values().map(|it| it.entries.len()).sum()
-    }
-
     fn index_of(&self, id: &str) -> u32 {
         partition_of_key(id, self.config.partitions)
     }
@@ -190,16 +196,18 @@ impl Coordinator {
             .get_mut(id)
     }
 
-    /// The record of an id has changed, or is gone.
+    /// The record of an id has changed.
     fn changed(&mut self, now: Now, id: &Arc<str>, out: &mut Vec<Output>) {
         if let Some(entry) = self.entry_mut(id) {
             entry.record.updated_ms = now.wall_ms;
         }
         self.set_timeout(now, id);
         let partition = self.partition_mut(self.index_of(id));
+        partition.entries.reindex(id);
         partition.write(id);
         if partition.is_write_full() {
             partition.flush(now, out);
         }
+        self.count_usage();
     }
 }

@@ -9,12 +9,13 @@
 pub mod call;
 mod coordinator;
 pub mod guard;
+mod ids;
 mod partition;
 mod record;
 mod request;
 mod rules;
 
-pub use coordinator::{Config, Coordinator, MarkerOrder, Order, Totals};
+pub use coordinator::{Config, Coordinator, Limits, MarkerOrder, Order, Totals};
 pub use record::{Record, State, TopicPartitions, decode_key};
 pub use request::{Action, Filter, Grant, Request, Response};
 

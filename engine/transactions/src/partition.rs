@@ -4,22 +4,22 @@
 //! that depends on a change leaves before that write is committed. After a failed write the partition is
 //! loaded again. The log stays short because all records are written again from time to time.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use highwater_base::coordinator::{Ticket, WriteId};
 use highwater_base::record_batch::{BatchHeader, HEADER_BYTES};
-use highwater_base::{Now, Offset};
+use highwater_base::{ErrorCode, Now, Offset};
 use highwater_wire::records::{RecordBatchBuilder, RecordIterator};
 
 use crate::Output;
+use crate::ids::Ids;
 use crate::record::{Record, decode_key, encode_key};
 use crate::request::Response;
 
 /// The log is rewritten when it has so many records for each live one, beyond a minimum.
 const RECORDS_PER_ID: usize = 4;
-/// Ids in one part of a rewrite, or in one step of the search for expired ones.
+/// Ids in one part of a rewrite, or in one step of expiry or eviction.
 pub(crate) const IDS_PER_STEP: usize = 256;
 /// A write is issued before the turn ends once its ids have so many partitions.
 const WRITE_PARTITIONS_ENOUGH: usize = 2000;
@@ -31,34 +31,6 @@ pub(crate) enum Phase {
     Active,
     /// The log cannot be read, or lacks records that may have decided a transaction.
     Unavailable,
-}
-
-/// One transactional id.
-#[derive(Debug)]
-pub(crate) struct Entry {
-    pub record: Record,
-    /// The write with the record, until that is committed.
-    pub write: Option<WriteId>,
-    /// Where its last committed record is.
-    pub offset: Offset,
-    pub times_out_ns: Option<u64>,
-    /// Markers that were sent and are not committed yet.
-    pub markers_missing: Option<usize>,
-    /// Later records of it may be lost. It is removed when its transaction has ended.
-    pub is_uncertain: bool,
-}
-
-impl Entry {
-    pub fn new(record: Record, offset: Offset) -> Entry {
-        Entry {
-            record,
-            write: None,
-            offset,
-            times_out_ns: None,
-            markers_missing: None,
-            is_uncertain: false,
-        }
-    }
 }
 
 /// One batch, and the responses that wait for it.
@@ -81,7 +53,11 @@ pub(crate) struct Partition {
     pub index: u32,
     pub phase: Phase,
     pub leader_epoch: i32,
-    pub entries: BTreeMap<Arc<str>, Entry>,
+    /// The leader epoch of the last unclean election.
+    pub unclean_epoch: Option<i32>,
+    pub entries: Ids,
+    /// Ids were evicted while no tombstones could be written.
+    pub needs_rewrite: bool,
     /// The end of the last records that are lost.
     pub lost_upto: Option<Offset>,
     /// The next write, and those that are issued. Their ids count up from `committed_writes`.
@@ -102,6 +78,14 @@ impl Partition {
         }
     }
 
+    pub fn check_active(&self) -> Result<(), ErrorCode> {
+        match self.phase {
+            Phase::Active => Ok(()),
+            Phase::Loading => Err(ErrorCode::CoordinatorLoadInProgress),
+            Phase::Unavailable => Err(ErrorCode::CoordinatorNotAvailable),
+        }
+    }
+
     pub fn load(&mut self, header: &BatchHeader, batch: &[u8]) {
         for record in RecordIterator::new(header, &batch[HEADER_BYTES..]) {
             let decoded = record.and_then(|it| {
@@ -111,11 +95,12 @@ impl Partition {
                 ))
             });
             match decoded {
-                Ok((id, Some(record))) => drop(self.entries.insert(
-                    Arc::from(id),
-                    Entry::new(record, Offset(header.base_offset)),
-                )),
-                Ok((id, None)) => drop(self.entries.remove(id)),
+                Ok((id, Some(record))) => {
+                    let entry = self.entries.insert(Arc::from(id), record);
+                    entry.offset = Offset(header.base_offset);
+                    entry.loaded_epoch = header.partition_leader_epoch;
+                }
+                Ok((id, None)) => self.entries.remove(id),
                 Err(_) => self.lost_upto = Some(header.next_offset()),
             }
             self.records += 1;
@@ -129,9 +114,10 @@ impl Partition {
     /// Has the id's record written, or a tombstone if it has none.
     pub fn write(&mut self, id: &Arc<str>) {
         let (write, is_new) = (self.next_id(), self.next.ids.insert(Arc::clone(id)));
+        self.next.partitions += usize::from(is_new);
         if let Some(entry) = self.entries.get_mut(id) {
             entry.write = Some(write);
-            self.next.partitions += usize::from(is_new) * (1 + entry.record.partition_count());
+            self.next.partitions += usize::from(is_new) * entry.record.partition_count();
         }
     }
 
@@ -190,18 +176,10 @@ impl Partition {
             .map(|it| it.0)
     }
 
-    /// The next ids of a walk over all of them.
-    pub fn ids_after(&self, last: Option<&str>) -> Vec<Arc<str>> {
-        let rest = self.entries.range::<str, _>((
-            last.map_or(Bound::Unbounded, Bound::Excluded),
-            Bound::Unbounded,
-        ));
-        rest.take(IDS_PER_STEP).map(|it| Arc::clone(it.0)).collect()
-    }
-
     /// Begins with a tombstone of the empty id, which no producer can have.
     pub fn begin_rewrite(&mut self) {
         self.records = 0;
+        self.needs_rewrite = false;
         self.write(&Arc::from(""));
         self.rewrite = Some(Rewrite {
             last_id: None,
@@ -226,7 +204,8 @@ impl Partition {
             return;
         };
         let offset = *rewrite.first_offset.get_or_insert(committed.1);
-        let ids = self.ids_after(rewrite.last_id.as_deref());
+        let rest = self.entries.after(rewrite.last_id.as_deref());
+        let ids = Vec::from_iter(rest.take(IDS_PER_STEP).cloned());
         if ids.is_empty() {
             return out.push(Output::TruncateBefore {
                 partition: self.index,

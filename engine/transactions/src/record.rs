@@ -11,6 +11,7 @@ use highwater_wire::{DecodeError, Reader};
 
 const VALUE_VERSION: i16 = 1;
 const NEXT_PRODUCER_ID_TAG: u32 = 1;
+const HISTORY_TAG: u32 = OWN_TAG + 1;
 
 /// Partitions by the name and id of their topic.
 pub type TopicPartitions = BTreeMap<(Arc<str>, TopicId), BTreeSet<i32>>;
@@ -70,6 +71,10 @@ pub struct Record {
     pub updated_ms: Timestamp,
     /// -1 before the first transaction.
     pub started_ms: Timestamp,
+    /// No transaction with a later epoch or a later producer id has been aborted.
+    pub last_aborted: ProducerEpoch,
+    /// Later records may be lost. The producer id gets no further transaction.
+    pub is_retired: bool,
 }
 
 pub(crate) fn encode_key(id: &str) -> Vec<u8> {
@@ -136,6 +141,10 @@ impl Record {
         (self.metadata_end as i64).put(own);
         put_producer(own, self.former.unwrap_or(ProducerEpoch::NONE));
         tags.end();
+        let history = tags.begin(HISTORY_TAG);
+        put_producer(history, self.last_aborted);
+        i8::from(self.is_retired).put(history);
+        tags.end();
         tags.finish(out);
         bytes
     }
@@ -144,8 +153,12 @@ impl Record {
     /// The bytes are no such value.
     pub fn decode(bytes: &[u8]) -> Result<Record, DecodeError> {
         let reader = &mut stored::of_version(bytes, VALUE_VERSION)?;
+        let producer = read_producer(reader)?;
         let mut record = Record {
-            producer: read_producer(reader)?,
+            producer,
+            // Earlier releases keep no history.
+            last_aborted: producer,
+            is_retired: false,
             next_producer_id: None,
             former: None,
             timeout_ms: reader.fixed("timeout")?,
@@ -177,6 +190,9 @@ impl Record {
             } else if tag == OWN_TAG {
                 record.metadata_end = field.fixed::<i64>("metadata offset")? as u64;
                 record.former = Some(read_producer(field)?).filter(|it| it.id >= 0);
+            } else if tag == HISTORY_TAG {
+                record.last_aborted = read_producer(field)?;
+                record.is_retired = field.fixed::<i8>("retired")? != 0;
             }
             Ok(())
         })?;

@@ -6,6 +6,7 @@ use highwater_base::ErrorCode;
 use highwater_base::transaction::{Outcome, ProducerEpoch, Protocol};
 use highwater_wire::pattern::Pattern;
 
+use crate::call::{Inquiry, Verdict};
 use crate::guard::Stamp;
 use crate::record::{Record, State, TopicPartitions};
 
@@ -55,6 +56,12 @@ pub enum Request {
         is_confirmed: bool,
     },
     List(Arc<Filter>),
+    Inquire {
+        /// The partition of `__transaction_state` that is asked.
+        index: u32,
+        inquiry: Inquiry,
+        is_confirmed: bool,
+    },
 }
 
 impl Request {
@@ -83,6 +90,7 @@ pub enum Response {
     Described(Box<Record>),
     /// Transactional id, producer id and state.
     Listed(Vec<(Arc<str>, i64, State)>),
+    Verdict(Verdict),
 }
 
 impl Response {
@@ -92,7 +100,7 @@ impl Response {
         match self {
             Response::Granted(grant) => Ok(*grant),
             Response::Rejected(code) => Err(*code),
-            Response::Described(_) | Response::Listed(_) => {
+            Response::Described(_) | Response::Listed(_) | Response::Verdict(_) => {
                 unreachable!("a description grants nothing")
             }
         }

@@ -40,17 +40,23 @@ pub(crate) struct Rules<'a> {
 
 impl Rules<'_> {
     /// The record of a new transactional id.
-    pub fn create(&mut self, timeout_ms: i32) -> Result<Record, ErrorCode> {
+    pub fn create(
+        &mut self,
+        timeout_ms: i32,
+        resumes: Option<ProducerEpoch>,
+    ) -> Result<Record, ErrorCode> {
         Ok(Record {
             producer: self.new_producer()?,
             next_producer_id: None,
-            former: None,
+            former: resumes,
             timeout_ms,
             state: State::Empty,
             partitions: TopicPartitions::new(),
             metadata_end: 0,
             updated_ms: self.now_ms,
             started_ms: -1,
+            last_aborted: ProducerEpoch::NONE,
+            is_retired: false,
         })
     }
 
@@ -108,7 +114,9 @@ impl Rules<'_> {
     }
 
     fn check(&self, record: &Record, producer: ProducerEpoch) -> Result<(), ErrorCode> {
-        if producer == record.current() && producer.epoch <= self.epoch_max {
+        if record.is_retired {
+            Err(ErrorCode::InvalidProducerIdMapping)
+        } else if producer == record.current() && producer.epoch <= self.epoch_max {
             Ok(())
         } else if producer.id == record.current().id
             || record.former.is_some_and(|it| it.id == producer.id)
@@ -125,6 +133,13 @@ impl Rules<'_> {
         timeout_ms: i32,
         resumes: Option<ProducerEpoch>,
     ) -> Result<Applied, ErrorCode> {
+        if record.is_retired {
+            if record.state.is_open() {
+                return Err(WAIT);
+            }
+            *record = self.create(timeout_ms, resumes)?;
+            return Ok(Applied::Changed);
+        }
         let is_retry = resumes.is_some() && resumes == record.former;
         if !is_retry && resumes.is_some_and(|it| it != record.current()) {
             return Err(ErrorCode::ProducerFenced);
@@ -209,6 +224,9 @@ impl Rules<'_> {
                 return Err(ErrorCode::InvalidTxnState);
             }
         }
+        if record.state == State::Prepare(Outcome::Abort) {
+            record.last_aborted = former;
+        }
         Ok(Applied::Changed)
     }
 
@@ -230,7 +248,7 @@ impl Rules<'_> {
 }
 
 impl Record {
-    fn count_missing(&self, partitions: &TopicPartitions) -> usize {
+    pub(crate) fn count_missing(&self, partitions: &TopicPartitions) -> usize {
         let missing = partitions.iter().map(|(topic, numbers)| {
             self.partitions
                 .get(topic)
@@ -242,11 +260,48 @@ impl Record {
     /// Aborts the transaction without its producer. Only `may_resume` can get the next epoch by naming it.
     pub(crate) fn fence(&mut self, may_resume: Option<ProducerEpoch>) {
         assert_eq!(self.state, State::Ongoing);
+        self.last_aborted = self.producer;
         self.producer.epoch = self
             .producer
             .epoch
             .saturating_add(i16::from(!mutant("T17")));
         (self.state, self.former) = (State::Prepare(Outcome::Abort), may_resume);
+    }
+
+    /// Later records may be lost, so partitions may hold transactions and epochs unknown to this one.
+    pub(crate) fn retire(&mut self) {
+        self.is_retired = true;
+        // The metadata log may have lost its end too.
+        self.metadata_end = 0;
+        // Under V1 a commit marker would also commit a later transaction, whose decision is lost.
+        if self.state == State::Prepare(Outcome::Commit) && self.former.is_none() && !mutant("T34")
+        {
+            self.state = State::Ongoing;
+        }
+        if self.state == State::Ongoing {
+            self.fence(None);
+        }
+    }
+
+    /// The producer in the markers. A retired id's commit keeps its own epoch, so that partitions with a
+    /// later transaction ignore it.
+    pub(crate) fn marker_producer(&self) -> ProducerEpoch {
+        let keeps_epoch =
+            self.is_retired && self.state == State::Prepare(Outcome::Commit) && !mutant("T34");
+        self.former.filter(|_| keeps_epoch).unwrap_or(self.producer)
+    }
+
+    /// The outcome of a decided transaction with this epoch: a commit only if none of them was aborted.
+    pub(crate) fn outcome_of(&self, epoch: i16) -> Outcome {
+        let is_known =
+            epoch < self.producer.epoch || epoch == self.producer.epoch && !self.is_retired;
+        let may_be_aborted =
+            self.last_aborted.id == self.producer.id && self.last_aborted.epoch >= epoch;
+        if is_known && (!may_be_aborted || mutant("T32")) {
+            Outcome::Commit
+        } else {
+            Outcome::Abort
+        }
     }
 
     /// All markers are committed.

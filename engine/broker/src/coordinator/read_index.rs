@@ -27,9 +27,12 @@ impl<C: Coordinator> Host<C> {
         ticket: Ticket,
         request: C::Request,
     ) {
-        let key = C::key_to_confirm(&request).filter(|_| core.cluster.is_some() && !mutant("B19"));
-        match key.and_then(|key| Self::locate(core, key)) {
-            Some((_, partition)) if self.logs.contains_key(&partition) => {
+        let partition = (core.cluster.is_some() && !mutant("B19")).then(|| {
+            C::partition_to_confirm(&request)
+                .or_else(|| Some(Self::locate(core, C::key_to_confirm(&request)?)?.1))
+        });
+        match partition.flatten() {
+            Some(partition) if self.logs.contains_key(&partition) => {
                 let (requests, covered) = (Vec::new(), None);
                 let waiting = self
                     .unconfirmed

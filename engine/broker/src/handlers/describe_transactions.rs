@@ -51,7 +51,7 @@ fn encode(
     let records = Vec::from_iter(replies.iter().map(|it| match it {
         Response::Described(record) => Ok(record),
         Response::Rejected(code) => Err(code.code()),
-        Response::Granted(_) | Response::Listed(_) => {
+        Response::Granted(_) | Response::Listed(_) | Response::Verdict(_) => {
             unreachable!("the response to another request")
         }
     }));

@@ -109,7 +109,7 @@ fn encode(
                     }),
             ),
             Response::Rejected(code) => error_code = code.code(),
-            Response::Granted(_) | Response::Described(_) => {
+            Response::Granted(_) | Response::Described(_) | Response::Verdict(_) => {
                 unreachable!("the response to another request")
             }
         }

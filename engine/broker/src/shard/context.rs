@@ -12,7 +12,7 @@ use crate::groups::Groups;
 use crate::message::Message;
 use crate::produce::Produces;
 use crate::query::Queries;
-use crate::transactions::Transactions;
+use crate::transactions::{Transactions, inquiries};
 
 /// See the module.
 pub struct Context<'a> {
@@ -65,6 +65,9 @@ impl Context<'_> {
     /// Passes an event to the coordinator that lives on a log, if there is one.
     #[inline]
     pub fn notify_coordinator(&mut self, log: LogId, event: LogEvent) {
+        if let LogEvent::Leads = event {
+            inquiries::inherit(self.core, self.now, log);
+        }
         match self.core.logs[log].tenant {
             Tenant::Offsets(partition) => {
                 let place = (partition, log);

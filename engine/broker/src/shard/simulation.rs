@@ -14,6 +14,12 @@ impl Shard {
         (config.epoch_max, config.rewrite_records_min) = (steps, steps as usize);
     }
 
+    /// The memory of the transactional ids that this core coordinates.
+    #[must_use]
+    pub fn transactional_id_bytes(&self) -> usize {
+        self.transactions.coordinator.bytes()
+    }
+
     /// From now on calls and replies are kept instead of sent. Returns those kept, with their destinations.
     pub fn intercept_calls(&mut self) -> Vec<(NodeId, Vec<u8>)> {
         std::mem::take(self.core.calls.intercepted.get_or_insert_default())

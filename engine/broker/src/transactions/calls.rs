@@ -2,18 +2,19 @@
 //!
 //! A call goes to the node and leader epoch that the metadata names, over any link that this core has to
 //! that node; the core that receives it passes it on. It is repeated after silence, after an error, and at
-//! once when the metadata names another leader. Waiting requests and prepared transactions bound the calls.
+//! once when the metadata names another leader. Waiting requests and prepared transactions bound the calls;
+//! inquiries have their own limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_base::transaction::ProducerEpoch;
-use highwater_base::{CoreId, ErrorCode, NodeId, Now, PartitionIndex};
+use highwater_base::{CoreId, NodeId, Now, PartitionIndex};
 use highwater_port::Outbox;
 use highwater_store::LogId;
 use highwater_transactions::call::{Address, Body, Call, Envelope};
-use highwater_transactions::guard::Stamp;
 
+use super::inquiries::Asked;
 use crate::message::Message;
 use crate::shard::core::{Core, INITIAL_EPOCH};
 
@@ -35,6 +36,10 @@ pub enum Purpose {
     Verify {
         log: LogId,
         producer: ProducerEpoch,
+        until_ns: u64,
+    },
+    Inquire {
+        asked: Asked,
         until_ns: u64,
     },
     /// See [`highwater_transactions::MarkerOrder`].
@@ -215,18 +220,10 @@ impl Core {
     pub(super) fn reply_to_call(
         &mut self,
         Caller { node, core, ticket }: Caller,
-        result: Result<Stamp, ErrorCode>,
+        body: Body,
         out: &mut Outbox<Message>,
     ) {
-        self.transmit(
-            node,
-            Envelope {
-                core,
-                ticket,
-                body: Body::Reply(result),
-            },
-            out,
-        );
+        self.transmit(node, Envelope { core, ticket, body }, out);
     }
 
     /// The core of this node that an envelope is for; this one if there is no such core.
@@ -240,7 +237,7 @@ impl Core {
                 .topic(topic)
                 .filter(|it| (partition as u32) < it.partitions)
                 .and_then(|it| self.image.core_of(it, partition as u32, self.cores)),
-            Body::Reply(_) => Some(envelope.core),
+            Body::Reply(_) | Body::Verdict(_) => Some(envelope.core),
         };
         core.filter(|it| usize::from(it.0) < self.cores)
             .unwrap_or(self.id)

@@ -13,6 +13,7 @@ use highwater_transactions::guard::{Guard, Stamp};
 
 use super::Transactions;
 use super::calls::Purpose;
+use super::inquiries::{self, Inquiries};
 use super::markers::Uncommitted;
 use crate::shard::core::Core;
 
@@ -31,6 +32,8 @@ pub enum Access {
 struct Entry {
     guard: Guard,
     leader_epoch: Epoch,
+    /// The partition of `__transaction_state` that was last asked for a verification.
+    coordinator: Option<u32>,
     /// The verifications that wait, by producer epoch.
     tickets: BTreeMap<i16, u64>,
 }
@@ -40,6 +43,7 @@ struct Entry {
 pub struct Guards {
     entries: BTreeMap<(LogId, i64), Entry>,
     pub(super) markers: BTreeMap<LogId, VecDeque<Uncommitted>>,
+    pub inquiries: Inquiries,
 }
 
 impl Guards {
@@ -49,8 +53,18 @@ impl Guards {
             .any(|it| it.1.leader_epoch != epoch)
     }
 
+    pub(super) fn has_producers(&self, log: LogId) -> bool {
+        let mut entries = self.entries.range((log, i64::MIN)..=(log, i64::MAX));
+        entries.next().is_some()
+    }
+
+    pub(super) fn coordinator_of(&self, log: LogId, producer_id: i64) -> Option<u32> {
+        self.entries.get(&(log, producer_id))?.coordinator
+    }
+
     /// Returns the verifications that wait.
     pub(super) fn forget(&mut self, log: LogId) -> Vec<u64> {
+        self.inquiries.forget(log);
         self.entries
             .extract_if((log, i64::MIN)..=(log, i64::MAX), |_, _| true)
             .flat_map(|it| it.1.tickets.into_values())
@@ -70,6 +84,11 @@ impl Core {
         };
         if producer.epoch < status.epoch {
             Access::Fenced
+        } else if status.open_epoch.is_some()
+            && inquiries::is_suspect(self, log, producer.id)
+            && !mutant("T40")
+        {
+            Access::Unverified
         } else if status.open_epoch == Some(producer.epoch)
             || verified() == Some(producer.epoch)
             || mutant("T09")
@@ -92,6 +111,7 @@ impl Core {
             .map_or((TopicId::ZERO, 0), |(topic, partition)| {
                 (topic.id, partition as i32)
             });
+        self.guards.inquiries.watch(now, log);
         let key = self.store.key(log).expect("the log is led here");
         let call = Call::Verify {
             claim,
@@ -107,6 +127,7 @@ impl Core {
             },
         );
         self.with_guard(log, producer.id, |entry, _| {
+            entry.coordinator = Some(to.1 as u32);
             entry.tickets.insert(producer.epoch, ticket)
         });
     }
@@ -118,11 +139,13 @@ impl Core {
         producer: ProducerEpoch,
         result: Result<Stamp, ErrorCode>,
     ) -> Result<(), ErrorCode> {
-        let leads = self.check_leads(log).is_ok();
+        let may_write =
+            self.check_leads(log).is_ok() && !inquiries::is_suspect(self, log, producer.id);
         self.with_guard(log, producer.id, |entry, logged_epoch| {
             entry.tickets.remove(&producer.epoch);
-            let counts = result
-                .map(|stamp| leads && entry.guard.verify(stamp, producer.epoch, logged_epoch))?;
+            let counts = result.map(|stamp| {
+                may_write && entry.guard.verify(stamp, producer.epoch, logged_epoch)
+            })?;
             counts
                 .then_some(())
                 .ok_or(ErrorCode::CoordinatorNotAvailable)

@@ -1,11 +1,14 @@
 //! Appends markers, and reports each to its sender when it is committed.
 
-use highwater_base::transaction::{MARKER_BYTES, Marker};
+use highwater_base::mutants::mutant;
+use highwater_base::transaction::{MARKER_BYTES, Marker, Outcome, ProducerEpoch};
 use highwater_base::{ErrorCode, Offset};
 use highwater_store::LogId;
+use highwater_transactions::call::Body;
 use highwater_transactions::guard::Stamp;
 
 use super::calls::Caller;
+use super::inquiries;
 use crate::message::{QueryResult, ReplyTo};
 use crate::shard::context::Context;
 use crate::shard::core::Tenant;
@@ -14,6 +17,8 @@ use crate::shard::core::Tenant;
 enum Sender {
     Coordinator(Caller),
     Operator(ReplyTo),
+    /// This leader, which asks again if the marker is lost.
+    Leader,
 }
 
 #[derive(Debug)]
@@ -38,6 +43,11 @@ pub(super) fn mark(
         .is_some_and(|all| all.iter().any(|it| it.sender == sender))
     {
         // A repetition; the reply follows.
+    } else if marker.outcome == Outcome::Commit
+        && inquiries::is_suspect(cx.core, log, producer.id)
+        && !mutant("T31")
+    {
+        reply(cx, sender, Err(ErrorCode::ConcurrentTransactions));
     } else if !cx.core.admit_marker(log, producer.id, stamp) {
         reply(cx, sender, Err(ErrorCode::TransactionCoordinatorFenced));
     } else if producer.epoch < cx.core.store.producer_status(log, producer.id).epoch {
@@ -80,6 +90,37 @@ pub fn abort_for_operator(cx: &mut Context<'_>, log: LogId, marker: Marker, repl
         }
     };
     reply(cx, sender, Err(error));
+}
+
+/// Ends a suspect transaction. Like an operator's, the marker raises neither epoch.
+pub(super) fn end_suspect(
+    cx: &mut Context<'_>,
+    log: LogId,
+    producer: ProducerEpoch,
+    outcome: Outcome,
+) {
+    let status = cx.core.store.producer_status(log, producer.id);
+    let marker = Marker {
+        producer,
+        outcome,
+        coordinator_epoch: status.coordinator_epoch,
+    };
+    append(cx, log, marker, Sender::Leader);
+    if cx
+        .core
+        .store
+        .unmarked_transaction(log, producer.id)
+        .is_none()
+    {
+        let (topic, partition) = cx.core.name_of(log);
+        tracing::warn!(
+            topic,
+            partition,
+            producer_id = producer.id,
+            ?outcome,
+            "ended a transaction that a restore or a loss of records had left open"
+        );
+    }
 }
 
 fn append(cx: &mut Context<'_>, log: LogId, marker: Marker, sender: Sender) {
@@ -133,10 +174,12 @@ pub fn fail(cx: &mut Context<'_>, log: LogId, code: ErrorCode) {
 
 fn reply(cx: &mut Context<'_>, sender: Sender, result: Result<(), ErrorCode>) {
     match sender {
-        Sender::Coordinator(caller) => {
-            cx.core
-                .reply_to_call(caller, result.map(|()| Stamp::default()), cx.out)
-        }
+        Sender::Coordinator(caller) => cx.core.reply_to_call(
+            caller,
+            Body::Reply(result.map(|()| Stamp::default())),
+            cx.out,
+        ),
+        Sender::Leader => {}
         Sender::Operator(reply_to) => cx.queries.reply(
             cx.core,
             reply_to,

@@ -8,10 +8,10 @@ use highwater_base::{ErrorCode, NodeId};
 use highwater_store::LogId;
 use highwater_transactions::call::{Address, Body, Call, Envelope};
 use highwater_transactions::guard::Stamp;
-use highwater_transactions::{Action, MarkerOrder, Order, Request};
+use highwater_transactions::{Action, MarkerOrder, Order, Request, Response};
 
 use super::calls::{Caller, Purpose};
-use super::markers;
+use super::{inquiries, markers};
 use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::shard::context::Context;
@@ -38,12 +38,19 @@ fn send(cx: &mut Context<'_>) {
         let image = &cx.core.image;
         match cx.core.calls.next_due(now) {
             None => break,
-            Some((ticket, _, Purpose::Verify { until_ns, .. })) if now.reached(*until_ns) => {
+            Some((
+                ticket,
+                _,
+                Purpose::Verify { until_ns, .. } | Purpose::Inquire { until_ns, .. },
+            )) if now.reached(*until_ns) => {
                 conclude(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
-            // Its topic is deleted.
-            Some((ticket, (topic, _), Purpose::Mark { metadata_end, .. }))
-                if image.topic(topic).is_none() && image.applied_end >= *metadata_end =>
+            // Its topic is deleted, or a recovery has lost the partition.
+            Some((ticket, (topic, number), Purpose::Mark { metadata_end, .. }))
+                if image
+                    .topic(topic)
+                    .is_none_or(|it| number as u32 >= it.partitions)
+                    && image.applied_end >= *metadata_end =>
             {
                 conclude(cx, ticket, Ok(Stamp::default()))
             }
@@ -55,8 +62,12 @@ fn send(cx: &mut Context<'_>) {
     });
     take_orders(cx);
     for (caller, response) in cx.transactions.replies.drain(..) {
-        cx.core
-            .reply_to_call(caller, response.grant().map(|it| it.stamp), cx.out);
+        let body = if let Response::Verdict(verdict) = response {
+            Body::Verdict(verdict)
+        } else {
+            Body::Reply(response.grant().map(|it| it.stamp))
+        };
+        cx.core.reply_to_call(caller, body, cx.out);
     }
 }
 
@@ -104,7 +115,8 @@ pub fn receive(cx: &mut Context<'_>, node: NodeId, Envelope { core, ticket, body
         } => {
             let caller = Caller { node, core, ticket };
             if let Err(code) = perform(cx, caller, (to, leader_epoch), call) {
-                cx.core.reply_to_call(caller, Err(code), cx.out);
+                cx.core
+                    .reply_to_call(caller, Body::Reply(Err(code)), cx.out);
             }
         }
         Body::Reply(Err(code))
@@ -114,6 +126,12 @@ pub fn receive(cx: &mut Context<'_>, node: NodeId, Envelope { core, ticket, body
             cx.core.calls.back_off(cx.now, ticket)
         }
         Body::Reply(result) => conclude(cx, ticket, result),
+        Body::Verdict(verdict) => {
+            if let Some(&Purpose::Inquire { asked, .. }) = cx.core.calls.purpose(ticket) {
+                cx.core.calls.end(ticket);
+                inquiries::conclude(cx, ticket, asked, Some(verdict));
+            }
+        }
     }
 }
 
@@ -170,7 +188,18 @@ fn perform(
         (Call::Verify { claim, partition }, Tenant::Transactions(_)) => {
             verify(cx, caller, &claim, partition)?
         }
-        (Call::Mark { .. } | Call::Verify { .. }, _) => return Err(ErrorCode::InvalidRequest),
+        (Call::Inquire(inquiry), Tenant::Transactions(index)) => {
+            let request = Request::Inquire {
+                index,
+                inquiry,
+                is_confirmed: false,
+            };
+            cx.transactions
+                .serve_call(cx.core, cx.now, caller, request, cx.out);
+        }
+        (Call::Mark { .. } | Call::Verify { .. } | Call::Inquire(_), _) => {
+            return Err(ErrorCode::InvalidRequest);
+        }
     }
     Ok(())
 }
@@ -221,6 +250,7 @@ fn conclude(cx: &mut Context<'_>, ticket: u64, result: Result<Stamp, ErrorCode>)
             cx.groups
                 .verified(cx.core, now, (log, producer), verdict, cx.out);
         }
+        Some(Purpose::Inquire { asked, .. }) => inquiries::conclude(cx, ticket, asked, None),
         None => {}
     }
 }

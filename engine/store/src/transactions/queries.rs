@@ -1,9 +1,11 @@
 //! The transactions of a log, as the rest of the store and its host see them.
 
+use std::collections::BTreeMap;
+
 use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{Offset, Timestamp};
 
-use super::{AbortedRange, OpenTransaction, Transactions};
+use super::{AbortedRange, Event, OpenTransaction, Transactions};
 use crate::log::{Log, LogId};
 use crate::store::Store;
 
@@ -26,6 +28,31 @@ pub struct DescribedProducer {
     pub last_timestamp: Timestamp,
     pub coordinator_epoch: i32,
     pub open_since: Option<Offset>,
+}
+
+/// A transaction without a marker at the end of the log, whether or not its batches are committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnmarkedTransaction {
+    /// Of its last batch.
+    pub producer: ProducerEpoch,
+    pub first_offset: Offset,
+}
+
+impl UnmarkedTransaction {
+    fn of(open: &OpenTransaction) -> UnmarkedTransaction {
+        UnmarkedTransaction {
+            producer: ProducerEpoch::new(open.producer_id, open.epoch),
+            first_offset: Offset(open.first_offset),
+        }
+    }
+
+    /// The producer's transaction after its next batch.
+    fn after(before: Option<UnmarkedTransaction>, event: &Event) -> Option<UnmarkedTransaction> {
+        event.marker.is_none().then(|| UnmarkedTransaction {
+            producer: event.producer,
+            first_offset: before.map_or(event.offset, |it| it.first_offset),
+        })
+    }
 }
 
 impl Log {
@@ -90,6 +117,49 @@ impl Store {
             .transactions()
             .into_iter()
             .flat_map(|it| it.oldest.iter().map(|(_, id)| &it.open[id]))
+    }
+
+    /// The transaction that a producer has open at the end of the log.
+    #[must_use]
+    pub fn unmarked_transaction(
+        &self,
+        log: LogId,
+        producer_id: i64,
+    ) -> Option<UnmarkedTransaction> {
+        let all = self.logs[log].transactions()?;
+        let applied = all.open.get(&producer_id).map(UnmarkedTransaction::of);
+        let events = all
+            .pending
+            .iter()
+            .filter(|it| it.producer.id == producer_id);
+        events.fold(applied, UnmarkedTransaction::after)
+    }
+
+    /// All transactions that are open at the end of the log, by producer id.
+    #[must_use]
+    pub fn unmarked_transactions(&self, log: LogId) -> BTreeMap<i64, UnmarkedTransaction> {
+        let applied = self.open_transactions(log);
+        let mut unmarked =
+            BTreeMap::from_iter(applied.map(|it| (it.producer_id, UnmarkedTransaction::of(it))));
+        for event in self.logs[log]
+            .transactions()
+            .iter()
+            .flat_map(|it| &it.pending)
+        {
+            let after = UnmarkedTransaction::after(unmarked.remove(&event.producer.id), event);
+            unmarked.extend(after.map(|it| (it.producer.id, it)));
+        }
+        unmarked
+    }
+
+    /// The end of the last hole that may hide markers.
+    #[must_use]
+    pub fn unreplayed_end(&self, log: LogId) -> Option<Offset> {
+        self.logs[log]
+            .holes
+            .unreplayed()
+            .last()
+            .map(|it| Offset(it.to))
     }
 
     #[must_use]

@@ -1,4 +1,4 @@
-//! What ends without a request: prepared transactions, those that time out, and idle ids.
+//! What ends without a request: prepared transactions, and those that time out.
 
 use std::sync::Arc;
 
@@ -10,22 +10,10 @@ use super::{Coordinator, MarkerOrder, Order};
 use crate::Output;
 use crate::call::Call;
 use crate::guard::Stamp;
-use crate::partition::{IDS_PER_STEP, Phase};
+use crate::partition::IDS_PER_STEP;
 use crate::record::State;
 use crate::request::Response;
 use crate::rules::WAIT;
-
-/// Between two searches for expired ids, and between two steps of one.
-const EXPIRY_INTERVAL_MS: u64 = 10_000;
-const EXPIRY_STEP_MS: u64 = 10;
-
-/// How far the search for expired ids is.
-#[derive(Debug, Default)]
-pub(super) struct Expiry {
-    at_ns: u64,
-    partition: u32,
-    last_id: Option<Arc<str>>,
-}
 
 impl Coordinator {
     #[must_use]
@@ -39,7 +27,7 @@ impl Coordinator {
             others
                 .into_iter()
                 .flatten()
-                .fold(self.expiry.at_ns, u64::min)
+                .fold(self.sweep_at_ns, u64::min)
         })
     }
 
@@ -61,8 +49,8 @@ impl Coordinator {
             self.totals.timed_out += 1;
             self.changed(now, &id, out);
         }
-        if now.reached(self.expiry.at_ns) {
-            self.expire(now, out);
+        if now.reached(self.sweep_at_ns) {
+            self.sweep(now);
         }
     }
 
@@ -126,7 +114,7 @@ impl Coordinator {
                     to: (*topic, *number),
                     metadata_end: record.metadata_end,
                     call: Call::Mark {
-                        producer: record.producer,
+                        producer: record.marker_producer(),
                         outcome,
                         stamp,
                     },
@@ -143,42 +131,9 @@ impl Coordinator {
         entry.markers_missing = None;
         entry.record.complete();
         let is_commit = entry.record.state == State::Complete(Outcome::Commit);
-        if entry.is_uncertain {
-            self.partition_mut(self.index_of(id)).entries.remove(id);
-        }
         self.totals.committed += u64::from(is_commit);
         self.totals.aborted += u64::from(!is_commit);
         self.changed(now, id, out);
         self.retry_held(now, |held| held == &**id, out);
-    }
-
-    fn expire(&mut self, now: Now, out: &mut Vec<Output>) {
-        let mut rest = self.partitions.range_mut(self.expiry.partition..);
-        let Some((&index, partition)) =
-            rest.find(|(_, it)| it.phase == Phase::Active && !it.entries.is_empty())
-        else {
-            self.expiry = Expiry {
-                at_ns: now.plus_ms(EXPIRY_INTERVAL_MS),
-                ..Expiry::default()
-            };
-            return;
-        };
-        let ids = partition.ids_after(self.expiry.last_id.as_deref());
-        let last_id = ids.get(IDS_PER_STEP - 1).cloned();
-        self.expiry = Expiry {
-            at_ns: now.plus_ms(EXPIRY_STEP_MS),
-            partition: index + u32::from(last_id.is_none()),
-            last_id,
-        };
-        for id in ids {
-            let record = &partition.entries[&id].record;
-            if !record.state.is_open()
-                && now.wall_ms.saturating_sub(record.updated_ms) >= self.config.id_expiration_ms
-            {
-                partition.entries.remove(&id);
-                partition.write(&id);
-            }
-        }
-        partition.flush(now, out);
     }
 }

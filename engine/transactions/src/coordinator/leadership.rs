@@ -9,24 +9,31 @@ use highwater_base::{ErrorCode, Now, Offset};
 
 use super::{Coordinator, Order};
 use crate::Output;
-use crate::partition::{Partition, Phase};
-use crate::record::State;
+use crate::ids::Entry;
+use crate::partition::{IDS_PER_STEP, Partition, Phase};
 use crate::request::Response;
 
 impl Coordinator {
     pub fn begin_loading(&mut self, index: u32) {
         self.partitions
             .insert(index, Partition::new(index, Phase::Loading));
+        self.count_usage();
     }
 
     /// The partition could not be recovered.
     pub fn set_offline(&mut self, index: u32) {
         self.partitions
             .insert(index, Partition::new(index, Phase::Unavailable));
+        self.count_usage();
     }
 
+    /// The log may hold more ids than this node's limits allow, so each batch is followed by an eviction.
     pub fn load(&mut self, index: u32, header: &BatchHeader, batch: &[u8]) {
         self.partition_mut(index).load(header, batch);
+        self.count_usage();
+        if !mutant("T39") {
+            self.evict(IDS_PER_STEP + header.record_count.max(0) as usize, None);
+        }
     }
 
     /// Records that end at `to` cannot be read.
@@ -35,23 +42,51 @@ impl Coordinator {
     }
 
     /// With lost records the partition serves nothing and aborts nothing: they may have decided a commit.
+    /// `unclean_epoch` is the leader epoch of its last unclean election, in which a loss was accepted.
     pub fn finish_loading(
         &mut self,
         now: Now,
         index: u32,
         leader_epoch: i32,
+        unclean_epoch: Option<i32>,
         out: &mut Vec<Output>,
     ) {
         let partition = self.partition_mut(index);
         (partition.leader_epoch, partition.phase) = (leader_epoch, Phase::Unavailable);
+        partition.unclean_epoch = unclean_epoch;
         if partition.lost_upto.is_none() || mutant("T21") {
             self.activate(now, index, out);
         }
     }
 
+    /// Retires the ids whose last record precedes a loss. Idle ones need no write: each load repeats it.
+    fn retire_stale_ids(&mut self, now: Now, index: u32, out: &mut Vec<Output>) {
+        let partition = &self.partitions[&index];
+        let is_stale = |entry: &Entry| {
+            Some(entry.offset) < partition.lost_upto
+                || Some(entry.loaded_epoch) < partition.unclean_epoch
+        };
+        let stale = partition
+            .entries
+            .iter()
+            .filter(|(_, entry)| is_stale(entry) && !mutant("T33"));
+        for id in Vec::from_iter(stale.map(|(id, _)| Arc::clone(id))) {
+            if let Some(entry) = self.entry_mut(&id) {
+                entry.record.retire();
+                if entry.record.state.is_open() {
+                    self.changed(now, &id, out);
+                }
+            }
+        }
+    }
+
     fn activate(&mut self, now: Now, index: u32, out: &mut Vec<Output>) {
+        self.retire_stale_ids(now, index, out);
         let partition = self.partition_mut(index);
         partition.phase = Phase::Active;
+        if partition.needs_rewrite {
+            partition.begin_rewrite();
+        }
         let open = partition
             .entries
             .iter()
@@ -70,7 +105,8 @@ impl Coordinator {
             return;
         };
         self.timeouts
-            .retain(|(_, id)| !partition.entries.contains_key(id));
+            .retain(|(_, id)| partition.entries.get(id).is_none());
+        self.count_usage();
         out.extend(
             partition
                 .into_tickets()
@@ -115,24 +151,13 @@ impl Coordinator {
             .partitions
             .get_mut(&index)
             .ok_or(ErrorCode::NotCoordinator)?;
-        let lost_upto = match (partition.phase, partition.lost_upto) {
+        match (partition.phase, partition.lost_upto) {
             (Phase::Loading, _) => return Err(ErrorCode::CoordinatorLoadInProgress),
             (_, None) => return Err(ErrorCode::PolicyViolation),
-            (Phase::Active, Some(_)) => Offset::ZERO,
-            (Phase::Unavailable, Some(upto)) => upto,
-        };
-        let mut fenced = Vec::new();
-        partition.entries.retain(|id, entry| {
-            entry.is_uncertain |= entry.offset < lost_upto;
-            if entry.is_uncertain && entry.record.state == State::Ongoing {
-                entry.record.fence(None);
-                fenced.push(Arc::clone(id));
-            }
-            !entry.is_uncertain || entry.record.state.is_open()
-        });
-        partition.begin_rewrite();
-        fenced.iter().for_each(|id| self.changed(now, id, out));
-        self.activate(now, index, out);
+            (Phase::Active, Some(_)) => {}
+            (Phase::Unavailable, Some(_)) => self.activate(now, index, out),
+        }
+        self.rewrite(index);
         Ok(())
     }
 

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use highwater_base::coordinator::Ticket;
 use highwater_base::limits::TRANSACTIONAL_ID_BYTES_MAX;
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, Now, Offset};
+use highwater_base::{ErrorCode, Now};
 
 use super::Coordinator;
 use crate::Output;
 use crate::guard::Stamp;
-use crate::partition::{Entry, Partition, Phase};
+use crate::partition::Partition;
 use crate::record::Record;
 use crate::request::{Action, Filter, Grant, Request, Response};
 use crate::rules::{Applied, Rules, WAIT};
@@ -31,14 +31,6 @@ pub(super) struct Held {
     pub ticket: Ticket,
     pub id: Arc<str>,
     action: Action,
-}
-
-fn check_active(partition: &Partition) -> Result<(), ErrorCode> {
-    match partition.phase {
-        Phase::Active => Ok(()),
-        Phase::Loading => Err(ErrorCode::CoordinatorLoadInProgress),
-        Phase::Unavailable => Err(ErrorCode::CoordinatorNotAvailable),
-    }
 }
 
 impl Filter {
@@ -63,6 +55,16 @@ impl Coordinator {
                 action,
                 is_confirmed,
             } => (id, action, is_confirmed || mutant("T20")),
+            Request::Inquire {
+                index,
+                inquiry,
+                is_confirmed,
+            } => {
+                if let Err(code) = self.inquire(now, ticket, (index, inquiry), is_confirmed, out) {
+                    out.push(Output::Answer(ticket, Response::Rejected(code)));
+                }
+                return;
+            }
             Request::List(filter) => {
                 return out.push(Output::Answer(
                     ticket,
@@ -168,18 +170,13 @@ impl Coordinator {
         {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
-        check_active(
-            self.partitions
-                .get(&self.index_of(id))
-                .ok_or(ErrorCode::NotCoordinator)?,
-        )
+        let partition = self.partitions.get(&self.index_of(id));
+        partition.ok_or(ErrorCode::NotCoordinator)?.check_active()
     }
 
     fn apply(&mut self, now: Now, id: &Arc<str>, action: &Action) -> Result<Applied, ErrorCode> {
-        let (index, is_full) = (
-            self.index_of(id),
-            matches!(action, Action::Init { .. }) && self.id_count() >= self.config.ids_max,
-        );
+        self.make_room(id, action)?;
+        let index = self.index_of(id);
         let entries = &mut self
             .partitions
             .get_mut(&index)
@@ -192,7 +189,6 @@ impl Coordinator {
         };
         match (entries.get_mut(id), action) {
             (Some(entry), _) => rules.apply(&mut entry.record, action),
-            (None, Action::Init { .. }) if is_full => Err(ErrorCode::PolicyViolation),
             (
                 None,
                 Action::Init {
@@ -200,11 +196,7 @@ impl Coordinator {
                     resumes,
                 },
             ) => {
-                let record = Record {
-                    former: *resumes,
-                    ..rules.create(*timeout_ms)?
-                };
-                entries.insert(Arc::clone(id), Entry::new(record, Offset::ZERO));
+                entries.insert(Arc::clone(id), rules.create(*timeout_ms, *resumes)?);
                 Ok(Applied::Changed)
             }
             (None, Action::Describe) => Err(ErrorCode::TransactionalIdNotFound),
@@ -222,7 +214,7 @@ impl Coordinator {
         result: Result<&Action, ErrorCode>,
         out: &mut Vec<Output>,
     ) {
-        let partition = self.partition_mut(self.index_of(id));
+        let partition = &self.partitions[&self.index_of(id)];
         let entry = partition.entries.get(id);
         let response = match (result, entry) {
             (Err(code), _) => Response::Rejected(code),
@@ -238,6 +230,18 @@ impl Coordinator {
             }),
             (Ok(_), None) => unreachable!("an action succeeds only with a record"),
         };
+        self.respond_when_committed(ticket, id, response, out);
+    }
+
+    pub(super) fn respond_when_committed(
+        &mut self,
+        ticket: Ticket,
+        id: &str,
+        response: Response,
+        out: &mut Vec<Output>,
+    ) {
+        let partition = self.partition_mut(self.index_of(id));
+        let entry = partition.entries.get(id);
         match entry.and_then(|it| it.write).filter(|_| !mutant("T10")) {
             Some(write) => partition.respond_after(write, ticket, response),
             None => out.push(Output::Answer(ticket, response)),
@@ -245,11 +249,13 @@ impl Coordinator {
     }
 
     fn list(&self, now: Now, filter: &Filter) -> Result<Response, ErrorCode> {
-        self.partitions.values().try_for_each(check_active)?;
+        self.partitions
+            .values()
+            .try_for_each(Partition::check_active)?;
         let entries = self
             .partitions
             .values()
-            .flat_map(|it| &it.entries)
+            .flat_map(|it| it.entries.iter())
             .filter(|(id, it)| filter.passes(now, id, &it.record));
         Ok(Response::Listed(
             entries

@@ -1,19 +1,33 @@
 //! The coordinator's safety rules, with a log whose commits the test controls.
 
+mod eviction;
+mod losses;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use highwater_base::allowance::NodeLimit;
 use highwater_base::coordinator::{Ticket, WriteId};
 use highwater_base::prng::Prng;
 use highwater_base::transaction::{Claim, Outcome, ProducerEpoch, Protocol};
 use highwater_base::{BatchHeader, CoreId, ErrorCode, Now, Offset, TopicId};
-use highwater_transactions::call::{Body, Call, Envelope};
+use highwater_transactions::call::{Body, Call, Envelope, Inquiry, Verdict};
 use highwater_transactions::guard::{Guard, Stamp};
 use highwater_transactions::{
-    Action, Config, Coordinator, Order, Output, Record, Request, Response, State,
+    Action, Config, Coordinator, Limits, Order, Output, Record, Request, Response, State,
 };
 
+const AMPLE: usize = 1 << 30;
+
+fn limits(ids: usize, bytes: usize) -> Limits {
+    Limits {
+        ids: NodeLimit::of_one_core(ids),
+        bytes: NodeLimit::of_one_core(bytes),
+    }
+}
+
 struct Host {
+    unclean_epoch: Option<i32>,
     it: Coordinator,
     now: Now,
     out: Vec<Output>,
@@ -25,16 +39,20 @@ struct Host {
 impl Host {
     /// With the id "a" in a transaction of two partitions.
     fn open() -> (Host, ProducerEpoch) {
+        Host::limited(limits(AMPLE, AMPLE))
+    }
+
+    fn limited(limits: Limits) -> (Host, ProducerEpoch) {
         let config = Config {
             partitions: 1,
             timeout_max_ms: 5000,
             id_expiration_ms: 60_000,
-            ids_max: 2,
             epoch_max: 3,
             rewrite_records_min: 10,
         };
         let mut host = Host {
-            it: Coordinator::new(config),
+            it: Coordinator::new(config, limits),
+            unclean_epoch: None,
             now: Now {
                 monotonic_ns: 1,
                 wall_ms: 1,
@@ -61,7 +79,8 @@ impl Host {
                 .load(0, &BatchHeader::parse(batch).expect("it succeeds"), batch);
         }
         lost_upto.into_iter().for_each(|to| self.it.lose(0, to));
-        self.it.finish_loading(self.now, 0, 1, &mut self.out);
+        self.it
+            .finish_loading(self.now, 0, 1, self.unclean_epoch, &mut self.out);
         self.turn();
     }
 
@@ -91,7 +110,9 @@ impl Host {
             self.it.handle(self.now, ticket, request, &mut self.out);
         }
         self.turn();
-        while let Some((write, batch)) = self.writing.pop_front() {
+        while let Some((write, mut batch)) = self.writing.pop_front() {
+            let leader_epoch = self.unclean_epoch.unwrap_or(0);
+            batch[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
             let offset = self.log.last().map_or(Offset::ZERO, |it| it.0.plus(10));
             self.log.push((offset, batch));
             self.it
@@ -223,17 +244,16 @@ fn retries_survive_exhausted_epochs_rewrites_and_reloads() {
 
 #[test]
 fn limits_reject_and_change_nothing() {
-    let (mut host, producer) = Host::open();
+    let (mut host, producer) = Host::limited(limits(1, AMPLE));
     let before = host.record();
     assert_eq!(
         host.grant(add(producer, 10_001)),
         Err(ErrorCode::PolicyViolation)
     );
-    let codes = ["b", "c", &"d".repeat(1025)].map(|id| host.ask(id, INIT).grant().err());
+    let codes = ["c", &"d".repeat(1025)].map(|id| host.ask(id, INIT).grant().err());
     assert_eq!(
         codes,
         [
-            None,
             Some(ErrorCode::PolicyViolation),
             Some(ErrorCode::InvalidRequest)
         ]
@@ -273,6 +293,11 @@ fn whatever_decodes_survives_a_round_trip() {
     };
     let mut samples = vec![record.encode()];
     for call in [
+        Call::Inquire(Inquiry {
+            producer,
+            partition: to,
+            is_suspect: true,
+        }),
         Call::Verify {
             claim,
             partition: to,
@@ -297,6 +322,19 @@ fn whatever_decodes_survives_a_round_trip() {
             envelope
         );
         samples.push(encode(&envelope));
+    }
+    for verdict in [
+        Verdict::Unknown,
+        Verdict::Open,
+        Verdict::Ended(Outcome::Abort),
+        Verdict::Ended(Outcome::Commit),
+    ] {
+        let envelope = Envelope {
+            core: CoreId(1),
+            ticket: 5,
+            body: Body::Verdict(verdict),
+        };
+        assert_eq!(Envelope::decode(&encode(&envelope)).ok(), Some(envelope));
     }
     for mut bytes in samples.into_iter().cycle().take(30_000) {
         let length = bytes.len() as u64;

@@ -1,0 +1,319 @@
+//! Ends the transactions whose marker will never come, because a partition or a coordinator lost records.
+//!
+//! A leader asks the coordinator about each transaction that stays open. A *suspect* one is asked about at
+//! once, and the leader appends the verdict as a marker. Until then the producer's batches and commit
+//! markers get retriable errors, so that no later transaction can commit the suspect records.
+//!
+//! A healthy transaction never becomes suspect: its coordinator reports it as open until all its markers
+//! are committed, and a verdict counts only if the transaction is still open in the log when it arrives.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_base::mutants::mutant;
+use highwater_base::transaction::Outcome;
+use highwater_base::{Now, Offset, TopicId};
+use highwater_store::LogId;
+use highwater_transactions::STATE_TOPIC;
+use highwater_transactions::call::{Call, Inquiry, Verdict};
+
+use super::calls::Purpose;
+use super::markers;
+use crate::shard::context::Context;
+use crate::shard::core::{Core, Leadership};
+
+/// Between two visits of a log, and between two inquiries about one transaction.
+const INTERVAL_MS: u64 = 5000;
+/// Until the next visit of a log whose inquiries could not begin.
+const POSTPONE_MS: u64 = 100;
+/// How long an inquiry waits for a coordinator.
+const TIMEOUT_MS: u64 = 2000;
+/// With so many calls outstanding a core begins no further inquiry.
+const CALLS_MAX: usize = 1024;
+const VISITS_PER_TURN_MAX: usize = 64;
+
+/// Why a transaction is suspect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Suspicion {
+    /// It began before an unclean election or a restore, so the partition may have missed its marker.
+    Loss,
+    /// No coordinator has it open. The coordinator may have lost records, so it proves no commit.
+    Orphan,
+}
+
+/// An open transaction that a visit has seen.
+#[derive(Debug)]
+struct Watched {
+    first_offset: Offset,
+    is_orphan: bool,
+    ask_at_ns: u64,
+    /// The partition of `__transaction_state` to ask. Batches name no transactional id, so without one the
+    /// leader asks them all.
+    coordinator: Option<u32>,
+    /// The calls of the current inquiry that have not returned [`Verdict::Unknown`].
+    tickets: BTreeSet<u64>,
+}
+
+#[derive(Debug, Default)]
+struct WatchedLog {
+    visit_at_ns: u64,
+    /// The end of the log when it was restored from quarantine.
+    restored_end: Offset,
+    /// By producer id. The store's limit of open transactions bounds them.
+    transactions: BTreeMap<i64, Watched>,
+}
+
+/// The logs that this core leads and that may have open transactions.
+#[derive(Debug, Default)]
+pub struct Inquiries {
+    logs: BTreeMap<LogId, WatchedLog>,
+    visits: BTreeSet<(u64, LogId)>,
+    calls: usize,
+    /// The topics that this startup has restored from quarantine.
+    pub restored: Vec<TopicId>,
+}
+
+impl Inquiries {
+    #[inline]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.visits.first().map(|(at_ns, _)| *at_ns)
+    }
+
+    /// A transaction may begin in a log.
+    pub(super) fn watch(&mut self, now: Now, log: LogId) {
+        if !self.logs.contains_key(&log) {
+            self.schedule(log, now.plus_ms(INTERVAL_MS));
+        }
+    }
+
+    pub(super) fn forget(&mut self, log: LogId) {
+        if let Some(watched) = self.logs.remove(&log) {
+            self.visits.remove(&(watched.visit_at_ns, log));
+        }
+    }
+
+    fn schedule(&mut self, log: LogId, at_ns: u64) -> &mut WatchedLog {
+        let watched = self.logs.entry(log).or_default();
+        self.visits.remove(&(watched.visit_at_ns, log));
+        self.visits.insert((at_ns, log));
+        watched.visit_at_ns = at_ns;
+        watched
+    }
+}
+
+/// This node has become the leader of a log, and inherits its open transactions.
+pub fn inherit(core: &mut Core, now: Now, log: LogId) {
+    core.guards.inquiries.forget(log);
+    if !may_have_transactions(core, log) {
+        return;
+    }
+    let (store, inquiries) = (&core.store, &mut core.guards.inquiries);
+    let is_restored = store
+        .key(log)
+        .is_some_and(|key| inquiries.restored.contains(&key.topic_id));
+    let watched = inquiries.schedule(log, now.monotonic_ns);
+    if is_restored {
+        watched.restored_end = store.log_end(log);
+    }
+}
+
+fn may_have_transactions(core: &Core, log: LogId) -> bool {
+    core.guards.has_producers(log)
+        || core.store.unreplayed_end(log).is_some()
+        || !core.store.unmarked_transactions(log).is_empty()
+}
+
+/// Whether a producer has a suspect transaction open in a log.
+pub(super) fn is_suspect(core: &Core, log: LogId, producer_id: i64) -> bool {
+    suspicion(core, log, producer_id).is_some()
+}
+
+fn suspicion(core: &Core, log: LogId, producer_id: i64) -> Option<Suspicion> {
+    let watched = core.guards.inquiries.logs.get(&log);
+    let lost_at = unclean_election_offset(core, log)
+        .or(watched.map(|it| it.restored_end))
+        .unwrap_or_default();
+    let orphan = watched
+        .and_then(|it| it.transactions.get(&producer_id))
+        .filter(|it| it.is_orphan);
+    if lost_at == Offset::ZERO && orphan.is_none() {
+        return None;
+    }
+    let first_offset = core
+        .store
+        .unmarked_transaction(log, producer_id)?
+        .first_offset;
+    // The log forgets where the epochs before its start began.
+    if first_offset.max(core.store.log_start(log)) < lost_at {
+        Some(Suspicion::Loss)
+    } else {
+        (orphan?.first_offset == first_offset).then_some(Suspicion::Orphan)
+    }
+}
+
+/// The first offset that was written after the partition's last unclean election.
+fn unclean_election_offset(core: &Core, log: LogId) -> Option<Offset> {
+    let cluster = &core.image.cluster;
+    if !cluster.had_unclean_election() {
+        return None;
+    }
+    let key = core.store.key(log)?;
+    let unclean = cluster
+        .partition((key.topic_id, key.partition))?
+        .unclean_epoch?;
+    let mut epochs = core.store.epochs(log).iter();
+    epochs.find_map(|(epoch, start)| (*epoch >= unclean).then_some(*start))
+}
+
+/// Visits the logs that are due.
+pub fn tick(core: &mut Core, now: Now) {
+    for _ in 0..VISITS_PER_TURN_MAX {
+        match core.guards.inquiries.visits.first() {
+            Some(&(at_ns, log)) if now.reached(at_ns) => visit(core, now, log),
+            _ => return,
+        }
+    }
+}
+
+fn visit(core: &mut Core, now: Now, log: LogId) {
+    if core.logs[log].leadership != Leadership::Leads
+        || !core.stop.is_active()
+        || !may_have_transactions(core, log)
+        || mutant("T30")
+    {
+        return core.guards.inquiries.forget(log);
+    }
+    let unreplayed_end = core.store.unreplayed_end(log);
+    if unreplayed_end.is_some() && core.store.awaits_repair(log) {
+        // The repair may bring markers.
+        core.guards
+            .inquiries
+            .schedule(log, now.plus_ms(INTERVAL_MS));
+        return;
+    }
+    let key = core.store.key(log).expect("the log is led here");
+    let mut transactions = BTreeMap::new();
+    let mut next_ns = now.plus_ms(INTERVAL_MS);
+    for (producer_id, it) in core.store.unmarked_transactions(log) {
+        // Accepting the loss of a hole aborts the records before it, so all partitions must abort.
+        let is_suspect =
+            is_suspect(core, log, producer_id) || Some(it.first_offset) < unreplayed_end;
+        let known = core
+            .guards
+            .inquiries
+            .logs
+            .get_mut(&log)
+            .and_then(|log| log.transactions.remove(&producer_id));
+        let known = known.filter(|known| known.first_offset == it.first_offset);
+        let mut watched = known.unwrap_or_else(|| Watched {
+            first_offset: it.first_offset,
+            is_orphan: false,
+            ask_at_ns: now.plus_ms(if is_suspect { 0 } else { INTERVAL_MS }),
+            coordinator: core.guards.coordinator_of(log, producer_id),
+            tickets: BTreeSet::new(),
+        });
+        if now.reached(watched.ask_at_ns) && core.guards.inquiries.calls < CALLS_MAX {
+            let inquiry = Inquiry {
+                producer: it.producer,
+                partition: (key.topic_id, key.partition.0),
+                is_suspect,
+            };
+            ask(core, now, log, inquiry, &mut watched);
+        }
+        next_ns = next_ns.min(watched.ask_at_ns);
+        transactions.insert(producer_id, watched);
+    }
+    let next_ns = next_ns.max(now.plus_ms(POSTPONE_MS));
+    core.guards.inquiries.schedule(log, next_ns).transactions = transactions;
+}
+
+fn ask(core: &mut Core, now: Now, log: LogId, inquiry: Inquiry, watched: &mut Watched) {
+    watched.ask_at_ns = now.plus_ms(if inquiry.is_suspect {
+        TIMEOUT_MS
+    } else {
+        INTERVAL_MS
+    });
+    // A lost topic may still be restored, with the decision in it.
+    let Some(topic) = core.image.topic_by_name(STATE_TOPIC) else {
+        return;
+    };
+    let coordinators = watched
+        .coordinator
+        .map_or(0..topic.partitions, |it| it..it + 1);
+    let tickets = coordinators.map(|coordinator| {
+        let purpose = Purpose::Inquire {
+            asked: Asked {
+                log,
+                inquiry,
+                coordinator,
+            },
+            until_ns: now.plus_ms(TIMEOUT_MS),
+        };
+        core.calls.begin(
+            (topic.id, coordinator as i32),
+            Call::Inquire(inquiry),
+            purpose,
+        )
+    });
+    watched.tickets = tickets.collect();
+    core.guards.inquiries.calls += watched.tickets.len();
+}
+
+/// One call of an inquiry.
+#[derive(Clone, Copy, Debug)]
+pub struct Asked {
+    log: LogId,
+    inquiry: Inquiry,
+    coordinator: u32,
+}
+
+/// A call has ended; without a verdict if it has timed out.
+pub(super) fn conclude(cx: &mut Context<'_>, ticket: u64, asked: Asked, verdict: Option<Verdict>) {
+    let (log, producer) = (asked.log, asked.inquiry.producer);
+    let inquiries = &mut cx.core.guards.inquiries;
+    inquiries.calls -= 1;
+    let watched = inquiries
+        .logs
+        .get_mut(&log)
+        .and_then(|it| it.transactions.get_mut(&producer.id));
+    let Some((watched, verdict)) = watched.zip(verdict) else {
+        return;
+    };
+    if !watched.tickets.remove(&ticket) || cx.core.logs[log].leadership != Leadership::Leads {
+        return;
+    }
+    let open = cx.core.store.unmarked_transaction(log, producer.id);
+    if open.is_none_or(|it| it.first_offset != watched.first_offset) {
+        return;
+    }
+    if verdict != Verdict::Unknown {
+        watched.coordinator = Some(asked.coordinator);
+        watched.tickets.clear();
+    }
+    let outcome = match verdict {
+        Verdict::Open => return,
+        Verdict::Unknown if !watched.tickets.is_empty() => return,
+        // A client can name any transactional id, so only all coordinators together prove it unknown.
+        Verdict::Unknown if watched.coordinator.take().is_some() => None,
+        // The producer's next transaction may have joined this one since the verdict.
+        Verdict::Unknown | Verdict::Ended(_) if !asked.inquiry.is_suspect => {
+            watched.is_orphan = true;
+            None
+        }
+        Verdict::Unknown => Some(Outcome::Abort),
+        Verdict::Ended(outcome) => Some(outcome),
+    };
+    let Some(outcome) = outcome else {
+        watched.ask_at_ns = 0;
+        inquiries.schedule(log, cx.now.monotonic_ns);
+        return;
+    };
+    match suspicion(cx.core, log, producer.id) {
+        Some(Suspicion::Loss) => markers::end_suspect(cx, log, producer, outcome),
+        Some(Suspicion::Orphan) => markers::end_suspect(cx, log, producer, Outcome::Abort),
+        // A hole may hide the marker, and only the operator accepts its loss.
+        None => {}
+    }
+}
+
+#[cfg(test)]
+mod tests;
