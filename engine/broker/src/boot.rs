@@ -160,6 +160,8 @@ pub struct LoggedMetadata {
     pub records: Arc<Vec<MetadataRecord>>,
     /// How many of them are known to be committed: all, where the log has no other replica.
     pub committed: usize,
+    /// The topics that this startup restores from quarantine.
+    pub restored: Vec<TopicId>,
 }
 
 /// Where a core has the metadata from.
@@ -207,9 +209,8 @@ pub fn recover_shard(
     let mut unknown_topics = Vec::new();
     let (metadata, mut node, start) = match metadata {
         Metadata::Records(metadata) => {
-            metadata
-                .committed()
-                .for_each(|(offset, record)| drop(image.apply_at(offset, record)));
+            let records = metadata.committed();
+            records.for_each(|(offset, record)| drop(image.apply_at(offset, record)));
             (metadata, None, None)
         }
         Metadata::Log { pass_on } => {
@@ -248,7 +249,7 @@ pub fn recover_shard(
     let begun = store.begin_ledger(boot, owned);
     begun.map_err(|error| error.to_string())?;
     scrubbing::begin(&mut store, boot, config, &image);
-    Ok(Shard::new(ShardParts {
+    let mut shard = Shard::new(ShardParts {
         core,
         node: facts.identity.clone(),
         cluster: facts.member(core, (&store, &image), boot, start),
@@ -260,7 +261,9 @@ pub fn recover_shard(
         founders: Vec::from_iter(facts.cluster.iter().flat_map(|it| it.founders.clone())),
         group_id_seed: facts.seeds[1],
         compaction_seed: facts.seeds[2] ^ u64::from(core.0),
-    }))
+    });
+    shard.core.guards.inquiries.restored = metadata.restored;
+    Ok(shard)
 }
 
 /// The records of the metadata log. In a cluster, those after its committed end may be truncated later.
@@ -274,6 +277,7 @@ fn logged_metadata(store: &Store, log: LogId, records: Vec<MetadataRecord>) -> L
         first: first.0 as u64,
         committed: (committed.0 - first.0).max(0) as usize,
         records: Arc::new(records),
+        restored: Vec::new(),
     }
 }
 
@@ -361,6 +365,7 @@ impl BootFacts<'_> {
         let restored = restore_topics(image, boot)?;
         records.extend(restored.iter().map(|(record, _)| record.clone()));
         metadata.committed = records.len();
+        metadata.restored = Vec::from_iter(restored.iter().map(|(_, entry)| entry.topic_id));
         node.restore(restored);
         Ok(())
     }

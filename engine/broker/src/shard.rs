@@ -109,7 +109,7 @@ impl Shard {
             fetches: Fetches::default(),
             queries: Queries::default(),
             groups: Groups::of_node(config, &limits, parts.group_id_seed),
-            transactions: Transactions::of_node(config, cores),
+            transactions: Transactions::with_limits(config, &limits),
             core: Core {
                 id: parts.core,
                 cores,

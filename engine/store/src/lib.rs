@@ -84,5 +84,5 @@ pub use scrub::{ScrubConfig, ScrubProgress};
 pub use segment::SegmentInfo;
 pub use store::Store;
 pub use superblock::{Runs, Superblock, SuperblockError};
-pub use transactions::queries::{DescribedProducer, ProducerStatus};
+pub use transactions::queries::{DescribedProducer, ProducerStatus, UnmarkedTransaction};
 pub use transactions::{AbortedRange, OpenTransaction};

@@ -57,7 +57,14 @@ impl Shard {
         bounds.extend(self.memory_bounds(gauges));
         bounds.extend(self.groups.group_bounds());
         let memory = self.core.store.producer_memory();
+        let coordinator = &self.transactions.coordinator;
+        let [ids, id_bytes] = coordinator.allowances();
         bounds.extend([
+            met(
+                of_node("transactional_ids", ids),
+                coordinator.totals().evicted,
+            ),
+            of_node("transactional_id_memory_bytes", id_bytes),
             met(
                 of_node("producer_memory_bytes", &memory.producers),
                 memory.evicted,
