@@ -5,7 +5,7 @@
 
 use highwater_base::{NodeId, Now, Offset};
 use highwater_compaction::{
-    Cleaner, CleanerConfig, Host, Obstacle, Report, Request, Settings, Status,
+    Cleaner, CleanerConfig, Follower, Host, Obstacle, Report, Request, Settings, Status,
 };
 use highwater_membership::Cluster;
 use highwater_membership::version::COMPACTION;
@@ -13,6 +13,7 @@ use highwater_meta::config::{NodeConfig, TopicConfig};
 use highwater_ops::figures::compaction::{CleanerFigures, CompactionFigures};
 use highwater_port::Outbox;
 use highwater_replication::Replicator;
+use highwater_store::generation::DraftSpace;
 use highwater_store::{LogId, Store};
 
 use crate::log_map::LogMap;
@@ -23,6 +24,9 @@ use crate::shard::shutdown::Stop;
 /// Passes leave this share of the volume to producers, but no more than these bytes.
 const HEADROOM_PERCENT: u64 = 5;
 const HEADROOM_BYTES_MAX: u64 = 1 << 30;
+/// A draft that frees space may borrow half of the node's reserve, which is as large as the headroom up to
+/// 32 MiB.
+const BORROWED_BYTES_MAX: u64 = 16 << 20;
 
 /// See the module.
 #[derive(Debug)]
@@ -71,6 +75,19 @@ impl Host for Replicas<'_> {
     fn is_being_copied(&self, log: LogId) -> bool {
         self.replicator
             .is_some_and(|it| it.is_copying(self.now, log))
+    }
+
+    fn followers(&self, log: LogId) -> Vec<Follower> {
+        let Some(replicator) = self.replicator else {
+            return Vec::new();
+        };
+        let replicas = replicator.replicas();
+        Vec::from_iter(replicas.reported_ends(log).map(|(node, end)| Follower {
+            node,
+            end,
+            pieces: replicator.supplied_pieces(log, node),
+            is_throttled: replicas.is_throttled(log, node),
+        }))
     }
 
     fn aged_elsewhere(&self, log: LogId) -> Option<(Offset, NodeId)> {
@@ -138,8 +155,12 @@ impl Core {
         self.compaction.now = now;
         if let Some(space) = self.node.volume.read() {
             let headroom = (space.total_bytes / 100 * HEADROOM_PERCENT).min(HEADROOM_BYTES_MAX);
-            self.store
-                .set_spare_bytes(space.usable_bytes.saturating_sub(headroom));
+            self.store.set_draft_space(DraftSpace {
+                spare_bytes: space.usable_bytes.saturating_sub(headroom),
+                reclaiming_bytes: space
+                    .usable_bytes
+                    .saturating_add(BORROWED_BYTES_MAX.min(headroom / 2)),
+            });
         }
         if self
             .cleaner_deadline_ns()

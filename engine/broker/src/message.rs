@@ -157,6 +157,8 @@ pub struct ProduceResult {
     pub log_start: i64,
     /// From the append until the batch was stored, and the part of that after it was durable here.
     pub storing_ns: (u64, u64),
+    /// Until when the producer has to pause, because the partition's compaction is behind; usually zero.
+    pub paused_until_ns: u64,
 }
 
 /// What a fetch reads from another core.

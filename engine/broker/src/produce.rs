@@ -8,6 +8,7 @@
 
 mod answer;
 pub mod backlog;
+mod pauses;
 pub mod pending;
 mod queued;
 pub mod recompression;
@@ -49,8 +50,9 @@ pub struct Produces {
     /// Results that wait, by log.
     waiters: LogMap<Waiters>,
     backlog: Backlog,
+    pauses: pauses::Pauses,
     unverified: unverified::Unverified,
-    /// When the time of a request may be over.
+    /// When the time of a request or a pause may be over.
     look_at_ns: Option<u64>,
 }
 
@@ -92,6 +94,7 @@ impl Produces {
             spares: Vec::new(),
             waiters: LogMap::default(),
             backlog: Backlog::new(cache_bytes),
+            pauses: pauses::Pauses::default(),
             unverified: unverified::Unverified::new(),
             look_at_ns: None,
         }
@@ -130,6 +133,7 @@ impl Produces {
     #[inline]
     pub fn must_wait(&self, core: &Core, connection: ConnectionId, bytes: usize) -> bool {
         core.unpacking.lacks_memory()
+            || self.pauses.contains(connection)
             || self
                 .backlog
                 .holds_back(bytes, || requests_of(core, connection))
@@ -137,7 +141,9 @@ impl Produces {
 
     /// It does.
     pub fn defer(&mut self, connection: ConnectionId, bytes: usize) {
-        self.backlog.defer(connection, bytes);
+        if !self.pauses.defer(connection) {
+            self.backlog.defer(connection, bytes);
+        }
     }
 
     /// The turn ends: connections that waited are read again if there is room.
@@ -227,6 +233,14 @@ impl Produces {
             {
                 Err(refusal)
             }
+            Ok(_)
+                if place.config.compacts
+                    && let Err(full) =
+                        core.store
+                            .keep_room_for_markers(now, place.log, records.len()) =>
+            {
+                Err(refusal_of(&full))
+            }
             Ok(header) => {
                 match core
                     .store
@@ -251,13 +265,27 @@ impl Produces {
             }
             Err(refusal) => Err(refusal),
         };
+        self.conclude_append(core, now, place, appended, records.len());
+        true
+    }
+
+    /// A batch of `bytes` is appended or rejected.
+    #[inline]
+    fn conclude_append(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        place: &Place<'_>,
+        appended: Result<Appended, Refusal>,
+        bytes: usize,
+    ) {
         match appended {
             Ok(appended) => {
                 core.note_appended(place.log);
                 if place.config.compacts {
-                    core.compaction.cleaner.pace.note_input(records.len());
+                    self.charge_compaction(core, now, place, bytes);
                 }
-                self.await_stored(core, place, &appended, records.len());
+                self.await_stored(core, place, &appended, bytes);
             }
             Err(refusal) => {
                 tracing::debug!(code = refusal.code.kafka_name(), message = ?refusal.message,
@@ -265,7 +293,26 @@ impl Produces {
                 self.refuse(place.key, place.index, refusal);
             }
         }
-        true
+    }
+
+    /// Notes the pause that a batch for a compacted log has earned its producer.
+    fn charge_compaction(&mut self, core: &mut Core, now: Now, place: &Place<'_>, bytes: usize) {
+        if let Some(until_ns) = core.compaction.cleaner.note_input(now, place.log, bytes) {
+            let pending = waiting(&mut self.pending, place.key);
+            pending.results[place.index as usize].paused_until_ns = until_ns;
+            self.pause(place.key, until_ns);
+        }
+    }
+
+    /// Pauses the connection of a request, if it is on this core.
+    #[cold]
+    fn pause(&mut self, key: Key, until_ns: u64) {
+        let pending = waiting(&mut self.pending, key);
+        if let ProduceOrigin::Client(request) = pending.origin {
+            pending.paused_until_ns = pending.paused_until_ns.max(until_ns);
+            self.pauses.extend(request.connection, until_ns);
+            self.look_at_ns = Some(self.look_at_ns.map_or(until_ns, |it| it.min(until_ns)));
+        }
     }
 
     /// Settles or queues the result of an append that went through.
@@ -496,10 +543,15 @@ impl Produces {
     ) {
         let key = Key::from_ticket(ticket);
         let pending = waiting(&mut self.pending, key);
+        let mut paused_until_ns = 0;
         for result in results {
+            paused_until_ns = paused_until_ns.max(result.paused_until_ns);
             let index = result.index as usize;
             pending.results[index] = result;
             pending.missing -= 1;
+        }
+        if paused_until_ns > core.meters.now_ns {
+            self.pause(key, paused_until_ns);
         }
         self.finish(core, key, out);
     }

@@ -9,7 +9,9 @@ use highwater_base::prng::Prng;
 use highwater_base::{BufferSlice, GenerationId, NodeId, Now, Offset, Timestamp};
 use highwater_store::{LogId, Store};
 
+use crate::backlog::Backlogs;
 use crate::key_map::KeyMap;
+use crate::laggards::{Follower, Laggards, Tolerance};
 use crate::pace::Pace;
 use crate::pass::{Obstacle, PAGE_COST, Pass, Plan, Step};
 use crate::policy::{Facts, Request, Settings};
@@ -17,8 +19,11 @@ use crate::policy::{Facts, Request, Settings};
 const LOGS_PER_LOOK: usize = 256;
 /// How often a pass that waits looks again, if no event comes.
 const POLL_MS: u64 = 5;
-/// After an obstacle a log rests for so many check intervals.
+/// After an obstacle a log rests for so many check intervals, and as long as the pass has taken.
 const BACKOFF_INTERVALS: u64 = 10;
+/// During a pass, the backlogs of its log and of so many others are measured at this interval.
+const LOGS_PER_SURVEY: usize = 32;
+const SURVEY_MS: u64 = 50;
 
 /// The node's settings.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +41,8 @@ pub trait Host {
     fn cleans(&self, log: LogId) -> bool;
     /// Whether a replica is copying the generation. The next one would make it start over.
     fn is_being_copied(&self, log: LogId) -> bool;
+    /// The followers that can be reached.
+    fn followers(&self, log: LogId) -> Vec<Follower>;
     /// The lowest base that another replica has had for `delete.retention.ms`, and that replica.
     fn aged_elsewhere(&self, log: LogId) -> Option<(Offset, NodeId)>;
     /// Whether the followers that can be reached have the log up to there.
@@ -94,6 +101,36 @@ struct Entry {
     has_backlog: bool,
     obstacle: Option<(Obstacle, Timestamp)>,
     rests_until_ns: u64,
+    /// When this replica has last made a generation.
+    passed_ns: Option<u64>,
+    /// A pass up to here has left only aborted records whose marker comes later.
+    exhausted_upto: Offset,
+    laggards: Laggards,
+    waits_for_replica: bool,
+}
+
+impl Entry {
+    /// A pass has ended without an obstacle.
+    fn note_pass(&mut self, now: Now, pass: &Pass) {
+        self.obstacle = None;
+        if pass.id.is_some() {
+            self.passed_ns = Some(now.monotonic_ns);
+            self.laggards.start_over();
+        }
+        if !pass.has_more && !pass.has_young {
+            self.exhausted_upto = pass.plan.upto;
+        }
+    }
+
+    /// A pass has failed. Returns a report if the reason is new.
+    fn note_obstacle(&mut self, now: Now, obstacle: Obstacle) -> Option<Report> {
+        let former = self.obstacle.take();
+        let is_new = former
+            .as_ref()
+            .is_none_or(|it| discriminant(&it.0) != discriminant(&obstacle));
+        self.obstacle = Some((obstacle.clone(), former.map_or(now.wall_ms, |it| it.1)));
+        is_new.then_some(Report::Blocked(obstacle))
+    }
 }
 
 /// See the module.
@@ -106,8 +143,10 @@ pub struct Cleaner {
     requested: BTreeSet<LogId>,
     next_log: LogId,
     look_at_ns: u64,
-    /// With the time at which it began.
-    pass: Option<(Box<Pass>, u64)>,
+    backlogs: Backlogs,
+    next_surveyed: LogId,
+    survey_at_ns: u64,
+    pass: Option<Box<Pass>>,
     /// The map of the last pass, while it is being freed.
     spent: Option<KeyMap>,
     is_reading: bool,
@@ -128,6 +167,9 @@ impl Cleaner {
             requested: BTreeSet::new(),
             next_log: LogId(0),
             look_at_ns: 0,
+            backlogs: Backlogs::default(),
+            next_surveyed: LogId(0),
+            survey_at_ns: 0,
             pass: None,
             spent: None,
             is_reading: false,
@@ -143,10 +185,21 @@ impl Cleaner {
         if !is_kept && self.current() == Some(log) {
             self.end_pass(store);
         }
+        if !is_kept {
+            self.backlogs.forget(log);
+        }
         match settings {
             Some(_) => self.logs.entry(log).or_default().settings = settings,
             None => drop(self.logs.remove(&log)),
         }
+    }
+
+    /// A compacted log has received a batch. If the cleaner cannot keep up with that log, returns the time
+    /// until which the producer has to pause.
+    #[inline]
+    pub fn note_input(&mut self, now: Now, log: LogId, bytes: usize) -> Option<u64> {
+        self.pace.note_input(bytes);
+        self.backlogs.charge(now, log, bytes)
     }
 
     /// Asks for a pass. False if the log is not compacted.
@@ -179,13 +232,13 @@ impl Cleaner {
     /// The read with [`crate::READ_TICKET`] has ended. Call [`Cleaner::step`] soon.
     pub fn take_read(&mut self, result: Result<BufferSlice, DiskError>) {
         self.is_reading = false;
-        if let Some((pass, _)) = &mut self.pass {
+        if let Some(pass) = &mut self.pass {
             pass.take_read(result);
         }
     }
 
     fn running(&self) -> Option<&Pass> {
-        self.pass.as_ref().map(|it| &*it.0)
+        self.pass.as_deref()
     }
 
     /// The log whose pass is under way.
@@ -259,6 +312,9 @@ impl Cleaner {
         host: &dyn Host,
         disk: &mut Vec<DiskRequest>,
     ) -> Progress {
+        if now.reached(self.survey_at_ns) {
+            self.survey(now, store, host);
+        }
         let allowed = self.pace.budget(now);
         let mut budget = allowed;
         while let Some(map) = self.spent.as_mut().filter(|_| budget.lasts()) {
@@ -278,7 +334,7 @@ impl Cleaner {
             goes_on: self.spent.is_some(),
             report: None,
         };
-        if let Some((pass, _)) = &mut self.pass {
+        if let Some(pass) = &mut self.pass {
             let log = pass.plan.log;
             let may_clean = host.cleans(log)
                 || self.logs[&log]
@@ -289,8 +345,8 @@ impl Cleaner {
                 false => Err(Obstacle::Outdated),
             };
             progress = match stepped {
-                Ok(Step::Done) => self.conclude(now, store, Ok(())),
-                Err(obstacle) => self.conclude(now, store, Err(obstacle)),
+                Ok(Step::Done) => self.conclude(now, store, host, Ok(())),
+                Err(obstacle) => self.conclude(now, store, host, Err(obstacle)),
                 Ok(step) => {
                     let had_input = pass.has_input();
                     self.is_reading = self.is_reading || pass.fetch(store, disk);
@@ -307,6 +363,45 @@ impl Cleaner {
         progress
     }
 
+    /// Adapts the pace of the current pass to the backlogs.
+    fn survey(&mut self, now: Now, store: &Store, host: &dyn Host) {
+        let Some(plan) = self
+            .running()
+            .filter(|it| !it.is_swapping())
+            .map(|it| it.plan)
+        else {
+            return;
+        };
+        self.measure_backlog(now, store, host, plan.log);
+        for _ in 0..LOGS_PER_SURVEY {
+            let Some((&log, _)) = self.logs.range(self.next_surveyed..).next() else {
+                self.next_surveyed = LogId(0);
+                break;
+            };
+            self.next_surveyed = LogId(log.0 + 1);
+            self.measure_backlog(now, store, host, log);
+        }
+        self.pace.urgency = if plan.is_urgent {
+            100
+        } else {
+            self.backlogs.urgency()
+        };
+        self.survey_at_ns = now.plus_ms(SURVEY_MS);
+    }
+
+    /// A log that waits for anything but the cleaner has no backlog.
+    fn measure_backlog(&mut self, now: Now, store: &Store, host: &dyn Host, log: LogId) {
+        let is_ready =
+            |it: &&Entry| it.obstacle.is_none() && !it.waits_for_replica && host.cleans(log);
+        let settings = self
+            .logs
+            .get(&log)
+            .filter(is_ready)
+            .and_then(|it| it.settings);
+        let percent = settings.map_or(0, |it| it.backlog_percent(now, store, log));
+        self.backlogs.set(log, percent);
+    }
+
     /// Begins a pass over the next log that is due.
     fn look(&mut self, now: Now, store: &Store, host: &dyn Host) {
         for _ in 0..LOGS_PER_LOOK {
@@ -320,9 +415,11 @@ impl Cleaner {
                 return;
             };
             if let Some(plan) = self.plan(now, store, host, log) {
-                self.pass = Some((Box::new(Pass::new(store, plan)), now.monotonic_ns));
+                self.pass = Some(Box::new(Pass::new(store, plan)));
+                self.survey_at_ns = 0;
                 return;
             }
+            self.backlogs.set(log, 0);
         }
     }
 
@@ -333,20 +430,55 @@ impl Cleaner {
             self.logs.remove(&log);
             return None;
         } else if !host.cleans(log) && outdoes.is_none() {
-            (entry.request, entry.obstacle, entry.has_backlog) = (None, None, false);
+            *entry = Entry {
+                settings: entry.settings,
+                ..Entry::default()
+            };
             return None;
-        } else if !now.reached(entry.rests_until_ns)
-            || store.has_draft(log)
-            || host.is_being_copied(log)
-        {
+        } else if !now.reached(entry.rests_until_ns) || store.has_draft(log) {
             return None;
         }
-        let (settings, generation) = (entry.settings, store.generation(log));
         let dirty = Vec::from_iter(store.dirty_segments(log));
-        let (live_start, committed) = (
-            store.live_start(log),
-            store.stable_end(log).min(store.durable_end(log)),
-        );
+        let facts = Facts {
+            generation: store.generation(log),
+            dirty: &dirty,
+            committed: store.stable_end(log).min(store.durable_end(log)),
+            rested_ms: entry
+                .passed_ns
+                .map_or(u64::MAX, |at_ns| (now.monotonic_ns - at_ns) / 1_000_000),
+            stored_bytes: store.replaced_bytes(log, store.log_end(log)),
+            spare_bytes: store.draft_space().spare_bytes,
+        };
+        let tolerance = Tolerance {
+            grace_ms: 2 * self.config.check_interval_ms,
+            burst_bytes: entry.settings.map_or(0, |it| it.segment_bytes),
+        };
+        let has_laggard = entry
+            .laggards
+            .check(now, &host.followers(log), &facts, tolerance);
+        // No follower gets past corruption.
+        let repairs = outdoes.is_some() || facts.generation.is_some_and(|it| it.is_corrupt);
+        entry.waits_for_replica =
+            (host.is_being_copied(log) || has_laggard && !repairs) && !facts.is_out_of_space();
+        if entry.waits_for_replica {
+            return None;
+        }
+        self.plan_range(now, (store, host), log, &facts)
+    }
+
+    /// The pass that is due or requested, for a log that may have one now.
+    fn plan_range(
+        &mut self,
+        now: Now,
+        (store, host): (&Store, &dyn Host),
+        log: LogId,
+        facts: &Facts<'_>,
+    ) -> Option<Plan> {
+        let entry = &self.logs[&log];
+        let outdoes = entry.request.and_then(|it| it.outdoes);
+        let settings = entry.settings;
+        let generation = facts.generation;
+        let live_start = store.live_start(log);
         let aged = settings.map_or(Offset::ZERO, |it| {
             store.aged_base(now, log, it.delete_retention_ms)
         });
@@ -364,18 +496,18 @@ impl Cleaner {
                 live_start
             })
             || generation.is_some_and(|it| it.is_corrupt && is_mendable);
-        let facts = Facts {
-            generation,
-            dirty: &dirty,
-            committed,
-        };
-        let due = settings.and_then(|it| it.due_upto(now, &facts));
+        let due = settings
+            .and_then(|it| it.due_upto(now, facts))
+            .filter(|upto| *upto != entry.exhausted_upto);
+        // On a full disk the end of a request may not become durable without a pass.
+        let yields = due.is_some() && outdoes.is_none() && facts.is_out_of_space();
         let upto = entry
             .request
             .map(|it| it.upto)
+            .filter(|upto| *upto <= facts.committed || !yields)
             .or(due)
             .or(rewrites.then_some(live_start))?;
-        if upto > committed {
+        if upto > facts.committed {
             return None;
         }
         Some(Plan {
@@ -392,12 +524,14 @@ impl Cleaner {
                 .max(outdoes)
                 .map_or(1, |it| it.saturating_add(1)),
             keys_max: KeyMap::keys_in(self.config.map_bytes),
+            is_urgent: facts.is_short_of_space(),
+            began_ns: now.monotonic_ns,
             random: [(); 3].map(|()| self.prng.next_u64()),
         })
     }
 
     fn end_pass(&mut self, store: &mut Store) {
-        if let Some((pass, _)) = self.pass.take() {
+        if let Some(pass) = self.pass.take() {
             pass.id
                 .into_iter()
                 .for_each(|id| store.discard_draft(pass.plan.log, id));
@@ -405,18 +539,29 @@ impl Cleaner {
         }
     }
 
-    fn conclude(&mut self, now: Now, store: &mut Store, result: Result<(), Obstacle>) -> Progress {
-        let (pass, began_ns) = self.pass.as_ref().expect("a pass has ended");
+    fn conclude(
+        &mut self,
+        now: Now,
+        store: &mut Store,
+        host: &dyn Host,
+        result: Result<(), Obstacle>,
+    ) -> Progress {
+        let pass = self.pass.as_ref().expect("a pass has ended");
         let (plan, read_bytes, written_bytes) = (pass.plan, pass.read_bytes, pass.written_bytes);
         let entry = self
             .logs
             .get_mut(&plan.log)
             .expect("a pass ends with its log's settings");
+        let took_ms = (now.monotonic_ns - plan.began_ns) / 1_000_000;
         let is_for_request = |it: &mut Request| it.upto <= plan.upto;
         entry.has_backlog = result.is_ok() && pass.has_more;
         let report = match result {
             Ok(()) => {
-                entry.obstacle = None;
+                entry.note_pass(now, pass);
+                // The time of a pass that has mostly rewritten the generation says little.
+                if pass.has_more || 2 * pass.speed.bytes >= written_bytes {
+                    self.backlogs.note_pass(plan.log, pass.speed);
+                }
                 if pass.has_more {
                     entry.request.get_or_insert(Request {
                         upto: plan.upto,
@@ -430,7 +575,6 @@ impl Cleaner {
                 self.totals.passes += u64::from(pass.id.is_some());
                 self.totals.read_bytes += read_bytes;
                 self.totals.written_bytes += written_bytes;
-                let took_ms = (now.monotonic_ns - began_ns) / 1_000_000;
                 pass.id.map(|id| Report::Passed {
                     base: id.base,
                     read_bytes,
@@ -442,16 +586,12 @@ impl Cleaner {
             Err(obstacle) => {
                 entry.request.take_if(is_for_request);
                 entry.rests_until_ns =
-                    now.plus_ms(self.config.check_interval_ms * BACKOFF_INTERVALS);
-                let former = entry.obstacle.take();
-                let is_new = former
-                    .as_ref()
-                    .is_none_or(|it| discriminant(&it.0) != discriminant(&obstacle));
-                entry.obstacle = Some((obstacle.clone(), former.map_or(now.wall_ms, |it| it.1)));
-                is_new.then_some(Report::Blocked(obstacle))
+                    now.plus_ms(self.config.check_interval_ms * BACKOFF_INTERVALS + took_ms);
+                entry.note_obstacle(now, obstacle)
             }
         };
         self.end_pass(store);
+        self.measure_backlog(now, store, host, plan.log);
         Progress {
             goes_on: true,
             report: report.map(|it| (plan.log, it)),

@@ -4,6 +4,9 @@
 //! the previous one ends, and ends with its last surviving record. Clients stall on batches that end after
 //! their last record, or have none; so an empty batch is written only where no record can end a span.
 //! The output has one epoch and no producer. Timestamps, headers and the codec stay.
+//!
+//! The last batch may be a transaction marker, which keeps its producer. It spans the aborted records
+//! before it, and clients skip it like any marker.
 
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{
@@ -109,6 +112,8 @@ impl Filter {
     /// The output begins at this offset.
     pub fn begin_output(&mut self, start: Offset) {
         self.output.next = start;
+        self.mapped = 0;
+        self.has_tombstones = false;
     }
 
     /// Whether the next call begins a batch.
@@ -302,14 +307,20 @@ impl Filter {
 
 /// The header of an output batch that takes its attributes and timestamps from `source`.
 fn derived(source: &BatchHeader, base_offset: Offset, epoch: Epoch) -> BatchHeader {
-    BatchHeader {
+    let moved = BatchHeader {
         base_offset: base_offset.0,
         partition_leader_epoch: epoch.as_leader_epoch(),
+        ..*source
+    };
+    if source.is_control() {
+        return moved;
+    }
+    BatchHeader {
         producer_id: -1,
         producer_epoch: -1,
         base_sequence: -1,
         attributes: source.attributes & !ATTRIBUTE_TRANSACTIONAL,
-        ..*source
+        ..moved
     }
 }
 

@@ -11,15 +11,18 @@
 #![forbid(unsafe_code)]
 
 mod aborted;
+mod backlog;
 mod cleaner;
 pub mod filter;
 pub mod key_map;
+mod laggards;
 mod pace;
 mod pass;
 mod policy;
 mod reader;
 
 pub use cleaner::{Cleaner, CleanerConfig, Host, Progress, Report, Status, Totals};
+pub use laggards::Follower;
 pub use pace::Pace;
 pub use pass::Obstacle;
 pub use policy::{Request, Settings};

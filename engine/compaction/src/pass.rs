@@ -1,7 +1,8 @@
 //! One pass over one log.
 //!
 //! 1. **Map** each key of the dirty range to its last offset, until the map is full.
-//! 2. **Filter** the generation and that range into a draft.
+//! 2. **Filter** the generation and that range into a draft. If the disk could not take all of the input, a
+//!    dry run measures the output first. If that does not fit either, the range is halved.
 //! 3. **Swap**: the draft becomes the generation, once the followers have the range.
 
 use highwater_base::disk::{DiskError, DiskRequest};
@@ -12,8 +13,10 @@ use highwater_store::{LogId, Store};
 use highwater_wire::record_stream::StreamError;
 
 use crate::aborted::Aborted;
+use crate::backlog::Speed;
 use crate::filter::{Filter, Rules};
 use crate::key_map::KeyMap;
+use crate::policy::SMALL_BYTES;
 use crate::reader::{Absent, Next, Reader};
 use crate::{Budget, Host};
 
@@ -70,6 +73,9 @@ pub(crate) struct Plan {
     pub rewrites: bool,
     pub counter: u32,
     pub keys_max: usize,
+    /// The disk is filling up, so the pass gets the greatest share of the core.
+    pub is_urgent: bool,
+    pub began_ns: u64,
     /// Two words of the map's secret, and the nonce.
     pub random: [u64; 3],
 }
@@ -86,6 +92,8 @@ pub(crate) enum Step {
 #[derive(Debug)]
 enum Phase {
     Mapping,
+    /// Counts the bytes of the output.
+    Measuring(u64),
     Filtering(Box<GenerationWriter>),
     /// The draft is being finished. It waits for followers until this time.
     Syncing(u64),
@@ -104,11 +112,16 @@ pub(crate) struct Pass {
     filter: Filter,
     rules: Rules,
     aborted: Aborted,
-    /// The last batch that was mapped is dropped. A generation ends with a record, and so before it.
+    /// The last batch that was mapped is dropped. A generation ends with a record or a marker, before it.
     ends_with_dropped: bool,
     /// The range has ended early for want of memory or space, so another pass has to follow.
     pub has_more: bool,
+    /// The range has ended early at a batch that is younger than the minimum lag.
+    pub has_young: bool,
+    /// Of the batches that were mapped, and their limit.
     dirty_bytes: u64,
+    dirty_bytes_max: u64,
+    pub speed: Speed,
     pub read_bytes: u64,
     pub written_bytes: u64,
 }
@@ -141,7 +154,10 @@ impl Pass {
             aborted: Aborted::upto(store, plan.log, plan.upto),
             ends_with_dropped: false,
             has_more: false,
+            has_young: false,
             dirty_bytes: 0,
+            dirty_bytes_max: u64::MAX,
+            speed: Speed::default(),
             read_bytes: 0,
             written_bytes: 0,
         }
@@ -155,6 +171,7 @@ impl Pass {
         };
         match self.phase {
             Phase::Mapping => share(self.map.from()),
+            Phase::Measuring(_) => 33,
             Phase::Filtering(_) => 33 + 2 * share(self.rules.start),
             Phase::Syncing(_) | Phase::Swapping => 99,
         }
@@ -204,10 +221,18 @@ impl Pass {
             (Phase::Mapping, _) => match self.map_on(store, budget)? {
                 // The filter has a reader of its own, which must not get this one's bytes.
                 Step::Done if is_reading => Ok(Step::Waits),
-                Step::Done => self.begin_filtering(store),
+                Step::Done => self.end_mapping(store),
                 step => Ok(step),
             },
-            (Phase::Filtering(_), Some(DraftState::Open)) => self.filter_on(now, store, budget),
+            (Phase::Measuring(_), _) => match self.filter_on(store, budget)? {
+                Step::Done if is_reading => Ok(Step::Waits),
+                Step::Done => self.end_measuring(store),
+                step => Ok(step),
+            },
+            (Phase::Filtering(_), Some(DraftState::Open)) => match self.filter_on(store, budget)? {
+                Step::Done => self.end_filtering(now, store),
+                step => Ok(step),
+            },
             (&Phase::Syncing(until_ns), Some(DraftState::Ready)) => {
                 let may_swap = now.reached(until_ns) || host.is_replicated(log, self.rules.base);
                 if may_swap && store.adopt_draft(log) {
@@ -232,9 +257,6 @@ impl Pass {
     }
 
     fn map_on(&mut self, store: &Store, budget: &mut Budget) -> Result<Step, Obstacle> {
-        let clean_bytes = store
-            .generation(self.plan.log)
-            .map_or(0, |it| it.data_bytes);
         let absent = self.absent(store);
         while budget.lasts() {
             if self.map.grow() {
@@ -245,8 +267,10 @@ impl Pass {
             let (header, batch) = match self.reader.peek(&absent) {
                 Next::Batch(header, batch) if self.aborted.drops(&header) => {
                     budget.spend(batch.len() / 8);
-                    self.reader.advance(&header);
-                    self.ends_with_dropped = true;
+                    let may_end = header.is_control() && !mutant("K30");
+                    let is_young = header.max_timestamp > self.plan.youngest_ms;
+                    self.has_young |= is_young;
+                    self.advance_mapping(&header, may_end && !is_young);
                     continue;
                 }
                 Next::Batch(header, batch) => (header, batch),
@@ -263,9 +287,10 @@ impl Pass {
             if self.filter.is_between_batches() {
                 let records = header.record_count as usize;
                 let fits = self.map.has_room(records, header.next_offset());
-                let bytes = clean_bytes + self.dirty_bytes + batch.len() as u64;
+                let bytes = self.dirty_bytes + batch.len() as u64;
                 let is_young = header.max_timestamp > self.plan.youngest_ms;
-                if is_young || !is_first && (!fits || with_slack(bytes) > store.spare_bytes()) {
+                if is_young || !is_first && (!fits || bytes > self.dirty_bytes_max) {
+                    self.has_young |= is_young;
                     (self.has_more, self.reader.end) = (!is_young, self.rules.base);
                     continue;
                 } else if !fits {
@@ -280,23 +305,62 @@ impl Pass {
                 .map((&header, batch), (&mut self.map, &self.rules), budget);
             if mapped.map_err(undecodable(&header))? {
                 self.dirty_bytes += batch.len() as u64;
-                self.rules.base = header.next_offset();
-                self.ends_with_dropped = false;
-                self.rules.epoch = Epoch(header.partition_leader_epoch as u32);
-                self.reader.advance(&header);
+                self.advance_mapping(&header, true);
             }
         }
         Ok(Step::GoesOn)
     }
 
-    fn begin_filtering(&mut self, store: &mut Store) -> Result<Step, Obstacle> {
+    /// A batch is mapped or dropped. `may_end`: the generation can end with it.
+    fn advance_mapping(&mut self, header: &BatchHeader, may_end: bool) {
+        if may_end {
+            self.rules.base = header.next_offset();
+            self.rules.epoch = Epoch(header.partition_leader_epoch as u32);
+        }
+        self.ends_with_dropped = !may_end;
+        self.speed.bytes += header.total_bytes() as u64;
+        self.reader.advance(header);
+    }
+
+    fn clean_bytes(&self, store: &Store) -> u64 {
+        store
+            .generation(self.plan.log)
+            .map_or(0, |it| it.data_bytes)
+    }
+
+    fn end_mapping(&mut self, store: &mut Store) -> Result<Step, Obstacle> {
         let (log, base) = (self.plan.log, self.rules.base);
         self.rules.start = store.log_start(log);
         if base <= self.rules.start || base <= store.live_start(log) && !self.plan.rewrites {
             return Ok(Step::Done);
         }
+        let bytes = with_slack(self.clean_bytes(store) + self.dirty_bytes);
+        if bytes <= store.draft_space().spare_bytes {
+            return self.begin_draft(store, bytes);
+        }
+        Ok(self.begin_output(Phase::Measuring(0)))
+    }
+
+    fn end_measuring(&mut self, store: &mut Store) -> Result<Step, Obstacle> {
+        let Phase::Measuring(bytes) = self.phase else {
+            unreachable!("the caller has seen the phase");
+        };
+        let dirty_bytes = self.dirty_bytes.min(self.dirty_bytes_max);
+        let may_shrink = dirty_bytes > SMALL_BYTES
+            && self.clean_bytes(store) < store.draft_space().reclaiming_bytes;
+        match self.begin_draft(store, with_slack(bytes)) {
+            Err(Obstacle::NoSpace(_)) if may_shrink => {
+                *self = Pass::new(store, self.plan);
+                self.dirty_bytes_max = dirty_bytes / 2;
+                Ok(Step::GoesOn)
+            }
+            result => result,
+        }
+    }
+
+    fn begin_draft(&mut self, store: &mut Store, bytes: u64) -> Result<Step, Obstacle> {
         let id = GenerationId {
-            base,
+            base: self.rules.base,
             counter: if mutant("K19") { 1 } else { self.plan.counter },
             nonce: if mutant("K19") {
                 0
@@ -304,33 +368,38 @@ impl Pass {
                 self.plan.random[2] as u32
             },
         };
-        let bytes =
-            with_slack(store.generation(log).map_or(0, |it| it.data_bytes) + self.dirty_bytes);
-        let writer = GenerationWriter::begin(store, log, (id, self.rules.epoch), bytes)?;
-        (self.id, self.phase) = (Some(id), Phase::Filtering(Box::new(writer)));
-        self.reader = Reader::new(self.rules.start, base);
-        self.filter.begin_output(self.rules.start);
-        Ok(Step::GoesOn)
+        let writer = GenerationWriter::begin(store, self.plan.log, (id, self.rules.epoch), bytes)?;
+        self.id = Some(id);
+        Ok(self.begin_output(Phase::Filtering(Box::new(writer))))
     }
 
-    fn filter_on(
-        &mut self,
-        now: Now,
-        store: &mut Store,
-        budget: &mut Budget,
-    ) -> Result<Step, Obstacle> {
-        let (absent, start) = (self.absent(store), store.log_start(self.plan.log));
-        let Phase::Filtering(writer) = &mut self.phase else {
-            unreachable!("the caller has seen the phase");
+    fn begin_output(&mut self, phase: Phase) -> Step {
+        self.phase = phase;
+        self.reader = Reader::new(self.rules.start, self.rules.base);
+        self.filter.begin_output(self.rules.start);
+        Step::GoesOn
+    }
+
+    fn filter_on(&mut self, store: &mut Store, budget: &mut Budget) -> Result<Step, Obstacle> {
+        let absent = self.absent(store);
+        let mut sink = |header: &BatchHeader, batch: &[u8]| match &mut self.phase {
+            Phase::Measuring(bytes) => *bytes += batch.len() as u64,
+            Phase::Filtering(writer) => {
+                self.written_bytes += batch.len() as u64;
+                writer.append(store, header, batch);
+            }
+            Phase::Mapping | Phase::Syncing(_) | Phase::Swapping => {
+                unreachable!("it has no output")
+            }
         };
-        let mut sink = |header: &BatchHeader, batch: &[u8]| {
-            self.written_bytes += batch.len() as u64;
-            writer.append(store, header, batch);
-        };
+        let is_last_marker =
+            |it: &BatchHeader| it.is_control() && it.next_offset() == self.rules.base;
         loop {
             let (header, batch) = match self.reader.peek(&absent) {
                 _ if !budget.lasts() => return Ok(Step::GoesOn),
-                Next::Batch(header, batch) if self.aborted.drops(&header) => {
+                Next::Batch(header, batch)
+                    if self.aborted.drops(&header) && !is_last_marker(&header) =>
+                {
                     budget.spend(batch.len() / 8);
                     self.reader.advance(&header);
                     continue;
@@ -352,6 +421,12 @@ impl Pass {
                 self.reader.advance(&header);
             }
         }
+        self.filter.finish(&self.rules, &mut sink);
+        Ok(Step::Done)
+    }
+
+    fn end_filtering(&mut self, now: Now, store: &mut Store) -> Result<Step, Obstacle> {
+        let start = store.log_start(self.plan.log);
         if start >= self.rules.base {
             return Err(Obstacle::Outdated);
         }
@@ -362,7 +437,7 @@ impl Pass {
                 false => Obstacle::Mismatch(self.map.keys(), self.filter.mapped),
             });
         }
-        self.filter.finish(&self.rules, &mut sink);
+        self.speed.took_ns = now.monotonic_ns - self.plan.began_ns;
         let syncing = Phase::Syncing(now.plus_ms(FOLLOWER_WAIT_MS));
         if let Phase::Filtering(writer) = std::mem::replace(&mut self.phase, syncing) {
             writer.finish(store, self.filter.has_tombstones);

@@ -2,9 +2,21 @@
 //!
 //! Kafka never cleans its active segment, and applications count on that. Segments here start small, so a
 //! sealed one is cleaned only once Kafka's would have been sealed: by `segment.bytes` or `segment.ms`.
+//!
+//! A pass rewrites the whole generation. Unless as many new bytes pay for that, it follows the previous
+//! pass only after a time in proportion to the generation's size.
 
+use highwater_base::mutants::mutant;
 use highwater_base::{Now, Offset, Timestamp};
 use highwater_store::generation::{DirtySegment, GenerationInfo};
+use highwater_store::{LogId, Store};
+
+/// Passes that new bytes do not pay for rewrite a log at this rate at most: 10 MB/s.
+const REWRITTEN_BYTES_PER_MS: u64 = 10_000;
+/// The same for records that were overdue when they arrived, until they have been here for the maximum lag.
+const EARLY_BYTES_PER_MS: u64 = 100;
+/// Fewer bytes are neither a backlog nor worth a pass for the sake of disk space.
+pub(crate) const SMALL_BYTES: u64 = 1 << 20;
 
 /// A topic's settings under Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,6 +46,41 @@ pub(crate) struct Facts<'a> {
     pub generation: Option<GenerationInfo>,
     pub dirty: &'a [DirtySegment],
     pub committed: Offset,
+    /// The time since this replica's last pass over the log.
+    pub rested_ms: u64,
+    /// The size of all its segments, including batches below the base that share one with later batches.
+    pub stored_bytes: u64,
+    /// The free space of the disk, without the headroom.
+    pub spare_bytes: u64,
+}
+
+impl Facts<'_> {
+    pub fn clean_bytes(&self) -> u64 {
+        self.generation.map_or(0, |it| it.data_bytes)
+    }
+
+    /// An estimate of the live log's bytes from an offset on.
+    pub fn dirty_bytes_from(&self, from: Offset) -> u64 {
+        let bytes = |it: &DirtySegment| {
+            let share =
+                (it.to.0 - from.max(it.from).0) as f64 / (it.to.0 - it.from.0).max(1) as f64;
+            (it.bytes as f64 * share) as u64
+        };
+        self.dirty.iter().filter(|it| it.to > from).map(bytes).sum()
+    }
+
+    /// Whether a pass may free a fair amount, and the log could not double on this disk.
+    pub fn is_short_of_space(&self) -> bool {
+        let clean_bytes = self.clean_bytes();
+        let enough = clean_bytes + SMALL_BYTES.max(clean_bytes / 4);
+        self.spare_bytes < self.stored_bytes
+            && self.stored_bytes >= enough + self.dirty_bytes_from(self.committed)
+    }
+
+    /// Whether that pass needs the headroom already, so that it must not wait for any follower.
+    pub fn is_out_of_space(&self) -> bool {
+        self.is_short_of_space() && self.spare_bytes <= self.clean_bytes()
+    }
 }
 
 impl Settings {
@@ -55,25 +102,58 @@ impl Settings {
                 .map_or(-1, |it| it.max_timestamp)
                 .min(first.max_timestamp),
         );
-        if now.wall_ms.saturating_sub(oldest_ms) > self.max_lag_ms {
-            return Some(facts.committed).filter(|end| *end > first.from);
-        }
         let dirty_bytes: u64 = facts.dirty.iter().map(|it| it.bytes).sum();
+        let clean_bytes = facts.clean_bytes();
+        let all = Some(facts.committed).filter(|end| *end > first.from);
+        let (bytes, end) = self.cleanable(now, facts.dirty.iter().copied(), facts.committed);
+        let is_paid = bytes >= clean_bytes || mutant("K29");
+        if !is_paid
+            && facts.rested_ms < clean_bytes / REWRITTEN_BYTES_PER_MS
+            && !facts.is_out_of_space()
+        {
+            return None;
+        }
+        let rest_ms = (clean_bytes / EARLY_BYTES_PER_MS).min(self.max_lag_ms as u64);
+        let is_overdue = now.wall_ms.saturating_sub(oldest_ms) > self.max_lag_ms;
+        let frees_space = facts.is_short_of_space() && first.max_timestamp <= self.youngest_ms(now);
+        if frees_space || is_overdue && (is_paid || facts.rested_ms >= rest_ms) {
+            return all;
+        }
         if dirty_bytes < self.segment_bytes
             && last.max_timestamp.saturating_sub(oldest_ms) <= self.segment_ms
         {
             return None;
         }
-        let is_cleanable = |it: &&DirtySegment| {
-            it.to <= facts.committed && it.max_timestamp <= self.youngest_ms(now)
-        };
-        let cleanable = facts.dirty[..facts.dirty.len() - 1]
-            .iter()
-            .take_while(is_cleanable);
-        let (bytes, end) =
-            cleanable.fold((0, None), |(bytes, _), it| (bytes + it.bytes, Some(it.to)));
-        let total_bytes = bytes + facts.generation.map_or(0, |it| it.data_bytes);
-        end.filter(|_| bytes as f64 > self.min_dirty_ratio * total_bytes as f64)
+        end.filter(|_| bytes as f64 > self.min_dirty_ratio * (bytes + clean_bytes) as f64)
+    }
+
+    /// The bytes and the end of the sealed segments that a pass may take.
+    fn cleanable(
+        &self,
+        now: Now,
+        dirty: impl Iterator<Item = DirtySegment>,
+        committed: Offset,
+    ) -> (u64, Option<Offset>) {
+        let (mut bytes, mut end) = (0, None);
+        let mut dirty = dirty.peekable();
+        while let Some(segment) = dirty.next()
+            && dirty.peek().is_some()
+            && segment.to <= committed
+            && segment.max_timestamp <= self.youngest_ms(now)
+        {
+            bytes += segment.bytes;
+            end = Some(segment.to);
+        }
+        (bytes, end)
+    }
+
+    /// The cleanable bytes of a log, in percent of those that make a pass due and pay for it.
+    pub(crate) fn backlog_percent(&self, now: Now, store: &Store, log: LogId) -> u64 {
+        let (bytes, _) = self.cleanable(now, store.dirty_segments(log), store.stable_end(log));
+        let clean_bytes = store.generation(log).map_or(0, |it| it.data_bytes);
+        let ratio = self.min_dirty_ratio.max(0.5);
+        let due_bytes = (clean_bytes.max(1) as f64 * ratio / (1.0 - ratio)) as u64;
+        bytes * 100 / due_bytes.max(self.segment_bytes).max(SMALL_BYTES)
     }
 }
 
@@ -113,6 +193,9 @@ mod tests {
             generation,
             dirty: &dirty,
             committed: Offset(sizes.len() as i64 * 10 + 10),
+            rested_ms: u64::MAX,
+            stored_bytes: 0,
+            spare_bytes: u64::MAX,
         };
         settings
             .due_upto(

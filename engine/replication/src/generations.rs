@@ -47,6 +47,8 @@ struct Known {
     announce_at_ns: Option<u64>,
     /// Until then another replica counts as copying this one's generation.
     copied_until_ns: u64,
+    /// The number of pieces that each other replica was sent.
+    supplied: BTreeMap<NodeId, u64>,
     /// The last copy that failed, how often it has, and when it is tried again.
     failure: Option<(GenerationId, u32, u64)>,
 }
@@ -234,6 +236,15 @@ impl Replicator {
                 .logs
                 .get(&log)
                 .is_some_and(|it| !now.reached(it.copied_until_ns))
+    }
+
+    /// The number of pieces of a log's generations that a node was sent.
+    #[must_use]
+    pub fn supplied_pieces(&self, log: LogId, to: NodeId) -> u64 {
+        let known = self.local.generations.logs.get(&log);
+        known
+            .and_then(|it| it.supplied.get(&to).copied())
+            .unwrap_or(0)
     }
 
     /// The lowest base that another replica has had for `delete.retention.ms`, and that replica.

@@ -7,12 +7,14 @@
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
+use highwater_base::transaction::MARKER_BYTES;
 use highwater_base::{Now, Offset};
 
 use crate::log::{LogId, Quorum};
 use crate::log_queue::LogQueue;
 use crate::segment::{FileState, block_ceil};
-use crate::store::{Store, StoreEvent};
+use crate::shutdown::Shutdown;
+use crate::store::{AppendError, Store, StoreEvent};
 
 /// How long a full disk is left alone.
 const RETRY_MS: u64 = 500;
@@ -129,6 +131,47 @@ impl FullDisk {
 }
 
 impl Store {
+    /// Keeps the end of a compacted log's last segment for the markers of its open transactions, while the
+    /// disk may have no space for another. Without those markers no pass could free the disk. A replicated
+    /// log does not do this, so that its leadership moves to a node with space.
+    ///
+    /// # Errors
+    /// `DiskFull` if a batch of `bytes` has to wait for the next segment's file.
+    pub fn keep_room_for_markers(
+        &mut self,
+        now: Now,
+        log: LogId,
+        bytes: usize,
+    ) -> Result<(), AppendError> {
+        let state = &self.logs[log];
+        let is_tight = state.room.size_quartered > 0 || self.draft_space().spare_bytes == 0;
+        if !is_tight
+            || state.ends.quorum() != Quorum::OfOne
+            || state.room.is_short()
+            || mutant("K31")
+        {
+            return Ok(());
+        }
+        let marker_bytes = (self.open_transactions(log).count() * MARKER_BYTES) as u64;
+        let is_filled = state.segments.active().is_some_and(|it| {
+            it.file.state == FileState::Ready
+                && it.end_position + bytes as u64 + block_ceil(marker_bytes) > it.file.size_bytes
+        });
+        let prepared = state.segments.prepared.as_ref().map(|file| file.state);
+        if marker_bytes == 0 || !is_filled || prepared == Some(FileState::Ready) {
+            return Ok(());
+        }
+        let is_serving = self.shutdown == Shutdown::Serving && state.truncation.is_none();
+        if prepared.is_none()
+            && is_serving
+            && self.creating.may_prepare()
+            && self.full_disk.may_try(now)
+        {
+            self.create_prepared(log);
+        }
+        Err(AppendError::DiskFull)
+    }
+
     /// The file of the segment at `base` could not be created, nor can those after it. What was appended
     /// to them is not durable: in a quorum of one it is taken back. Other replicas may have it, and then
     /// it waits for room.

@@ -15,6 +15,7 @@
 mod draft;
 pub mod manifest;
 mod pieces;
+mod space;
 mod swap;
 pub(crate) mod times;
 mod writer;
@@ -27,6 +28,7 @@ use highwater_base::{GenerationId, Now, Offset, Timestamp};
 pub use self::draft::{DraftError, DraftState};
 pub use self::manifest::{Manifest, Piece};
 pub use self::pieces::PieceError;
+pub use self::space::DraftSpace;
 pub use self::writer::GenerationWriter;
 use crate::log::Log;
 use crate::segment::HEADER_BLOCK_BYTES;
@@ -81,8 +83,7 @@ pub(crate) struct Compacted {
 pub(crate) struct Generations {
     drafts: BTreeMap<LogId, draft::Draft>,
     reads: pieces::Reads,
-    /// See [`Store::set_spare_bytes`].
-    spare_bytes: Option<u64>,
+    space: DraftSpace,
 }
 
 /// What the host may know of a generation.
@@ -176,20 +177,6 @@ impl Store {
         compacted.map_or(Offset::ZERO, |it| {
             it.times.reached_by(now.wall_ms.saturating_sub(age_ms))
         })
-    }
-
-    /// How much of the disk new generations may take; without a call, any amount.
-    pub fn set_spare_bytes(&mut self, bytes: u64) {
-        self.generations.spare_bytes = Some(bytes);
-    }
-
-    /// See [`Store::set_spare_bytes`]. Nothing is spare while a log waits for room.
-    #[must_use]
-    pub fn spare_bytes(&self) -> u64 {
-        match self.lacks_room() {
-            true => 0,
-            false => self.generations.spare_bytes.unwrap_or(u64::MAX),
-        }
     }
 
     /// No replica has what is corrupt in the generation. Returns whether that is news.

@@ -50,7 +50,6 @@ fn id(base: i64) -> GenerationId {
 /// Passes a draft in which all records survive to the store. Nothing is written yet.
 fn draft(world: &mut World, log: LogId, base: i64) {
     let store = &mut world.store;
-    store.set_spare_bytes(u64::MAX);
     let mut writer =
         GenerationWriter::begin(store, log, (id(base), Epoch(0)), 1 << 20).expect("room");
     for offset in 0..base {

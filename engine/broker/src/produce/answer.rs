@@ -44,6 +44,10 @@ pub(super) fn answer(
     let mut bytes = out.take_bytes();
     let mut encoder = ProduceResponseEncoder::new(request.version);
     encoder.throttle_ms = core.throttle_ms(request);
+    if pending.paused_until_ns > core.meters.now_ns {
+        let pause_ms = (pending.paused_until_ns - core.meters.now_ns) / 1_000_000;
+        encoder.throttle_ms = encoder.throttle_ms.max(pause_ms as i32);
+    }
     encoder.stage_times = pending
         .wants_stage_times
         .then(|| stage_times(pending, took_ns));

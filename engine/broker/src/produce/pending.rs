@@ -51,6 +51,8 @@ pub struct PendingProduce {
     /// When the request arrived at the core its client is connected to.
     pub arrived_ns: u64,
     pub wants_stage_times: bool,
+    /// Until when its connection is paused for compaction; usually zero.
+    pub paused_until_ns: u64,
     pub missing: usize,
     pub topics: Vec<TopicSpan>,
     /// The names of all topics, one after the other.
@@ -70,6 +72,7 @@ impl PendingProduce {
             deadline_ns: None,
             arrived_ns: 0,
             wants_stage_times: false,
+            paused_until_ns: 0,
             missing: 0,
             topics: Vec::new(),
             names: Vec::new(),
@@ -87,6 +90,7 @@ impl PendingProduce {
 
     /// Makes it ready for another request; its memory stays.
     pub fn clear(&mut self) {
+        self.paused_until_ns = 0;
         self.topics.clear();
         self.names.clear();
         self.results.clear();
@@ -125,6 +129,7 @@ impl ProduceResult {
             log_append_time: -1,
             log_start: -1,
             storing_ns: (0, 0),
+            paused_until_ns: 0,
         }
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn deadline_ns(now: Now, timeout_ms: i32) -> u64 {
 }
 
 impl Produces {
-    /// Answers the requests whose time is over. What they wait for goes on.
+    /// Answers the requests whose time is over, and ends pauses. What the requests wait for goes on.
     pub fn expire(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
         if !self.look_at_ns.is_some_and(|at_ns| now.reached(at_ns)) {
             return;
@@ -50,7 +50,11 @@ impl Produces {
             }
         }
         let soonest_ns = now.plus_ms(LOOK_INTERVAL_MS);
-        self.look_at_ns = next_ns.map(|next| next.max(soonest_ns));
+        let timeout_ns = next_ns.map(|next| next.max(soonest_ns));
+        self.look_at_ns = timeout_ns
+            .into_iter()
+            .chain(self.pauses.expire(now, out))
+            .min();
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct Progress {
     /// No probe is sent before this time.
     held_until_ns: u64,
     /// Its last reported durable end, in any epoch, and the first probe since that has grown.
-    durable: Offset,
+    pub durable: Offset,
     stuck_since_ns: Option<u64>,
     /// It has promised a later epoch.
     pub is_outbid: bool,

@@ -396,6 +396,13 @@ impl Replica {
             .map(|it| (it.follower.node, it.matched))
     }
 
+    /// The durable end that each follower has last reported, even before it holds this epoch.
+    pub fn reported_ends(&self) -> impl Iterator<Item = (NodeId, Offset)> {
+        self.led_progress()
+            .iter()
+            .map(|it| (it.follower.node, it.durable))
+    }
+
     /// Another node can be reached, for the first time or again.
     pub fn peer_up(
         &mut self,

@@ -12,7 +12,8 @@ use highwater_store::{LogId, Store};
 use crate::local::Local;
 use crate::{Replicator, Step};
 
-/// A replica counts as copying for so long after it has asked for a piece that can be sent.
+/// A replica counts as copying for so long after it has asked for a piece that can be sent. Under a
+/// throttle only a piece that is sent counts, or a rate of zero would stop compaction.
 const COPYING_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
@@ -76,11 +77,12 @@ impl Local {
     ) {
         let supply = &mut self.generations.supply;
         let manifest = step.store.manifest(log, name.id).map_err(refusal);
+        let is_throttled = name.range.is_some() && self.replicas.is_throttled(log, to);
         if let Some(known) = self
             .generations
             .logs
             .get_mut(&log)
-            .filter(|_| manifest.is_ok())
+            .filter(|_| manifest.is_ok() && !is_throttled)
         {
             known.copied_until_ns = step.now.plus_ms(COPYING_MS);
         }
@@ -112,6 +114,10 @@ impl Local {
         };
         let bytes = bytes.as_ref().map_err(|error| refusal(*error));
         if to != self.me.node {
+            if let Some(known) = generations.logs.get_mut(&log).filter(|_| bytes.is_ok()) {
+                known.copied_until_ns = now.plus_ms(COPYING_MS);
+                *known.supplied.entry(to).or_default() += 1;
+            }
             generations.supply.responses.push((
                 log,
                 to,

@@ -1,6 +1,6 @@
 //! At the end of each turn, leaders read what their followers lack from the store.
 
-use highwater_base::{NodeId, Now};
+use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::Incarnation;
 use highwater_store::{LogId, ReadError, Store};
 
@@ -42,6 +42,19 @@ impl Replicas {
             self.throttle.sent(now, stream, bytes);
         }
         is_admitted
+    }
+
+    /// Whether an operator's throttle limits what a follower is sent.
+    #[must_use]
+    pub fn is_throttled(&self, log: LogId, node: NodeId) -> bool {
+        self.throttle.applies(log, node) && !self.replica(log).is_some_and(|it| it.counts(node))
+    }
+
+    /// The durable end that each follower has last reported, in any epoch.
+    pub fn reported_ends(&self, log: LogId) -> impl Iterator<Item = (NodeId, Offset)> {
+        self.replica(log)
+            .into_iter()
+            .flat_map(|it| it.reported_ends())
     }
 
     fn follower(&mut self, log: LogId, at: usize) -> Option<Incarnation> {

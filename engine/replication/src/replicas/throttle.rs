@@ -76,6 +76,11 @@ impl Throttle {
         )
     }
 
+    /// Whether any rate holds for a replica.
+    pub fn applies(&self, log: LogId, node: NodeId) -> bool {
+        self.rates(log, node) != (None, None)
+    }
+
     /// How many bytes a replica may get at once now, and no more than `bytes_max`. Nothing while it has to
     /// wait; its log is told then.
     pub fn allow(

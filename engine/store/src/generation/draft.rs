@@ -76,6 +76,8 @@ pub(super) struct Draft {
     pub id: GenerationId,
     pub phase: Phase,
     is_repair: bool,
+    /// It frees more than it takes: see `space`.
+    reclaims: bool,
     pub steps: VecDeque<Step>,
     in_flight: Option<Step>,
     file: Option<FileId>,
@@ -100,15 +102,18 @@ impl Store {
         bytes: u64,
     ) -> Result<(), DraftError> {
         let is_repair = self.generation_id(log) == Some(id);
+        let reclaims = !is_repair && bytes < self.replaced_bytes(log, id.base);
+        let missing = self.missing_bytes(bytes, reclaims);
         if self.generations.drafts.contains_key(&log) {
             return Err(DraftError::Busy);
-        } else if bytes > self.spare_bytes() && !is_repair {
-            return Err(DraftError::NoSpace(bytes - self.spare_bytes()));
+        } else if missing > 0 && !is_repair {
+            return Err(DraftError::NoSpace(missing));
         }
         let draft = Draft {
             id,
             phase: Phase::Writing,
             is_repair,
+            reclaims,
             steps: VecDeque::from_iter((!is_repair).then_some(Step::Clear)),
             in_flight: None,
             file: None,
@@ -246,11 +251,14 @@ impl Store {
             return;
         };
         let (id, is_repair, file) = (draft.id, draft.is_repair, draft.file);
+        let reclaims = draft.reclaims;
         let directory = generation_directory(&self.logs[log].directory(), id);
         let open = || file.expect("a file is created first");
         let operation = match &step {
-            Step::Create(.., bytes) if *bytes > self.spare_bytes() && !is_repair => {
-                return self.fail_draft(log, DraftError::NoSpace(bytes - self.spare_bytes()));
+            &Step::Create(.., bytes)
+                if !is_repair && let missing @ 1.. = self.missing_bytes(bytes, reclaims) =>
+            {
+                return self.fail_draft(log, DraftError::NoSpace(missing));
             }
             Step::Clear => {
                 self.removals.take(&directory);
@@ -270,7 +278,7 @@ impl Store {
                     size_bytes,
                     first_block,
                     first_len: BLOCK_BYTES,
-                    is_essential: false,
+                    is_essential: reclaims,
                 }
             }
             Step::Write(position, buffer) => DiskOperation::Write {
