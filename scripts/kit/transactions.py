@@ -1,5 +1,6 @@
 """Transactional requests as they are on the wire, in both versions of KIP-890."""
 
+import itertools
 import struct
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -12,12 +13,15 @@ from .records import COVERED_AT, record_batch, with_right_crc
 from .waiting import until
 
 TRANSACTIONAL = 0x10
-RETRIED = (*COORDINATOR_NOT_READY, Error.CONCURRENT_TRANSACTIONS, Error.NOT_ENOUGH_REPLICAS)
+RETRIED = (
+    *COORDINATOR_NOT_READY, Error.CONCURRENT_TRANSACTIONS, Error.NOT_ENOUGH_REPLICAS,
+    Error.NOT_LEADER_OR_FOLLOWER,
+)
 
 
 @dataclass
 class Producer:
-    """Writes to partition 0 of a topic on a single node. Requests return their error codes."""
+    """Writes to partition 0 of a topic, trying each address in turn. Requests return error codes."""
 
     address: str
     id: str
@@ -28,8 +32,10 @@ class Producer:
     sequence: int = 0
 
     def _call(self, api: int, version: int, body: bytes, code_at: int = 5) -> tuple[int, Reader]:
+        addresses = itertools.cycle(self.address.split(","))
+
         def attempt() -> tuple[int, Reader] | None:
-            with Connection.to(self.address) as connection:
+            with Connection.to(next(addresses)) as connection:
                 request = b"\0" + compact_string(self.id) + body + b"\0"
                 response = connection.call(api, version, request)
             reader = Reader(response, code_at % len(response))
@@ -46,7 +52,7 @@ class Producer:
         return b"\2" + bytes(compact_string(self.topic)) + b"\2" + bytes(4)
 
     def init(self, timeout_ms: int = 60_000) -> int:
-        with Connection.to(self.address) as connection:
+        with Connection.to(self.address.split(",")[0]) as connection:
             for kind in (b"\0", b"\1"):
                 connection.call(Api.FIND_COORDINATOR, 1, string("any") + kind)
         body = struct.pack(">i", timeout_ms) + self._identity()
