@@ -21,7 +21,7 @@ RETRIED = (
 
 @dataclass
 class Producer:
-    """Writes to partition 0 of a topic, trying each address in turn. Requests return error codes."""
+    """Writes to partition 0 of a topic, trying each address. Requests return error codes."""
 
     address: str
     id: str
