@@ -40,13 +40,6 @@ const REWRITE_RECORDS_MIN: usize = 5000;
 pub type Transactions = Host<TransactionCoordinator>;
 
 impl Transactions {
-    pub fn of_node(config: &NodeConfig, cores: usize) -> Transactions {
-        Transactions::with_limits(
-            config,
-            &client_state::Totals::default().limits(config, cores),
-        )
-    }
-
     pub fn with_limits(config: &NodeConfig, limits: &client_state::Limits) -> Transactions {
         let limits = Limits {
             ids: limits.transactional_ids.clone(),

@@ -197,6 +197,11 @@ impl Core {
             .outstanding
             .entry(ticket)
             .and_modify(|it| it.sent_to = leader);
+        let due_ns = match self.calls.outstanding[&ticket].purpose {
+            // An earlier release logs each inquiry and never replies.
+            Purpose::Inquire { until_ns, .. } => until_ns,
+            Purpose::Verify { .. } | Purpose::Mark { .. } => now.plus_ms(SILENCE_MS),
+        };
         match leader.is_some_and(|(node, leader_epoch)| {
             self.transmit(
                 node,
@@ -212,7 +217,7 @@ impl Core {
                 out,
             )
         }) {
-            true => self.calls.set_due(ticket, now.plus_ms(SILENCE_MS)),
+            true => self.calls.set_due(ticket, due_ns),
             false => self.calls.back_off(now, ticket),
         }
     }
