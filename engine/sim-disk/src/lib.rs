@@ -7,6 +7,7 @@
 //! | `media` | files as they are read and as power loss leaves them, the cache between the two, flushes |
 //! | `names` | names as the kernel knows them and as power loss leaves them |
 //! | `fate` | what power loss makes of one write |
+//! | `volume` | the free space of a finite disk |
 //! | `port` | the requests of a running store |
 //! | `boot` | the blocking calls of recovery; power loss in the middle of one; bytes it must not touch |
 //!
@@ -23,6 +24,7 @@ pub mod media;
 pub mod names;
 pub mod pages;
 pub mod port;
+pub mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,6 +67,8 @@ pub struct SimDisk {
     pub modified_ms: i64,
     /// Creating a file fails with "no space".
     pub full: bool,
+    /// The size of the disk, if it is finite.
+    pub volume: Option<volume::Volume>,
     /// Essential files can be created nevertheless.
     pub has_reserve: bool,
     /// Not even a small file fits.

@@ -166,7 +166,9 @@ impl SimDisk {
         else {
             unreachable!("{operation:?} creates nothing");
         };
-        if self.full && !(*is_essential && self.has_reserve) {
+        if self.full && !(*is_essential && self.has_reserve)
+            || *size_bytes > self.room_for(*is_essential)
+        {
             return Err(DiskError::Full);
         }
         let name = self.created_as(*file)?;

@@ -121,6 +121,8 @@ pub struct Machines<S: Service> {
     pub hand_overs: u64,
     /// All wall clocks stop when the true one shows this.
     pub wall_ms_max: i64,
+    /// The true wall clock has skipped so much time.
+    pub skipped_ms: i64,
 }
 
 impl<S: Service> Machines<S> {
@@ -160,6 +162,7 @@ impl<S: Service> Machines<S> {
             allows_closing: true,
             hand_overs: 0,
             wall_ms_max: i64::MAX,
+            skipped_ms: 0,
         }
     }
 
@@ -402,7 +405,7 @@ impl<S: Service> Machines<S> {
 
     fn pass(&mut self, to_ns: u64) {
         self.now.monotonic_ns = self.now.monotonic_ns.max(to_ns);
-        let wall_ms = WALL_MS + (self.now.monotonic_ns / MS) as i64;
+        let wall_ms = WALL_MS + self.skipped_ms + (self.now.monotonic_ns / MS) as i64;
         self.now.wall_ms = wall_ms.min(self.wall_ms_max);
     }
 

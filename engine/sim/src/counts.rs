@@ -112,4 +112,13 @@ counts! {
     resets_to_generations: "resets to generations",
     corrupt_generations: "corrupt generations",
     purging_generations: "generations with purges",
+    abandoned_producers: "abandoned producers",
+    abandoned_ids: "abandoned transactional ids",
+    deleted_groups: "deleted groups",
+    throttled_moves: "throttled moves",
+    disks_full_of_garbage: "disks full of garbage",
+    disks_full_of_copies: "disks full of quarantined copies",
+    restored_topics: "restored topics",
+    accepted_losses: "accepted losses",
+    unclean_elections: "unclean elections",
 }

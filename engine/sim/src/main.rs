@@ -21,7 +21,19 @@ use tracing_subscriber::fmt::format::Writer;
 
 /// In so many seeds of the profile `mixed` everything happens that can.
 const SEEDS_OF_ALL_KINDS: u64 = 1_000;
-const OF_FORMATION: [&str; 3] = ["admissions", "returned disks", "automatic moves"];
+const OF_OTHER_PROFILES: [&str; 11] = [
+    "admissions",
+    "returned disks",
+    "automatic moves",
+    "abandoned producers",
+    "deleted groups",
+    "throttled moves",
+    "disks full of garbage",
+    "disks full of quarantined copies",
+    "restored topics",
+    "accepted losses",
+    "unclean elections",
+];
 /// Runs that have failed once, each with its cause.
 const KEPT_SEEDS: &str = include_str!("../kept-seeds.txt");
 
@@ -178,9 +190,11 @@ fn main() -> ExitCode {
     let (runs, seconds) = (plans.len(), started.elapsed().as_secs_f64());
     println!("{runs} runs in {seconds:.1} s: {counts}");
     let untried = match arguments.has_all_kinds() && failed.is_empty() {
-        // Only the profiles `compaction`, `formation` and `transactions` have these.
+        // Only the profiles `compaction`, `endurance`, `formation` and `transactions` have these.
         true => Vec::from_iter(counts.missing().into_iter().filter(|it| {
-            !it.contains("generations") && !it.contains("transaction") && !OF_FORMATION.contains(it)
+            !it.contains("generations")
+                && !it.contains("transaction")
+                && !OF_OTHER_PROFILES.contains(it)
         })),
         false => Vec::new(),
     };

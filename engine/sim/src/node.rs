@@ -16,8 +16,9 @@ use highwater_broker::shard::Shard;
 use highwater_gossip::discovery::{Admission, Applicant, Voter};
 use highwater_gossip::seeker::{Seeker, Start};
 use highwater_meta::config::NodeConfig;
-use highwater_port::VolumeGauge;
+use highwater_port::{VolumeGauge, VolumeSpace};
 use highwater_sim_disk::fate::Fate;
+use highwater_sim_disk::volume::Volume;
 use highwater_sim_disk::{Device, SimDisk};
 use highwater_sim_machines::network::Network;
 use highwater_store::{Barrier, LedgerImage, Superblock, forget_former_process, journal};
@@ -28,12 +29,21 @@ use crate::shape::{Shape, pick};
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 /// The default `retention.ms` of a node that differs from the others.
 const SHORT_RETENTION_MS: &str = "100";
+/// The sizes of finite disks.
+const VOLUME_MIB: [u64; 3] = [48, 64, 256];
+/// In the profile `endurance`: the memory for producers, and that for transactional ids.
+pub const CLIENT_MEMORY_BYTES: usize = 24 << 10;
 
 /// See the module.
 pub struct Node {
     machine: usize,
     config: NodeConfig,
     device: (Barrier, Device),
+    /// The most cores that its next process has.
+    pub cores_max: u64,
+    /// The size of its disks, if they are finite.
+    volume: Option<Volume>,
+    gauge: VolumeGauge,
     /// The machines that it was formatted with as voters; none for a standalone node.
     pub founders: Vec<usize>,
     /// With seeds: what its disk is formatted with, once it is.
@@ -68,6 +78,7 @@ pub fn rack_of(machine: usize) -> String {
 fn config(machine: usize, shape: &Shape) -> NodeConfig {
     let id = id_of(machine).0.to_string();
     let offsets_partitions = shape.offsets_partitions.to_string();
+    let memory_bytes = CLIENT_MEMORY_BYTES.to_string();
     let mut sets = vec![
         ("node_id", id.as_str()),
         ("tail_cache_mb", "16"),
@@ -99,6 +110,17 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
         // The directed situations choose the leaders and replicas themselves.
         false => sets.push(("balancer_mode", "off")),
     }
+    if shape.endurance.is_some() {
+        sets.extend(
+            ["producer_memory_bytes", "transactional_id_memory_bytes"]
+                .map(|key| (key, memory_bytes.as_str())),
+        );
+        sets.extend([
+            ("auto_create_topics", "false"),
+            ("log_retention_check_interval_ms", "200"),
+            ("balancer_delay_ms", "300"),
+        ]);
+    }
     if shape.scrubs {
         sets.push(("scrub_interval_hours", "0"));
     }
@@ -114,7 +136,7 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
             log_cleaner_backoff_ms: 20,
             ..config
         },
-        None if shape.transactions.is_some() => NodeConfig {
+        None if shape.transactions.is_some() || shape.endurance.is_some() => NodeConfig {
             log_cleaner_backoff_ms: 100,
             compaction_map_bytes: 64 << 10,
             ..config
@@ -149,6 +171,12 @@ impl Node {
             machine,
             config: config(machine, shape),
             device: pick(prng, &devices),
+            cores_max: shape.cores_max(),
+            volume: shape.endurance.map(|_| Volume {
+                total_bytes: pick(prng, &VOLUME_MIB) << 20,
+                foreign_bytes: 0,
+            }),
+            gauge: VolumeGauge::default(),
             founders: founders.collect(),
             admission: None,
             disks: 0,
@@ -163,10 +191,21 @@ impl Node {
         (self.disks, self.admission) = (self.disks + 1, None);
         let mut disk = SimDisk::default();
         disk.media.device = self.device.1;
+        disk.volume = self.volume;
         if self.config.seeds.is_empty() {
             self.write_superblock(&mut disk, CLUSTER);
         }
         disk
+    }
+
+    /// Tells the process how much of a finite disk is free.
+    pub fn measure_volume(&self, disk: &SimDisk) {
+        if let Some(volume) = disk.volume {
+            self.gauge.write(VolumeSpace {
+                total_bytes: volume.total_bytes,
+                usable_bytes: disk.usable_bytes(),
+            });
+        }
     }
 
     fn disk_id(&self) -> DiskId {
@@ -233,7 +272,8 @@ impl Node {
         prng: &mut Prng,
     ) -> Result<Vec<Shard>, Box<dyn Error>> {
         disk.has_reserve = self.machine % 2 == 1;
-        let cores = 1 + prng.below(if self.founders.is_empty() { 4 } else { 3 }) as usize;
+        self.measure_volume(disk);
+        let cores = 1 + prng.below(self.cores_max) as usize;
         let is_configured = !self.founders.is_empty() && self.admission.is_none();
         check_directory(disk, is_configured.then_some(CLUSTER))?;
         let mut superblock = Superblock::open(disk)?;
@@ -255,7 +295,7 @@ impl Node {
                 config: Arc::new(with_any_write_path(self.config.clone(), prng)),
                 advertised: (address.ip().to_string(), address.port()),
                 cores,
-                volume: VolumeGauge::default(),
+                volume: self.gauge.clone(),
             },
             ledgers: &ledgers,
             has_served,

@@ -26,6 +26,8 @@ pub enum Profile {
     Formation,
     /// Transactional producers and exactly-once processors, in both group protocols.
     Transactions,
+    /// A load that never stops on finite disks, with moves, full disks and the recovery commands.
+    Endurance,
 }
 
 /// Faults, situations and clients that a run can do without.
@@ -79,7 +81,7 @@ pub enum Kind {
     LiveCorruption,
     /// A node loses its disk, and an operator replaces it.
     LostDisks,
-    /// The directed situation of the seed.
+    /// The directed situation of the seed, or its recovery command.
     Situation,
     /// Producers of our client library. The first one stays.
     Producers,

@@ -105,6 +105,64 @@ pub struct Transactional {
     pub is_compacted: bool,
 }
 
+/// What a run of the profile `endurance` has to overcome under load. See `world/endurance/strains`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Strain {
+    Faults,
+    ThrottledMove,
+    Garbage,
+    Quarantine,
+    Balancer,
+}
+
+/// The recovery command of such a run. See `world/endurance/recoveries`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Command {
+    RestoreTopic,
+    AcceptLoss,
+    RecoverCluster,
+    RecoverPartition,
+    ReplaceNode,
+}
+
+/// What varies between runs of the profile `endurance`.
+#[derive(Clone, Copy, Debug)]
+pub struct Endurance {
+    pub strain: Strain,
+    pub command: Command,
+}
+
+impl Endurance {
+    fn draw(nodes: usize, prng: &mut Prng) -> Endurance {
+        use Command::{AcceptLoss, RecoverCluster, RecoverPartition, ReplaceNode, RestoreTopic};
+        use Strain::{Balancer, Faults, Garbage, Quarantine, ThrottledMove};
+        if nodes == 1 {
+            Endurance {
+                strain: pick(prng, &[Faults, Faults, Garbage]),
+                command: pick(prng, &[RestoreTopic, AcceptLoss, AcceptLoss]),
+            }
+        } else {
+            Endurance {
+                strain: if nodes > 3 && prng.chance(1, 3) {
+                    Balancer
+                } else {
+                    pick(prng, &[Faults, Faults, ThrottledMove, Garbage, Quarantine])
+                },
+                command: pick(prng, &[RecoverCluster, RecoverPartition, ReplaceNode]),
+            }
+        }
+    }
+
+    /// The number of keys in the compacted topic.
+    pub fn keys(self) -> u64 {
+        if self.strain == Strain::ThrottledMove {
+            50
+        } else {
+            4
+        }
+    }
+}
+
 /// See the module.
 #[derive(Clone, Debug)]
 pub struct Shape {
@@ -136,6 +194,7 @@ pub struct Shape {
     /// Whether the nodes start on unformatted disks with the founders as seeds, and balance.
     pub has_seeds: bool,
     pub transactions: Option<Transactional>,
+    pub endurance: Option<Endurance>,
 }
 
 /// One of the items, each as likely as any other.
@@ -167,6 +226,22 @@ impl Shape {
                 shape.disk_fate = DiskFate::Lost;
             }
         }
+        if plan.profile == Profile::Endurance {
+            return Shape {
+                endurance: Some(Endurance::draw(shape.nodes, prng)),
+                founders: shape.nodes.min(3),
+                replication_factor: shape.nodes.min(3) as i16,
+                partitions: 6,
+                offsets_partitions: 1,
+                retention_ms: None,
+                short_default: None,
+                scrubs: false,
+                clients: Vec::new(),
+                gap_ms: shape.gap_ms.max(160),
+                disk_fate: DiskFate::Intact,
+                ..shape
+            };
+        }
         if plan.profile == Profile::Transactions {
             shape.transactions = Some(Transactional {
                 cycle: pick(prng, &[2, 10, 1000]),
@@ -197,6 +272,7 @@ impl Shape {
         let profile = plan.profile;
         let nodes = match profile {
             Profile::Reconfiguration => pick(prng, &[3, 3, 3, 3, 3, 5]),
+            Profile::Endurance => pick(prng, &[1, 1, 3, 3, 4]),
             Profile::Formation => pick(prng, &[3, 3, 4, 4, 5]),
             _ => pick(prng, &[1, 1, 3, 3, 3, 3, 3, 3, 3, 5]),
         };
@@ -255,12 +331,22 @@ impl Shape {
             compacted: None,
             has_seeds: false,
             transactions: None,
+            endurance: None,
         }
     }
 
     /// Whether clients may delete records of the topic.
     pub fn allows_deletion(&self) -> bool {
         self.compacted.as_ref().is_none_or(|it| it.deletes)
+    }
+
+    /// The most cores that a process has. Long runs have few, because idle cores cause most events.
+    pub fn cores_max(&self) -> u64 {
+        match self.endurance {
+            _ if self.is_standalone() => 4,
+            Some(_) => 2,
+            None => 3,
+        }
     }
 
     pub fn is_standalone(&self) -> bool {
@@ -323,7 +409,7 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 CorruptLeader,
             ],
         ),
-        Profile::Formation => return None,
+        Profile::Formation | Profile::Endurance => return None,
         Profile::Reconfiguration | Profile::Clocks => (15, &[PausedFollowers, ResetReplica]),
     };
     Some(pick(prng, situations)).filter(|_| prng.chance(percent, 100))

@@ -11,12 +11,14 @@
 //! | `transactions` | disturbed calls, and the state of transactions against a replay of the logs |
 //! | `formation` | nodes with seeds: founding, joining, replacement, and the balance in the end |
 //! | `generations` | checks of a compacted topic's files |
+//! | `endurance` | runs whose load never stops, with their own clients and checks |
 //! | `ending` | the final checks |
 
 mod backups;
 mod cast;
 mod disks;
 mod ending;
+mod endurance;
 mod faults;
 mod formation;
 mod generations;
@@ -113,6 +115,8 @@ struct World {
     sightings: generations::Sightings,
     formation: formation::Formation,
     calls: transactions::CallsInFlight,
+    /// When the nodes last measured their free space.
+    measured_ns: u64,
     turns: u64,
     trace_hash: u64,
 }
@@ -131,6 +135,10 @@ pub fn run(plan: &Plan) -> Report {
 fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     let mut world = World::new(plan, shape, &mut prng);
     world.note(|| format!("{:?}", world.shape));
+    if let Some(endurance) = world.shape.endurance {
+        let totals = world.endure(endurance, &mut prng);
+        return world.report(totals);
+    }
     world.invite(&mut prng);
     world.hold_back_last_node();
     (0..world.shape.nodes).for_each(|node| world.start_or_lose_power(node));
@@ -153,13 +161,7 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     world.fail_for(faults_ms / 2);
     let totals = world.end();
     world.corrupt_standalone(&mut detail);
-    let counts = *world.counts();
-    Report {
-        nodes: world.shape.nodes,
-        totals,
-        counts,
-        trace_hash: world.trace_hash,
-    }
+    world.report(totals)
 }
 
 impl World {
@@ -191,8 +193,18 @@ impl World {
             sightings: generations::Sightings::default(),
             formation: formation::Formation::default(),
             calls: Default::default(),
+            measured_ns: 0,
             turns: 0,
             trace_hash: 0xcbf2_9ce4_8422_2325,
+        }
+    }
+
+    fn report(&self, totals: Totals) -> Report {
+        Report {
+            nodes: self.shape.nodes,
+            totals,
+            counts: *self.counts(),
+            trace_hash: self.trace_hash,
         }
     }
 
@@ -338,6 +350,7 @@ impl World {
         let (until_ns, mut events) = (self.now_ns() + ns, 0);
         loop {
             self.supervise();
+            self.measure_resources();
             let round_ns = self.run_seekers();
             let call_ns = self.carry_calls();
             self.run_clients();

@@ -1,5 +1,6 @@
 //! What must hold, whatever happens to the nodes. Clients report what they send and what they are told.
 
+pub mod endurance;
 pub mod groups;
 pub mod offsets;
 pub mod records;
@@ -20,6 +21,7 @@ pub struct Oracle {
     pub offsets: Offsets,
     pub groups: Groups,
     pub topics: Topics,
+    pub promises: endurance::Promises,
     pub transactions: transactions::Transactions,
     producer_ids: BTreeSet<i64>,
 }

@@ -2,6 +2,7 @@
 
 pub mod compactor;
 pub mod deleter;
+pub mod endurance;
 pub mod mover;
 pub mod replacer;
 pub mod transactional;
@@ -75,11 +76,15 @@ async fn connect(scene: &Shared) -> Client<Lan> {
     connect_from(scene, 0).await
 }
 
-/// Connects with all nodes as bootstrap servers, beginning with this one.
-async fn connect_from(scene: &Shared, first: usize) -> Client<Lan> {
+/// All nodes as bootstrap servers, beginning with this one.
+fn bootstrap_from(scene: &Shared, first: usize) -> String {
     let nodes = scene.borrow().shape.nodes;
     let addresses = (0..nodes).map(|it| Network::address((first + it) % nodes).to_string());
-    let bootstrap = addresses.collect::<Vec<_>>().join(",");
+    addresses.collect::<Vec<_>>().join(",")
+}
+
+async fn connect_from(scene: &Shared, first: usize) -> Client<Lan> {
+    let bootstrap = bootstrap_from(scene, first);
     patiently("connecting", async || {
         Client::connect(&bootstrap, settings()).await
     })

@@ -64,17 +64,19 @@ impl World {
         self.pass(500 * MS);
     }
 
-    fn stop_somehow(&mut self, node: usize, detail: &mut Prng) {
+    pub(super) fn stop_somehow(&mut self, node: usize, detail: &mut Prng) {
         match detail.below(3) {
             0 => self.kill(node),
             1 => self.lose_power(node),
-            _ => {
-                self.kept_down = Some(node);
-                self.machines.shut_down(node);
-                self.settle("the node has stopped", |it| !it.machines.is_running(node));
-                self.kept_down = None;
-            }
+            _ => self.stop_cleanly(node),
         }
+    }
+
+    pub(super) fn stop_cleanly(&mut self, node: usize) {
+        self.kept_down = Some(node);
+        self.machines.shut_down(node);
+        self.settle("the node has stopped", |it| !it.machines.is_running(node));
+        self.kept_down = None;
     }
 
     /// The other nodes restart, issue producer ids and acknowledge records. The oracle forgets the records
@@ -132,7 +134,12 @@ impl World {
     }
 
     /// What the command does to the disk of a stopped node. Power may be lost at one of its changes.
-    fn run_recover(&mut self, node: usize, power_loss: Option<(usize, Fate)>, detail: &mut Prng) {
+    pub(super) fn run_recover(
+        &mut self,
+        node: usize,
+        power_loss: Option<(usize, Fate)>,
+        detail: &mut Prng,
+    ) {
         let disk = self.machines.disk(node);
         let mut new_disk = DiskId([0; 16]);
         detail.fill(&mut new_disk.0);

@@ -59,7 +59,7 @@ impl World {
             | Profile::Reconfiguration
             | Profile::Transactions
             | Profile::Formation => 0,
-            Profile::Disks => 1,
+            Profile::Disks | Profile::Endurance => 1,
             Profile::Clocks => 2,
         };
         let weighted = FAULTS.map(|(kind, weights)| vec![kind; weights[column] as usize]);

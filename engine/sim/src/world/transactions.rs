@@ -101,17 +101,20 @@ impl World {
         }
         // Abandoned transactions without records time out too, and write markers.
         self.pass(1_000 * MS);
+        self.settle("no transaction is open", World::are_logs_stable);
+    }
+
+    /// Whether the last stable offset of every replica is its end.
+    pub(super) fn are_logs_stable(&self) -> bool {
         let is_stable = |shard: &Shard| {
             shard
                 .replicated_logs()
                 .iter()
                 .all(|(_, log)| shard.store().stable_end(*log) == shard.store().log_end(*log))
         };
-        self.settle("no transaction is open", |world| {
-            world.are_all_ready()
-                && world.calls.is_empty()
-                && world.machines.services().all(|it| is_stable(it.1))
-        });
+        self.are_all_ready()
+            && self.calls.is_empty()
+            && self.machines.services().all(|it| is_stable(it.1))
     }
 
     /// After the disks were compared, so every batch is in its segment or in the journal.
