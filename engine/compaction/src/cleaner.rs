@@ -15,6 +15,7 @@ use crate::laggards::{Follower, Laggards, Tolerance};
 use crate::pace::Pace;
 use crate::pass::{Obstacle, PAGE_COST, Pass, Plan, Step};
 use crate::policy::{Facts, Request, Settings};
+use crate::status::{Progress, Report, Status, Totals};
 
 const LOGS_PER_LOOK: usize = 256;
 /// How often a pass that waits looks again, if no event comes.
@@ -47,49 +48,6 @@ pub trait Host {
     fn aged_elsewhere(&self, log: LogId) -> Option<(Offset, NodeId)>;
     /// Whether the followers that can be reached have the log up to there.
     fn is_replicated(&self, log: LogId, upto: Offset) -> bool;
-}
-
-/// What has happened to a log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Report {
-    /// A pass has made a generation.
-    Passed {
-        base: Offset,
-        read_bytes: u64,
-        written_bytes: u64,
-        took_ms: u64,
-    },
-    /// Passes fail, for another reason than before.
-    Blocked(Obstacle),
-}
-
-/// What the cleaner knows of a log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
-    /// How far the current pass is.
-    pub percent: Option<u8>,
-    /// A requested pass has not ended yet.
-    pub is_requested: bool,
-    /// Why the last pass failed, and since when passes fail.
-    pub obstacle: Option<(Obstacle, Timestamp)>,
-    /// Tombstones have expired here, but not on this replica.
-    pub purge_waits_for: Option<NodeId>,
-}
-
-/// Since the process began.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
-    pub passes: u64,
-    pub read_bytes: u64,
-    pub written_bytes: u64,
-}
-
-/// What [`Cleaner::step`] has done.
-#[derive(Debug, Default)]
-pub struct Progress {
-    /// It can go on in the next turn.
-    pub goes_on: bool,
-    pub report: Option<(LogId, Report)>,
 }
 
 #[derive(Debug, Default)]
@@ -439,7 +397,7 @@ impl Cleaner {
             return None;
         }
         let dirty = Vec::from_iter(store.dirty_segments(log));
-        let facts = Facts {
+        let mut facts = Facts {
             generation: store.generation(log),
             dirty: &dirty,
             committed: store.stable_end(log).min(store.durable_end(log)),
@@ -448,6 +406,7 @@ impl Cleaner {
                 .map_or(u64::MAX, |at_ns| (now.monotonic_ns - at_ns) / 1_000_000),
             stored_bytes: store.replaced_bytes(log, store.log_end(log)),
             spare_bytes: store.draft_space().spare_bytes,
+            is_follower_full: false,
         };
         let tolerance = Tolerance {
             grace_ms: 2 * self.config.check_interval_ms,
@@ -456,6 +415,7 @@ impl Cleaner {
         let has_laggard = entry
             .laggards
             .check(now, &host.followers(log), &facts, tolerance);
+        facts.is_follower_full = entry.laggards.may_be_full(now, store.live_start(log));
         // No follower gets past corruption.
         let repairs = outdoes.is_some() || facts.generation.is_some_and(|it| it.is_corrupt);
         entry.waits_for_replica =

@@ -14,6 +14,8 @@ use crate::policy::Facts;
 const STUCK_MS: u64 = 30_000;
 /// The same under an operator's throttle, which many partitions may share.
 const THROTTLED_STUCK_MS: u64 = 600_000;
+/// After this time without progress, the disk of a connected follower may be full.
+const FULL_MS: u64 = 10_000;
 
 /// A connected follower, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,7 @@ struct Laggard {
     last: Follower,
     seen_ns: u64,
     stuck_at_ns: u64,
+    full_at_ns: u64,
     /// The generation and the live batches that it lacked when it was first seen, or after the last pass.
     /// If it copies faster than producers write, it never lacks more.
     first_lacked_bytes: Option<u64>,
@@ -70,6 +73,7 @@ impl Laggards {
             let laggard = self.nodes.entry(follower.node).or_insert(Laggard {
                 last: follower,
                 seen_ns: 0,
+                full_at_ns: now.plus_ms(FULL_MS),
                 stuck_at_ns: now.plus_ms(tolerance.grace_ms),
                 first_lacked_bytes: None,
             });
@@ -89,6 +93,18 @@ impl Laggards {
             waits |= is_gaining || mutant("K26");
         }
         waits && !mutant("K25")
+    }
+
+    /// Whether a follower is connected, stores nothing more, and has batches after `live_start`, which a
+    /// pass would free. Followers do not report their free space. Call it after [`Laggards::check`].
+    pub fn may_be_full(&self, now: Now, live_start: Offset) -> bool {
+        let is_full = |it: &Laggard| {
+            it.seen_ns == now.monotonic_ns
+                && now.reached(it.full_at_ns)
+                && it.last.end > live_start
+                && !it.last.is_throttled
+        };
+        self.nodes.values().any(is_full) && !mutant("K32")
     }
 
     /// A pass has replaced the generation, so the followers that lag start over.
@@ -112,6 +128,7 @@ impl Laggard {
                 STUCK_MS
             };
             self.stuck_at_ns = now.plus_ms(timeout_ms);
+            self.full_at_ns = now.plus_ms(FULL_MS);
         }
         self.last = follower;
         self.seen_ns = now.monotonic_ns;

@@ -20,13 +20,15 @@ mod pace;
 mod pass;
 mod policy;
 mod reader;
+mod status;
 
-pub use cleaner::{Cleaner, CleanerConfig, Host, Progress, Report, Status, Totals};
+pub use cleaner::{Cleaner, CleanerConfig, Host};
 pub use laggards::Follower;
 pub use pace::Pace;
 pub use pass::Obstacle;
 pub use policy::{Request, Settings};
 pub use reader::READ_TICKET;
+pub use status::{Progress, Report, Status, Totals};
 
 /// The most records in a batch for a compacted topic. The map of a pass holds at least one whole batch.
 pub const BATCH_RECORDS_MAX: i32 = 1 << 20;

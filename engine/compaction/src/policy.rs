@@ -52,6 +52,8 @@ pub(crate) struct Facts<'a> {
     pub stored_bytes: u64,
     /// The free space of the disk, without the headroom.
     pub spare_bytes: u64,
+    /// A follower's disk seems to be full.
+    pub is_follower_full: bool,
 }
 
 impl Facts<'_> {
@@ -69,12 +71,16 @@ impl Facts<'_> {
         self.dirty.iter().filter(|it| it.to > from).map(bytes).sum()
     }
 
-    /// Whether a pass may free a fair amount, and the log could not double on this disk.
-    pub fn is_short_of_space(&self) -> bool {
+    /// Whether a pass may free a fair amount.
+    fn has_grown(&self) -> bool {
         let clean_bytes = self.clean_bytes();
         let enough = clean_bytes + SMALL_BYTES.max(clean_bytes / 4);
-        self.spare_bytes < self.stored_bytes
-            && self.stored_bytes >= enough + self.dirty_bytes_from(self.committed)
+        self.stored_bytes >= enough + self.dirty_bytes_from(self.committed)
+    }
+
+    /// Whether a pass may free a fair amount, and the log could not double on this disk.
+    pub fn is_short_of_space(&self) -> bool {
+        self.spare_bytes < self.stored_bytes && self.has_grown()
     }
 
     /// Whether that pass needs the headroom already, so that it must not wait for any follower.
@@ -115,7 +121,8 @@ impl Settings {
         }
         let rest_ms = (clean_bytes / EARLY_BYTES_PER_MS).min(self.max_lag_ms as u64);
         let is_overdue = now.wall_ms.saturating_sub(oldest_ms) > self.max_lag_ms;
-        let frees_space = facts.is_short_of_space() && first.max_timestamp <= self.youngest_ms(now);
+        let is_short = facts.is_short_of_space() || facts.is_follower_full && facts.has_grown();
+        let frees_space = is_short && first.max_timestamp <= self.youngest_ms(now);
         if frees_space || is_overdue && (is_paid || facts.rested_ms >= rest_ms) {
             return all;
         }
@@ -196,6 +203,7 @@ mod tests {
             rested_ms: u64::MAX,
             stored_bytes: 0,
             spare_bytes: u64::MAX,
+            is_follower_full: false,
         };
         settings
             .due_upto(

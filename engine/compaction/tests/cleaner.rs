@@ -378,6 +378,22 @@ fn a_stuck_or_slower_follower_does_not_stop_compaction() {
 }
 
 #[test]
+fn a_follower_that_stores_nothing_more_starts_one_pass() {
+    let mut test = Test::new(DEFAULTS);
+    test.leader.0 = Some(Follower {
+        node: NodeId(2),
+        end: Offset(50),
+        pieces: 0,
+        is_throttled: false,
+    });
+    for passes in [0, 1, 1] {
+        test.write([0; 60]);
+        test.run_seconds(9);
+        assert_eq!(test.passes(), passes);
+    }
+}
+
+#[test]
 fn a_full_disk_waits_for_no_follower() {
     assert_eq!(first_pass_beside(3, |test| test.fill_disk(MIB)), Some(0));
 }
