@@ -109,7 +109,10 @@ impl World {
             let written = disk.written_bytes(&directory);
             let allocated = disk.allocated_bytes(&directory);
             (written > bound || allocated > bound + PREALLOCATED_BYTES).then(|| {
-                format!("{topic} on node {} has {written} bytes in {allocated}, for {live_bytes} live ones", node + 1)
+                let id = node + 1;
+                format!(
+                    "{topic} on node {id} has {written} bytes in {allocated}; {live_bytes} live"
+                )
             })
         })
     }
