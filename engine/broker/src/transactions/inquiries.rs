@@ -19,7 +19,7 @@ use highwater_transactions::call::{Call, Inquiry, Verdict};
 use super::calls::Purpose;
 use super::markers;
 use crate::shard::context::Context;
-use crate::shard::core::{Core, Leadership};
+use crate::shard::core::{Core, Leadership, Tenant};
 
 /// Between two visits of a log, and between two inquiries about one transaction.
 const INTERVAL_MS: u64 = 5000;
@@ -164,6 +164,15 @@ fn unclean_election_offset(core: &Core, log: LogId) -> Option<Offset> {
     epochs.find_map(|(epoch, start)| (*epoch >= unclean).then_some(*start))
 }
 
+/// The end of the last hole that no replica can repair. A group coordinator has replayed offsets in memory.
+fn lost_end(core: &Core, log: LogId) -> Option<Offset> {
+    if core.logs[log].tenant == Tenant::Clients && !core.store.awaits_repair(log) {
+        core.store.holes(log).last().map(|hole| Offset(hole.to))
+    } else {
+        core.store.unreplayed_end(log)
+    }
+}
+
 /// Visits the logs that are due.
 pub fn tick(core: &mut Core, now: Now) {
     for _ in 0..VISITS_PER_TURN_MAX {
@@ -182,8 +191,7 @@ fn visit(core: &mut Core, now: Now, log: LogId) {
     {
         return core.guards.inquiries.forget(log);
     }
-    let unreplayed_end = core.store.unreplayed_end(log);
-    if unreplayed_end.is_some() && core.store.awaits_repair(log) {
+    if core.store.unreplayed_end(log).is_some() && core.store.awaits_repair(log) {
         // The repair may bring markers.
         core.guards
             .inquiries
@@ -194,9 +202,9 @@ fn visit(core: &mut Core, now: Now, log: LogId) {
     let mut transactions = BTreeMap::new();
     let mut next_ns = now.plus_ms(INTERVAL_MS);
     for (producer_id, it) in core.store.unmarked_transactions(log) {
-        // Accepting the loss of a hole aborts the records before it, so all partitions must abort.
+        // The transaction may have lost records, so all its partitions must abort.
         let is_suspect =
-            is_suspect(core, log, producer_id) || Some(it.first_offset) < unreplayed_end;
+            is_suspect(core, log, producer_id) || Some(it.first_offset) < lost_end(core, log);
         let known = core
             .guards
             .inquiries

@@ -20,6 +20,8 @@ pub(crate) struct Holes {
     declared: Vec<Hole>,
     /// Whether the log takes appends in spite of them.
     appends_go_on: bool,
+    /// An operator has accepted the loss of the holes before this offset.
+    accepted_upto: Offset,
     /// No other replica has some of what is missing.
     are_lost: bool,
     /// Holes in front of this offset hide batches that the table of producers has never seen.
@@ -50,6 +52,21 @@ impl Holes {
     /// newer than the damage, or other replicas may still have it.
     pub fn refuse_appends(&self, quorum: Quorum) -> bool {
         !self.declared.is_empty() && !self.appends_go_on && !self.may_be_had(quorum)
+    }
+
+    /// An operator accepts the loss of the present holes. False if there is no new one.
+    pub fn accept(&mut self) -> bool {
+        let end = self
+            .declared
+            .last()
+            .map_or(Offset::ZERO, |it| Offset(it.to));
+        std::mem::replace(&mut self.accepted_upto, end) < end
+    }
+
+    /// The end of the last hole, if its loss is accepted.
+    pub fn accepted_end(&self) -> Option<Offset> {
+        let end = Offset(self.declared.last()?.to);
+        (end <= self.accepted_upto).then_some(end)
     }
 
     /// Whether other replicas may still have what is missing.

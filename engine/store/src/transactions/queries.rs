@@ -197,9 +197,20 @@ impl Store {
             .collect()
     }
 
-    /// An operator accepts that the holes stay. Transactions whose markers they may hide are aborted.
+    /// The end of the last hole, if an operator has accepted its loss.
+    #[must_use]
+    pub fn accepted_loss_end(&self, log: LogId) -> Option<Offset> {
+        self.logs[log].holes.accepted_end()
+    }
+
+    /// An operator accepts that the holes stay. Transactions whose markers they may hide are aborted. The
+    /// log takes the markers of the others, so that the last stable offset and compaction pass the holes.
     pub fn abort_transactions_at_holes(&mut self, log: LogId) {
         let state = &mut self.logs[log];
+        if state.holes.accept() {
+            // No corrupt file is written to.
+            state.segments.close_active();
+        }
         for hole in state.holes.take_unreplayed() {
             if let Some(transactions) = state.transactions_mut() {
                 transactions.abort_before(Offset(hole.to));
