@@ -32,7 +32,7 @@ const SHORT_RETENTION_MS: &str = "100";
 /// The sizes of finite disks.
 const VOLUME_MIB: [u64; 3] = [48, 64, 256];
 /// In the profile `endurance`: the memory for producers, and that for transactional ids.
-pub const CLIENT_MEMORY_BYTES: usize = 24 << 10;
+pub const CLIENT_MEMORY_BYTES: usize = 20 << 10;
 
 /// See the module.
 pub struct Node {

@@ -156,7 +156,7 @@ impl Endurance {
     /// The number of keys in the compacted topic.
     pub fn keys(self) -> u64 {
         if self.strain == Strain::ThrottledMove {
-            50
+            64
         } else {
             4
         }

@@ -48,14 +48,15 @@ impl Session {
         .await;
     }
 
-    /// Writes records with so many keys, or with unique ones. Most producers write only one record.
+    /// Writes records with so many keys, through one producer that no memory limit delays. Without a
+    /// number of keys, each record has a new key and a new producer.
     pub async fn stream(&mut self, address: Address, keys: Option<u64>) {
         self.insist(async |session| {
             let mut producer = Producer::start(session).await?;
             while session.rests(PAUSE_MS).await {
                 let key = keys.map(|keys| session.prng.below(keys));
                 producer.send(session, address, key, RECORD_BYTES).await?;
-                if session.prng.chance(7, 8) {
+                if keys.is_none() {
                     producer = Producer::start(session).await?;
                     session.scene.borrow_mut().counts.abandoned_producers += 1;
                 }
