@@ -7,7 +7,7 @@ from suite import needs
 from suite.needs import Downloads, Need, Package
 
 EPOLL = "scripts/without-io-uring"
-PROFILES = ("mixed", "reconfiguration", "disks", "clocks")
+PROFILES = ("mixed", "reconfiguration", "disks", "clocks", "endurance")
 NEXTEST = "cargo nextest run --workspace"
 # Its programs measure io_uring itself.
 FLOOR = "package(highwater-floor)"
