@@ -132,7 +132,9 @@ impl Core {
         {
             self.store.abort_transactions_at_holes(log);
         }
-        let upto = self.store.stable_end(log);
+        // The pass waits for the markers of the transactions that are open at an accepted hole.
+        let accepted = self.store.accepted_loss_end(log).unwrap_or_default();
+        let upto = self.store.stable_end(log).max(accepted);
         self.compaction
             .cleaner
             .request(log, Request { upto, ..request })
