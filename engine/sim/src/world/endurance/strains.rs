@@ -59,23 +59,24 @@ impl World {
         self.heal();
     }
 
-    /// A new replica of the compacted partition copies twice as fast as the producers write. Its copy takes
+    /// A new replica of the compacted partition copies at 1.5 times the produce rate. Its copy takes
     /// longer than the time between two passes.
     fn move_with_throttle(&mut self, detail: &mut Prng) {
         self.counts().throttled_moves += 1;
         let nodes = self.shuffled_nodes(detail);
         self.start_move(STATE, &nodes[..2]);
         self.settle_moves();
-        self.throttle("*");
+        self.throttle("*", 3 * BYTES_PER_SECOND / 2);
         self.start_move(STATE, &nodes[..3]);
         self.fail_sometimes(detail);
         self.settle_moves();
-        self.throttle("");
+        // The rate also applies to the refill of a replaced node.
+        self.throttle("", 100 * MIB);
     }
 
-    fn throttle(&mut self, replicas: &'static str) {
+    fn throttle(&mut self, replicas: &'static str, bytes_per_second: u64) {
         self.perform("the throttle is set", async move |session| {
-            let rate = (2 * BYTES_PER_SECOND).to_string();
+            let rate = bytes_per_second.to_string();
             session
                 .set(
                     ConfigResource::AllBrokers,
