@@ -110,7 +110,9 @@ impl Store {
         unknown: UnknownProducers,
     ) -> Result<Appended, AppendError> {
         assert_eq!(batch.len(), header.total_bytes(), "exactly one whole batch");
-        self.admit(log)?;
+        self.admit(log, || {
+            header.is_control() && self.accepted_loss_end(log).is_some()
+        })?;
         if let Some(duplicate) = self.judge_producer(log, header, append_time, unknown)? {
             return Ok(duplicate);
         }
@@ -156,7 +158,7 @@ impl Store {
         batch: &[u8],
     ) -> Result<Offset, AppendError> {
         assert_eq!(batch.len(), header.total_bytes(), "exactly one whole batch");
-        self.admit(log)?;
+        self.admit(log, || header.is_control())?;
         let state = &self.logs[log];
         assert_eq!(
             header.base_offset,
@@ -230,9 +232,12 @@ impl Store {
         }
     }
 
-    fn admit(&self, log: LogId) -> Result<(), AppendError> {
+    /// Only a marker may follow lost records: on the leader, once an operator has accepted the loss.
+    fn admit(&self, log: LogId, may_follow_loss: impl Fn() -> bool) -> Result<(), AppendError> {
         let state = &self.logs[log];
-        if state.holes.refuse_appends(state.ends.quorum()) || self.is_generation_lost(log) {
+        let has_loss =
+            state.holes.refuse_appends(state.ends.quorum()) || self.is_generation_lost(log);
+        if has_loss && !may_follow_loss() {
             return Err(AppendError::Offline);
         }
         if state.room.is_short() {
