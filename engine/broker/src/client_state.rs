@@ -3,7 +3,7 @@
 use highwater_base::allowance::{NodeLimit, Total};
 use highwater_groups::GroupMemory;
 use highwater_meta::config::NodeConfig;
-use highwater_store::producer_memory::ProducerMemory;
+use highwater_store::Store;
 
 use crate::memory_budget::MemoryBudget;
 
@@ -70,7 +70,19 @@ pub(crate) fn warn_of_groups(memory: &GroupMemory) {
     );
 }
 
-pub(crate) fn warn_of_producers(memory: &ProducerMemory) {
+pub(crate) fn warn_of_producers(store: &Store) {
+    let memory = store.producer_memory();
+    if memory.aborted.excess() > 0 {
+        tracing::warn!(
+            bytes = memory.aborted.used(),
+            aborted_transaction_memory_bytes = memory.aborted.max(),
+            "the logs retain many aborted transactions, and reject new transactions from 90% of \
+             aborted_transaction_memory_bytes; shorten the retention, delete records or raise the limit"
+        );
+    }
+    if memory.evicted == 0 && !memory.producers.is_tight() {
+        return;
+    }
     tracing::warn!(
         evicted = memory.evicted,
         bytes = memory.producers.used(),

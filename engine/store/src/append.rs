@@ -275,10 +275,7 @@ impl Store {
                     return Err(AppendError::OpenTransaction(open));
                 }
                 None if header.is_transactional()
-                    && !(transactions.has_room()
-                        && self
-                            .producer_memory
-                            .admits_transaction(self.aborted_count(log))) =>
+                    && !self.admits_transaction(log, transactions) =>
                 {
                     return Err(AppendError::TooManyTransactions);
                 }
@@ -288,9 +285,7 @@ impl Store {
         match verdict {
             // No limit rejects a marker.
             ProducerVerdict::TooMany if header.is_control() => Ok(None),
-            ProducerVerdict::Unknown
-                if self.producer_memory.producers.is_tight() && !header.is_control() =>
-            {
+            ProducerVerdict::Unknown if self.rejects_new_producer(header) => {
                 Err(AppendError::TooManyProducers)
             }
             ProducerVerdict::Unknown => match (unknown, header.base_sequence) {

@@ -11,7 +11,7 @@ use crate::store::TruncatedBytes;
 /// What the store tells its host.
 #[derive(Clone, Debug)]
 pub enum StoreEvent {
-    /// The store evicts or rejects producers to stay within its memory. At most once a minute.
+    /// Producers or aborted ranges are near their memory limit. At most once a minute.
     ProducerMemoryShort,
     /// Everything before `durable` survives a power loss, everything before `committed` (the high-water
     /// mark) stays for good. One of them has moved, or both.

@@ -10,10 +10,11 @@ use std::collections::BinaryHeap;
 
 use highwater_base::allowance::Allowance;
 use highwater_base::mutants::mutant;
-use highwater_base::{Now, Timestamp};
+use highwater_base::{BatchHeader, Now, Timestamp};
 
-use crate::log::LogId;
+use crate::log::{Log, LogId};
 use crate::store::{Store, StoreConfig, StoreEvent};
+use crate::transactions::Transactions;
 
 /// A producer that wrote this recently may still retry: clients wait 30 to 60 s for a response.
 const RETRY_WINDOW_MS: i64 = 60_000;
@@ -95,16 +96,9 @@ impl ProducerMemory {
     }
 
     fn needs_checks(&self) -> bool {
-        self.producers.is_above_even_share() || self.producers.excess() > 0
-    }
-
-    /// Whether a partition that retains so many aborted ranges may begin another transaction.
-    pub(crate) fn admits_transaction(&self, retained: usize) -> bool {
-        match retained {
-            0 => true,
-            1..MANY_ABORTED => !self.aborted.is_full(),
-            _ => !self.aborted.is_tight(),
-        }
+        self.producers.is_above_even_share()
+            || self.producers.excess() > 0
+            || self.aborted.excess() > 0
     }
 
     /// Producers that were used after the result stay.
@@ -130,11 +124,29 @@ impl Store {
         self.producer_memory.count(log, footprint);
     }
 
-    /// Snapshots and the replay bring back producers that were evicted before the restart.
-    pub(crate) fn evict_recovered_producers(&mut self, now: Now) {
+    /// Whether another transaction may begin in a log.
+    pub(crate) fn admits_transaction(&self, log: LogId, transactions: &Transactions) -> bool {
+        let aborted = &self.producer_memory.aborted;
+        transactions.has_room()
+            && match self.aborted_count(log) {
+                0 => true,
+                1..MANY_ABORTED => !aborted.is_full(),
+                _ => !aborted.is_tight(),
+            }
+    }
+
+    /// Whether the batch of an unknown producer has to wait for memory.
+    pub(crate) fn rejects_new_producer(&self, header: &BatchHeader) -> bool {
+        self.producer_memory.producers.is_tight() && !header.is_control()
+    }
+
+    /// Adds a log, whose snapshot and replay bring back producers that were evicted before the restart.
+    pub(crate) fn add_recovered_log(&mut self, now: Now, log: Log) -> LogId {
+        let id = self.add_log(log);
         if self.producer_memory.is_overfull() && !mutant("M04") {
             self.evict_producers(now, usize::MAX);
         }
+        id
     }
 
     pub(crate) fn evict_producers_if_due(&mut self, now: Now) {
@@ -149,7 +161,8 @@ impl Store {
             None if memory.needs_checks() => now.plus_ms(CHECK_INTERVAL_MS),
             None => u64::MAX,
         };
-        let is_short = memory.evicted > before || memory.producers.is_tight();
+        let is_short =
+            memory.evicted > before || memory.producers.is_tight() || memory.aborted.excess() > 0;
         if is_short && now.reached(memory.report_at_ns) {
             memory.report_at_ns = now.plus_ms(REPORT_INTERVAL_MS);
             self.outbox.event(StoreEvent::ProducerMemoryShort);

@@ -188,8 +188,7 @@ impl Store {
         }
         self.record_recovered(now, &log, &known, &report, trust);
         self.attach_segments(&mut log);
-        let log = self.add_log(log);
-        self.evict_recovered_producers(now);
+        let log = self.add_recovered_log(now, log);
         if let Some(generation) = generation {
             self.open_recovered_generation(now, log, generation);
         }

@@ -8,7 +8,9 @@ use highwater_base::disk::BootDisk;
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{BatchHeader, Epoch, Offset};
-use highwater_store::{AppendError, LogConfig, LogId, PartitionSpec, Quorum, StoreConfig};
+use highwater_store::{
+    AppendError, LogConfig, LogId, PartitionSpec, Quorum, StoreConfig, StoreEvent,
+};
 use support::disk::Keep;
 use support::{Batch, World, directory, spec, test_config};
 
@@ -188,6 +190,13 @@ fn aborted_ranges_at_their_limit_stop_transactions_until_records_are_deleted() {
     let [log, other] = [0, 1].map(|index| world.create(partition(index)));
     let rejected = (0..200).find_map(|_| abort_one(&mut world, log).err());
     assert_eq!(rejected, Some(AppendError::TooManyTransactions));
+    world.tick();
+    assert!(
+        world
+            .events
+            .iter()
+            .any(|it| matches!(it, StoreEvent::ProducerMemoryShort))
+    );
     world.append(log, &first_batch(2)).unwrap();
     begin(&mut world, other, 1).unwrap();
     world.store.delete_records(log, Offset(100)).unwrap();
