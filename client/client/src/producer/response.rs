@@ -163,7 +163,15 @@ impl Producer {
                     let name = self.topics[key.0].name.clone();
                     self.metadata_wanted.insert(name);
                 }
-                self.refusal = Some(error);
+                // Later batches are rejected for the gap that the oldest one has left.
+                let is_oldest = self
+                    .queue(key)
+                    .batches
+                    .front()
+                    .is_some_and(|it| it.id == batch_id);
+                if is_oldest || self.refusal.is_none() {
+                    self.refusal = Some(error);
+                }
                 self.try_again(now, key, batch_id);
             }
             _ => {

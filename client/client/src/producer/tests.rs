@@ -265,6 +265,16 @@ fn a_refusal_is_reported_while_it_lasts() {
 }
 
 #[test]
+fn the_rejection_of_the_oldest_batch_is_reported() {
+    let mut story = Story::acknowledged();
+    let [first, second] = [1, 2].map(|sequence| story.leaves_alone(sequence));
+    story.answer(first, ErrorCode::KafkaStorageError, -1);
+    story.answer(second, ErrorCode::NotEnoughReplicas, -1);
+    let reported = story.producer.refusal().expect("it is reported");
+    assert!(reported.to_string().contains("disk may be full"));
+}
+
+#[test]
 fn a_duplicate_is_a_delivery_without_an_offset() {
     let mut story = Story::idempotent();
     let plan = story.leaves_alone(0);
