@@ -23,7 +23,7 @@ const GROUP_BYTES: usize = 2 << 10;
 /// How much of the memory there is the reduced defaults take, in percent: topics, partitions and the page
 /// cache live from the rest.
 const SHARE_PERCENT: u64 = 75;
-/// The defaults for the state of clients take at most one in so many of those bytes.
+/// Reduced defaults for the state of clients take at most one in so many of those bytes.
 const CLIENT_STATE_SHARES: u64 = 3;
 /// What the defaults are not reduced below. Such a node serves a few clients, slowly.
 const TAIL_CACHE_MB_MIN: usize = 16;
@@ -135,6 +135,9 @@ pub fn fit(
 ) -> Result<NodeConfig, DoesNotFit> {
     let total = |config: &NodeConfig| MemoryBudget::of(config, cores).total_bytes() as u64;
     let share = limit.bytes / 100 * SHARE_PERCENT;
+    if total(config) <= share {
+        return Ok(config.clone());
+    }
     let state_bytes = config.group_memory_bytes
         + config.producer_memory_bytes
         + config.aborted_transaction_memory_bytes

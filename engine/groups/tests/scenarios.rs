@@ -203,7 +203,8 @@ fn refused_requests_get_the_error_of_their_reason() {
     let ticket = join(&mut world, request.clone());
     assert_eq!(world.joined(ticket).error, ErrorCode::GroupMaxSizeReached);
     small.limits.groups.max = 1;
-    world.coordinator.set_config(small);
+    let mut world = World::new(small);
+    world.stable(&["one"]);
     request.group = "another".into();
     let ticket = join(&mut world, request);
     assert_eq!(world.joined(ticket).error, ErrorCode::GroupMaxSizeReached);
