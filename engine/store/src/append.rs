@@ -233,6 +233,7 @@ impl Store {
     }
 
     /// Only a marker may follow lost records: on the leader, once an operator has accepted the loss.
+    #[inline(always)]
     fn admit(&self, log: LogId, may_follow_loss: impl Fn() -> bool) -> Result<(), AppendError> {
         let state = &self.logs[log];
         let has_loss =

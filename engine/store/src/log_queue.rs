@@ -23,6 +23,7 @@ fn place(log: LogId) -> (usize, u64) {
 
 impl LogQueue {
     /// Puts a log at the end of the line, unless it stands in it.
+    #[inline(always)]
     pub fn push(&mut self, log: LogId) {
         let (word, bit) = place(log);
         if word >= self.members.len() {
