@@ -17,7 +17,7 @@ from kit.kafka_cluster import KafkaCluster
 from kit.secure import Site
 
 from . import kafka
-from .bench import Bench, Line, at_least, at_most, median
+from .bench import Bench, Line, median
 from .load_generator import PRODUCE, series_of
 from .machine import CannotMeasure, say
 from .processes import ended_ticks
@@ -25,7 +25,7 @@ from .processes import ended_ticks
 HELP = """\
 Runs Kafka's ProducerPerformance against Highwater and an Apache Kafka that does not sync, in turn:
 standalone, with TLS, and on three nodes. docs/performance.md has the method.
-Missed targets do not change the exit code; it is 1 only when something could not be measured.
+The tool uses most of the CPU, so these figures have no targets; see `perf/run replay`.
 
 examples:
   perf/run stock-producer            three rounds: about ten minutes
@@ -40,21 +40,20 @@ class Workload:
     # 0 stands for JSON.
     record_bytes: int
     settings: tuple[str, ...]
-    target: float | None = 1.1
 
 
 BATCHED = ("linger.ms=5", "batch.size=131072")
-LARGE = Workload("1k", 500_000, 1024, BATCHED, 1.3)
+LARGE = Workload("1k", 500_000, 1024, BATCHED)
 LZ4 = Workload("lz4", 1_000_000, 0, (*BATCHED, "compression.type=lz4"))
 ZSTD = Workload("zstd", 1_000_000, 0, (*BATCHED, "compression.type=zstd"))
 STANDALONE = (
     Workload("default", 300_000, 1024, ()), LARGE, Workload("100", 2_000_000, 100, BATCHED),
     LZ4, ZSTD,
 )
-TLS = replace(LARGE, name="tls", records=300_000, target=None)
+TLS = replace(LARGE, name="tls", records=300_000)
 REPLICATED = (
-    replace(LARGE, name="replicated_1k", records=300_000, target=2.5),
-    replace(LZ4, name="replicated_lz4", target=2.5),
+    replace(LARGE, name="replicated_1k", records=300_000),
+    replace(LZ4, name="replicated_lz4"),
 )
 FIGURES = {"rate": "/s", "p99": "ms", "broker_cpu": "s", "client_cpu": "s", "light_rate": "/s"}
 KEYS = [f"{it.name}_{name}_ratio" for it in (*STANDALONE, TLS, *REPLICATED) for name in FIGURES]
@@ -126,10 +125,6 @@ def compare(bench: Bench, load: Workload, is_quick: bool, *sides: Sequence[Any])
         theirs, ours = ([it[side][name] for it in rounds] for side in (0, 1))
         ratio = median(ours) / median(theirs)
         line = Line(f"{load.name}_{name}_ratio", f"{load.name}: {name}", unit, theirs, ours, ratio)
-        if name == "rate" and load.target:
-            at_least(line, ratio, load.target)
-        if name == "p99" and load in (LZ4, ZSTD):
-            at_most(line, ratio, 1)
         lines.append(line)
     return lines
 
