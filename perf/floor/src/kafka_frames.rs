@@ -15,8 +15,8 @@ pub const CORRELATION_AT: usize = 8;
 pub const BATCH_HEADER_BYTES: usize = 61;
 /// Bytes of base offset and length, which a batch's length does not count.
 const BATCH_PREFIX_BYTES: usize = 12;
-const BATCH_CRC_AT: usize = 17;
-const BATCH_ATTRIBUTES_AT: usize = 21;
+pub(crate) const BATCH_CRC_AT: usize = 17;
+pub(crate) const BATCH_ATTRIBUTES_AT: usize = 21;
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -266,12 +266,12 @@ pub fn check_first_answers(versions: &[u8], metadata: &[u8]) -> io::Result<()> {
 }
 
 /// Reads a response; every step is checked.
-struct Decoder<'a> {
-    bytes: &'a [u8],
+pub(crate) struct Decoder<'a> {
+    pub(crate) bytes: &'a [u8],
 }
 
 impl<'a> Decoder<'a> {
-    fn take(&mut self, count: usize) -> io::Result<&'a [u8]> {
+    pub(crate) fn take(&mut self, count: usize) -> io::Result<&'a [u8]> {
         let (taken, rest) = self.bytes.split_at_checked(count).ok_or_else(too_short)?;
         self.bytes = rest;
         Ok(taken)
@@ -283,11 +283,11 @@ impl<'a> Decoder<'a> {
         Ok(*taken)
     }
 
-    fn i16(&mut self) -> io::Result<i16> {
+    pub(crate) fn i16(&mut self) -> io::Result<i16> {
         self.array().map(i16::from_be_bytes)
     }
 
-    fn i32(&mut self) -> io::Result<i32> {
+    pub(crate) fn i32(&mut self) -> io::Result<i32> {
         self.array().map(i32::from_be_bytes)
     }
 
@@ -308,16 +308,16 @@ impl<'a> Decoder<'a> {
     }
 
     /// Length of a compact string, array or byte field; null counts as empty.
-    fn compact_length(&mut self) -> io::Result<usize> {
+    pub(crate) fn compact_length(&mut self) -> io::Result<usize> {
         Ok(self.unsigned_varint()?.saturating_sub(1) as usize)
     }
 
-    fn compact_bytes(&mut self) -> io::Result<&'a [u8]> {
+    pub(crate) fn compact_bytes(&mut self) -> io::Result<&'a [u8]> {
         let length = self.compact_length()?;
         self.take(length)
     }
 
-    fn skip_tags(&mut self) -> io::Result<()> {
+    pub(crate) fn skip_tags(&mut self) -> io::Result<()> {
         for _ in 0..self.unsigned_varint()? {
             self.unsigned_varint()?;
             let length = self.unsigned_varint()? as usize;
@@ -327,7 +327,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// An array that must hold exactly one entry, because the request named one.
-    fn exactly_one(&mut self, what: &str) -> io::Result<()> {
+    pub(crate) fn exactly_one(&mut self, what: &str) -> io::Result<()> {
         let count = self.compact_length()?;
         if count == 1 {
             return Ok(());
@@ -345,7 +345,7 @@ fn too_short() -> io::Error {
     )
 }
 
-fn check_error(api: &str, code: i16) -> io::Result<()> {
+pub(crate) fn check_error(api: &str, code: i16) -> io::Result<()> {
     if code == 0 {
         return Ok(());
     }

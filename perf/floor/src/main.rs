@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use highwater_floor::{
     create_topic, dsync_latency, durable_load, durable_server, fetch_load, idle_connections,
-    login_load, sendfile_server, sequential_write,
+    login_load, replay, responder, sendfile_server, sequential_write,
 };
 
 /// Raw yardsticks and load generators; every load prints one JSON object on standard output.
@@ -34,6 +34,10 @@ enum Command {
     IdleConnections(idle_connections::IdleConnectionsArgs),
     /// Log in to a Kafka broker at a fixed rate.
     LoginLoad(login_load::LoginLoadArgs),
+    /// Replay recorded Produce requests with new sequences.
+    Replay(replay::ReplayArgs),
+    /// Only respond: the limit of `replay`.
+    Responder(responder::ResponderArgs),
     /// Create one topic on a Kafka broker.
     CreateTopic(create_topic::CreateTopicArgs),
 }
@@ -48,6 +52,8 @@ fn main() -> ExitCode {
         Command::FetchLoad(args) => fetch_load::run(&args),
         Command::IdleConnections(args) => idle_connections::run(&args),
         Command::LoginLoad(args) => login_load::run(&args),
+        Command::Replay(args) => replay::run(&args),
+        Command::Responder(args) => responder::run(&args),
         Command::CreateTopic(args) => create_topic::run(&args),
     };
     match result {
