@@ -1,0 +1,219 @@
+"""The requests whose costs are counted. Each function starts a broker, warms it up and counts."""
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from kit import kafka, logins, machine
+from kit.cluster import Cluster, loopback_places
+from kit.connection import Connection
+from kit.highwater import Highwater
+from kit.protocol import Api
+from kit.records import record_batch
+from kit.secure import Site
+from kit.topic import Topic
+
+from . import callgrind, counters
+from .counters import Counts, Meter, Work
+from .volumes import MIB, Volume
+from .waiting_consumer import WaitingConsumer
+
+TOPIC = "floor"
+SETTINGS = ("idle=sleep", "pin_cores=false")
+# A new log rolls small segments at first, which a short run would not amortise.
+LARGE_SEGMENTS = f"first_segment_bytes={64 * MIB}"
+
+
+@dataclass(frozen=True)
+class Rig:
+    """Without a volume, data goes to `work` and the device is not counted."""
+
+    binary: Path
+    work: Path
+    volume: Volume | None = None
+
+    @contextlib.contextmanager
+    def broker(self, shards: int, *sets: str, wrapper: tuple[str, ...] = ()) -> Iterator[Highwater]:
+        command = (*(wrapper or counters.counting_copies(self.work, "node")), self.binary)
+        with (
+            machine.directory("data", self.volume.path if self.volume else self.work) as data,
+            Highwater(self.binary, data, 0, shards, [*SETTINGS, *sets], command) as broker,
+        ):
+            yield broker
+            broker.kill()
+
+    @contextlib.contextmanager
+    def connected(
+        self, shards: int, partitions: int, tls: bool = False,
+    ) -> Iterator[tuple[Highwater, Connection]]:
+        """A broker that has `TOPIC`."""
+        with machine.directory("site", self.work) as directory:
+            sets = [LARGE_SEGMENTS]
+            if tls:
+                site = Site(self.binary, directory / "site")
+                keys = site.directory / "node-1/server.pem"
+                sets += site.listener("SSL", f"tls_cert_file={keys}", f"tls_key_file={keys}")
+            with self.broker(shards, *sets) as broker, (
+                logins.connect(f"127.0.0.1:{site.port + 2}", site.tls) if tls else broker.connect()
+            ) as connection:
+                kafka.create_topic(connection, TOPIC, partitions)
+                yield broker, connection
+
+    def count(self, broker: Highwater, load: Callable[[], Work]) -> Counts:
+        return counters.count([Meter(broker, self.volume)], load)[0]
+
+
+def producer(
+    connection: Connection, kibibytes: int, partitions: int = 1, in_flight: int = 1,
+) -> Callable[[int], Work]:
+    """Returns a function that sends so many requests, to the partitions in turn."""
+    batch = record_batch([bytes(1024)] * kibibytes)
+    bodies = [kafka.produce_body(TOPIC, it, batch) for it in range(partitions)]
+
+    def produce(requests: int) -> Work:
+        sent = acknowledged = 0
+        while acknowledged < requests:
+            while sent < min(requests, acknowledged + in_flight):
+                connection.send(Api.PRODUCE, kafka.PRODUCE_VERSION, bodies[sent % partitions])
+                sent += 1
+            for _, response in connection.receive():
+                _, error, _ = kafka.parse_produce(response)
+                assert error == 0, f"Produce: error {error}"
+                acknowledged += 1
+        return Work(requests, requests * len(batch))
+
+    return produce
+
+
+def small_produce(rig: Rig, requests: int) -> Counts:
+    with rig.connected(1, 1) as (broker, connection):
+        produce = producer(connection, 1)
+        produce(requests // 4)
+        return rig.count(broker, lambda: produce(requests))
+
+
+def large_produce(rig: Rig, shards: int, tls: bool = False) -> Counts:
+    """It ends before the tail caches are full, so that first touches of their pages count."""
+    with rig.connected(shards, 4, tls) as (broker, connection):
+        produce = producer(connection, 124, partitions=4, in_flight=5)
+        produce(200)
+        return rig.count(broker, lambda: produce(800))
+
+
+def replicated_produce(rig: Rig, volumes: list[Volume], requests: int) -> list[Counts]:
+    """The leader's counts, then those of the followers. Each node has one of the volumes."""
+    with contextlib.ExitStack() as stack:
+        directory = stack.enter_context(machine.directory("cluster", rig.work))
+        for node, volume in enumerate(volumes, 1):
+            data = stack.enter_context(machine.directory("data", volume.path))
+            (directory / str(node)).symlink_to(data)
+        places = [replace(it, prefix=counters.counting_copies(rig.work, it.host))
+                  for it in loopback_places(machine.free_ports())]
+        sets = [*SETTINGS, LARGE_SEGMENTS]
+        cluster = stack.enter_context(Cluster(rig.binary, directory, sets=sets, places=places))
+        topic = Topic(rig.binary, cluster, TOPIC, partitions=1)
+        topic.write(record_batch())
+        leader = topic.placements()[0].leader
+        produce = producer(stack.enter_context(topic.connect(leader)), 1)
+        produce(requests // 4)
+        nodes = sorted(cluster.nodes, key=lambda it: it != leader)
+        meters = [Meter(cluster[it], volumes[it - 1]) for it in nodes]
+        counts = counters.count(meters, lambda: produce(requests))
+        cluster.kill()
+        return counts
+
+
+def waiting_consumer(rig: Rig, shards: int, laps: int) -> list[Counts]:
+    """Records go to 64 partitions in turn. The counts with the consumer, then without it."""
+    with (
+        # Each new log would zero its first segment during the count.
+        rig.broker(shards, "zero_ahead_bytes=0") as broker,
+        contextlib.closing(WaitingConsumer(broker, TOPIC, 64)) as pair,
+    ):
+        def produce(partition: int) -> None:
+            error, _ = kafka.produce(pair.producer, TOPIC, pair.batch, partition)
+            assert error == 0, f"Produce: error {error}"
+            counters.wait_until_asleep(pair.shards)
+
+        def load(send: Callable[[int], object], records: int = 64 * laps) -> Work:
+            for record in range(records):
+                send(record % 64)
+            return Work(records, records * len(pair.batch))
+
+        load(pair.deliver, 128)
+        consumed = rig.count(broker, lambda: load(pair.deliver))
+        pair.consumer.close()
+        load(produce, 64)
+        return [consumed, rig.count(broker, lambda: load(produce))]
+
+
+def read_all(connection: Connection, partitions: int, batches: int) -> Work:
+    """Fetches batches of 124 records, eight at a time, from the partitions in turn."""
+    requests = fetched = 0
+    for offset in range(0, 124 * batches // partitions, 124 * 8):
+        for partition in range(partitions):
+            error, _, _, records = kafka.fetch(connection, TOPIC, partition, offset, MIB)
+            assert error == 0 and records, f"Fetch: error {error}, {len(records)} bytes"
+            requests += 1
+            fetched += len(records)
+    return Work(requests, fetched)
+
+
+def tail_fetch(rig: Rig, shards: int, tls: bool = False) -> Counts:
+    with rig.connected(shards, 4, tls) as (broker, connection):
+        producer(connection, 124, partitions=4, in_flight=5)(256)
+        read_all(connection, 4, 256)
+        return rig.count(broker, lambda: read_all(connection, 4, 256))
+
+
+def file_fetch(rig: Rig) -> list[Counts]:
+    """The first read after a restart, then a later one."""
+    with rig.connected(1, 1) as (broker, connection):
+        producer(connection, 124, in_flight=5)(512)
+        broker.stop()
+        machine.drop_page_cache(broker.data_dir)
+        broker.start_again()
+        with broker.connect() as reader:
+            return [rig.count(broker, lambda: read_all(reader, 1, 512)) for _ in range(2)]
+
+
+def instructions_per_record(rig: Rig, records: int) -> list[float]:
+    """On one shard, in a session of one partition, then in one with 999 idle partitions more."""
+    with machine.directory("callgrind", rig.work) as profiles:
+        wrapper = (
+            "env", f"GLIBC_TUNABLES={callgrind.TUNABLES}", "valgrind", "--tool=callgrind",
+            "--instr-atstart=no", f"--callgrind-out-file={profiles}/out",
+            f"--vgdb-prefix={profiles}/vgdb",
+        )
+        # Valgrind 3.19 stops all threads while one waits in a ring. And the ledger's timer would
+        # make the count depend on the machine's speed.
+        with rig.broker(1, "io_driver=epoll", "ledger_lag_ms=60000", wrapper=wrapper) as broker:
+
+            def control(*words: str) -> None:
+                machine.run("vgdb", wrapper[-1], f"--pid={broker.process.pid}", *words)
+
+            def since_last_dump() -> int:
+                control("dump")
+                (path,) = profiles.glob("out.*")
+                total = int(path.read_text().rpartition("\ntotals:")[2])
+                path.unlink()
+                return total
+
+            def measure(pair: WaitingConsumer) -> float:
+                with contextlib.closing(pair):
+                    for _ in range(10):
+                        pair.deliver(0)
+                    control("zero")
+                    began = time.monotonic()
+                    for _ in range(records):
+                        pair.deliver(0)
+                    seconds = time.monotonic() - began
+                    loaded = since_last_dump()
+                    time.sleep(seconds)
+                    return (loaded - since_last_dump()) / records
+
+            pairs = [WaitingConsumer(broker, f"of-{it}", it) for it in (1, 1000)]
+            control("instrumentation", "on")
+            return [measure(it) for it in pairs]
