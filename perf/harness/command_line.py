@@ -11,7 +11,8 @@ from kit.binary import existing, target_dir
 
 from . import (
     builds, client, cluster_command, compaction, console, consume, durable, footprint, isolation,
-    many_partitions, omission, peers_command, report, security, stock_producer, transactions,
+    many_partitions, omission, page_commands, peers_command, report, security, stock_producer,
+    transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -124,6 +125,7 @@ def parse(arguments):
     )
     omission.add_options(omitting)
     add_against(commands)
+    page_commands.add_commands(commands, add_common)
     for name, (module, title) in SUITES.items():
         add_common(commands.add_parser(
             name, help=title, description=module.HELP,
@@ -152,9 +154,10 @@ def add_against(commands):
     add_common(against, rounds=builds.ROUNDS)
 
 
-def add_common(command, rounds=ROUNDS):
+def add_common(command, rounds=ROUNDS, has_json=True):
     """Options of every measurement."""
-    command.add_argument("--json", action="store_true", help="print one JSON object, no table")
+    if has_json:
+        command.add_argument("--json", action="store_true", help="print one JSON object, no table")
     command.add_argument("--rounds", type=int, default=rounds, metavar="N",
                          help=f"rounds (default {rounds or 'what suits each part'})")
     command.add_argument("--quick", action="store_true",
@@ -261,6 +264,8 @@ def run(options):
             return peers_command.report(peers_command.measure(bench, options), options)
         if options.command == "omission":
             return omission.prove(bench, options)
+        if options.command in page_commands.COMMANDS:
+            return page_commands.run(bench, options)
         return judge(bench, options)
     finally:
         shutil.rmtree(bench.work, ignore_errors=True)

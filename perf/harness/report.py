@@ -46,6 +46,11 @@ def number(value):
     return f"{value:.2f}" if abs(value) >= 0.1 else f"{value:.4f}"
 
 
+def judged(value: float, is_met: bool) -> str:
+    """A Markdown cell, bold if the target is missed."""
+    return number(value) if is_met else f"**{number(value)}**"
+
+
 def spread(samples):
     """Median and range of some samples."""
     if not samples:
