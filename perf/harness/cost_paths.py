@@ -133,7 +133,7 @@ def waiting_consumer(rig: Rig, shards: int, laps: int) -> list[Counts]:
         contextlib.closing(WaitingConsumer(broker, TOPIC, 64)) as pair,
     ):
         def produce(partition: int) -> None:
-            error, _ = kafka.produce(pair.producer, TOPIC, pair.batch, partition)
+            error, _ = kafka.produce(pair.producer, "unread", pair.batch, partition)
             assert error == 0, f"Produce: error {error}"
             counters.wait_until_asleep(pair.shards)
 
@@ -144,8 +144,9 @@ def waiting_consumer(rig: Rig, shards: int, laps: int) -> list[Counts]:
 
         load(pair.deliver, 128)
         consumed = rig.count(broker, lambda: load(pair.deliver))
-        pair.consumer.close()
-        load(produce, 64)
+        # Copies depend on a log's position in its block, so this topic gets the same history.
+        kafka.create_topic(pair.producer, "unread", 64)
+        load(produce, 128)
         return [consumed, rig.count(broker, lambda: load(produce))]
 
 
