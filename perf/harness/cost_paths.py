@@ -1,7 +1,6 @@
 """The requests whose costs are counted. Each function starts a broker, warms it up and counts."""
 
 import contextlib
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -24,6 +23,7 @@ TOPIC = "floor"
 SETTINGS = ("idle=sleep", "pin_cores=false")
 # A new log rolls small segments at first, which a short run would not amortise.
 LARGE_SEGMENTS = f"first_segment_bytes={64 * MIB}"
+WINDOW_RECORDS = 8
 
 
 @dataclass(frozen=True)
@@ -180,7 +180,7 @@ def file_fetch(rig: Rig) -> list[Counts]:
             return [rig.count(broker, lambda: read_all(reader, 1, 512)) for _ in range(2)]
 
 
-def instructions_per_record(rig: Rig, records: int) -> list[float]:
+def instructions_per_record(rig: Rig, rounds: int) -> list[float]:
     """On one shard, in a session of one partition, then in one with 999 idle partitions more."""
     with machine.directory("callgrind", rig.work) as profiles:
         wrapper = (
@@ -195,26 +195,20 @@ def instructions_per_record(rig: Rig, records: int) -> list[float]:
             def control(*words: str) -> None:
                 machine.run("vgdb", wrapper[-1], f"--pid={broker.process.pid}", *words)
 
-            def since_last_dump() -> int:
+            def window(pair: WaitingConsumer) -> float:
+                for _ in range(WINDOW_RECORDS):
+                    pair.deliver(0)
                 control("dump")
                 (path,) = profiles.glob("out.*")
                 total = int(path.read_text().rpartition("\ntotals:")[2])
                 path.unlink()
-                return total
+                return total / WINDOW_RECORDS
 
-            def measure(pair: WaitingConsumer) -> float:
-                with contextlib.closing(pair):
-                    for _ in range(10):
-                        pair.deliver(0)
-                    control("zero")
-                    began = time.monotonic()
-                    for _ in range(records):
-                        pair.deliver(0)
-                    seconds = time.monotonic() - began
-                    loaded = since_last_dump()
-                    time.sleep(seconds)
-                    return (loaded - since_last_dump()) / records
-
-            pairs = [WaitingConsumer(broker, f"of-{it}", it) for it in (1, 1000)]
-            control("instrumentation", "on")
-            return [measure(it) for it in pairs]
+            with (
+                contextlib.closing(WaitingConsumer(broker, "few", 1)) as few,
+                contextlib.closing(WaitingConsumer(broker, "all", 1000)) as many,
+            ):
+                control("instrumentation", "on")
+                counts = [(window(few), window(many)) for _ in range(rounds)]
+            # Timers and first uses only add instructions.
+            return [min(it) for it in zip(*counts, strict=True)]

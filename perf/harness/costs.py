@@ -112,7 +112,7 @@ def table(title: str, bench: Bench, rig: Rig, parts: Sequence[str]) -> str:
 
 
 def sessions_row(name: str, rig: Rig) -> list[str]:
-    one, many = cost_paths.instructions_per_record(rig, 100)
+    one, many = cost_paths.instructions_per_record(rig, 12)
     return [name, number(one), number(many), judged(many / one, many / one <= 1.1)]
 
 
