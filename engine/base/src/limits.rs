@@ -40,7 +40,11 @@ pub const PARTITIONS_PER_TOPIC_MAX: usize = 100_000;
 pub const FETCH_SESSION_PARTITIONS_MAX: usize = 100_000;
 
 /// Messages one mailbox ring between two cores holds.
-pub const MAILBOX_MESSAGES_MAX: usize = 4096;
+pub const MAILBOX_MESSAGES_MAX: usize = 128;
+/// One slot of such a ring: a cache line.
+pub const MAILBOX_SLOT_BYTES: usize = 64;
+/// The memory of one ring, with its counters and its two ends.
+pub const MAILBOX_BYTES: usize = MAILBOX_MESSAGES_MAX * MAILBOX_SLOT_BYTES + 1024;
 
 /// Bytes between two entries of the sparse offset index, at most.
 pub const INDEX_INTERVAL_BYTES: usize = 4096;

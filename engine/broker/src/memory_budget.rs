@@ -9,7 +9,9 @@
 //! Not counted: the page cache, which is the system's, and what grows with the number of topics and
 //! partitions (`idle_partition_bytes` in `docs/internals/benchmarking.md`).
 
-use highwater_base::limits::{DISK_OPERATIONS_MAX, FOREIGN_COPY_BYTES_MAX, WRITE_COPY_BYTES_MAX};
+use highwater_base::limits::{
+    DISK_OPERATIONS_MAX, FOREIGN_COPY_BYTES_MAX, MAILBOX_BYTES, WRITE_COPY_BYTES_MAX,
+};
 use highwater_meta::config::{NodeConfig, Origin};
 use highwater_port::MemoryLimit;
 
@@ -44,6 +46,8 @@ pub struct MemoryBudget {
     pub copies_bytes: usize,
     /// Copies of what may change while the device reads it.
     pub write_copies_bytes: usize,
+    /// The rings between cores.
+    pub rings_bytes: usize,
     /// Idle connections (`connections_max`).
     pub connections_bytes: usize,
     /// Consumer groups and their committed offsets (`group_memory_bytes`).
@@ -71,6 +75,7 @@ impl MemoryBudget {
             receive_bytes: (config.receive_buffers_mb << 20) * cores,
             copies_bytes,
             write_copies_bytes: DISK_OPERATIONS_MAX * WRITE_COPY_BYTES_MAX * cores,
+            rings_bytes: MAILBOX_BYTES * cores * cores,
             connections_bytes: config.connections_max * IDLE_CONNECTION_BYTES,
             compaction_bytes: config.compaction_map_bytes * cores,
             groups_bytes: match config.origins.get("group_memory_bytes") {
@@ -94,6 +99,7 @@ impl MemoryBudget {
             ("receive_buffers", self.receive_bytes),
             ("copies", self.copies_bytes),
             ("write_copies", self.write_copies_bytes),
+            ("rings", self.rings_bytes),
             ("connections", self.connections_bytes),
             ("groups", self.groups_bytes),
             ("producers", self.producers_bytes),

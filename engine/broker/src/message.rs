@@ -32,7 +32,7 @@ pub enum Message {
     /// To core 0: change the metadata.
     Change {
         ticket: u64,
-        change: Change,
+        change: Box<Change>,
     },
     /// From core 0: what came of it.
     ChangeDone {
@@ -97,9 +97,9 @@ pub enum Message {
     /// These partitions of the sending core could not be recovered.
     Offline(Arc<Vec<(TopicId, u32)>>),
     /// State that travels with a connection.
-    Adopt(Travelling),
+    Adopt(Box<Travelling>),
     /// To core 0, after a signal: what a core has counted.
-    Counters(CoreCounters),
+    Counters(Box<CoreCounters>),
     /// About the replicas of the cores.
     Replicator(highwater_replication::Mail),
     /// From this same core: the cleaner may go on.
@@ -109,7 +109,7 @@ pub enum Message {
     /// What the sender has charged to quotas: buckets and nanoseconds.
     Charges(Arc<[(u64, u64)]>),
     /// From the operations thread: a question, with the way back.
-    Ops(highwater_ops::OpenQuestion),
+    Ops(Box<highwater_ops::OpenQuestion>),
 }
 
 impl From<highwater_replication::Mail> for Message {

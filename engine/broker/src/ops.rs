@@ -197,6 +197,7 @@ impl Shard {
             open_files: gauges.open_files as u64,
             fetch_sessions: sessions as u64,
             allocations: gauges.counted.allocations,
+            cross_core_messages: gauges.counted.messages,
             partitions: self.core.counters.partitions,
             journalled_bytes: journal.journalled_bytes,
             unsettled_bytes: journal.unsettled_bytes,

@@ -240,7 +240,7 @@ impl Service for Shard {
             );
             return self.on_connection(now, connection, info, out);
         };
-        let mut state = Connection::arrived(info.peer.ip(), travelling);
+        let mut state = Connection::arrived(info.peer.ip(), *travelling);
         if state.session.is_some() {
             self.core.counters.fetch_sessions += 1;
         }
@@ -275,7 +275,7 @@ impl Service for Shard {
         let Message::Ops(question) = message else {
             unreachable!("only questions come from outside, not {message:?}");
         };
-        self.answer_ops(now, gauges, question, out);
+        self.answer_ops(now, gauges, *question, out);
     }
 
     fn on_bad_range(&mut self, now: Now, file: FileId, position: u64, out: &mut Outbox<Message>) {
@@ -387,7 +387,7 @@ impl Service for Shard {
         match signal {
             UserSignal::Counters => {
                 let counters = self.core.counters_with(&gauges.counted);
-                out.mail(CoreId(0), Message::Counters(counters));
+                out.mail(CoreId(0), Message::Counters(Box::new(counters)));
             }
         }
     }
@@ -484,7 +484,7 @@ impl Shard {
             Message::Change { ticket, change } => {
                 let ((owners, mut cx), node, core) = (self.split(now, out), None, from);
                 let origin = Origin { node, core, ticket };
-                owners.metadata.node().submit(&mut cx, origin, change);
+                owners.metadata.node().submit(&mut cx, origin, *change);
             }
             Message::ChangeDone { ticket, outcome } => {
                 let (owners, mut cx) = self.split(now, out);
@@ -524,7 +524,7 @@ impl Shard {
             Message::RaiseFormat => core.store.raise_format(),
             Message::FormatRaised(is_raised) => groups.format_raised(core, now, is_raised, out),
             Message::Offline(partitions) => core.offline.learn(&partitions),
-            Message::Counters(counters) => self.counter_report.add(core, counters, out),
+            Message::Counters(counters) => self.counter_report.add(core, *counters, out),
             Message::Replicator(mail) => {
                 core.replicate(now, out, |replicator, step| replicator.mail(step, mail));
             }

@@ -56,7 +56,7 @@ impl Steering {
             if connection.session.is_some() {
                 core.counters.fetch_sessions -= 1;
             }
-            let travelling = Travelling::from(connection);
+            let travelling = Box::new(Travelling::from(connection));
             tracing::debug!(from = core.id.0, to = target.0, "connection moves");
             out.hand_over(id, target, Message::Adopt(travelling));
         }

@@ -91,13 +91,8 @@ impl TestShard {
         self.pending.extend(out.disk().drain(..));
         let mut sent = format!("{out:?}");
         for command in out.take_commands() {
-            if let Command::Mail(
-                _,
-                Message::Change {
-                    ticket,
-                    change: Change::DeleteRecords { partitions },
-                },
-            ) = command
+            if let Command::Mail(_, Message::Change { ticket, change }) = command
+                && let Change::DeleteRecords { partitions } = *change
             {
                 sent.push_str(&self.record_deletions(ticket, &partitions));
             }

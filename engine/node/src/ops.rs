@@ -28,7 +28,7 @@ impl Cores for Shards {
     }
 
     fn send(&self, core: u16, question: OpenQuestion) -> bool {
-        let message = Message::Ops(question);
+        let message = Message::Ops(Box::new(question));
         self.post.send(CoreId(core), message).is_ok()
     }
 }

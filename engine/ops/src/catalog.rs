@@ -145,6 +145,7 @@ metrics! {
     OPEN_FILES Gauge "highwater_open_files" "Data files a core has open."
     SESSIONS Gauge "highwater_fetch_sessions" "Incremental fetch sessions."
     ALLOCATIONS Counter "highwater_allocations_total" "Heap allocations of a core's thread."
+    MESSAGES Counter "highwater_cross_core_messages_total" "Messages that a core sent to other cores."
     CORE_PARTITIONS Gauge "highwater_core_partitions" "Partitions a core owns."
     BARRIERS Gauge "highwater_barriers_in_flight" "Groups of writes in flight."
     JOURNALLED Counter "highwater_journalled_bytes_total" "Bytes of batches written to a core's \

@@ -320,6 +320,9 @@ fn expose_queues(cores: &[CoreFigures], text: &mut Exposition) {
     per_core(cores, text, metric::OPEN_FILES, |core| core.open_files);
     per_core(cores, text, metric::SESSIONS, |core| core.fetch_sessions);
     per_core(cores, text, metric::ALLOCATIONS, |core| core.allocations);
+    per_core(cores, text, metric::MESSAGES, |core| {
+        core.cross_core_messages
+    });
     per_core(cores, text, metric::CORE_PARTITIONS, |core| core.partitions);
     per_core(cores, text, metric::BARRIERS, |core| {
         core.barriers_in_flight

@@ -159,7 +159,7 @@ pub enum Mail {
     /// copy counts its starts as a former one did, and must not take that one's registration for its own.
     MayJoin,
     /// To core 0: the controller has to know this.
-    Report(Report),
+    Report(Box<Report>),
     /// It travels with a connection of another node, which is for the core that gets it.
     Connection,
 }

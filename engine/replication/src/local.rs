@@ -330,7 +330,9 @@ impl Local {
             Some(control) => {
                 control.report(step.now, (step.store, step.cluster), report, &mut self.out)
             }
-            None => step.out.mail(CoreId(0), Mail::Report(report).into()),
+            None => step
+                .out
+                .mail(CoreId(0), Mail::Report(Box::new(report)).into()),
         }
     }
 

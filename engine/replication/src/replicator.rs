@@ -316,7 +316,7 @@ impl Replicator {
             Mail::CoreSync(core, state) => self.in_sync.note(core, state),
             Mail::Down(nodes) => step.effects.push_back(Effect::Down(nodes)),
             Mail::CoreHealth(core, condition) => self.health.note(core, condition),
-            Mail::Report(report) => self.local.report(step, report),
+            Mail::Report(report) => self.local.report(step, *report),
             Mail::Connection => unreachable!("it comes with a connection"),
         }
         self.flush(step);

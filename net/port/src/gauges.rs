@@ -43,6 +43,8 @@ pub struct CoreCounts {
     pub peers: ClassCounts,
     /// Connections of clients that ended, in the order of [`CloseKind::ALL`].
     pub closed: [u64; CloseKind::ALL.len()],
+    /// Messages to other cores.
+    pub messages: u64,
     /// Heap allocations of the core's thread; 0 where nobody counts them.
     pub allocations: u64,
 }

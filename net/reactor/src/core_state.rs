@@ -25,8 +25,9 @@ use crate::file_table::FileTable;
 use crate::file_turns::FileTurns;
 use crate::large_frames::LargeFrames;
 use crate::listener::Bound;
-use crate::mailbox::{Envelope, Post};
+use crate::mailbox::Envelope;
 use crate::offload::{Offload, Pools};
+use crate::rings::Post;
 use crate::signal::Signal;
 use crate::watchdog::Pulse;
 
@@ -52,8 +53,6 @@ pub(crate) struct Core<S: Service> {
     pub disk: DiskQueues,
     pub blocking: BlockingHandle,
     pub offload: Offload,
-    /// Mail to another core did not fit its ring.
-    pub mail_waits: Cell<bool>,
     /// Only core 0 has one.
     pub pulse: Option<Pulse>,
     /// Wakes the task that ends turns, and those of `timer` and `idle`.
@@ -108,7 +107,6 @@ impl<S: Service> Core<S> {
             disk: DiskQueues::default(),
             offload: Offload::new(pools, blocking.doorbell.clone()),
             blocking,
-            mail_waits: Cell::new(false),
             pulse,
             turn: Signal::default(),
             timer: Signal::default(),

@@ -9,8 +9,9 @@ use crate::allocations::thread_allocations;
 use crate::closings;
 use crate::core_state::Core;
 use crate::counters::thread_counters;
-use crate::mailbox::{Envelope, Inbox};
+use crate::mailbox::Envelope;
 use crate::outside::OUTSIDE_MESSAGES_MAX;
+use crate::rings::Inbox;
 use crate::runtime::ENVELOPES_IN_A_ROW_MAX;
 
 /// Reads them.
@@ -48,6 +49,7 @@ pub(crate) fn read<S: Service>(
             clients: clients.counts(),
             peers: core.classes.of(ConnectionClass::Peer).counts(),
             closed: closings::counted(),
+            messages: core.post.borrow().sent(),
             allocations: thread_allocations(),
         },
     }

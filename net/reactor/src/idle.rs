@@ -26,9 +26,6 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
             if current.saturating_sub(core.last_activity_ns.get()) >= spin_ns {
                 break;
             }
-            if core.mail_waits.get() {
-                core.turn.set();
-            }
             yield_now().await;
         }
     }

@@ -66,6 +66,7 @@ mod receive_budget;
 mod receive_buffer;
 mod reserve;
 mod resolver;
+mod rings;
 mod runtime;
 mod security;
 mod send_file;

@@ -129,10 +129,7 @@ fn deal<S: Service>(core: &Rc<Core<S>>, to: CoreId, socket: Socket) {
         handshake::accept(core, socket);
     } else {
         let mut post = core.post.borrow_mut();
-        post.send(to, Envelope::Accepted(socket));
-        if !post.flush() {
-            core.mail_waits.set(true);
-            core.turn.set();
-        }
+        post.send(to, Envelope::Accepted(Box::new(socket)));
+        post.flush();
     }
 }

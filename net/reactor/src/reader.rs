@@ -13,7 +13,7 @@ use crate::clock::now;
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::encrypted::Decryptor;
-use crate::mailbox::{Envelope, Socket};
+use crate::mailbox::{Arrival, Envelope, Socket};
 use crate::receive_buffer::{Front, ReceiveBuffer};
 use crate::signal::yield_now;
 use crate::stream::Stream;
@@ -340,7 +340,11 @@ fn hand_over<S: Service>(
     // A duplicate travels, so that closing this core's descriptor does not end the connection.
     match Socket::duplicate(connection) {
         Ok(socket) => {
-            let envelope = Envelope::Arrival(socket, unread, message);
+            let envelope = Envelope::Arrival(Box::new(Arrival {
+                socket,
+                unread,
+                message,
+            }));
             core.post.borrow_mut().send(to, envelope);
             core.turn.set();
         }

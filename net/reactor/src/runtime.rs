@@ -18,13 +18,14 @@ use crate::config::{Deal, ReactorConfig};
 use crate::core_state::Core;
 use crate::file_threads::FileThreads;
 use crate::mailbox::{
-    CONTROL_COUNTERS, CONTROL_OFFLOADED, CONTROL_OUTSIDE, CONTROL_SHUTDOWN, Doorbell, Envelope,
-    Letterbox, Post, mailboxes,
+    Arrival, CONTROL_COMPLETED, CONTROL_COUNTERS, CONTROL_OFFLOADED, CONTROL_OUTSIDE, CONTROL_ROOM,
+    CONTROL_SHUTDOWN, Doorbell, Envelope,
 };
 use crate::offload::Pools;
 use crate::outside::{OutsideMail, OutsidePost};
 use crate::reader::{self, Origin};
 use crate::readiness::{self, BellReader};
+use crate::rings::{Inbox, Post, mailboxes};
 use crate::{
     datagrams, descriptors, disk, driver, gauges, handshake, idle, large_frames, listener, pinning,
     signal, timer, turn,
@@ -82,12 +83,18 @@ fn system(what: &'static str) -> impl Fn(io::Error) -> ReactorError {
     move |error| ReactorError::System { what, error }
 }
 
+/// The receiving end of one core, and what comes from outside.
+struct Letterbox<M> {
+    inbox: Inbox<Envelope<M>>,
+    outside: Arc<OutsideMail<M>>,
+}
+
 /// What a core's thread is started with.
 struct Seed<M> {
     id: CoreId,
     config: ReactorConfig,
     post: Post<Envelope<M>>,
-    letterbox: Letterbox<Envelope<M>, M>,
+    letterbox: Letterbox<M>,
     helpers: (BlockingHandle, Pools),
     open: OpenConnections,
     made: Sender<Result<(), String>>,
@@ -301,28 +308,29 @@ async fn linger<S: Service>(core: &Rc<Core<S>>) {
 }
 
 /// Takes mail, completions of the disk helper and what the main thread wants of the core.
-async fn read_mail<S: Service>(
-    core: Rc<Core<S>>,
-    letterbox: Letterbox<Envelope<S::Message>, S::Message>,
-) {
-    let Letterbox { inbox, outside } = letterbox;
+async fn read_mail<S: Service>(core: Rc<Core<S>>, letterbox: Letterbox<S::Message>) {
+    let Letterbox { mut inbox, outside } = letterbox;
     let mut bell = BellReader::new(&inbox.doorbell).expect("a descriptor for the doorbell");
     let mut completions = Vec::new();
     loop {
         let mut busy = false;
         for _ in 0..ENVELOPES_IN_A_ROW_MAX {
-            let Some(envelope) = inbox.receive() else {
+            let Some((from, envelope)) = inbox.receive() else {
                 break;
             };
             busy = true;
-            receive(&core, envelope);
-        }
-        inbox.doorbell.take_completions(&mut completions);
-        for completion in completions.drain(..) {
-            busy = true;
-            core.step(|service, now, out| service.on_disk(now, completion, out));
+            receive(&core, from, envelope);
         }
         let control = inbox.doorbell.take_control();
+        if control & CONTROL_COMPLETED != 0 {
+            inbox.doorbell.take_completions(&mut completions);
+            for completion in completions.drain(..) {
+                core.step(|service, now, out| service.on_disk(now, completion, out));
+            }
+        }
+        if control & CONTROL_ROOM != 0 {
+            core.post.borrow_mut().flush();
+        }
         if control & CONTROL_COUNTERS != 0 {
             let gauges = gauges::read(&core, &inbox);
             core.step(|service, now, out| {
@@ -362,13 +370,18 @@ async fn read_mail<S: Service>(
     }
 }
 
-fn receive<S: Service>(core: &Rc<Core<S>>, envelope: Envelope<S::Message>) {
+fn receive<S: Service>(core: &Rc<Core<S>>, from: CoreId, envelope: Envelope<S::Message>) {
     match envelope {
-        Envelope::Message(from, message) => {
+        Envelope::Message(message) => {
             core.step(|service, now, out| service.on_message(now, from, message, out));
         }
-        Envelope::Accepted(socket) => handshake::accept(core, socket),
-        Envelope::Arrival(socket, unread, message) => {
+        Envelope::Accepted(socket) => handshake::accept(core, *socket),
+        Envelope::Arrival(arrival) => {
+            let Arrival {
+                socket,
+                unread,
+                message,
+            } = *arrival;
             reader::start(core, socket, &unread, Origin::HandedOver { message });
         }
     }

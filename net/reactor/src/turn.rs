@@ -2,7 +2,6 @@
 //! into the outbox since the last turn. Nothing else takes commands from an outbox.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use highwater_base::disk::DiskRequest;
 use highwater_port::{CloseKind, Command, ConnectionClass, ConnectionId, SendPiece, Service};
@@ -13,22 +12,13 @@ use crate::mailbox::Envelope;
 use crate::security::PeerSecurity;
 use crate::{datagrams, dial, disk, listener, timer, writer};
 
-/// How long a turn with mail that did not fit its ring waits for another input.
-const MAIL_RETRY: Duration = Duration::from_millis(1);
-
 /// Runs after all inputs that were ready, as often as there were any.
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     let mut commands = Vec::new();
     let mut requests = Vec::new();
     let mut touched: Vec<ConnectionId> = Vec::new();
     loop {
-        if core.mail_waits.get() {
-            // Its reader is busy, perhaps with this core's mailbox being full: parking lets this
-            // core read too.
-            let _ = monoio::time::timeout(MAIL_RETRY, core.turn.wait()).await;
-        } else {
-            core.turn.wait().await;
-        }
+        core.turn.wait().await;
         end_turn(&core, &mut commands, &mut requests, &mut touched);
         if let Some(pulse) = core.pulse {
             pulse.beat();
@@ -70,8 +60,7 @@ fn end_turn<S: Service>(
             writer::flush(core, &connection);
         }
     }
-    let all = core.post.borrow_mut().flush();
-    core.mail_waits.set(!all);
+    core.post.borrow_mut().flush();
 }
 
 fn carry_out<S: Service>(
@@ -132,7 +121,7 @@ fn carry_out<S: Service>(
             core.step(|service, now, out| service.on_message(now, to, message, out));
         }
         Command::Mail(to, message) => {
-            let envelope = Envelope::Message(core.id, message);
+            let envelope = Envelope::Message(message);
             core.post.borrow_mut().send(to, envelope);
         }
         Command::Listen => listener::open_waiting(core),

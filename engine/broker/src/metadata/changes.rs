@@ -49,7 +49,13 @@ pub struct Changes {
 impl Changes {
     fn send(&mut self, pending: Pending, change: Change, out: &mut Outbox<Message>) {
         let ticket = self.pending.insert(pending).to_ticket();
-        out.mail(METADATA_LEADER, Message::Change { ticket, change });
+        out.mail(
+            METADATA_LEADER,
+            Message::Change {
+                ticket,
+                change: Box::new(change),
+            },
+        );
     }
 
     /// Requests a change for a client. `encode` writes the response from the outcome.

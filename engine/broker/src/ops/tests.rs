@@ -25,7 +25,12 @@ fn ask(node: &mut TestNode, core: usize, question: Question) -> Answer {
     let now = node.now;
     let shard = node.shard(core);
     let mut out = Outbox::default();
-    shard.on_outside(now, &CoreGauges::default(), Message::Ops(asked), &mut out);
+    shard.on_outside(
+        now,
+        &CoreGauges::default(),
+        Message::Ops(Box::new(asked)),
+        &mut out,
+    );
     answer.try_recv().expect("it is answered at once")
 }
 
