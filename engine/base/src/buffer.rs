@@ -4,31 +4,34 @@
 //! An [`AlignedBuffer`] is append-only: bytes below `filled` never change while anyone but the
 //! pool holds the buffer, so slices of them may be read by the kernel (a disk write, a socket
 //! send) while later bytes are being appended. The pool reuses a buffer only when nobody else
-//! holds it. This file has the only `unsafe` outside the reactor.
+//! holds it, on this core or, through a [`SharedSlice`], on another. This module has the only `unsafe` outside
+//! the reactor.
 
 #![allow(unsafe_code)]
 
-use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
-use std::cell::Cell;
+pub mod costs;
+pub mod memory;
+mod shared;
+
+use std::cell::{Cell, OnceCell};
 use std::fmt;
 use std::ptr::NonNull;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use memmap2::MmapMut;
+use memory::Memory;
+pub use shared::{SharedBuffer, SharedSlice};
 
 use crate::limits::BLOCK_BYTES;
-
-/// Buffers of this size and more are mapped, not allocated: the kernel gives each page, zeroed, when
-/// it is first touched, while an allocator would touch all of it at once (4 MiB: some milliseconds).
-const MAPPED_BYTES_MIN: usize = 128 * 1024;
+use crate::mutants::mutant;
 
 /// Fixed-capacity memory aligned to [`BLOCK_BYTES`], filled from the front.
 ///
 /// Always fully initialised: fresh memory is zeroed, so no read of it is ever undefined.
 pub struct AlignedBuffer {
-    /// What a large buffer's memory belongs to; a small one's is allocated.
-    mapping: Option<MmapMut>,
+    /// The memory moves from `private` to `shared` when it is first lent, which takes an allocation.
+    private: Cell<Option<Memory>>,
+    shared: OnceCell<Arc<Memory>>,
     memory: NonNull<u8>,
     capacity: usize,
     filled: Cell<usize>,
@@ -38,25 +41,31 @@ impl AlignedBuffer {
     /// Allocates `capacity` bytes, rounded up to whole blocks. Aborts when memory is exhausted.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> AlignedBuffer {
-        let capacity = capacity.max(1).next_multiple_of(BLOCK_BYTES);
-        let mut mapping = match capacity {
-            MAPPED_BYTES_MIN.. => MmapMut::map_anon(capacity).ok(),
-            _ => None,
-        };
-        let memory = match &mut mapping {
-            Some(mapping) => mapping.as_mut_ptr(),
-            // SAFETY: the layout has a non-zero size. Covered by `append_and_slice`.
-            None => unsafe { alloc_zeroed(layout(capacity)) },
-        };
-        let Some(memory) = NonNull::new(memory) else {
-            handle_alloc_error(layout(capacity))
-        };
+        AlignedBuffer::of(Memory::zeroed(capacity))
+    }
+
+    fn of(memory: Memory) -> AlignedBuffer {
         AlignedBuffer {
-            mapping,
-            memory,
-            capacity,
+            memory: memory.start,
+            capacity: memory.len,
             filled: Cell::new(0),
+            private: Cell::new(Some(memory)),
+            shared: OnceCell::new(),
         }
+    }
+
+    /// Whether a [`SharedSlice`] of it exists.
+    #[inline]
+    #[must_use]
+    pub fn is_lent(&self) -> bool {
+        self.shared.get().is_some_and(shared::is_lent) && !mutant("F01")
+    }
+
+    /// Whether anybody else holds the buffer, on this core or on another.
+    #[inline]
+    #[must_use]
+    pub fn is_held(self: &Rc<Self>) -> bool {
+        Rc::strong_count(self) > 1 || self.is_lent()
     }
 
     /// Bytes it can hold; a multiple of [`BLOCK_BYTES`].
@@ -115,6 +124,7 @@ impl AlignedBuffer {
             std::slice::from_raw_parts_mut(self.memory.as_ptr().add(start), len)
         };
         fill(fresh);
+        costs::count_copied(len);
         start
     }
 
@@ -140,26 +150,14 @@ impl AlignedBuffer {
             "{len} bytes in a buffer of {}",
             self.capacity
         );
+        assert!(!self.is_lent(), "lent bytes do not change");
         self.filled.set(len);
     }
 
     /// Makes the buffer empty again; only its sole owner can.
     pub fn reset(&mut self) {
-        self.filled.set(0);
+        self.set_filled(0);
     }
-}
-
-impl Drop for AlignedBuffer {
-    fn drop(&mut self) {
-        if self.mapping.is_none() {
-            // SAFETY: allocated in `with_capacity` with this very layout, freed once.
-            unsafe { dealloc(self.memory.as_ptr(), layout(self.capacity)) };
-        }
-    }
-}
-
-fn layout(capacity: usize) -> Layout {
-    Layout::from_size_align(capacity, BLOCK_BYTES).expect("capacity fits the address space")
 }
 
 impl fmt::Debug for AlignedBuffer {
@@ -190,50 +188,22 @@ impl BufferSlice {
         self.buffer.slice(self.start, self.len)
     }
 
-    /// Their number.
+    /// The same bytes for another core. The buffer counts as held until that slice is dropped.
     #[must_use]
-    pub fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Whether there are none.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-}
-
-/// A range of immutable bytes that may cross cores.
-#[derive(Clone, Debug)]
-pub struct SharedSlice {
-    bytes: Arc<Vec<u8>>,
-    start: usize,
-    len: usize,
-}
-
-impl SharedSlice {
-    /// The range `start..start + len` of `bytes`. Panics when it lies outside.
-    #[must_use]
-    pub fn new(bytes: Arc<Vec<u8>>, start: usize, len: usize) -> SharedSlice {
-        assert!(start.checked_add(len).is_some_and(|end| end <= bytes.len()));
-        SharedSlice { bytes, start, len }
-    }
-
-    /// A part of this slice, sharing the same memory. Panics when it lies outside.
-    #[must_use]
-    pub fn slice(&self, start: usize, len: usize) -> SharedSlice {
-        assert!(start.checked_add(len).is_some_and(|end| end <= self.len));
+    pub fn lend(&self) -> SharedSlice {
+        let share = || {
+            Arc::new(
+                self.buffer
+                    .private
+                    .take()
+                    .expect("it is private until it is shared"),
+            )
+        };
         SharedSlice {
-            bytes: Arc::clone(&self.bytes),
-            start: self.start + start,
-            len,
+            len: self.bytes().len(),
+            start: self.start,
+            memory: Arc::clone(self.buffer.shared.get_or_init(share)),
         }
-    }
-
-    /// The bytes.
-    #[must_use]
-    pub fn bytes(&self) -> &[u8] {
-        &self.bytes[self.start..self.start + self.len]
     }
 
     /// Their number.
@@ -246,17 +216,6 @@ impl SharedSlice {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
-    }
-}
-
-impl From<Vec<u8>> for SharedSlice {
-    fn from(bytes: Vec<u8>) -> SharedSlice {
-        let len = bytes.len();
-        SharedSlice {
-            bytes: Arc::new(bytes),
-            start: 0,
-            len,
-        }
     }
 }
 
@@ -314,7 +273,7 @@ impl BufferPool {
             return None;
         }
         self.bytes_allocated += bytes;
-        Some(Rc::new(AlignedBuffer::with_capacity(bytes)))
+        Some(Rc::new(AlignedBuffer::of(Memory::pooled(bytes))))
     }
 
     /// A buffer that exceeds the bound, unless another one does so already.
@@ -328,7 +287,7 @@ impl BufferPool {
 
     /// Returns a buffer for reuse as soon as nobody else holds it.
     pub fn give_back(&mut self, mut buffer: Rc<AlignedBuffer>) {
-        match Rc::get_mut(&mut buffer) {
+        match Rc::get_mut(&mut buffer).filter(|it| !it.is_lent()) {
             Some(sole) => {
                 sole.reset();
                 self.free[Self::class_of(buffer.capacity())].push(buffer);
@@ -346,7 +305,7 @@ impl BufferPool {
     fn reclaim(&mut self) {
         let mut at = 0;
         while at < self.retired.len() {
-            if let Some(sole) = Rc::get_mut(&mut self.retired[at]) {
+            if let Some(sole) = Rc::get_mut(&mut self.retired[at]).filter(|it| !it.is_lent()) {
                 sole.reset();
                 let buffer = self.retired.swap_remove(at);
                 self.free[Self::class_of(buffer.capacity())].push(buffer);
@@ -392,6 +351,21 @@ mod tests {
     fn unfilled_bytes_are_out_of_reach() {
         let buffer = AlignedBuffer::with_capacity(1);
         let _ = buffer.slice(0, 1);
+    }
+
+    #[test]
+    fn a_buffer_is_not_reused_while_another_thread_reads_it() {
+        let mut pool = BufferPool::new(POOL_CLASS_BYTES_MIN);
+        let buffer = pool.take(100).expect("room");
+        buffer.append(b"abc");
+        let lent = BufferSlice::new(Rc::clone(&buffer), 1, 2).lend();
+        buffer.append(b"later");
+        assert_eq!(lent.bytes().as_ptr(), buffer.slice(1, 2).as_ptr());
+        pool.give_back(buffer);
+        assert!(pool.take(100).is_none());
+        assert_eq!(lent.bytes(), b"bc");
+        drop(lent);
+        assert!(pool.take(100).is_some());
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub mod time;
 pub mod transaction;
 pub mod zeros;
 
-pub use buffer::{AlignedBuffer, BufferPool, BufferSlice, SharedSlice};
+pub use buffer::{AlignedBuffer, BufferPool, BufferSlice, SharedBuffer, SharedSlice};
 pub use error_code::ErrorCode;
 pub use ids::{
     ClusterId, CoreId, Digest, DiskId, Epoch, GenerationId, NodeId, Offset, PartitionIndex,

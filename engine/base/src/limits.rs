@@ -13,10 +13,6 @@ pub const CONNECTION_SEND_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// what waits for an earlier answer. Two fetches of the usual 50 MiB fit.
 pub const CONNECTION_ANSWER_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Bytes copied out of one core's cache for fetches of others and not sent yet. Beyond it they get
-/// ranges of files.
-pub const FOREIGN_COPY_BYTES_MAX: usize = 64 * 1024 * 1024;
-
 /// Disk operations under way at once on one core.
 pub const DISK_OPERATIONS_MAX: usize = 64;
 
@@ -45,6 +41,11 @@ pub const MAILBOX_MESSAGES_MAX: usize = 128;
 pub const MAILBOX_SLOT_BYTES: usize = 64;
 /// The memory of one ring, with its counters and its two ends.
 pub const MAILBOX_BYTES: usize = MAILBOX_MESSAGES_MAX * MAILBOX_SLOT_BYTES + 1024;
+
+/// The unit in which a core's arena grows: two huge pages, and the largest usual buffer.
+pub const ARENA_CHUNK_BYTES: usize = 4 * 1024 * 1024;
+/// Chunks of a core that are resident before their use.
+pub const ARENA_CHUNKS_AHEAD: usize = 2;
 
 /// Bytes between two entries of the sparse offset index, at most.
 pub const INDEX_INTERVAL_BYTES: usize = 4096;

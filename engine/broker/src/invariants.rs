@@ -2,8 +2,6 @@
 //! and simulations check it after each turn; a node that serves does not, because it goes through all there
 //! is.
 
-use highwater_base::limits::FOREIGN_COPY_BYTES_MAX;
-
 use crate::shard::Shard;
 
 impl Shard {
@@ -49,19 +47,10 @@ impl Shard {
 
     fn check_memory(&self) {
         let cache_bytes = self.core.node.config.tail_cache_mb << 20;
-        let bounds = [
-            ("buffers", self.core.store.buffer_bytes(), cache_bytes),
-            (
-                "copies for other cores",
-                self.fetches.copied_bytes(),
-                FOREIGN_COPY_BYTES_MAX,
-            ),
-        ];
-        for (name, bytes, bytes_max) in bounds {
-            assert!(
-                bytes <= bytes_max,
-                "{name} take {bytes} of {bytes_max} bytes"
-            );
-        }
+        let bytes = self.core.store.buffer_bytes();
+        assert!(
+            bytes <= cache_bytes,
+            "buffers take {bytes} of {cache_bytes} bytes"
+        );
     }
 }

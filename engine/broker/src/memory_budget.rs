@@ -10,13 +10,15 @@
 //! partitions (`idle_partition_bytes` in `docs/internals/benchmarking.md`).
 
 use highwater_base::limits::{
-    DISK_OPERATIONS_MAX, FOREIGN_COPY_BYTES_MAX, MAILBOX_BYTES, WRITE_COPY_BYTES_MAX,
+    ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD, DISK_OPERATIONS_MAX, MAILBOX_BYTES, WRITE_COPY_BYTES_MAX,
 };
 use highwater_meta::config::{NodeConfig, Origin};
 use highwater_port::MemoryLimit;
 
-/// The program, its threads and rings, and what core 0 keeps of the metadata of few topics.
+/// The program, its first core, and what core 0 keeps of the metadata of few topics.
 const PROCESS_BYTES: usize = 64 << 20;
+/// A further core: the unused part of its arena, and its thread, io_uring, histograms and decompressors.
+const CORE_BYTES: usize = (ARENA_CHUNKS_AHEAD + 1) * ARENA_CHUNK_BYTES + (12 << 20);
 /// An idle connection: its receive buffer, its tasks, its place in the tables.
 const IDLE_CONNECTION_BYTES: usize = 8 << 10;
 /// A group with a few committed offsets. Raising `groups_max` raises the default memory of groups too.
@@ -42,8 +44,8 @@ pub struct MemoryBudget {
     pub tail_cache_bytes: usize,
     /// Requests that are being received (`receive_buffers_mb`).
     pub receive_bytes: usize,
-    /// Records copied for consumers of other cores.
-    pub copies_bytes: usize,
+    /// The fixed memory of each core after the first.
+    pub cores_bytes: usize,
     /// Copies of what may change while the device reads it.
     pub write_copies_bytes: usize,
     /// The rings between cores.
@@ -66,14 +68,10 @@ impl MemoryBudget {
     /// What a configuration allows on so many cores.
     #[must_use]
     pub fn of(config: &NodeConfig, cores: usize) -> MemoryBudget {
-        let copies_bytes = match cores {
-            1 => 0,
-            _ => FOREIGN_COPY_BYTES_MAX * cores,
-        };
         MemoryBudget {
             tail_cache_bytes: (config.tail_cache_mb << 20) * cores,
             receive_bytes: (config.receive_buffers_mb << 20) * cores,
-            copies_bytes,
+            cores_bytes: CORE_BYTES * cores.saturating_sub(1),
             write_copies_bytes: DISK_OPERATIONS_MAX * WRITE_COPY_BYTES_MAX * cores,
             rings_bytes: MAILBOX_BYTES * cores * cores,
             connections_bytes: config.connections_max * IDLE_CONNECTION_BYTES,
@@ -97,7 +95,9 @@ impl MemoryBudget {
             ("process", PROCESS_BYTES),
             ("tail_cache", self.tail_cache_bytes),
             ("receive_buffers", self.receive_bytes),
-            ("copies", self.copies_bytes),
+            ("cores", self.cores_bytes),
+            // Cores lend records instead of copying them. The series stays for existing queries.
+            ("copies", 0),
             ("write_copies", self.write_copies_bytes),
             ("rings", self.rings_bytes),
             ("connections", self.connections_bytes),
@@ -311,6 +311,11 @@ mod tests {
     }
 
     #[test]
+    fn the_rings_of_64_cores_take_less_than_40_mb() {
+        assert!(MemoryBudget::of(&configured(&[]), 64).rings_bytes <= 40_000_000);
+    }
+
+    #[test]
     fn a_raised_groups_max_raises_the_default_memory_of_groups() {
         let config = configured(&[("groups_max", "1048576")]);
         assert_eq!(MemoryBudget::of(&config, 1).groups_bytes, 2 << 30);
@@ -327,13 +332,13 @@ mod tests {
         let config = NodeConfig::load(None, [], &sets).expect("valid");
         let one = MemoryBudget::of(&config, 1);
         assert_eq!(
-            one.total_bytes(),
+            one.total_bytes() - MAILBOX_BYTES,
             (64 + 100 + 256 + 4 + 64 + 8 + 4 + 512 + 128 + 256) << 20
         );
         let four = MemoryBudget::of(&config, 4);
         assert_eq!(
-            four.total_bytes(),
-            (64 + 4 * (100 + 256 + 64 + 4 + 64) + 8 + 4 + 512 + 128 + 256) << 20
+            four.total_bytes() - 16 * MAILBOX_BYTES,
+            (64 + 3 * 24 + 4 * (100 + 256 + 4 + 64) + 8 + 4 + 512 + 128 + 256) << 20
         );
     }
 }

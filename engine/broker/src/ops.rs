@@ -197,6 +197,8 @@ impl Shard {
             open_files: gauges.open_files as u64,
             fetch_sessions: sessions as u64,
             allocations: gauges.counted.allocations,
+            copied_bytes: gauges.counted.copied_bytes,
+            zeroed_bytes: gauges.counted.zeroed_bytes,
             cross_core_messages: gauges.counted.messages,
             partitions: self.core.counters.partitions,
             journalled_bytes: journal.journalled_bytes,

@@ -146,6 +146,8 @@ metrics! {
     SESSIONS Gauge "highwater_fetch_sessions" "Incremental fetch sessions."
     ALLOCATIONS Counter "highwater_allocations_total" "Heap allocations of a core's thread."
     MESSAGES Counter "highwater_cross_core_messages_total" "Messages that a core sent to other cores."
+    COPIED Counter "highwater_copied_bytes_total" "Bytes that a core copied between buffers, without TLS."
+    ZEROED Counter "highwater_zeroed_bytes_total" "Bytes of new buffers that a core took outside its arena."
     CORE_PARTITIONS Gauge "highwater_core_partitions" "Partitions a core owns."
     BARRIERS Gauge "highwater_barriers_in_flight" "Groups of writes in flight."
     JOURNALLED Counter "highwater_journalled_bytes_total" "Bytes of batches written to a core's \

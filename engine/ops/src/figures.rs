@@ -262,6 +262,8 @@ pub struct CoreFigures {
     pub open_files: u64,
     pub fetch_sessions: u64,
     pub allocations: u64,
+    pub copied_bytes: u64,
+    pub zeroed_bytes: u64,
     pub cross_core_messages: u64,
     pub partitions: u64,
     pub barriers_in_flight: u64,

@@ -320,6 +320,8 @@ fn expose_queues(cores: &[CoreFigures], text: &mut Exposition) {
     per_core(cores, text, metric::OPEN_FILES, |core| core.open_files);
     per_core(cores, text, metric::SESSIONS, |core| core.fetch_sessions);
     per_core(cores, text, metric::ALLOCATIONS, |core| core.allocations);
+    per_core(cores, text, metric::COPIED, |core| core.copied_bytes);
+    per_core(cores, text, metric::ZEROED, |core| core.zeroed_bytes);
     per_core(cores, text, metric::MESSAGES, |core| {
         core.cross_core_messages
     });

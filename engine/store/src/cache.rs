@@ -81,7 +81,7 @@ impl Buffers {
 
     /// Takes back a buffer that no log needs any more; at once, or when its last reader is done.
     pub fn release(&mut self, buffer: Rc<AlignedBuffer>) {
-        if Rc::strong_count(&buffer) > 1 {
+        if buffer.is_held() {
             self.borrowed.bytes += buffer.capacity();
             self.borrowed.detached.push(buffer);
         } else {
@@ -135,7 +135,7 @@ impl Buffers {
         let mut freed = false;
         let mut at = 0;
         while at < self.borrowed.detached.len() {
-            if Rc::strong_count(&self.borrowed.detached[at]) > 1 {
+            if self.borrowed.detached[at].is_held() {
                 at += 1;
                 continue;
             }

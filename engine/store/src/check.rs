@@ -178,7 +178,9 @@ impl Checks {
     /// one hold it.
     pub fn forget_read_chunks(&mut self) {
         self.chunks.retain(|chunk| {
-            let is_read = chunk.bytes.borrowed && Rc::strong_count(&chunk.bytes.buffer) == 2;
+            let is_read = chunk.bytes.borrowed
+                && Rc::strong_count(&chunk.bytes.buffer) == 2
+                && !chunk.bytes.buffer.is_lent();
             chunk.fresh || !is_read
         });
     }

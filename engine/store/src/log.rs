@@ -195,7 +195,7 @@ impl Log {
                 .tail
                 .buffers
                 .iter()
-                .all(|buffer| buffer.is_written() && Rc::strong_count(&buffer.buffer) == 1)
+                .all(|buffer| buffer.is_written() && !buffer.buffer.is_held())
     }
 
     /// The end of the log as it stands in memory.

@@ -245,8 +245,7 @@ impl Tail {
             return false;
         };
         let tail = &mut self.buffers[at];
-        tail.borrowed =
-            tail.borrowed && tail.serial == serial && Rc::strong_count(&tail.buffer) > 1;
+        tail.borrowed = tail.borrowed && tail.serial == serial && tail.buffer.is_held();
         tail.borrowed
     }
 
@@ -276,7 +275,7 @@ impl Tail {
             .buffers
             .iter()
             .take(self.written_buffers)
-            .position(|tail| tail.end_offset <= settled && Rc::strong_count(&tail.buffer) == 1)?;
+            .position(|tail| tail.end_offset <= settled && !tail.buffer.is_held())?;
         self.written_buffers -= 1;
         self.buffers.remove(at).map(|tail| tail.buffer)
     }

@@ -1,9 +1,6 @@
 //! A frame that has arrived, and what becomes of its connection.
 
-use std::cell::Cell;
-use std::sync::Arc;
-
-use highwater_base::SharedSlice;
+use highwater_base::{SharedBuffer, SharedSlice};
 
 use crate::connection::CloseReason;
 
@@ -23,35 +20,30 @@ pub enum FrameVerdict {
 /// A whole frame as it lies in the receive buffer, without its length prefix.
 #[derive(Debug)]
 pub struct Frame<'a> {
-    pub buffer: &'a Arc<Vec<u8>>,
+    pub buffer: &'a SharedBuffer,
     /// Where it begins in the buffer.
     pub start: usize,
     pub len: usize,
-    /// Set when a part of the buffer is kept.
-    pub shared: &'a Cell<bool>,
 }
 
 impl Frame<'_> {
     /// Shows `bytes` as a frame that has arrived: one that was written again, or a test's.
     pub fn show<R>(bytes: Vec<u8>, step: impl FnOnce(&Frame<'_>) -> R) -> R {
-        let (len, buffer, shared) = (bytes.len(), Arc::new(bytes), Cell::new(false));
         step(&Frame {
-            buffer: &buffer,
             start: 0,
-            len,
-            shared: &shared,
+            len: bytes.len(),
+            buffer: &bytes.into(),
         })
     }
 
     /// The frame's bytes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
-        &self.buffer[self.start..self.start + self.len]
+        &self.buffer.bytes()[self.start..self.start + self.len]
     }
 
-    /// Keeps a part of the frame's bytes alive beyond this call, without a copy: the connection
-    /// takes a fresh buffer instead. An empty part may lie anywhere; panics when any other lies
-    /// outside the frame.
+    /// Keeps a part of the frame's bytes alive beyond this call, without a copy. An empty part may lie
+    /// anywhere; panics when any other lies outside the frame.
     #[must_use]
     pub fn share(&self, part: &[u8]) -> SharedSlice {
         let start = if part.is_empty() {
@@ -62,8 +54,7 @@ impl Frame<'_> {
         let end = start.checked_add(part.len());
         let is_inside = end.is_some_and(|end| end <= self.len);
         assert!(is_inside, "what is shared lies in the frame");
-        self.shared.set(true);
-        SharedSlice::new(Arc::clone(self.buffer), self.start + start, part.len())
+        self.buffer.share(self.start + start, part.len())
     }
 }
 
@@ -74,9 +65,9 @@ mod tests {
     #[test]
     fn a_part_of_a_frame_outlives_it_without_a_copy() {
         let kept = Frame::show(b"header, records".to_vec(), |frame| {
-            assert!(!frame.shared.get());
+            assert!(!frame.buffer.is_lent());
             let part = frame.share(&frame.bytes()[8..]);
-            assert!(frame.shared.get(), "the connection needs another buffer");
+            assert!(frame.buffer.is_lent());
             assert_eq!(part.bytes().as_ptr(), frame.bytes()[8..].as_ptr());
             part
         });

@@ -45,6 +45,9 @@ pub struct CoreCounts {
     pub closed: [u64; CloseKind::ALL.len()],
     /// Messages to other cores.
     pub messages: u64,
+    /// See `highwater_base::buffer::costs`.
+    pub copied_bytes: u64,
+    pub zeroed_bytes: u64,
     /// Heap allocations of the core's thread; 0 where nobody counts them.
     pub allocations: u64,
 }

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use highwater_base::buffer::costs;
 use highwater_port::{ConnectionClass, CoreCounts, CoreGauges, Service};
 
 use crate::allocations::thread_allocations;
@@ -50,6 +51,8 @@ pub(crate) fn read<S: Service>(
             peers: core.classes.of(ConnectionClass::Peer).counts(),
             closed: closings::counted(),
             messages: core.post.borrow().sent(),
+            copied_bytes: costs::copied_bytes(),
+            zeroed_bytes: costs::zeroed_bytes(),
             allocations: thread_allocations(),
         },
     }

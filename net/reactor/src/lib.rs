@@ -24,6 +24,7 @@
 
 mod addresses;
 mod allocations;
+mod arena;
 mod blocking;
 mod boot_disk;
 mod class;
@@ -64,6 +65,7 @@ mod reader;
 mod readiness;
 mod receive_budget;
 mod receive_buffer;
+mod receive_pool;
 mod reserve;
 mod resolver;
 mod rings;

@@ -5,8 +5,7 @@ use std::rc::Rc;
 
 use highwater_base::CoreId;
 use highwater_port::{
-    CloseKind, CloseReason, ConnectFailure, ConnectionClass, ConnectionInfo, Frame, FrameVerdict,
-    Service,
+    CloseKind, CloseReason, ConnectFailure, ConnectionClass, ConnectionInfo, FrameVerdict, Service,
 };
 
 use crate::clock::now;
@@ -80,8 +79,7 @@ pub(crate) fn start<S: Service>(
     core.connections
         .borrow_mut()
         .insert(id, Rc::clone(&connection));
-    let mut buffer = ReceiveBuffer::new(core.config.receive_buffer_bytes);
-    buffer.put_unread(unread);
+    let buffer = ReceiveBuffer::new(core.config.receive_buffer_bytes, unread);
     core.step(|service, now, out| match origin {
         Origin::Accepted { subject } => {
             service.on_connection(now, id, &info, out);
@@ -134,20 +132,17 @@ async fn run<S: Service>(
         if let Some(end) = frames(&core, &connection, &mut buffer).await {
             break end;
         }
-        if connection.info.class == ConnectionClass::Peer
-            && !buffer.unread().is_empty()
-            && now().reached(report_at_ns)
-        {
-            report_at_ns = core.step(|service, now, _| {
-                service.on_partial_frame(now, connection.id);
-                now.monotonic_ns + PARTIAL_FRAME_NS
-            });
+        if connection.info.class == ConnectionClass::Peer && !buffer.unread().is_empty() {
+            report_partial_frame(&core, &connection, &mut report_at_ns);
         }
-        let needed = buffer.large_bytes_needed(budget.is_scarce());
+        let needed = buffer.plan(budget.is_scarce());
         // Strangers must not use up the budget; their number and their frames are bounded.
         let needed = if connection.awaits_login() { 0 } else { needed };
         budget.take(needed.saturating_sub(large_bytes)).await;
-        buffer.reserve();
+        if !buffer.reserve() {
+            budget.await_lent().await;
+            budget.with_pool(|pool| buffer.replace(pool));
+        }
         budget.give(large_bytes.saturating_sub(needed));
         large_bytes = needed;
         core.large_frames
@@ -176,8 +171,8 @@ async fn run<S: Service>(
             hand_over(&core, &connection, unread, to, message);
         }
     }
-    drop(buffer);
     budget.give(large_bytes);
+    budget.with_pool(|pool| pool.put(buffer.into_memory()));
     connection.ended.set(true);
     connection.writer.set();
     // The writer sees it at the end of what it waits for, a shut socket or a page.
@@ -185,6 +180,19 @@ async fn run<S: Service>(
         connection.reader.wait().await;
     }
     drop(stream);
+}
+
+fn report_partial_frame<S: Service>(
+    core: &Core<S>,
+    connection: &Connection<S::Message>,
+    due_ns: &mut u64,
+) {
+    if now().reached(*due_ns) {
+        *due_ns = core.step(|service, now, _| {
+            service.on_partial_frame(now, connection.id);
+            now.monotonic_ns + PARTIAL_FRAME_NS
+        });
+    }
 }
 
 /// This end's reason, if it has one to close.
@@ -237,13 +245,7 @@ async fn frames<S: Service>(
         connection
             .next_frame_bytes_max
             .set(connection.frame_limit());
-        let (bytes, start, shared) = buffer.frame_parts();
-        let input = Frame {
-            buffer: bytes,
-            start,
-            len: frame,
-            shared,
-        };
+        let input = buffer.frame(frame);
         let verdict =
             core.step(|service, now, out| service.on_frame(now, connection.id, &input, out));
         match verdict {

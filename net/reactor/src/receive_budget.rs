@@ -4,16 +4,22 @@
 //! A frame's room is taken as a whole before it is read, so that nobody holds half of one and waits
 //! for the rest. Whoever finds too little stays unread, first come, first served. A connection
 //! keeps a large buffer for its next large frame only while few are kept.
+//!
+//! Buffers that other cores still read count too, so a slow core slows down its producers on every core.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::Duration;
 
+use crate::receive_pool::ReceivePool;
 use crate::signal::Signal;
 
 /// Buffers are kept for a next frame while no more than the bound divided by this is taken. What is
 /// left is more than any frame needs.
 const KEPT_SHARES: usize = 4;
+/// Spare buffers take at most this of the room that is not in use.
+const SPARE_BYTES_MAX: usize = 32 << 20;
 
 /// Memory that the connections of one class share on a core.
 #[derive(Debug)]
@@ -23,6 +29,7 @@ pub(crate) struct ReceiveBudget {
     /// Frames that had to wait for room so far.
     waits: Cell<u64>,
     line: RefCell<VecDeque<Rc<Signal>>>,
+    pool: RefCell<ReceivePool>,
 }
 
 impl ReceiveBudget {
@@ -32,6 +39,7 @@ impl ReceiveBudget {
             taken: Cell::new(0),
             waits: Cell::new(0),
             line: RefCell::new(VecDeque::new()),
+            pool: RefCell::default(),
         }
     }
 
@@ -68,9 +76,35 @@ impl ReceiveBudget {
         }
     }
 
+    /// Exchanges buffers with the pool, whose spares then shrink to the room that is left.
+    pub fn with_pool(&self, exchange: impl FnOnce(&mut ReceivePool)) {
+        exchange(&mut self.pool.borrow_mut());
+        let room = self.bytes_max.saturating_sub(self.taken());
+        self.pool.borrow_mut().trim(room.min(SPARE_BYTES_MAX));
+    }
+
+    /// Takes back the buffers that other cores have finished with.
+    #[inline]
+    pub fn reclaim(&self) {
+        if self.pool.borrow().lent_bytes() > 0 {
+            self.with_pool(ReceivePool::reclaim);
+        }
+    }
+
+    /// Waits while lent buffers put the budget over its limit. They return without any further read, but
+    /// nothing announces that.
+    pub async fn await_lent(&self) {
+        let is_over = || self.pool.borrow().lent_bytes() > 0 && self.taken() > self.bytes_max;
+        self.waits.set(self.waits.get() + u64::from(is_over()));
+        while is_over() {
+            monoio::time::sleep(Duration::from_millis(1)).await;
+            self.reclaim();
+        }
+    }
+
     /// Bytes in use.
     pub fn taken(&self) -> usize {
-        self.taken.get()
+        self.taken.get() + self.pool.borrow().lent_bytes()
     }
 
     /// Frames that had to wait for room so far.

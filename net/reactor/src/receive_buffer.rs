@@ -1,10 +1,11 @@
 //! A connection's receive buffer: the kernel appends to it, frames are read from its front, and
 //! parts of it can outlive it as shared slices.
 
-use std::cell::Cell;
-use std::sync::Arc;
-
+use highwater_base::SharedBuffer;
+use highwater_port::Frame;
 use monoio::buf::IoBufMut;
+
+use crate::receive_pool::{ReceivePool, capacity_for};
 
 /// Small frames in a row after which a buffer that grew for a large one shrinks again.
 const SHRINK_AFTER_FRAMES: u32 = 64;
@@ -12,21 +13,19 @@ const SHRINK_AFTER_FRAMES: u32 = 64;
 /// connections are idle.
 const QUIET_BYTES: usize = 2048;
 
-/// Bytes received and not yet taken: `start..end` of a fully initialised vector.
+/// Bytes received and not yet taken: those of `memory` from `start` on.
 #[derive(Debug)]
 pub(crate) struct ReceiveBuffer {
-    bytes: Arc<Vec<u8>>,
+    memory: SharedBuffer,
     start: usize,
-    end: usize,
+    /// How much of the memory is used: the largest recent frame. Reading further would take in the start
+    /// of the next frame, which then has to be copied.
+    size: usize,
     /// Its size while frames are small.
     base_bytes: usize,
     /// The base of a connection that was once sent more at a time than it had room for.
     busy_bytes: usize,
     small_frames: u32,
-    /// The core is short of memory for large frames: a buffer without use is let go.
-    let_go: bool,
-    /// A frame of this buffer was shared: its memory must not be written again.
-    shared: Cell<bool>,
 }
 
 /// What is at the front of the buffer.
@@ -41,34 +40,29 @@ pub(crate) enum Front {
 }
 
 impl ReceiveBuffer {
-    /// `busy_bytes` is its size where many small frames come at a time.
-    pub fn new(busy_bytes: usize) -> ReceiveBuffer {
+    /// `busy_bytes` is its size where many small frames come at a time. It begins with bytes that were
+    /// received elsewhere.
+    pub fn new(busy_bytes: usize, unread: &[u8]) -> ReceiveBuffer {
         let base_bytes = busy_bytes.min(QUIET_BYTES);
+        let size = base_bytes.max(unread.len());
+        let mut memory = SharedBuffer::small(capacity_for(size));
+        memory.append(unread);
         ReceiveBuffer {
-            bytes: Arc::new(vec![0; base_bytes]),
+            memory,
             start: 0,
-            end: 0,
+            size,
             base_bytes,
             busy_bytes,
             small_frames: 0,
-            let_go: false,
-            shared: Cell::new(false),
         }
     }
 
-    /// Begins with bytes that were received elsewhere.
-    pub fn put_unread(&mut self, unread: &[u8]) {
-        assert_eq!(self.end, 0, "nothing has been received here yet");
-        if unread.len() > self.bytes.len() {
-            self.bytes = Arc::new(vec![0; unread.len()]);
-        }
-        let bytes = Arc::get_mut(&mut self.bytes).expect("no frame was shown yet");
-        bytes[..unread.len()].copy_from_slice(unread);
-        self.end = unread.len();
+    pub fn into_memory(self) -> SharedBuffer {
+        self.memory
     }
 
     pub fn unread(&self) -> &[u8] {
-        &self.bytes[self.start..self.end]
+        &self.memory.bytes()[self.start..]
     }
 
     pub fn front(&self, frame_bytes_max: usize) -> Front {
@@ -88,10 +82,13 @@ impl ReceiveBuffer {
         }
     }
 
-    /// The vector, where the front frame starts in it, and the flag that is set when a part is
-    /// shared.
-    pub fn frame_parts(&self) -> (&Arc<Vec<u8>>, usize, &Cell<bool>) {
-        (&self.bytes, self.start + 4, &self.shared)
+    /// The front frame, which has this length.
+    pub fn frame(&self, len: usize) -> Frame<'_> {
+        Frame {
+            buffer: &self.memory,
+            start: self.start + 4,
+            len,
+        }
     }
 
     /// Drops the front frame.
@@ -104,17 +101,17 @@ impl ReceiveBuffer {
         }
     }
 
-    /// How much larger than that of a busy connection the buffer will be after
-    /// [`ReceiveBuffer::reserve`]. Where memory `is_scarce`, one without use is let go then.
-    pub fn large_bytes_needed(&mut self, is_scarce: bool) -> usize {
+    /// Chooses the size for the next read, and returns how much more memory that takes than a busy
+    /// connection has. Where memory `is_scarce`, a large buffer without use shrinks.
+    pub fn plan(&mut self, is_scarce: bool) -> usize {
         let wanted = self.wanted();
-        self.let_go = is_scarce && wanted < self.bytes.len() && self.start == self.end;
-        let after = if self.let_go || self.shrinks() {
-            wanted
-        } else {
-            wanted.max(self.bytes.len())
-        };
-        after.saturating_sub(self.busy_bytes)
+        if wanted > self.size || self.shrinks() || (is_scarce && self.unread().is_empty()) {
+            self.size = wanted;
+        }
+        if self.size > QUIET_BYTES {
+            self.size = self.size.max(self.busy_bytes);
+        }
+        capacity_for(self.size).saturating_sub(capacity_for(self.busy_bytes))
     }
 
     /// Whether the front frame has begun and is larger than the buffer of a busy connection.
@@ -134,66 +131,69 @@ impl ReceiveBuffer {
 
     /// Whether it grew for a large frame and has seen only small ones for long.
     fn shrinks(&self) -> bool {
-        let grown = self.bytes.len() > self.busy_bytes && self.wanted() <= self.busy_bytes;
+        let grown = self.size > self.busy_bytes && self.wanted() <= self.busy_bytes;
         grown && self.small_frames >= SHRINK_AFTER_FRAMES
     }
 
-    /// Makes room for the rest of the front frame, or for some bytes where its length is not known.
-    pub fn reserve(&mut self) {
-        let unread = self.end - self.start;
-        let wanted = self.wanted();
-        if self.shared.get() && Arc::get_mut(&mut self.bytes).is_some() {
-            self.shared.set(false);
+    /// Makes the planned room. False when that takes other memory: see [`ReceiveBuffer::replace`].
+    pub fn reserve(&mut self) -> bool {
+        if capacity_for(self.size) != self.memory.capacity() {
+            return false;
         }
-        let shrink = self.shrinks() || std::mem::take(&mut self.let_go);
-        if self.shared.get() || wanted > self.bytes.len() || shrink {
-            let mut fresh = vec![0; wanted.max(unread)];
-            fresh[..unread].copy_from_slice(self.unread());
-            self.bytes = Arc::new(fresh);
-            (self.start, self.end) = (0, unread);
-            self.shared.set(false);
-        } else if unread == 0 {
-            (self.start, self.end) = (0, 0);
-        } else if self.start + wanted > self.bytes.len() {
-            let range = self.start..self.end;
-            let bytes = Arc::get_mut(&mut self.bytes).expect("no part of it is shared");
-            bytes.copy_within(range, 0);
-            (self.start, self.end) = (0, unread);
+        let fits = self.start + self.wanted() <= self.size;
+        if self.start > 0 && (!fits || self.unread().is_empty()) {
+            if self.memory.is_lent() {
+                return self.fits_behind_lent_frames();
+            }
+            self.memory.discard(std::mem::take(&mut self.start));
         }
-        assert!(
-            !self.shared.get() && self.end < self.bytes.len(),
-            "room to read into"
-        );
+        true
     }
 
-    /// The room that [`ReceiveBuffer::reserve`] has made.
+    /// Small frames share a buffer, so that a stream of them does not take one each.
+    fn fits_behind_lent_frames(&self) -> bool {
+        self.size <= self.busy_bytes && self.unread().is_empty() && self.start <= self.size / 2
+    }
+
+    /// Continues in memory of the planned size.
+    pub fn replace(&mut self, pool: &mut ReceivePool) {
+        if self.memory.is_lent() {
+            // Smaller buffers are not pooled.
+            self.base_bytes = self.busy_bytes;
+            self.size = self.size.max(self.busy_bytes);
+        }
+        let mut memory = pool.take(self.size);
+        memory.append(self.unread());
+        self.start = 0;
+        pool.put(std::mem::replace(&mut self.memory, memory));
+    }
+
+    /// The room for the next read.
     pub fn room(&mut self) -> &mut [u8] {
-        &mut Arc::get_mut(&mut self.bytes).expect("reserve left the memory unshared")[self.end..]
+        let end = self.memory.bytes().len();
+        assert!(end < self.size, "there is room to read into");
+        &mut self.memory.room()[..self.size - end]
     }
 
     /// Counts bytes the kernel has appended.
     pub fn received(&mut self, count: usize) {
-        self.end += count;
-        assert!(self.end <= self.bytes.len());
-        if self.end == self.bytes.len() {
+        self.memory.advance(count);
+        if self.memory.bytes().len() == self.size {
             // There may be more where that came from.
             self.base_bytes = self.busy_bytes;
         }
     }
 }
 
-// SAFETY: the pointer stays valid while the value is owned by the operation, because the vector is
-// never resized. `reserve` has made sure that nobody shares the memory behind `end` (a shared
-// vector is replaced), so the kernel is its only writer. Covered by the tests of `reader`.
+// SAFETY: the memory neither moves nor is freed while the operation owns this value, and no shared slice
+// reaches into the room.
 unsafe impl IoBufMut for ReceiveBuffer {
     fn write_ptr(&mut self) -> *mut u8 {
-        let bytes = Arc::get_mut(&mut self.bytes).expect("reserve left the memory unshared");
-        // SAFETY: `end` is within the vector.
-        unsafe { bytes.as_mut_ptr().add(self.end) }
+        self.room().as_mut_ptr()
     }
 
     fn bytes_total(&mut self) -> usize {
-        self.bytes.len() - self.end
+        self.size - self.memory.bytes().len()
     }
 
     unsafe fn set_init(&mut self, _pos: usize) {}
@@ -201,20 +201,41 @@ unsafe impl IoBufMut for ReceiveBuffer {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
+    use highwater_base::buffer::costs::{copied_bytes, zeroed_bytes};
+    use highwater_base::prng::Prng;
+
     use super::*;
 
+    /// One read. Returns how many of the bytes it took.
+    fn read(buffer: &mut ReceiveBuffer, pool: &mut ReceivePool, bytes: &[u8]) -> usize {
+        buffer.plan(false);
+        if !buffer.reserve() {
+            pool.reclaim();
+            buffer.replace(pool);
+        }
+        let count = bytes.len().min(buffer.room().len());
+        buffer.room()[..count].copy_from_slice(&bytes[..count]);
+        buffer.received(count);
+        count
+    }
+
     fn push(buffer: &mut ReceiveBuffer, bytes: &[u8]) {
-        buffer.reserve();
-        assert!(buffer.bytes_total() >= bytes.len());
-        let end = buffer.end;
-        let vector = Arc::get_mut(&mut buffer.bytes).expect("not shared");
-        vector[end..end + bytes.len()].copy_from_slice(bytes);
-        buffer.received(bytes.len());
+        assert_eq!(
+            read(buffer, &mut ReceivePool::default(), bytes),
+            bytes.len()
+        );
+    }
+
+    fn next_capacity(buffer: &mut ReceiveBuffer) -> usize {
+        push(buffer, &[]);
+        buffer.memory.capacity()
     }
 
     #[test]
     fn frames_come_whole_grow_and_shrink() {
-        let mut buffer = ReceiveBuffer::new(64);
+        let mut buffer = ReceiveBuffer::new(64, &[]);
         push(&mut buffer, &[0, 0, 0, 3, 1, 2]);
         assert_eq!(buffer.front(1000), Front::Incomplete);
         push(&mut buffer, &[3, 0, 0, 0, 200]);
@@ -230,48 +251,82 @@ mod tests {
             assert_eq!(buffer.front(1000), Front::Frame(0));
             buffer.consume(0);
         }
-        buffer.reserve();
-        assert_eq!(buffer.bytes.len(), 64);
+        assert_eq!(next_capacity(&mut buffer), 64);
     }
 
     #[test]
     fn a_quiet_buffer_is_small_until_more_comes_at_a_time() {
-        let mut buffer = ReceiveBuffer::new(16 * 1024);
-        assert_eq!(buffer.bytes.len(), QUIET_BYTES);
+        let mut buffer = ReceiveBuffer::new(16 * 1024, &[]);
         push(&mut buffer, &[0; 400]);
         (0..100).for_each(|_| buffer.consume(0));
-        buffer.reserve();
-        assert_eq!(buffer.bytes.len(), QUIET_BYTES);
+        assert_eq!(next_capacity(&mut buffer), QUIET_BYTES);
         push(&mut buffer, &[0; QUIET_BYTES]);
         (0..QUIET_BYTES / 4).for_each(|_| buffer.consume(0));
-        buffer.reserve();
-        assert_eq!(buffer.bytes.len(), 16 * 1024);
+        assert_eq!(next_capacity(&mut buffer), 16 * 1024);
     }
 
     #[test]
     fn a_large_buffer_is_kept_unless_memory_is_scarce() {
-        let mut buffer = ReceiveBuffer::new(64);
+        let mut buffer = ReceiveBuffer::new(64, &[]);
         push(&mut buffer, &[0, 0, 3, 0]);
-        assert_eq!(buffer.large_bytes_needed(true), 4 + 768 - 64);
+        assert_eq!(buffer.plan(true), 4 + 768 - 64);
         push(&mut buffer, &[7; 768]);
         buffer.consume(768);
-        assert_eq!(buffer.large_bytes_needed(false), 4 + 768 - 64);
-        buffer.reserve();
-        assert_eq!(buffer.bytes.len(), 4 + 768);
-        assert_eq!(buffer.large_bytes_needed(true), 0);
-        buffer.reserve();
-        assert_eq!(buffer.bytes.len(), 64);
+        assert_eq!(buffer.plan(false), 4 + 768 - 64);
+        assert_eq!(next_capacity(&mut buffer), 4 + 768);
+        assert_eq!(buffer.plan(true), 0);
+        assert_eq!(next_capacity(&mut buffer), 64);
+    }
+
+    /// Receives frames of these sizes while the last five stay shared, and checks each when it is dropped.
+    fn receive_shared(sizes: &[usize], mut read_bytes: impl FnMut() -> usize) {
+        let body = |size: usize| vec![size as u8; size];
+        let frames = sizes
+            .iter()
+            .map(|size| [(*size as u32).to_be_bytes().to_vec(), body(*size)].concat());
+        let stream = Vec::from_iter(frames).concat();
+        let mut rest = &stream[..];
+        let mut buffer = ReceiveBuffer::new(16 << 10, &[]);
+        let mut pool = ReceivePool::default();
+        let mut shared = VecDeque::new();
+        for &size in sizes {
+            while buffer.front(usize::MAX) != Front::Frame(size) {
+                let offered = &rest[..read_bytes().min(rest.len())];
+                rest = &rest[read(&mut buffer, &mut pool, offered)..];
+            }
+            let frame = buffer.frame(size);
+            shared.push_back(frame.share(frame.bytes()));
+            buffer.consume(size);
+            for oldest in shared.drain(..shared.len().saturating_sub(5)) {
+                assert!(
+                    oldest.bytes() == body(oldest.len()),
+                    "a shared frame changed"
+                );
+            }
+        }
     }
 
     #[test]
-    fn shared_memory_is_never_written_again() {
-        let mut buffer = ReceiveBuffer::new(64);
-        push(&mut buffer, &[0, 0, 0, 2, 8, 9]);
-        let kept = Arc::clone(&buffer.bytes);
-        buffer.shared.set(true);
-        buffer.consume(2);
-        push(&mut buffer, &[0, 0, 0, 2, 1, 1]);
-        assert_eq!(&kept[4..6], &[8, 9]);
-        assert_eq!(buffer.front(10), Front::Frame(2));
+    fn shared_frames_never_change_however_the_stream_is_cut() {
+        for seed in 0..50 {
+            let mut prng = Prng::new(seed);
+            let mut any_size = || {
+                let bits = prng.below(10 + seed % 9);
+                1 + prng.below(1 << bits) as usize
+            };
+            let sizes = Vec::from_iter((0..300).map(|_| any_size()));
+            receive_shared(&sizes, any_size);
+        }
+    }
+
+    #[test]
+    fn a_stream_of_shared_frames_is_neither_copied_nor_given_new_memory() {
+        let (copied, zeroed) = (copied_bytes(), zeroed_bytes());
+        receive_shared(&[70 << 10; 200], || usize::MAX);
+        assert_eq!(copied_bytes() - copied, QUIET_BYTES as u64);
+        assert_eq!(
+            zeroed_bytes() - zeroed,
+            QUIET_BYTES as u64 + 6 * (128 << 10)
+        );
     }
 }

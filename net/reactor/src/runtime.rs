@@ -9,9 +9,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use highwater_base::CoreId;
+use highwater_base::buffer::memory::install_arena;
 use highwater_port::{Service, UserSignal};
 
 use crate::addresses::{HeldAddresses, OpenSockets};
+use crate::arena::{self, CoreArena};
 use crate::blocking::{self, BlockingHandle};
 use crate::class::OpenConnections;
 use crate::config::{Deal, ReactorConfig};
@@ -135,6 +137,8 @@ pub fn run<S: Service>(
     let helpers = blocking::start(&config).map_err(system("starting the disk helper"))?;
     let pools = Pools::start(&config).map_err(system("starting the login threads"))?;
     let boxes = mailboxes(config.cores).map_err(system("eventfd"))?;
+    let arenas = arena::start((0..config.cores).map(|_| 0), |_| ())
+        .map_err(system("starting the arenas"))?;
     let doorbells = Vec::from_iter(boxes.iter().map(|it| Arc::clone(&it.1.doorbell)));
     let outside: Vec<Arc<OutsideMail<S::Message>>> =
         (0..config.cores).map(|_| Arc::default()).collect();
@@ -146,7 +150,7 @@ pub fn run<S: Service>(
     let (accepting, accepting_signals) = channel();
     let mut gates = Vec::new();
     let mut threads = Vec::new();
-    for (index, (post, inbox)) in boxes.into_iter().enumerate() {
+    for (index, ((post, inbox), arena)) in boxes.into_iter().zip(arenas).enumerate() {
         let (gate, go) = channel();
         gates.push(gate);
         let blocking = BlockingHandle {
@@ -171,7 +175,7 @@ pub fn run<S: Service>(
         let make = Arc::clone(&make);
         let thread = std::thread::Builder::new()
             .name(format!("core-{index}"))
-            .spawn(move || core_thread(seed, &*make))
+            .spawn(move || core_thread(seed, arena, &*make))
             .map_err(system("starting a core"))?;
         threads.push(thread);
     }
@@ -216,10 +220,15 @@ fn open_gates(
     Ok(addresses)
 }
 
-fn core_thread<S: Service>(seed: Seed<S::Message>, make: &dyn Fn(CoreId) -> Result<S, String>) {
+fn core_thread<S: Service>(
+    seed: Seed<S::Message>,
+    arena: CoreArena,
+    make: &dyn Fn(CoreId) -> Result<S, String>,
+) {
     if seed.config.pin {
         pinning::pin(&seed.config, seed.id.0.into());
     }
+    install_arena(Box::new(arena));
     let runtime = start_runtime(&seed.config);
     let (mut runtime, service) = match runtime.and_then(|it| Ok((it, make(seed.id)?))) {
         Ok(made) => made,

@@ -61,6 +61,10 @@ fn end_turn<S: Service>(
         }
     }
     core.post.borrow_mut().flush();
+    core.classes
+        .of(ConnectionClass::Client)
+        .receive_budget
+        .reclaim();
 }
 
 fn carry_out<S: Service>(

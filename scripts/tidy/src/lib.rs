@@ -269,6 +269,7 @@ pub const FORBIDDEN_IN_SANS_IO: &[&str] = &[
 /// Where `unsafe` may be written.
 pub const UNSAFE_ALLOWED: &[&str] = &[
     "engine/base/src/buffer.rs",
+    "engine/base/src/buffer/",
     "net/reactor/",
     "perf/floor/",
     "bench-harness/load/src/clock.rs",

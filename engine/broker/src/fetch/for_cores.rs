@@ -95,11 +95,10 @@ impl Fetches {
             stays: part.stays,
         };
         let mut pieces = Vec::new();
-        let copied_max = bytes_max.min(part.bytes_max);
         let bounds = ReadBounds {
             bytes_max,
             at_least_one,
-            memory: self.foreign_copies.has_room(copied_max),
+            memory: true,
             isolation,
         };
         let mut read = self.read(core, log, &target, bounds, &mut pieces);
@@ -123,7 +122,7 @@ impl Fetches {
     fn for_other_core(&mut self, core: &Core, piece: SendPiece) -> Option<ForeignPiece> {
         match piece {
             SendPiece::Memory(slice) => {
-                let copy = self.foreign_copies.copy(slice.bytes());
+                let copy = slice.lend();
                 Some(ForeignPiece::Memory(copy))
             }
             SendPiece::File {

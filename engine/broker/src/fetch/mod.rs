@@ -7,7 +7,6 @@
 
 pub(crate) mod answer;
 mod bounds;
-mod copies;
 pub(crate) mod damage;
 mod for_cores;
 mod foreign_files;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use highwater_store::{LogId, ReadPiece};
 
-use super::copies::ForeignCopies;
 use super::foreign_files::ForeignFiles;
 use super::pending::PendingFetch;
 use super::waiters::{FetchWaiters, Watches};
@@ -29,7 +28,6 @@ pub struct Fetches {
     pub(super) waiters: LogMap<FetchWaiters>,
     pub(super) watches: Watches,
     pub(super) foreign_files: ForeignFiles,
-    pub(super) foreign_copies: ForeignCopies,
     /// Memory of the last read, used again.
     pub(super) read_pieces: Vec<ReadPiece>,
     /// Memory of the last answer's list of partitions, used again.
@@ -48,7 +46,6 @@ impl Default for Fetches {
             waiters: LogMap::default(),
             watches: Watches::default(),
             foreign_files: ForeignFiles::default(),
-            foreign_copies: ForeignCopies::default(),
             read_pieces: Vec::new(),
             included: Vec::new(),
             unnamed_topic: Arc::from(""),
@@ -115,12 +112,6 @@ impl Fetches {
     pub fn parked_count(&self) -> usize {
         let pending = self.pending.values();
         pending.filter(|fetch| fetch.is_parked()).count()
-    }
-
-    /// Bytes copied for fetches of other cores that may still be in use.
-    #[must_use]
-    pub fn copied_bytes(&self) -> usize {
-        self.foreign_copies.bytes()
     }
 
     /// When the next long poll ends.

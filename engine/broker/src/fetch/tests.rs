@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 
-use highwater_base::limits::FOREIGN_COPY_BYTES_MAX;
-use highwater_base::{CoreId, ErrorCode};
-use highwater_port::{Command, ConnectionId, FrameVerdict, Input, MemoryHost, Outbox, Service};
+use highwater_base::ErrorCode;
+use highwater_port::{ConnectionId, FrameVerdict, Input, MemoryHost, Service};
 use highwater_wire::ApiKey;
 use highwater_wire::array::Array;
 use highwater_wire::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic,
 };
 
-use super::nearest::Source;
-use crate::message::{FetchPart, FetchResult, ForeignPiece, ForeignRead, Message};
 use crate::testing::{TestNode, batch};
 
 const VERSION: i16 = 12;
@@ -577,60 +574,6 @@ fn a_connection_with_many_large_fetches_under_way_is_not_read() {
     assert_eq!(node.fetched(0, id).len(), 3);
     assert_eq!(node.cores[0].resumed, [id]);
     assert_eq!(node.fetch(0, id, &ask), FrameVerdict::Continue);
-}
-
-/// What core 1 answers when core 0 reads partition 1 of `orders`.
-fn read_from_core_0(node: &mut TestNode) -> FetchResult {
-    let shard = &mut node.cores[1].host.service;
-    let part = FetchPart {
-        index: 0,
-        topic_id: shard.core.table.by_name("orders").expect("exists").id,
-        partition: 1,
-        offset: 0,
-        leader_epoch: -1,
-        last_fetched_epoch: -1,
-        bytes_max: 1 << 30,
-        source: Source::default(),
-        stays: false,
-    };
-    let read = ForeignRead {
-        isolation: Default::default(),
-        parts: vec![part],
-        rack: None,
-        bytes_max: 9 << 20,
-        watch_below: 0,
-    };
-    let mut out = Outbox::default();
-    let (core, reader) = (&mut shard.core, (CoreId(0), 1));
-    shard.fetches.read_for(core, reader, &read, &mut out);
-    match out.take_commands().pop() {
-        Some(Command::Mail(_, Message::FetchData { mut results, .. })) => results.remove(0),
-        other => panic!("unexpected {other:?}"),
-    }
-}
-
-#[test]
-fn records_read_for_other_cores_are_copied_up_to_a_bound() {
-    let mut node = TestNode::new(2, &[("orders", 2)]);
-    node.append("orders", 1, &batch(8 << 20));
-    let mut held = Vec::new();
-    let (mut copied, mut named) = (0, 0);
-    for _ in 0..12 {
-        let result = read_from_core_0(&mut node);
-        for piece in &result.pieces {
-            match piece {
-                ForeignPiece::Memory(slice) => copied += slice.len(),
-                ForeignPiece::File { len, .. } => named += len,
-            }
-        }
-        held.push(result);
-    }
-    assert!(copied > 0 && copied <= FOREIGN_COPY_BYTES_MAX, "{copied}");
-    assert_eq!(copied + named, 12 * ((8 << 20) + 61), "nothing is missing");
-    held.clear();
-    let pieces = (0..4).map(|_| read_from_core_0(&mut node).pieces.remove(0));
-    let last = pieces.last().expect("four");
-    assert!(matches!(last, ForeignPiece::Memory(_)), "room again");
 }
 
 #[test]

@@ -2,8 +2,7 @@
 
 use highwater_base::allowance::Allowance;
 use highwater_base::limits::{
-    CONNECTION_ANSWER_BYTES_MAX, FETCH_SESSION_PARTITIONS_MAX, FOREIGN_COPY_BYTES_MAX,
-    PRODUCERS_PER_PARTITION_MAX,
+    CONNECTION_ANSWER_BYTES_MAX, FETCH_SESSION_PARTITIONS_MAX, PRODUCERS_PER_PARTITION_MAX,
 };
 use highwater_ops::figures::{BoundFigure, BoundScope};
 use highwater_port::CoreGauges;
@@ -175,11 +174,8 @@ impl Shard {
                 journal.pinned_bytes,
             ),
             core("lent_bytes", borrowed_max, borrowed),
-            core(
-                "foreign_copy_bytes",
-                FOREIGN_COPY_BYTES_MAX,
-                self.fetches.copied_bytes(),
-            ),
+            // Cores lend records instead of copying them. The series stays for existing queries.
+            core("foreign_copy_bytes", 64 << 20, 0),
             core(
                 "barriers_in_flight",
                 config.barriers_in_flight_max,

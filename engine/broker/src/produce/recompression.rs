@@ -1,8 +1,6 @@
 //! `compression.type`: a checked batch with another codec is compressed again, a part at a time. Its
 //! records, producer and sequence stay as they are.
 
-use std::sync::Arc;
-
 use highwater_base::record_batch::{ATTRIBUTE_CODEC_MASK, HEADER_BYTES};
 use highwater_base::{BatchHeader, ErrorCode, SharedSlice};
 use highwater_meta::config::TopicConfig;
@@ -117,10 +115,6 @@ impl Recompressor {
             ..*header
         }
         .seal(&mut state.output);
-        let output = Arc::new(std::mem::take(&mut state.output));
-        Ok(Some((
-            header,
-            SharedSlice::new(output, 0, header.total_bytes()),
-        )))
+        Ok(Some((header, std::mem::take(&mut state.output).into())))
     }
 }

@@ -4,6 +4,7 @@
 //! Every block begins with a header, so that no record's value is ever taken for one, and damage costs no
 //! more than the block that it is in. An append that does not fit goes on as an entry of the next block.
 
+use highwater_base::buffer::costs::count_copied;
 use highwater_base::crc::crc32c;
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::{AlignedBuffer, CoreId, Epoch, Offset, PartitionIndex, TopicId};
@@ -94,6 +95,7 @@ impl<'a> Encoder<'a> {
             head[32..36].copy_from_slice(&entry.position.to_le_bytes());
             head[36..38].copy_from_slice(&(bytes.len() as u16).to_le_bytes());
             room[..bytes.len()].copy_from_slice(bytes);
+            count_copied(bytes.len());
             self.filled += ENTRY_HEADER_BYTES + bytes.len();
             entry.position += bytes.len() as u32;
             entry.bytes = rest;

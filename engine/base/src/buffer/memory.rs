@@ -1,0 +1,129 @@
+//! Where the bytes of a buffer come from: the heap, a mapping, or the arena of the thread.
+
+use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
+use std::cell::RefCell;
+use std::ptr::NonNull;
+use std::sync::Arc;
+
+use memmap2::MmapMut;
+
+use super::costs::count_zeroed;
+use crate::limits::BLOCK_BYTES;
+
+/// Buffers of this size and more are mapped, not allocated: the kernel gives each page, zeroed, when
+/// it is first touched, while an allocator would touch all of it at once (4 MiB: some milliseconds).
+const MAPPED_BYTES_MIN: usize = 128 * 1024;
+
+/// A host's source of memory for the pooled buffers of one thread.
+pub trait Arena {
+    /// Exactly so many bytes, or `None` if they have to come from elsewhere.
+    fn take(&mut self, bytes: usize) -> Option<Memory>;
+}
+
+/// Memory that an arena divides into buffers.
+pub trait Region: Send + Sync {
+    /// Gives up the pages of one buffer, on whichever thread drops it.
+    ///
+    /// # Safety
+    /// The range was passed to [`Memory::in_region`] with this region, and nobody uses it any more.
+    unsafe fn release(&self, start: NonNull<u8>, len: usize);
+}
+
+thread_local! {
+    static ARENA: RefCell<Option<Box<dyn Arena>>> = const { RefCell::new(None) };
+}
+
+/// The pooled buffers of this thread come from `arena` from now on.
+pub fn install_arena(arena: Box<dyn Arena>) {
+    ARENA.set(Some(arena));
+}
+
+/// Initialised bytes at a fixed address. The buffer that owns them decides who reads and writes which.
+pub struct Memory {
+    pub(super) start: NonNull<u8>,
+    pub(super) len: usize,
+    origin: Origin,
+}
+
+enum Origin {
+    Allocated,
+    Mapped { _mapping: MmapMut },
+    Vector { _bytes: Vec<u8> },
+    Region(Arc<dyn Region>),
+}
+
+// SAFETY: every origin may be freed on any thread.
+unsafe impl Send for Memory {}
+// SAFETY: no method reaches the bytes.
+unsafe impl Sync for Memory {}
+
+impl Memory {
+    /// A part of an arena's region.
+    ///
+    /// # Safety
+    /// The range is aligned to [`BLOCK_BYTES`], initialised, writable while the region lives, and given to
+    /// nobody else.
+    #[must_use]
+    pub unsafe fn in_region(region: Arc<dyn Region>, start: NonNull<u8>, len: usize) -> Memory {
+        Memory {
+            start,
+            len,
+            origin: Origin::Region(region),
+        }
+    }
+
+    /// Like [`Memory::zeroed`], but from the thread's arena if that has any.
+    pub(super) fn pooled(len: usize) -> Memory {
+        let taken = ARENA.with_borrow_mut(|arena| arena.as_mut()?.take(len));
+        taken.unwrap_or_else(|| Memory::zeroed(len))
+    }
+
+    /// Whole, aligned blocks for at least `len` bytes. Aborts when memory is exhausted.
+    pub(super) fn zeroed(len: usize) -> Memory {
+        let len = len.max(1).next_multiple_of(BLOCK_BYTES);
+        count_zeroed(len);
+        let (start, origin) = if len >= MAPPED_BYTES_MIN
+            && let Ok(mut mapping) = MmapMut::map_anon(len)
+        {
+            (mapping.as_mut_ptr(), Origin::Mapped { _mapping: mapping })
+        } else {
+            // SAFETY: the layout has a non-zero size.
+            (unsafe { alloc_zeroed(layout(len)) }, Origin::Allocated)
+        };
+        let start = NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout(len)));
+        Memory { start, len, origin }
+    }
+
+    /// The bytes of a vector, which are not aligned.
+    #[inline]
+    pub(super) fn of_vector(mut bytes: Vec<u8>) -> Memory {
+        Memory {
+            start: NonNull::new(bytes.as_mut_ptr()).expect("a vector has an address"),
+            len: bytes.len(),
+            origin: Origin::Vector { _bytes: bytes },
+        }
+    }
+}
+
+impl Drop for Memory {
+    #[inline]
+    fn drop(&mut self) {
+        match &self.origin {
+            // SAFETY: allocated in `zeroed` with this layout, and freed once.
+            Origin::Allocated => unsafe { dealloc(self.start.as_ptr(), layout(self.len)) },
+            // SAFETY: the range came with this region, and its last user is gone.
+            Origin::Region(region) => unsafe { region.release(self.start, self.len) },
+            Origin::Mapped { .. } | Origin::Vector { .. } => {}
+        }
+    }
+}
+
+impl std::fmt::Debug for Memory {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "Memory({})", self.len)
+    }
+}
+
+fn layout(len: usize) -> Layout {
+    Layout::from_size_align(len, BLOCK_BYTES).expect("the length fits the address space")
+}

@@ -1,0 +1,330 @@
+//! One arena per core: the memory of its receive buffers and tail windows.
+//!
+//! A helper thread maps chunks on huge pages and faults them in ahead of use, so a core neither maps nor
+//! zeroes memory. There is one helper per NUMA node. It runs on that node's CPUs, so the pages are local.
+//!
+//! The arena only cuts buffers from its current chunk. Pools reuse them, and a buffer that a pool drops
+//! returns its pages to the kernel. So resident memory is what the pools count, one chunk and those ahead.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::ptr::NonNull;
+use std::sync::{Arc, Weak};
+use std::thread::Thread;
+
+use highwater_base::buffer::POOL_CLASS_BYTES_MIN;
+use highwater_base::buffer::memory::{Arena, Memory, Region};
+use highwater_base::limits::{ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD};
+use memmap2::{Advice, MmapMut, MmapRaw};
+use rtrb::{Consumer, Producer, RingBuffer};
+
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+/// Chunks of a core that are mapped before their use, for many logs that take a window in the same turn.
+const CHUNKS_MAPPED: usize = 16;
+/// A core takes its first buffers from the heap, so an idle one has no resident chunk.
+const LIGHT_USE_BYTES: usize = 512 << 10;
+
+/// [`ARENA_CHUNK_BYTES`] that begin at a huge page.
+struct Chunk {
+    mapping: MmapRaw,
+    offset: usize,
+}
+
+impl Chunk {
+    fn map() -> io::Result<Chunk> {
+        let mapping = MmapRaw::from(MmapMut::map_anon(ARENA_CHUNK_BYTES + HUGE_PAGE_BYTES)?);
+        // Advice fails on kernels that lack it. The memory works all the same.
+        let _ = mapping.advise(Advice::HugePage);
+        let offset = mapping.as_ptr().align_offset(HUGE_PAGE_BYTES);
+        Ok(Chunk { mapping, offset })
+    }
+
+    /// Makes the pages resident. This changes no byte, so the core may use them already.
+    fn populate(&self) {
+        // Each call holds the lock of the address space.
+        for at in (0..ARENA_CHUNK_BYTES).step_by(HUGE_PAGE_BYTES) {
+            let advice = Advice::PopulateWrite;
+            if self
+                .mapping
+                .advise_range(advice, self.offset + at, HUGE_PAGE_BYTES)
+                .is_err()
+            {
+                break;
+            }
+        }
+        // Its huge pages stay, but khugepaged must not fill the holes that dropped buffers leave.
+        let _ = self.mapping.advise(Advice::NoHugePage);
+    }
+}
+
+impl Region for Chunk {
+    unsafe fn release(&self, start: NonNull<u8>, len: usize) {
+        // SAFETY: the range is whole pages of this mapping, which nobody uses any more.
+        unsafe { libc::madvise(start.as_ptr().cast(), len, libc::MADV_DONTNEED) };
+    }
+}
+
+/// The end of a chunk that no buffer has yet.
+struct Remainder {
+    chunk: Arc<Chunk>,
+    len: usize,
+}
+
+impl Remainder {
+    /// `len` is a multiple of the page size.
+    fn cut(&mut self, len: usize) -> Option<Memory> {
+        let at = self.chunk.offset + ARENA_CHUNK_BYTES - self.len;
+        self.len = self.len.checked_sub(len)?;
+        let start = NonNull::new(self.chunk.mapping.as_mut_ptr().wrapping_add(at))?;
+        // SAFETY: the range is whole pages of an anonymous mapping, and no longer part of the remainder.
+        Some(unsafe { Memory::in_region(self.chunk.clone(), start, len) })
+    }
+}
+
+impl Drop for Remainder {
+    fn drop(&mut self) {
+        if self.len > 0 {
+            drop(self.cut(self.len));
+        }
+    }
+}
+
+/// Wakes a helper once more when a core has ended, so that the helper ends with its last core.
+struct Helper(Thread);
+
+impl Drop for Helper {
+    fn drop(&mut self) {
+        self.0.unpark();
+    }
+}
+
+/// The arena of one core.
+pub(crate) struct CoreArena {
+    chunks: Consumer<Arc<Chunk>>,
+    /// Is dropped after `chunks`.
+    helper: Helper,
+    remainder: Option<Remainder>,
+    /// Buffers are multiples of this, so that no two share a page.
+    unit_bytes: usize,
+    requested_bytes: usize,
+}
+
+impl Arena for CoreArena {
+    fn take(&mut self, bytes: usize) -> Option<Memory> {
+        self.requested_bytes = self.requested_bytes.saturating_add(bytes);
+        let fits = bytes <= ARENA_CHUNK_BYTES && bytes.is_multiple_of(self.unit_bytes);
+        if !fits || self.requested_bytes <= LIGHT_USE_BYTES {
+            return None;
+        }
+        if let Some(memory) = self.remainder.as_mut().and_then(|it| it.cut(bytes)) {
+            return Some(memory);
+        }
+        let chunk = self.chunks.pop();
+        self.helper.0.unpark();
+        let mut next = Remainder {
+            chunk: chunk.ok()?,
+            len: ARENA_CHUNK_BYTES,
+        };
+        let memory = next.cut(bytes);
+        if self.remainder.as_ref().is_none_or(|it| it.len < next.len) {
+            self.remainder = Some(next);
+        }
+        memory
+    }
+}
+
+/// The helper's end of one arena.
+struct Supply {
+    chunks: Producer<Arc<Chunk>>,
+    /// Oldest first. The core may have taken some of them.
+    unpopulated: VecDeque<Weak<Chunk>>,
+    is_used: bool,
+}
+
+impl Supply {
+    fn new() -> (Supply, Consumer<Arc<Chunk>>) {
+        let (chunks, consumer) = RingBuffer::new(CHUNKS_MAPPED);
+        let mut supply = Supply {
+            chunks,
+            unpopulated: VecDeque::new(),
+            is_used: false,
+        };
+        supply.refill();
+        (supply, consumer)
+    }
+
+    fn refill(&mut self) {
+        while !self.chunks.is_full()
+            && let Ok(chunk) = Chunk::map().map(Arc::new)
+        {
+            self.unpopulated.push_back(Arc::downgrade(&chunk));
+            assert!(
+                self.chunks.push(chunk).is_ok(),
+                "only this thread fills the ring"
+            );
+        }
+    }
+
+    /// Populates one chunk, and returns whether one was due.
+    fn step(&mut self) -> bool {
+        self.is_used |= !self.chunks.is_full();
+        if !self.is_used {
+            return false;
+        }
+        self.refill();
+        let queued = CHUNKS_MAPPED - self.chunks.slots();
+        let is_due = self.unpopulated.len() > queued.saturating_sub(ARENA_CHUNKS_AHEAD);
+        if is_due && let Some(chunk) = self.unpopulated.pop_front().and_then(|it| it.upgrade()) {
+            chunk.populate();
+        }
+        is_due
+    }
+}
+
+fn supply_all(mut supplies: Vec<Supply>) {
+    while !supplies.is_empty() {
+        let populated = supplies
+            .iter_mut()
+            .map(Supply::step)
+            .filter(|it| *it)
+            .count();
+        if populated == 0 {
+            std::thread::park();
+        }
+        supplies.retain(|it| !it.chunks.is_abandoned());
+    }
+}
+
+/// The arenas of cores on these NUMA nodes. `settle` moves the calling thread to the CPUs of a node.
+pub(crate) fn start(
+    nodes: impl Iterator<Item = usize>,
+    settle: impl Fn(usize) + Clone + Send + 'static,
+) -> io::Result<Vec<CoreArena>> {
+    let mut supplies: BTreeMap<usize, Vec<Supply>> = BTreeMap::new();
+    let ends = Vec::from_iter(nodes.map(|node| {
+        let (supply, chunks) = Supply::new();
+        supplies.entry(node).or_default().push(supply);
+        (node, chunks)
+    }));
+    let mut helpers = BTreeMap::new();
+    for (node, supplies) in supplies {
+        let settle = settle.clone();
+        let helper = std::thread::Builder::new()
+            .name(format!("arena-{node}"))
+            .spawn(move || {
+                settle(node);
+                supply_all(supplies);
+            })?;
+        helpers.insert(node, helper.thread().clone());
+    }
+    let arena = |(node, chunks)| CoreArena::new(chunks, helpers[&node].clone());
+    Ok(ends.into_iter().map(arena).collect())
+}
+
+impl CoreArena {
+    fn new(chunks: Consumer<Arc<Chunk>>, helper: Thread) -> CoreArena {
+        // SAFETY: no memory is involved.
+        let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        CoreArena {
+            chunks,
+            helper: Helper(helper),
+            remainder: None,
+            unit_bytes: page_bytes.max(POOL_CLASS_BYTES_MIN),
+            requested_bytes: 0,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_base::SharedBuffer;
+    use highwater_base::buffer::memory::install_arena;
+    use highwater_base::prng::Prng;
+
+    use super::*;
+
+    /// Installs an arena whose helper is the test itself.
+    fn install() -> Supply {
+        let (supply, chunks) = Supply::new();
+        install_arena(Box::new(CoreArena::new(chunks, std::thread::current())));
+        supply
+    }
+
+    fn resident_bytes(start: *const u8, len: usize) -> usize {
+        // SAFETY: no memory is involved.
+        let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let mut pages = vec![0u8; len / page_bytes];
+        // SAFETY: `pages` has a byte for each page of the range.
+        assert_eq!(
+            unsafe { libc::mincore(start.cast_mut().cast(), len, pages.as_mut_ptr()) },
+            0
+        );
+        pages.iter().filter(|page| **page & 1 == 1).count() * page_bytes
+    }
+
+    #[test]
+    fn an_idle_core_has_no_resident_chunk_and_a_busy_one_finds_its_pages_ready() {
+        let mut supply = install();
+        let _light = SharedBuffer::pooled(LIGHT_USE_BYTES);
+        assert!(!supply.step());
+        let _first = SharedBuffer::pooled(ARENA_CHUNK_BYTES);
+        while supply.step() {}
+        let buffers =
+            [(); ARENA_CHUNKS_AHEAD + 1].map(|()| SharedBuffer::pooled(ARENA_CHUNK_BYTES));
+        let resident = buffers.map(|it| resident_bytes(it.bytes().as_ptr(), ARENA_CHUNK_BYTES));
+        assert_eq!(resident, [ARENA_CHUNK_BYTES, ARENA_CHUNK_BYTES, 0]);
+    }
+
+    #[test]
+    fn churn_keeps_the_bytes_of_every_buffer_and_leaves_no_resident_holes() {
+        let mut supply = install();
+        let mut prng = Prng::new(1);
+        let mut chunks = BTreeMap::new();
+        let mut live: Vec<(u8, SharedBuffer)> = Vec::new();
+        for mark in 1..=200 {
+            chunks.extend(
+                supply
+                    .unpopulated
+                    .iter()
+                    .map(|it| (it.as_ptr(), it.clone())),
+            );
+            let mut buffer = SharedBuffer::pooled(POOL_CLASS_BYTES_MIN << prng.below(9));
+            buffer.append(&vec![mark; buffer.capacity()]);
+            live.push((mark, buffer));
+            while supply.step() {}
+            if live.len() > 30 {
+                let (mark, buffer) = live.swap_remove(prng.below(30) as usize);
+                assert!(
+                    buffer.bytes() == vec![mark; buffer.capacity()],
+                    "buffer {mark} changed"
+                );
+            }
+        }
+        let mapped = chunks.values().filter_map(Weak::upgrade);
+        let resident: usize = mapped
+            .map(|it| resident_bytes(it.mapping.as_ptr(), it.mapping.len()))
+            .sum();
+        let used: usize = live.iter().map(|(_, buffer)| buffer.capacity()).sum();
+        assert!(
+            resident <= used + (ARENA_CHUNKS_AHEAD + 1) * ARENA_CHUNK_BYTES,
+            "{resident} for {used}"
+        );
+    }
+
+    #[test]
+    fn each_numa_node_has_one_helper_that_moves_there() {
+        let (sender, settled) = std::sync::mpsc::channel();
+        let settle = move |node| sender.send(node).expect("the test listens");
+        let arenas = start([0, 2, 0, 2, 2].into_iter(), settle).expect("threads");
+        let names = Vec::from_iter(arenas.iter().filter_map(|it| it.helper.0.name()));
+        assert_eq!(
+            names,
+            ["arena-0", "arena-2", "arena-0", "arena-2", "arena-2"]
+        );
+        drop(arenas);
+        // The channel closes when the helpers have ended.
+        let mut nodes = Vec::from_iter(settled);
+        nodes.sort_unstable();
+        assert_eq!(nodes, [0, 2]);
+    }
+}
