@@ -36,6 +36,7 @@ mod meters;
 mod offline;
 mod ops;
 pub mod partition_table;
+mod per_core;
 mod produce;
 pub mod quarantine;
 mod query;

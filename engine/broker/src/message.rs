@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::transaction::{Isolation, Marker};
-use highwater_base::{CoreId, ErrorCode, NodeId, Offset, SharedSlice, Timestamp, TopicId};
+use highwater_base::{
+    BatchHeader, CoreId, ErrorCode, NodeId, Offset, SharedSlice, Timestamp, TopicId,
+};
 use highwater_meta::{Change, ChangeOutcome};
 use highwater_ops::figures::compaction::CompactionFigures;
 use highwater_store::{DescribedProducer, FileName, Hole};
@@ -40,18 +42,9 @@ pub enum Message {
         outcome: ChangeOutcome,
     },
     /// Append these batches to partitions of the receiving core.
-    Produce {
-        ticket: u64,
-        acks: Acks,
-        /// When the request reached the core it came to.
-        arrived_ns: u64,
-        parts: Vec<ProducePart>,
-    },
-    /// Their results, when all are stored or refused.
-    ProduceDone {
-        ticket: u64,
-        results: Vec<ProduceResult>,
-    },
+    Produce(Box<Forward>),
+    /// The same box with its results, when all batches are stored or rejected.
+    ProduceDone(Box<Forward>),
     /// Read from partitions of the receiving core.
     FetchRead {
         ticket: u64,
@@ -104,6 +97,8 @@ pub enum Message {
     Replicator(highwater_replication::Mail),
     /// From this same core: the cleaner may go on.
     Compact,
+    /// From this same core: batches wait to be decompressed, so it takes another turn.
+    Unpack,
     /// From this same core, through another thread: the verdict on a password or a token.
     Verified(Box<crate::security::login::Verified>),
     /// What the sender has charged to quotas: buckets and nanoseconds.
@@ -126,6 +121,17 @@ pub struct ReplyTo {
     pub index: u32,
 }
 
+/// The batches of a produce request that another core owns. It returns to its sender, which reuses it.
+#[derive(Debug)]
+pub struct Forward {
+    pub ticket: u64,
+    pub acks: Acks,
+    /// When the request reached the sender.
+    pub arrived_ns: u64,
+    pub parts: Vec<ProducePart>,
+    pub results: Vec<ProduceResult>,
+}
+
 /// One partition's batch of a produce request.
 #[derive(Clone, Debug)]
 pub struct ProducePart {
@@ -137,6 +143,8 @@ pub struct ProducePart {
     /// The batch is the oldest one its producer has pending: see `produce::rejections`.
     pub is_oldest: bool,
     pub records: SharedSlice,
+    /// The result of `batch_check`, if the batch has passed it already.
+    pub checked: Option<BatchHeader>,
     /// That of the request, which is valid UTF-8.
     pub transactional_id: Option<SharedSlice>,
 }

@@ -8,6 +8,7 @@
 
 mod answer;
 pub mod backlog;
+mod forwarding;
 mod pauses;
 pub mod pending;
 mod queued;
@@ -21,7 +22,7 @@ pub mod waiting;
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
-use highwater_base::{BatchHeader, CoreId, ErrorCode, Now, Offset};
+use highwater_base::{BatchHeader, ErrorCode, Now, Offset};
 use highwater_port::{ConnectionId, Outbox};
 use highwater_store::producer_state::UnknownProducers;
 use highwater_store::{AppendError, Appended, LogId};
@@ -30,8 +31,8 @@ use highwater_wire::answer_text::shortened;
 
 use crate::batch_check::Refusal;
 use crate::log_map::LogMap;
-use crate::message::{Message, ProducePart, ProduceResult};
-use crate::partition_table::{Owner, TopicEntry};
+use crate::message::{Message, ProduceResult};
+use crate::partition_table::TopicEntry;
 use crate::produce::answer::{LEADERSHIP_LOST, answer};
 use crate::produce::backlog::Backlog;
 use crate::produce::pending::{PendingProduce, Place, ProduceOrigin};
@@ -50,6 +51,7 @@ pub struct Produces {
     /// Results that wait, by log.
     waiters: LogMap<Waiters>,
     backlog: Backlog,
+    pub(crate) forwards: forwarding::Forwards,
     pauses: pauses::Pauses,
     unverified: unverified::Unverified,
     /// When the time of a request or a pause may be over.
@@ -94,6 +96,7 @@ impl Produces {
             spares: Vec::new(),
             waiters: LogMap::default(),
             backlog: Backlog::new(cache_bytes),
+            forwards: forwarding::Forwards::default(),
             pauses: pauses::Pauses::default(),
             unverified: unverified::Unverified::new(),
             look_at_ns: None,
@@ -194,6 +197,9 @@ impl Produces {
         if core.unpacking.holds(place.log) || recompression::target(place.config, records).is_some()
         {
             return false;
+        }
+        if let Some(header) = place.checked {
+            return self.append_checked(core, now, place, Ok(*header), records);
         }
         let checked = core
             .unpacking
@@ -394,9 +400,10 @@ impl Produces {
         match pending.origin {
             ProduceOrigin::Client(request) => answer(core, &request, &mut pending, out),
             ProduceOrigin::Answered => {}
-            ProduceOrigin::Core { core, ticket } => {
-                let results = std::mem::take(&mut pending.results);
-                out.mail(core, Message::ProduceDone { ticket, results });
+            ProduceOrigin::Core(core) => {
+                let mut forward = pending.forward.take().expect("it came with a message");
+                forward.results.append(&mut pending.results);
+                out.mail(core, Message::ProduceDone(forward));
             }
         }
         pending.clear();
@@ -496,63 +503,5 @@ impl Produces {
             self.refuse(waiter.key, waiter.index, refusal.clone());
             self.finish(core, waiter.key, out);
         }
-    }
-
-    /// Another core sends batches for partitions of this one.
-    pub fn append_for(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        (from, ticket, acks): (CoreId, u64, Acks),
-        parts: &[ProducePart],
-        out: &mut Outbox<Message>,
-    ) {
-        let mut pending = self.entry(core, ProduceOrigin::Core { core: from, ticket }, acks);
-        let results = parts
-            .iter()
-            .map(|part| ProduceResult::pending(part.index, part.partition));
-        pending.results.extend(results);
-        let key = self.begin(pending);
-        for (index, part) in parts.iter().enumerate() {
-            let index = index as u32;
-            core.counters.forwarded_bytes += part.records.len() as u64;
-            let Some(entry) = core.table.by_id(part.topic_id).cloned() else {
-                self.refuse(key, index, ErrorCode::UnknownTopicOrPartition.into());
-                continue;
-            };
-            match entry.owner(part.partition, core.cores) {
-                Some(Owner::Here(log)) => {
-                    self.append_part(core, now, (key, index, log), &entry.config, part)
-                }
-                Some(Owner::Offline) => self.refuse_offline(key, index, &entry, part.partition),
-                Some(Owner::Elsewhere(_) | Owner::OtherNode) | None => {
-                    self.refuse(key, index, ErrorCode::NotLeaderOrFollower.into());
-                }
-            }
-        }
-        self.finish(core, key, out);
-    }
-
-    /// Another core has settled the parts that were forwarded to it.
-    pub fn settled_elsewhere(
-        &mut self,
-        core: &mut Core,
-        ticket: u64,
-        results: Vec<ProduceResult>,
-        out: &mut Outbox<Message>,
-    ) {
-        let key = Key::from_ticket(ticket);
-        let pending = waiting(&mut self.pending, key);
-        let mut paused_until_ns = 0;
-        for result in results {
-            paused_until_ns = paused_until_ns.max(result.paused_until_ns);
-            let index = result.index as usize;
-            pending.results[index] = result;
-            pending.missing -= 1;
-        }
-        if paused_until_ns > core.meters.now_ns {
-            self.pause(key, paused_until_ns);
-        }
-        self.finish(core, key, out);
     }
 }

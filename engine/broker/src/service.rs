@@ -292,7 +292,7 @@ impl Service for Shard {
         self.groups.tick(&mut self.core, now, out);
         self.transactions.tick(&mut self.core, now, out);
         inquiries::tick(&mut self.core, now);
-        self.unpack_on(now, out);
+        self.core.unpacking.wake(now);
         self.core.tick_cleaner(now, out);
         self.core.connections.close_idle(now, out);
         self.core.tick_security(now, out);
@@ -343,6 +343,9 @@ impl Service for Shard {
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox<Message>) {
         self.core.charge_time(now);
+        if self.core.unpacking.is_waiting() {
+            self.unpack_on(now, out);
+        }
         self.core.meters.end_turn(now);
         let (owners, mut cx) = self.split(now, out);
         serving::end_turn(&mut cx);
@@ -358,7 +361,7 @@ impl Service for Shard {
         self.queries.end_turn(out);
         self.groups.end_turn(out);
         self.transactions.end_turn(out);
-        self.core.unpacking.end_turn();
+        self.core.unpacking.end_turn(self.core.id, out);
         self.core.store.end_turn(now, out.disk());
         self.steering.end_turn(&mut self.core, out);
         if self.core.stop != Stop::Serving {
@@ -490,19 +493,9 @@ impl Shard {
                 let (owners, mut cx) = self.split(now, out);
                 owners.metadata.changes.complete(&mut cx, ticket, &outcome);
             }
-            Message::Produce {
-                ticket,
-                acks,
-                arrived_ns,
-                parts,
-            } => {
-                core.meters.arrived_ns = arrived_ns;
-                self.produces
-                    .append_for(core, now, (from, ticket, acks), &parts, out);
-            }
-            Message::ProduceDone { ticket, results } => {
-                self.produces.settled_elsewhere(core, ticket, results, out)
-            }
+            Message::Produce(forward) => self.produces.append_for(core, now, from, forward, out),
+            Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
+            Message::Unpack => core.unpacking.is_scheduled = false,
             Message::FetchRead { ticket, mut read } => {
                 find_sources_for(core, &mut read);
                 fetches.read_for(core, (from, ticket), &read, out);

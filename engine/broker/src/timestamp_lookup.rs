@@ -140,7 +140,8 @@ impl TimeSearch {
                 return Ok(Some(batch.to_vec()));
             }
             self.take(&within);
-            bytes_left = bytes_left.saturating_sub(unpacker.unpacked_bytes() as usize);
+            bytes_left =
+                bytes_left.saturating_sub(unpacker.unpacked_bytes() as usize * unpacker.cost());
         }
         match self.from > before {
             true => Ok(None),
@@ -238,6 +239,7 @@ impl BatchSearch {
             self.found = Some(self.record(0, self.header.max_timestamp));
             return Ok(true);
         }
+        let bytes_max = bytes_max.div_ceil(unpacker.cost());
         let until = unpacker.unpacked_bytes().saturating_add(bytes_max as u64);
         loop {
             let (mut walk, mut found) = (self.walk.clone(), self.found);

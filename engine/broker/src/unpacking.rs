@@ -11,27 +11,23 @@ use highwater_port::Outbox;
 
 use crate::message::Message;
 use crate::shard::Shard;
-use crate::unpacking::line::{AT_ONCE_BYTES, Waiting};
+use crate::unpacking::line::Waiting;
 
 impl Shard {
-    /// Goes on with what waits in line.
+    /// Spends the rest of the turn's allowance on what waits in line.
     pub(crate) fn unpack_on(&mut self, now: Now, out: &mut Outbox<Message>) {
-        let (core, mut left) = (&mut self.core, AT_ONCE_BYTES);
-        while left > 0
-            && core.unpacking.wake(now)
-            && let Some(first) = core.unpacking.pop()
+        let core = &mut self.core;
+        core.input(now);
+        while !core.unpacking.lacks_memory()
+            && let Some((first, left)) = core.unpacking.pop()
         {
             let rest = match first {
                 Waiting::Produce(batch) => self.produces.unpack_on(core, now, batch, left, out),
                 Waiting::Search(batch) => self.queries.search_on(core, batch, left, out),
             };
-            left = left.saturating_sub(core.unpacking.recompressor.take_work());
             if let Some(rest) = rest {
-                core.unpacking.push_front(rest);
-                return;
+                return core.unpacking.push_front(rest);
             }
-            let unpacked_bytes = core.unpacking.line_unpacker.unpacked_bytes();
-            left = left.saturating_sub(unpacked_bytes as usize);
         }
     }
 }
@@ -47,11 +43,11 @@ mod tests {
     use highwater_wire::records::RecordBatchBuilder;
     use highwater_wire::{ApiKey, Array};
 
-    use super::*;
+    use super::line::TURN_WORK;
     use crate::testing::TestNode;
 
     const LIST_OFFSETS: i16 = 5;
-    const LARGE_BYTES: usize = 3 * AT_ONCE_BYTES;
+    const LARGE_BYTES: usize = 24 * TURN_WORK;
 
     /// Three records a second apart, the middle one of so many zeros.
     fn batch(first_ms: i64, bytes: usize, codec: Codec) -> Vec<u8> {
@@ -73,10 +69,17 @@ mod tests {
         batch: &[u8],
     ) {
         node.produce(core, client, partition, -1, batch);
-        node.settle();
+        (0..3).for_each(|_| take_turns(node));
     }
 
-    /// The offset that a time leads to, and how often the timer had to call for it.
+    /// No time passes.
+    fn take_turns(node: &mut TestNode) {
+        for core in 0..node.cores.len() {
+            node.turn(core);
+        }
+    }
+
+    /// The offset that a time leads to, and how many further turns that took.
     fn look_up(node: &mut TestNode, client: ConnectionId, timestamp: i64) -> (i64, usize) {
         let partitions = [ListOffsetsPartition {
             partition_index: 0,
@@ -95,7 +98,7 @@ mod tests {
         let mut body = Vec::new();
         request.encode(LIST_OFFSETS, &mut body).expect("encodes");
         node.request(0, client, ApiKey::ListOffsets, LIST_OFFSETS, &body);
-        node.settle();
+        take_turns(node);
         for calls in 0..100 {
             let answers = node.answers(0, client, ApiKey::ListOffsets, LIST_OFFSETS);
             if let Some(body) = answers.first() {
@@ -105,7 +108,7 @@ mod tests {
                 assert_eq!(row.error_code, 0);
                 return (row.offset, calls);
             }
-            node.pass_ms(1);
+            take_turns(node);
         }
         panic!("the look-up never ends");
     }
@@ -125,20 +128,50 @@ mod tests {
             assert!(node.produced(0, client).is_empty());
             let other = node.connect(0);
             produce(&mut node, 0, other, partition + 2, &small);
+            (0..3).for_each(|_| take_turns(&mut node));
             assert_eq!(node.produced(0, other), [(0, 0)]);
             let (core, log) = node.log_of("orders", partition);
             let mut calls = 0;
             while node.shard(core).core.store.committed_end(log).0 < 6 {
-                node.pass_ms(1);
+                take_turns(&mut node);
                 calls += 1;
                 assert!(calls < 100, "it never ends");
             }
+            node.settle();
             assert!(calls >= 3, "it was unpacked in {calls} parts");
             assert_eq!(node.produced(0, client), [(0, 0), (0, 3)]);
             for core in 0..2 {
                 assert_eq!(node.shard(core).produces.backlog().bytes(), 0);
                 assert!(!node.shard(core).core.unpacking.is_waiting());
             }
+        }
+    }
+
+    #[test]
+    fn each_turn_decompresses_its_allowance_and_no_byte_twice() {
+        const BATCHES: usize = 8;
+        for (codec, cost) in [(Codec::Lz4, 1), (Codec::Zstd, 1), (Codec::Gzip, 4)] {
+            let mut node = TestNode::new(1, &[("orders", 1)]);
+            let client = node.connect(0);
+            let large = batch(node.now.wall_ms, 2 * TURN_WORK, codec);
+            for _ in 0..BATCHES {
+                node.produce(0, client, 0, -1, &large);
+            }
+            let mut turns = 0;
+            while node.shard(0).core.unpacking.is_waiting() {
+                node.turn(0);
+                turns += 1;
+            }
+            let least = 2 * BATCHES * cost;
+            assert!(
+                (least * 7 / 8..=least + 1).contains(&turns),
+                "{codec:?}: {turns} turns"
+            );
+            node.settle();
+            assert_eq!(
+                node.produced(0, client),
+                Vec::from_iter((0..BATCHES as i64).map(|at| (0, 3 * at)))
+            );
         }
     }
 
@@ -157,7 +190,6 @@ mod tests {
             .id
             .0;
         node.apply(&[highwater_meta::MetadataRecord::TopicDeleted { topic_id }]);
-        node.pass_ms(1);
         let unknown = ErrorCode::UnknownTopicOrPartition as i16;
         assert_eq!(node.produced(0, client), [(unknown, -1)]);
         assert_eq!(node.shard(0).produces.backlog().bytes(), 0);

@@ -136,6 +136,7 @@ pub struct Outbox<M> {
     requests: Vec<DiskRequest>,
     spares: Vec<Vec<u8>>,
     fatal: Option<String>,
+    wants_pause: bool,
 }
 
 impl<M> Default for Outbox<M> {
@@ -145,6 +146,7 @@ impl<M> Default for Outbox<M> {
             requests: Vec::new(),
             spares: Vec::new(),
             fatal: None,
+            wants_pause: false,
         }
     }
 }
@@ -187,6 +189,18 @@ impl<M> Outbox<M> {
     /// Sends a message to another core.
     pub fn mail(&mut self, to: CoreId, message: M) {
         self.commands.push(Command::Mail(to, message));
+    }
+
+    /// Sends a message to the service's own core, which then takes another turn. Inputs that are ready
+    /// come first, so long work can proceed in steps without delaying them.
+    pub fn continue_later(&mut self, own: CoreId, message: M) {
+        self.wants_pause = true;
+        self.mail(own, message);
+    }
+
+    /// For the host: whether it has to look for inputs before the next turn.
+    pub fn take_pause(&mut self) -> bool {
+        std::mem::take(&mut self.wants_pause)
     }
 
     /// Closes a connection once what is queued on it has been sent; at once when the reason is

@@ -4,13 +4,15 @@
 use std::rc::Rc;
 
 use highwater_base::disk::DiskRequest;
-use highwater_port::{CloseKind, Command, ConnectionClass, ConnectionId, SendPiece, Service};
+use highwater_port::{
+    CloseKind, Command, ConnectionClass, ConnectionId, Outbox, SendPiece, Service,
+};
 
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::mailbox::Envelope;
 use crate::security::PeerSecurity;
-use crate::{datagrams, dial, disk, listener, timer, writer};
+use crate::{datagrams, dial, disk, listener, signal, timer, writer};
 
 /// Runs after all inputs that were ready, as often as there were any.
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
@@ -32,6 +34,9 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
         }
         timer::rearm(&core);
         core.idle.set();
+        if core.outbox(Outbox::take_pause) {
+            signal::yield_now().await;
+        }
     }
 }
 

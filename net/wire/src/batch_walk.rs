@@ -39,8 +39,8 @@ impl BatchWalk {
         }
     }
 
-    /// Walks on, and stops when so many more bytes were unpacked. `batch` is the whole batch, the
-    /// same in each call; `visit` is given each record.
+    /// Walks on, and stops when so many more bytes were unpacked, weighted by [`Unpacker::cost`].
+    /// `batch` is the whole batch, the same in each call; `visit` is given each record.
     /// Whether that was the last one.
     ///
     /// # Errors
@@ -69,6 +69,7 @@ impl BatchWalk {
         bytes_max: usize,
         mut visit: impl FnMut(Walked),
     ) -> Result<bool, BatchFlaw> {
+        let bytes_max = bytes_max.div_ceil(unpacker.cost());
         let until = unpacker.unpacked_bytes().saturating_add(bytes_max as u64);
         while unpacker.unpacked_bytes() < until {
             let piece = unpacker.next(body)?;

@@ -18,6 +18,7 @@ const PIECE_BYTES: usize = 64 << 10;
 /// Buffers that a batch made larger than this are given back behind it.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
+const GZIP_COST: usize = 4;
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b, 8];
 const GZIP_HEADER_BYTES: usize = 10;
 const GZIP_TRAILER_BYTES: usize = 8;
@@ -58,6 +59,8 @@ pub struct Unpacker {
     at: usize,
     unpacked: u64,
     bytes_max: u64,
+    /// See [`Unpacker::take_work`].
+    work: usize,
     out: Vec<u8>,
     inflate: Option<Decompress>,
     crc: Crc,
@@ -73,6 +76,7 @@ impl Default for Unpacker {
             at: 0,
             unpacked: 0,
             bytes_max: 0,
+            work: 0,
             out: Vec::new(),
             inflate: None,
             crc: Crc::new(),
@@ -118,6 +122,22 @@ impl Unpacker {
         self.unpacked
     }
 
+    /// How much longer a byte of the current batch takes than one of the fast codecs.
+    #[must_use]
+    pub fn cost(&self) -> usize {
+        if self.codec == Codec::Gzip {
+            GZIP_COST
+        } else {
+            1
+        }
+    }
+
+    /// The bytes of all batches since the last call, weighted by [`Unpacker::cost`].
+    #[inline]
+    pub fn take_work(&mut self) -> usize {
+        std::mem::take(&mut self.work)
+    }
+
     /// The next unpacked bytes; none at the end. `packed` is the whole batch without its header, the
     /// same in each call.
     ///
@@ -133,6 +153,7 @@ impl Unpacker {
         };
         let (bytes, is_stored) = piece;
         self.unpacked += bytes as u64;
+        self.work = self.work.saturating_add(bytes * self.cost());
         if self.unpacked > self.bytes_max {
             return Err(self.too_large());
         }
@@ -199,7 +220,11 @@ impl Unpacker {
                     let before = (inflate.total_in(), inflate.total_out());
                     let rest = packed.get(self.at..).unwrap_or_default();
                     let status = inflate
-                        .decompress(rest, &mut self.out, FlushDecompress::None)
+                        .decompress(
+                            rest,
+                            &mut self.out[..PIECE_BYTES / GZIP_COST],
+                            FlushDecompress::None,
+                        )
                         .map_err(|error| damaged(Codec::Gzip, error))?;
                     let used = (inflate.total_in() - before.0) as usize;
                     let bytes = (inflate.total_out() - before.1) as usize;
@@ -275,7 +300,7 @@ impl Unpacker {
         loop {
             let mut input = InBuffer::around(packed);
             input.set_pos(self.at);
-            let mut output = OutBuffer::around(&mut self.out[..]);
+            let mut output = OutBuffer::around(&mut self.out[..PIECE_BYTES]);
             let wanted = context.decompress_stream(&mut output, &mut input);
             let bytes = output.pos();
             self.at = input.pos();

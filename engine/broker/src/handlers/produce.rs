@@ -52,7 +52,6 @@ pub(super) fn handle(
         now,
         arrived,
         key,
-        forwards: Vec::new(),
         transactional_id: decoded.transactional_id,
     };
     let mut index = 0u32;
@@ -69,8 +68,9 @@ pub(super) fn handle(
             index += 1;
         }
     }
-    let forwards = walk.forwards;
-    if acks == Acks::None && forwards.is_empty() {
+    if !produces.forwards.is_empty() {
+        produces.forwards.send(core, key, acks, out);
+    } else if acks == Acks::None {
         // There is nothing to wait for: the slot is settled, errors come later. What other cores
         // take keeps its slot until they have, so that they are not sent without end.
         if let Some(connection) = core.connections.get_mut(request.connection) {
@@ -79,15 +79,6 @@ pub(super) fn handle(
         let (id, sequence) = (request.connection, request.sequence);
         core.connections
             .complete(id, sequence, Answer::Silence, out);
-    }
-    for (to, parts) in forwards {
-        let message = Message::Produce {
-            ticket: key.to_ticket(),
-            acks,
-            arrived_ns: core.meters.arrived_ns,
-            parts,
-        };
-        out.mail(to, message);
     }
     produces.finish(core, key, out);
     Ok(())
@@ -120,8 +111,6 @@ struct Walk<'a> {
     arrived: &'a Arrived<'a>,
     key: Key,
     transactional_id: Option<&'a str>,
-    /// Batches that go to other cores, by core.
-    forwards: Vec<(CoreId, Vec<ProducePart>)>,
 }
 
 impl Walk<'_> {
@@ -179,6 +168,7 @@ impl Walk<'_> {
                     version,
                     is_oldest,
                     has_transactional_id: false,
+                    checked: None,
                 };
                 if self.transactional_id.is_some() {
                     let part = self.part(index, &entry, partition, is_oldest);
@@ -203,11 +193,10 @@ impl Walk<'_> {
             Owner::Elsewhere(owner) => {
                 self.count(owner, records);
                 self.core.counters.forwarded_bytes += records.len() as u64;
-                let part = self.part(index, &entry, partition, is_oldest);
-                match self.forwards.iter_mut().find(|(to, _)| *to == owner) {
-                    Some((_, parts)) => parts.push(part),
-                    None => self.forwards.push((owner, vec![part])),
-                }
+                let mut part = self.part(index, &entry, partition, is_oldest);
+                let unpacking = &mut self.core.unpacking;
+                part.checked = unpacking.check_for_owner(records, &entry.config, version, self.now);
+                self.produces.forwards.add(owner, part);
             }
         }
         Ok(())
@@ -234,6 +223,7 @@ impl Walk<'_> {
             version: self.arrived.request.version,
             is_oldest,
             records: self.arrived.frame.share(records),
+            checked: None,
             transactional_id: self
                 .transactional_id
                 .map(|it| self.arrived.frame.share(it.as_bytes())),

@@ -2,12 +2,12 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use highwater_base::{CoreId, ErrorCode, TopicId};
+use highwater_base::{BatchHeader, CoreId, ErrorCode, TopicId};
 use highwater_meta::config::TopicConfig;
 use highwater_store::LogId;
 use highwater_wire::Acks;
 
-use crate::message::ProduceResult;
+use crate::message::{Forward, ProduceResult};
 use crate::produce::rejections::Sequenced;
 use crate::request::Request;
 use crate::slab::Key;
@@ -16,10 +16,7 @@ use crate::slab::Key;
 #[derive(Clone, Copy, Debug)]
 pub enum ProduceOrigin {
     Client(Request),
-    Core {
-        core: CoreId,
-        ticket: u64,
-    },
+    Core(CoreId),
     /// Nobody: its time was over.
     Answered,
 }
@@ -60,6 +57,8 @@ pub struct PendingProduce {
     pub results: Vec<ProduceResult>,
     /// For a client's request, the batch of each result if it has a sequence.
     pub batches: Vec<Option<Sequenced>>,
+    /// For the request of another core, the message that takes the results back.
+    pub forward: Option<Box<Forward>>,
 }
 
 impl PendingProduce {
@@ -78,6 +77,7 @@ impl PendingProduce {
             names: Vec::new(),
             results: Vec::new(),
             batches: Vec::new(),
+            forward: None,
         }
     }
 
@@ -112,6 +112,8 @@ pub struct Place<'a> {
     /// The batch is the oldest one its producer has pending: see [`super::rejections`].
     pub is_oldest: bool,
     pub has_transactional_id: bool,
+    /// The result of `batch_check`, if the batch has passed it already.
+    pub checked: Option<&'a BatchHeader>,
 }
 
 impl ProduceResult {

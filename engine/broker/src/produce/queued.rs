@@ -26,17 +26,16 @@ impl Produces {
         part: ProducePart,
     ) {
         self.backlog.add(part.records.bytes().len());
-        let (check, header) = (None, None);
-        core.unpacking
-            .push(Waiting::Produce(Box::new(WaitingProduce {
-                key,
-                index,
-                log,
-                part,
-                check,
-                header,
-                recompression: None,
-            })));
+        let check = core.unpacking.take_interrupted();
+        core.unpacking.push(Waiting::Produce(WaitingProduce {
+            key,
+            index,
+            log,
+            part,
+            check,
+            header: None,
+            recompression: None,
+        }));
     }
 
     /// Goes on with the first batch in line, which is appended or rejected at the end of its check. Returns
@@ -45,7 +44,7 @@ impl Produces {
         &mut self,
         core: &mut Core,
         now: Now,
-        mut waiting: Box<WaitingProduce>,
+        mut waiting: WaitingProduce,
         bytes_max: usize,
         out: &mut Outbox<Message>,
     ) -> Option<Waiting> {
@@ -55,7 +54,7 @@ impl Produces {
             log,
             ref part,
             ..
-        } = *waiting;
+        } = waiting;
         let records = part.records.bytes();
         // The topic may have been deleted meanwhile, and the log be another's.
         let entry = core.table.by_id(part.topic_id).cloned();
@@ -90,6 +89,7 @@ impl Produces {
             version: part.version,
             is_oldest: part.is_oldest,
             has_transactional_id: part.transactional_id.is_some(),
+            checked: part.checked.as_ref(),
         };
         if !self.append_checked(core, now, &place, header, records) {
             return Some(Waiting::Produce(waiting));

@@ -122,6 +122,7 @@ impl Produces {
             version: part.version,
             is_oldest: part.is_oldest,
             has_transactional_id: part.transactional_id.is_some(),
+            checked: part.checked.as_ref(),
         };
         if !self.append(core, now, &place, records) {
             self.append_later(core, key, index, log, part.clone());

@@ -11,7 +11,7 @@ use crate::message::ReplyTo;
 use crate::message::{Message, QueryResult};
 use crate::shard::core::Core;
 use crate::timestamp_lookup::{SearchError, TimeSearch};
-use crate::unpacking::line::{AT_ONCE_BYTES, Waiting, WaitingSearch};
+use crate::unpacking::line::{Waiting, WaitingSearch};
 
 /// Searches on until the record is found, there is none, or the disk has to be waited for.
 pub(super) fn look_up(
@@ -94,8 +94,9 @@ pub(super) fn visit(
 ) -> Result<Visited, ErrorCode> {
     let log_start = core.log_start(log);
     let high_watermark = core.store.committed_end(log);
+    let work_max = core.unpacking.work_at_once();
     let unpacker = &mut core.unpacking.unpacker;
-    let long = search.visit(bytes, log_start, high_watermark, unpacker, AT_ONCE_BYTES);
+    let long = search.visit(bytes, log_start, high_watermark, unpacker, work_max);
     let Some(batch) = long.map_err(|error| lookup_failed(core, log, &error))? else {
         return Ok(Visited::All);
     };
