@@ -7,6 +7,9 @@ use highwater_store::Store;
 
 use crate::memory_budget::MemoryBudget;
 
+/// The memory of one subscribed partition, with its watch, spare capacity and watches that await a sweep.
+const SUBSCRIBED_BYTES: usize = 1024;
+
 /// The counters that the cores of a node share.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
@@ -17,6 +20,7 @@ pub struct Totals {
     transactional_id_bytes: Total,
     producer_bytes: Total,
     aborted_bytes: Total,
+    subscribed_partitions: Total,
 }
 
 /// Each of the [`Totals`] with its configured limit.
@@ -30,6 +34,7 @@ pub struct Limits {
     pub transactional_id_bytes: NodeLimit,
     pub producer_bytes: NodeLimit,
     pub aborted_bytes: NodeLimit,
+    pub subscribed_partitions: NodeLimit,
 }
 
 impl Totals {
@@ -55,6 +60,10 @@ impl Totals {
             ),
             producer_bytes: limit(&self.producer_bytes, budget.producers_bytes),
             aborted_bytes: limit(&self.aborted_bytes, budget.aborted_bytes),
+            subscribed_partitions: limit(
+                &self.subscribed_partitions,
+                budget.subscriptions_bytes / SUBSCRIBED_BYTES,
+            ),
         }
     }
 }

@@ -122,6 +122,10 @@ pub struct Connection {
     pub rejections: Rejections,
     /// Fetches that have not been answered: they wait for other cores or for something new.
     pub fetches: Vec<Key>,
+    /// What its last fetch has learnt, unless a pending fetch has borrowed it.
+    pub subscription: Option<Key>,
+    /// From this request on, the next fetch counts as traffic.
+    pub weigh_fetch_at: u64,
     /// Requests that coordinators have not answered; a join waits for other members.
     pub group_requests: Vec<Key>,
     pub transaction_requests: Vec<Key>,
@@ -190,6 +194,8 @@ impl Connection {
             consumer: None,
             rejections: Rejections::default(),
             fetches: Vec::new(),
+            subscription: None,
+            weigh_fetch_at: 0,
             group_requests: Vec::new(),
             transaction_requests: Vec::new(),
             moving_to: None,

@@ -2,6 +2,8 @@
 //! and simulations check it after each turn; a node that serves does not, because it goes through all there
 //! is.
 
+use highwater_base::CoreId;
+
 use crate::shard::Shard;
 
 impl Shard {
@@ -12,6 +14,12 @@ impl Shard {
         self.check_connections();
         self.check_backlog();
         self.check_memory();
+    }
+
+    /// Compares what this core's fetches take for granted with the logs, which `shard_of` has. Returns how
+    /// many partitions that were.
+    pub fn audit_fetches<'a>(&self, shard_of: impl Fn(CoreId) -> Option<&'a Shard>) -> u64 {
+        self.fetches.audit(shard_of)
     }
 
     fn check_connections(&self) {
@@ -26,6 +34,14 @@ impl Shard {
             self.fetches.pending_count(),
             listed,
             "every pending fetch is of a connection, and known to it"
+        );
+        let kept = connections()
+            .filter(|one| one.subscription.is_some())
+            .count();
+        assert_eq!(
+            self.fetches.subscriptions.count(),
+            listed + kept,
+            "every subscription is of a fetch or a connection"
         );
         let listed: usize = connections().map(|one| one.group_requests.len()).sum();
         assert_eq!(

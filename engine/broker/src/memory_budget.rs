@@ -19,6 +19,8 @@ use highwater_port::MemoryLimit;
 const PROCESS_BYTES: usize = 64 << 20;
 /// A further core: the unused part of its arena, and its thread, io_uring, histograms and decompressors.
 const CORE_BYTES: usize = (ARENA_CHUNKS_AHEAD + 1) * ARENA_CHUNK_BYTES + (12 << 20);
+/// Subscriptions get the size of the tail caches divided by this.
+const SUBSCRIPTION_SHARES: usize = 8;
 /// An idle connection: its receive buffer, its tasks, its place in the tables.
 const IDLE_CONNECTION_BYTES: usize = 8 << 10;
 /// A group with a few committed offsets. Raising `groups_max` raises the default memory of groups too.
@@ -48,6 +50,8 @@ pub struct MemoryBudget {
     pub cores_bytes: usize,
     /// Copies of what may change while the device reads it.
     pub write_copies_bytes: usize,
+    /// What consumers have subscribed to (an eighth of `tail_cache_mb`).
+    pub subscriptions_bytes: usize,
     /// The rings between cores.
     pub rings_bytes: usize,
     /// Idle connections (`connections_max`).
@@ -73,6 +77,7 @@ impl MemoryBudget {
             receive_bytes: (config.receive_buffers_mb << 20) * cores,
             cores_bytes: CORE_BYTES * cores.saturating_sub(1),
             write_copies_bytes: DISK_OPERATIONS_MAX * WRITE_COPY_BYTES_MAX * cores,
+            subscriptions_bytes: (config.tail_cache_mb << 20) / SUBSCRIPTION_SHARES * cores,
             rings_bytes: MAILBOX_BYTES * cores * cores,
             connections_bytes: config.connections_max * IDLE_CONNECTION_BYTES,
             compaction_bytes: config.compaction_map_bytes * cores,
@@ -99,6 +104,7 @@ impl MemoryBudget {
             // Cores lend records instead of copying them. The series stays for existing queries.
             ("copies", 0),
             ("write_copies", self.write_copies_bytes),
+            ("subscriptions", self.subscriptions_bytes),
             ("rings", self.rings_bytes),
             ("connections", self.connections_bytes),
             ("groups", self.groups_bytes),
@@ -324,7 +330,7 @@ mod tests {
     #[test]
     fn the_budget_follows_the_keys_and_the_cores() {
         let sets = [
-            ("tail_cache_mb".to_string(), "100".to_string()),
+            ("tail_cache_mb".to_string(), "96".to_string()),
             ("receive_buffers_mb".to_string(), "256".to_string()),
             ("connections_max".to_string(), "1024".to_string()),
             ("group_memory_bytes".to_string(), "4194304".to_string()),
@@ -333,12 +339,12 @@ mod tests {
         let one = MemoryBudget::of(&config, 1);
         assert_eq!(
             one.total_bytes() - MAILBOX_BYTES,
-            (64 + 100 + 256 + 4 + 64 + 8 + 4 + 512 + 128 + 256) << 20
+            (64 + 96 + 12 + 256 + 4 + 64 + 8 + 4 + 512 + 128 + 256) << 20
         );
         let four = MemoryBudget::of(&config, 4);
         assert_eq!(
             four.total_bytes() - 16 * MAILBOX_BYTES,
-            (64 + 3 * 24 + 4 * (100 + 256 + 4 + 64) + 8 + 4 + 512 + 128 + 256) << 20
+            (64 + 3 * 24 + 4 * (96 + 12 + 256 + 4 + 64) + 8 + 4 + 512 + 128 + 256) << 20
         );
     }
 }

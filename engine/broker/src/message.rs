@@ -2,22 +2,21 @@
 
 use std::sync::Arc;
 
-use highwater_base::batch_verifier::ExpectedBatches;
+use highwater_base::limits::MAILBOX_SLOT_BYTES;
 use highwater_base::transaction::{Isolation, Marker};
 use highwater_base::{
     BatchHeader, CoreId, ErrorCode, NodeId, Offset, SharedSlice, Timestamp, TopicId,
 };
 use highwater_meta::{Change, ChangeOutcome};
 use highwater_ops::figures::compaction::CompactionFigures;
-use highwater_store::{DescribedProducer, FileName, Hole};
+use highwater_store::{DescribedProducer, Hole};
 use highwater_transactions::call::Envelope;
 use highwater_wire::Acks;
-use highwater_wire::fetch::AbortedTransaction;
 use highwater_wire::produce_response::RecordError;
 
 use crate::connection::Travelling;
 use crate::coordinator::requests::Mail;
-use crate::fetch::nearest::Source;
+use crate::fetch::mail::FetchMail;
 use crate::metadata::CommittedBatch;
 
 /// One message. Tickets are the sender's keys and come back with the answer.
@@ -45,24 +44,8 @@ pub enum Message {
     Produce(Box<Forward>),
     /// The same box with its results, when all batches are stored or rejected.
     ProduceDone(Box<Forward>),
-    /// Read from partitions of the receiving core.
-    FetchRead {
-        ticket: u64,
-        read: ForeignRead,
-    },
-    /// What was read.
-    FetchData {
-        ticket: u64,
-        results: Vec<FetchResult>,
-    },
-    /// A watched partition has something new.
-    FetchWake {
-        ticket: u64,
-    },
-    /// Stop watching.
-    FetchUnwatch {
-        ticket: u64,
-    },
+    /// Between the core of a consumer and the owners of its partitions.
+    Fetch(FetchMail),
     /// A file of the receiving core, if it is one, could not be sent from this position.
     BadRange {
         path: Arc<str>,
@@ -106,6 +89,9 @@ pub enum Message {
     /// From the operations thread: a question, with the way back.
     Ops(Box<highwater_ops::OpenQuestion>),
 }
+
+// A message and the tag of its envelope fit one slot of a ring. Box a variant that is larger.
+const _: () = assert!(size_of::<Result<Message, Box<u8>>>() <= MAILBOX_SLOT_BYTES);
 
 impl From<highwater_replication::Mail> for Message {
     fn from(mail: highwater_replication::Mail) -> Message {
@@ -167,69 +153,6 @@ pub struct ProduceResult {
     pub storing_ns: (u64, u64),
     /// Until when the producer has to pause, because the partition's compaction is behind; usually zero.
     pub paused_until_ns: u64,
-}
-
-/// What a fetch reads from another core.
-#[derive(Clone, Debug)]
-pub struct ForeignRead {
-    pub parts: Vec<FetchPart>,
-    pub isolation: Isolation,
-    /// Where the consumer stands, if it says so.
-    pub rack: Option<Arc<str>>,
-    pub bytes_max: usize,
-    /// With fewer bytes to return that core sends `FetchWake` once there is something new.
-    pub watch_below: usize,
-}
-
-/// One partition of a fetch request.
-#[derive(Clone, Debug)]
-pub struct FetchPart {
-    pub index: u32,
-    pub topic_id: TopicId,
-    pub partition: i32,
-    pub offset: i64,
-    pub leader_epoch: i32,
-    pub last_fetched_epoch: i32,
-    pub bytes_max: usize,
-    /// The core that has the partition finds it out.
-    pub source: Source,
-    /// The consumer is not sent elsewhere for now.
-    pub stays: bool,
-}
-
-/// Record bytes that crossed cores.
-#[derive(Debug)]
-pub enum ForeignPiece {
-    /// Copied out of the owner's tail cache.
-    Memory(SharedSlice),
-    /// A range of a segment file.
-    File {
-        name: Arc<FileName>,
-        offset: u64,
-        len: usize,
-        readable_end: u64,
-        expected: ExpectedBatches,
-    },
-}
-
-/// What one partition gave.
-#[derive(Debug)]
-pub struct FetchResult {
-    pub index: u32,
-    pub error: ErrorCode,
-    pub high_watermark: i64,
-    pub last_stable: i64,
-    pub aborted: Vec<AbortedTransaction>,
-    pub log_start: i64,
-    /// KIP-595: the consumer's log diverges; epoch and end offset of the largest common epoch.
-    pub diverging: Option<(i32, i64)>,
-    /// Another replica that the consumer is to read.
-    pub preferred_read_replica: i32,
-    /// The bound on bytes ended the read.
-    pub more: bool,
-    /// Nothing could be read yet, because the position is being looked up; `FetchWake` follows.
-    pub locating: bool,
-    pub pieces: Vec<ForeignPiece>,
 }
 
 /// One question of a request.

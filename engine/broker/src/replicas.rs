@@ -74,10 +74,11 @@ impl Replicas {
             Effect::DeleteRecords { partition, before } => {
                 if let Some(Owner::Here(log)) = cx.core.owner_of(partition.0, partition.1.0) {
                     cx.core.keep_from(log, before);
-                    cx.fetches.wake_waiters(log, cx.out);
+                    cx.fetches.touch(log);
                 }
             }
         }
+        cx.fetches.follow_access(cx.core);
         if applied.changes_settings {
             topics(cx).iter().for_each(|topic| reconfigure(cx, topic));
             apply_expirations(cx);

@@ -17,7 +17,6 @@ use highwater_wire::ApiKey;
 use crate::admission::Admission;
 use crate::cluster::discovery;
 use crate::connection::Connection;
-use crate::fetch::nearest::find_sources_for;
 use crate::message::Message;
 use crate::shard::Shard;
 use crate::shard::shutdown::{Progress, Stop};
@@ -212,8 +211,9 @@ impl Service for Shard {
             self.core.counters.fetch_sessions -= 1;
         }
         for key in state.fetches {
-            self.fetches.drop(key, out);
+            self.fetches.drop(key);
         }
+        self.fetches.subscriptions.close(state.subscription);
         self.groups
             .disconnected(&mut self.core, now, &state.group_requests, out);
         self.transactions
@@ -363,7 +363,8 @@ impl Service for Shard {
         self.transactions.end_turn(out);
         self.core.unpacking.end_turn(self.core.id, out);
         self.core.store.end_turn(now, out.disk());
-        self.steering.end_turn(&mut self.core, out);
+        self.steering
+            .end_turn(&mut self.core, &mut self.fetches, out);
         if self.core.stop != Stop::Serving {
             self.continue_stop(now, out);
         }
@@ -496,15 +497,7 @@ impl Shard {
             Message::Produce(forward) => self.produces.append_for(core, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
             Message::Unpack => core.unpacking.is_scheduled = false,
-            Message::FetchRead { ticket, mut read } => {
-                find_sources_for(core, &mut read);
-                fetches.read_for(core, (from, ticket), &read, out);
-            }
-            Message::FetchData { ticket, results } => {
-                fetches.read_elsewhere(core, now, (from, ticket), results, out);
-            }
-            Message::FetchWake { ticket } => fetches.wake(ticket),
-            Message::FetchUnwatch { ticket } => fetches.unwatch(from, ticket),
+            Message::Fetch(mail) => fetches.receive(core, now, from, mail, out),
             // It may be a file of another core.
             Message::BadRange { path, position } => drop(core.store.suspect(&path, position)),
             Message::Query { ticket, parts } => queries.run_for(core, from, ticket, &parts, out),

@@ -106,7 +106,7 @@ impl Shard {
         let (replicator, member) = parts.cluster.unzip();
         Shard {
             produces: Produces::new(config.tail_cache_mb << 20),
-            fetches: Fetches::default(),
+            fetches: Fetches::new(limits.subscribed_partitions.clone()),
             queries: Queries::default(),
             groups: Groups::of_node(config, &limits, parts.group_id_seed),
             transactions: Transactions::with_limits(config, &limits),

@@ -56,6 +56,21 @@ impl<T> Default for Slab<T> {
 }
 
 impl<T> Slab<T> {
+    /// The key that the next value gets.
+    #[must_use]
+    pub fn next_key(&self) -> Key {
+        let index = self
+            .free
+            .last()
+            .copied()
+            .unwrap_or(self.places.len() as u32);
+        let generation = self
+            .places
+            .get(index as usize)
+            .map_or(0, |place| place.generation);
+        Key { index, generation }
+    }
+
     /// Stores a value.
     pub fn insert(&mut self, value: T) -> Key {
         if let Some(index) = self.free.pop() {

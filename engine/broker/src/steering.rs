@@ -4,6 +4,7 @@
 use highwater_port::{ConnectionId, Outbox};
 
 use crate::connection::Travelling;
+use crate::fetch::table::Fetches;
 use crate::message::Message;
 use crate::shard::core::Core;
 
@@ -35,7 +36,7 @@ impl Steering {
 
     /// Hands over connections that wait for it and have nothing in flight any more.
     #[inline]
-    pub fn end_turn(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
+    pub fn end_turn(&mut self, core: &mut Core, fetches: &mut Fetches, out: &mut Outbox<Message>) {
         let mut at = 0;
         while at < self.moving.len() {
             let id = self.moving[at];
@@ -56,6 +57,7 @@ impl Steering {
             if connection.session.is_some() {
                 core.counters.fetch_sessions -= 1;
             }
+            fetches.subscriptions.close(connection.subscription);
             let travelling = Box::new(Travelling::from(connection));
             tracing::debug!(from = core.id.0, to = target.0, "connection moves");
             out.hand_over(id, target, Message::Adopt(travelling));

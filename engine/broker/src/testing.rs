@@ -42,6 +42,8 @@ pub(crate) struct TestNode {
     pub cores: Vec<TestCore>,
     pub now: Now,
     mail: VecDeque<(CoreId, CoreId, Message)>,
+    /// Messages that the cores have sent.
+    pub messages: usize,
     connections: u64,
     cache_bytes: usize,
     /// What the node began with, before any change.
@@ -140,6 +142,7 @@ impl TestNode {
                 .collect(),
             now,
             mail: VecDeque::new(),
+            messages: 0,
             connections: 0,
             cache_bytes,
             first_image: image,
@@ -392,11 +395,20 @@ impl TestNode {
                 self.mail.push_back((from, to, message));
             }
         }
-        let any_mail = self.mail.len() < waiting;
+        let undelivered = self.mail.len();
+        let any_mail = undelivered < waiting;
         let (mail, busy) = at.turn(self.now);
         let from = CoreId(core as u16);
         self.mail
             .extend(mail.into_iter().map(|(to, message)| (from, to, message)));
+        self.messages += self.mail.len() - undelivered;
+        if self.cores.len() <= 8 {
+            for core in &self.cores {
+                core.host
+                    .service
+                    .audit_fetches(|id| Some(&self.cores[usize::from(id.0)].host.service));
+            }
+        }
         busy || any_mail
     }
 

@@ -91,6 +91,7 @@ counts! {
     metadata_copies: "metadata logs copied",
     metadata_snapshots: "metadata logs shortened",
     digests: "digests compared",
+    audited_partitions: "unread partitions compared with a full read",
     connection_moves: "connections moved",
     read_from_followers: "bytes read from followers",
     reassignments: "reassignments",

@@ -393,10 +393,20 @@ impl World {
         }
         self.turns += 1;
         self.watch_generations(place);
+        self.audit_fetches(place);
         let every = CHECK_EVERY * (self.shape.partitions as u64).div_ceil(4);
         if self.turns.is_multiple_of(every) {
             let shard = self.machines.service(place);
             shard.expect("it has run just now").check_invariants();
+        }
+    }
+
+    /// Compares what the fetches of a core leave unread with the logs. It runs after every turn, and so for
+    /// every response.
+    fn audit_fetches(&self, place: Place) {
+        let shard_of = |core| self.machines.service(Place { core, ..place });
+        if let Some(shard) = shard_of(place.core) {
+            self.counts().audited_partitions += shard.audit_fetches(shard_of);
         }
     }
 

@@ -192,8 +192,7 @@ impl Store {
         Ok(())
     }
 
-    /// As [`Store::read`], but file ranges only, also of what is in memory: for a reader that would
-    /// have to copy it.
+    /// As [`Store::read`], when readers have borrowed all the memory that they may: file ranges only.
     ///
     /// # Errors
     /// [`ReadError`]; no piece was added then.

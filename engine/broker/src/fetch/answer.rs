@@ -42,8 +42,8 @@ pub(super) fn answer(
                 encoder.end_topic(&mut bytes);
             }
             let topic = FetchedTopic {
-                name: &target.topic,
-                topic_id: target.topic_id,
+                name: &target.name.topic,
+                topic_id: target.name.topic_id,
                 partitions: run_length(fetch, included, at),
             };
             encoder.topic(&topic, &mut bytes);
@@ -52,12 +52,16 @@ pub(super) fn answer(
         if read.preferred_read_replica != NO_REPLICA {
             note_trip(core, &fetch.request, target);
         }
-        let place = (target.topic_id, &*target.topic, target.partition);
+        let place = (
+            target.name.topic_id,
+            &*target.name.topic,
+            target.name.partition,
+        );
         let current_leader = hints.leader(core, place, read.error);
         let partition = row_of(target, read, current_leader);
         let aborted = (fetch.isolation == Isolation::ReadCommitted)
             .then(|| &fetch.aborted[read.aborted.0 as usize..read.aborted.1 as usize]);
-        encoder.partition_with(&partition, read.last_stable, aborted, &mut bytes);
+        encoder.partition_with(&partition, read.ends.last_stable, aborted, &mut bytes);
         if read.bytes > 0 {
             encoded += bytes.len();
             record_bytes += read.bytes;
@@ -111,12 +115,9 @@ fn include(core: &mut Core, fetch: &PendingFetch, included: &mut Vec<bool>) {
     // A client that pipelines may have opened another session since.
     let mut session = session.filter(|session| session.id() == fetch.session.id());
     for (target, read) in fetch.targets.iter().zip(&fetch.reads) {
-        let news = session.as_mut().is_none_or(|session| {
-            session.report(
-                target,
-                [read.high_watermark, read.last_stable, read.log_start],
-            )
-        });
+        let news = session
+            .as_mut()
+            .is_none_or(|session| session.report(target, read.ends));
         included.push(!incremental || read.carries() || news);
     }
 }
@@ -127,10 +128,10 @@ fn row_of(
     current_leader: Option<CurrentLeader>,
 ) -> FetchedPartition {
     FetchedPartition {
-        index: target.partition,
+        index: target.name.partition,
         error_code: read.error.code(),
-        high_watermark: read.high_watermark,
-        log_start: read.log_start,
+        high_watermark: read.ends.high_watermark,
+        log_start: read.ends.log_start,
         diverging: read.diverging,
         current_leader,
         preferred_read_replica: read.preferred_read_replica,
@@ -139,7 +140,7 @@ fn row_of(
 }
 
 fn is_same_topic(one: &FetchTarget, other: &FetchTarget) -> bool {
-    one.topic_id == other.topic_id && one.topic == other.topic
+    one.name.topic_id == other.name.topic_id && one.name.topic == other.name.topic
 }
 
 /// The included targets from `from` on.

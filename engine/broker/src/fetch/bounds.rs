@@ -1,9 +1,6 @@
 //! How many bytes the parts of a fetch may return, and what is left out of its answer.
 
-use highwater_base::transaction::Isolation;
-
 use super::pending::{PartitionRead, PendingFetch};
-use super::session::FetchTarget;
 
 /// What one read may return.
 #[derive(Clone, Copy, Debug)]
@@ -11,9 +8,21 @@ pub(crate) struct ReadBounds {
     pub bytes_max: usize,
     /// One batch, however large.
     pub at_least_one: bool,
-    /// Whether memory may be borrowed, or files have to be named.
-    pub memory: bool,
-    pub isolation: Isolation,
+}
+
+impl ReadBounds {
+    /// For the first read of a core.
+    pub fn new(bytes_max: usize) -> ReadBounds {
+        ReadBounds {
+            bytes_max,
+            at_least_one: true,
+        }
+    }
+
+    pub fn spend(&mut self, bytes: usize) {
+        self.bytes_max = self.bytes_max.saturating_sub(bytes);
+        self.at_least_one &= bytes == 0;
+    }
 }
 
 /// How the bytes an answer may hold are divided among the cores that read for it.
@@ -25,14 +34,8 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
-    pub fn of(
-        targets: &[FetchTarget],
-        bytes_max: usize,
-        foreign_cores: usize,
-        any_local: bool,
-    ) -> Shares {
-        let wanted = targets.iter().map(FetchTarget::bytes_max);
-        let wanted = wanted.fold(0usize, usize::saturating_add);
+    /// `wanted` is the sum of the limits of the partitions that are read.
+    pub fn of(wanted: usize, bytes_max: usize, foreign_cores: usize, any_local: bool) -> Shares {
         let fits = wanted <= bytes_max || foreign_cores == 0;
         let cores = foreign_cores + usize::from(any_local);
         let local = match fits {
@@ -56,7 +59,7 @@ impl PendingFetch {
     /// Whether what the round found is worth an answer before the deadline.
     pub(crate) fn has_enough(&self) -> bool {
         let counted = self.targets.iter().zip(&self.reads).map(|(target, read)| {
-            let bytes_max = target.bytes_max().min(self.bytes_max);
+            let bytes_max = target.position.bytes_max().min(self.bytes_max);
             read.counted_bytes(bytes_max)
         });
         let counted = counted.fold(0usize, usize::saturating_add);

@@ -1,22 +1,36 @@
-//! Fetch: reading rounds over local and foreign partitions, long polls, sessions.
+//! Fetch: a request costs what it returns, however many idle partitions and cores it names.
 //!
-//! A request becomes one [`pending::PendingFetch`]. A *round* reads every partition: those of this core at
-//! once, those of other cores by message. When all have answered and there is enough (`min_bytes`),
-//! an error, or no time left, the answer leaves; else the request parks, waits for its partitions'
-//! high-water marks and begins another round when one moves.
+//! A request becomes one [`pending::PendingFetch`], which borrows its connection's `subscription`. A *round*
+//! reads the partitions that the subscription does not know to be quiet: those of this core at once, and
+//! the others by message. The response leaves when there is enough (`min_bytes`), an error, or no time left.
+//! Otherwise the fetch parks until `news` of a partition starts another round.
+//!
+//! Invariants, which `audit` checks against the logs:
+//!
+//! * Every read without an error leaves a watch with the log's owner (`watches`).
+//! * The owner counts and sends its news before the turn ends in which the log changed, and so before any
+//!   client can know of the change.
+//! * A fetch first waits for the news that was counted when it arrived. So its response includes every
+//!   change that was visible by then, as a read of all partitions would.
 
 pub(crate) mod answer;
+mod audit;
 mod bounds;
 pub(crate) mod damage;
 mod for_cores;
 mod foreign_files;
+pub mod mail;
 pub mod nearest;
+mod news;
 mod partition;
 pub mod pending;
 mod round;
 pub mod session;
+pub mod subscription;
+#[cfg(test)]
+mod subscription_tests;
+pub mod subscriptions;
 pub mod table;
 #[cfg(test)]
 mod tests;
-mod waiters;
-mod waiting;
+mod watches;

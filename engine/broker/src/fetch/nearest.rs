@@ -17,10 +17,8 @@ use highwater_meta::config::ReplicaSelector;
 use highwater_meta::image::LookupMap;
 use highwater_store::LogId;
 
-use super::pending::{PartitionRead, PendingFetch};
-use super::session::{FetchTarget, Key};
-use crate::message::ForeignRead;
-use crate::partition_table::Owner;
+use super::pending::PartitionRead;
+use super::session::{FetchTarget, PartitionName};
 use crate::request::Request;
 use crate::shard::core::Core;
 
@@ -44,7 +42,7 @@ pub enum Source {
 pub struct PlacedConsumer {
     rack: Arc<str>,
     /// The partitions for which it was sent elsewhere.
-    trips: LookupMap<Key, Trip>,
+    trips: LookupMap<PartitionName, Trip>,
 }
 
 #[derive(Debug)]
@@ -67,10 +65,14 @@ impl PlacedConsumer {
         if self.trips.is_empty() {
             return false;
         }
-        let Some(trip) = self.trips.get_mut(&target.key()) else {
+        let Some(trip) = self.trips.get_mut(&target.name) else {
             return false;
         };
-        if trip.offset.take_if(|it| *it == target.offset).is_some() {
+        if trip
+            .offset
+            .take_if(|it| *it == target.position.offset)
+            .is_some()
+        {
             trip.stays_until_ns = now.plus_ms(STAY_MS);
         }
         !now.reached(trip.stays_until_ns)
@@ -81,55 +83,38 @@ impl PlacedConsumer {
             self.trips.clear();
         }
         let trip = Trip {
-            offset: Some(target.offset),
+            offset: Some(target.position.offset),
             stays_until_ns: 0,
         };
-        self.trips.insert(target.key(), trip);
+        self.trips.insert(target.name.clone(), trip);
     }
 }
 
-/// Finds out where a consumer reads each partition of its fetch, as far as this core knows. Those that do
-/// not say where they stand read leaders.
-pub fn find_sources(core: &mut Core, (now, rack): (Now, &str), fetch: &mut PendingFetch) {
-    fetch.rack = None;
+/// Notes the rack of a request, and returns it if it matters. Consumers without one read leaders.
+pub fn note_rack<'a>(core: &mut Core, request: &Request, rack: &'a str) -> Option<&'a str> {
     if rack.is_empty() || core.replicator.is_none() {
-        return;
+        return None;
     }
-    let connection = core.connections.get_mut(fetch.request.connection);
-    let Some(connection) = connection else {
-        return;
-    };
-    let consumer = &mut connection.consumer;
-    let consumer = match consumer.take_if(|known| *known.rack == *rack) {
-        Some(known) => consumer.insert(known),
-        None => consumer.insert(Box::new(PlacedConsumer::new(rack))),
-    };
-    for target in &mut fetch.targets {
-        target.stays = consumer.stays(now, target);
+    let consumer = &mut core.connections.get_mut(request.connection)?.consumer;
+    if consumer.as_ref().is_none_or(|known| *known.rack != *rack) {
+        *consumer = Some(Box::new(PlacedConsumer::new(rack)));
     }
-    fetch.rack = Some(Arc::clone(&consumer.rack));
-    for target in &mut fetch.targets {
-        if let Ok(Owner::Here(log)) = super::round::locate(core, target, &fetch.request) {
-            let wants = (rack, target.offset, target.stays);
-            target.source = source_of(core, log, wants);
-        }
-    }
+    Some(rack)
 }
 
-/// The same for partitions of this core that a client of another one reads.
-pub fn find_sources_for(core: &mut Core, read: &mut ForeignRead) {
-    let Some(rack) = read.rack.as_deref() else {
-        return;
-    };
-    for part in &mut read.parts {
-        if let Some(Owner::Here(log)) = core.owner_of(part.topic_id, part.partition) {
-            let wants = (rack, part.offset, part.stays);
-            part.source = source_of(core, log, wants);
-        }
-    }
+/// Whether a consumer with a rack is not sent to another replica of a partition for now.
+pub(super) fn stays(core: &mut Core, now: Now, request: &Request, target: &FetchTarget) -> bool {
+    let connection = core.connections.get_mut(request.connection);
+    connection
+        .and_then(|it| it.consumer.as_mut())
+        .is_some_and(|it| it.stays(now, target))
 }
 
-fn source_of(core: &mut Core, log: LogId, (rack, offset, stays): (&str, i64, bool)) -> Source {
+pub(super) fn source_of(
+    core: &mut Core,
+    log: LogId,
+    (rack, offset, stays): (&str, i64, bool),
+) -> Source {
     let Some(replicator) = &core.replicator else {
         return Source::Leader;
     };
@@ -215,13 +200,12 @@ pub fn note_trip(core: &mut Core, request: &Request, target: &FetchTarget) {
 
 #[cfg(test)]
 mod tests {
-    use highwater_base::TopicId;
-    use highwater_port::Service;
     use highwater_store::StoreConfig;
 
     use super::*;
-    use crate::message::{FetchPart, Message};
-    use crate::test_shard::{OTHER_CORE, TOPIC, TestShard};
+    use crate::fetch::bounds::ReadBounds;
+    use crate::fetch::partition::Reader;
+    use crate::test_shard::TestShard;
 
     /// Partition 0 has records from 0 to 5. Node 2 leads it, and this is node 1.
     fn follower() -> TestShard {
@@ -232,26 +216,19 @@ mod tests {
     }
 
     fn fetch(test: &mut TestShard, source: Source, (offset, epoch): (i64, i32)) -> String {
-        let part = FetchPart {
-            index: 0,
-            topic_id: TOPIC,
-            partition: 0,
-            offset,
-            leader_epoch: -1,
-            last_fetched_epoch: epoch,
-            bytes_max: 1 << 20,
+        let mut position = FetchTarget::example("orders", 0, offset).position;
+        position.last_fetched_epoch = epoch;
+        let log = test.log(0);
+        let mut reader = Reader::default();
+        let read = reader.read_from(
+            &mut test.shard.core,
+            log,
             source,
-            stays: false,
-        };
-        let read = ForeignRead {
-            isolation: Default::default(),
-            parts: vec![part],
-            rack: None,
-            bytes_max: 1 << 20,
-            watch_below: 1,
-        };
-        let message = Message::FetchRead { ticket: 1, read };
-        test.step(|shard, now, out| shard.on_message(now, OTHER_CORE, message, out))
+            position,
+            Default::default(),
+            ReadBounds::new(1 << 20),
+        );
+        format!("{read:?} {:?}", reader.found)
     }
 
     #[test]
@@ -265,7 +242,10 @@ mod tests {
             "{sent}"
         );
         let sent = fetch(&mut test, Source::Follower, (5, 0));
-        assert!(sent.contains("error: None, high_watermark: 5"), "{sent}");
+        assert!(
+            sent.contains("error: None, ends: Ends { high_watermark: 5"),
+            "{sent}"
+        );
         let log = test.log(0);
         test.shard.core.keep_from(log, Offset(2));
         for (what, position) in [
@@ -274,7 +254,8 @@ mod tests {
             ("of another history", (5, 1)),
         ] {
             let sent = fetch(&mut test, Source::Follower, position);
-            let goes_back = sent.contains("error: OffsetNotAvailable, high_watermark: -1");
+            let goes_back =
+                sent.contains("error: OffsetNotAvailable, ends: Ends { high_watermark: -1");
             assert!(
                 goes_back && sent.contains("diverging: None"),
                 "{what}: {sent}"
@@ -321,18 +302,7 @@ mod tests {
             monotonic_ns: ms * 1_000_000,
             wall_ms: 0,
         };
-        let at = |offset| FetchTarget {
-            topic_id: TopicId::ZERO,
-            topic: Arc::from("orders"),
-            partition: 0,
-            offset,
-            leader_epoch: -1,
-            last_fetched_epoch: -1,
-            bytes_max: 1 << 20,
-            session_place: 0,
-            source: Source::default(),
-            stays: false,
-        };
+        let at = |offset| FetchTarget::example("orders", 0, offset);
         let mut consumer = PlacedConsumer::new("a");
         assert!(!consumer.stays(at_ms(1), &at(7)));
         consumer.note_trip(&at(7));

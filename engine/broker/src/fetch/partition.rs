@@ -1,5 +1,7 @@
 //! The read of one partition of this core.
 
+use std::sync::Arc;
+
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::Isolation;
 use highwater_base::{Epoch, ErrorCode, Offset};
@@ -8,17 +10,18 @@ use highwater_store::{LogId, ReadError, ReadPiece};
 use highwater_wire::fetch::AbortedTransaction;
 
 use super::bounds::ReadBounds;
-use super::nearest::Source;
-use super::pending::PartitionRead;
-use super::session::FetchTarget;
-use super::table::Fetches;
+use super::mail::{Interest, Subscriber};
+use super::nearest::{Source, source_of};
+use super::pending::{Ends, PartitionRead};
+use super::session::Position;
+use super::watches::Watches;
 use crate::shard::core::Core;
 
 /// The largest epoch both sides have, if the consumer's position contradicts this log (KIP-595).
-fn divergence(core: &Core, log: LogId, target: &FetchTarget) -> Option<(i32, i64)> {
-    let epoch = u32::try_from(target.last_fetched_epoch).ok()?;
+fn divergence(core: &Core, log: LogId, position: Position) -> Option<(i32, i64)> {
+    let epoch = u32::try_from(position.last_fetched_epoch).ok()?;
     let (common, end) = core.store.epoch_end(log, Epoch(epoch))?;
-    let diverges = common.0 < epoch || end.0 < target.offset;
+    let diverges = common.0 < epoch || end.0 < position.offset;
     diverges.then(|| (common.as_leader_epoch(), end.0))
 }
 
@@ -28,84 +31,116 @@ fn is_ahead(core: &Core, log: LogId, offset: Offset) -> bool {
     core.cluster.is_some() && range.contains(&offset)
 }
 
-impl Fetches {
-    /// Reads one partition of this core into `pieces`.
-    pub(super) fn read(
+pub(super) fn ends_of(core: &Core, log: LogId) -> Ends {
+    Ends {
+        high_watermark: core.store.committed_end(log).0,
+        last_stable: core.store.stable_end(log).0,
+        log_start: core.log_start(log).0,
+    }
+}
+
+/// A read without its records. Unless it is urgent, the consumer may have them.
+#[inline]
+pub(super) fn read_ends(
+    core: &Core,
+    log: LogId,
+    source: Source,
+    position: Position,
+) -> PartitionRead {
+    let serves = core.check_serves(log, source);
+    if let Err(code) = serves.and_then(|()| core.check_leader_epoch(log, position.leader_epoch)) {
+        return PartitionRead::failed(code);
+    }
+    let mut read = PartitionRead::failed(ErrorCode::None);
+    read.ends = ends_of(core, log);
+    read.diverging = divergence(core, log, position);
+    if read.diverging.is_some() {
+        return read;
+    }
+    if position.offset < read.ends.log_start {
+        read.error = ErrorCode::OffsetOutOfRange;
+    } else if let Source::Nearer(node) = source {
+        read.preferred_read_replica = node.0;
+    }
+    read
+}
+
+/// Reads the logs of this core for subscribers on any core.
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    pub watches: Watches,
+    /// The pieces of the last read, which its caller takes.
+    pub found: Vec<ReadPiece>,
+}
+
+impl Reader {
+    /// Reads a log and watches it. What it returns is deducted from `bounds`.
+    pub fn read(
         &mut self,
         core: &mut Core,
         log: LogId,
-        target: &FetchTarget,
-        bounds: ReadBounds,
-        pieces: &mut Vec<SendPiece>,
+        subscriber: &Arc<Subscriber>,
+        interest: Interest,
+        bounds: &mut ReadBounds,
+        aborted: &mut Vec<AbortedTransaction>,
     ) -> PartitionRead {
-        let read = self.read_log(core, log, target, bounds, pieces);
-        match target.source {
+        let position = interest.position;
+        let source = match &subscriber.rack {
+            Some(rack) => source_of(core, log, (rack, position.offset, interest.stays)),
+            None => Source::Leader,
+        };
+        let mut read = self.read_from(core, log, source, position, subscriber.isolation, *bounds);
+        bounds.spend(read.bytes);
+        if subscriber.isolation == Isolation::ReadCommitted {
+            list_aborted(core, log, position.offset, &mut read, aborted);
+        }
+        if !read.is_urgent() {
+            self.watches.add(core, log, subscriber, interest, &read);
+        }
+        read
+    }
+
+    #[inline]
+    pub fn read_from(
+        &mut self,
+        core: &mut Core,
+        log: LogId,
+        source: Source,
+        position: Position,
+        isolation: Isolation,
+        bounds: ReadBounds,
+    ) -> PartitionRead {
+        let mut read = read_ends(core, log, source, position);
+        if !read.is_urgent() {
+            let end = read.ends.for_reader(isolation);
+            let budget = bounds.bytes_max.min(position.bytes_max());
+            let offset = Offset(position.offset);
+            let outcome = if end < read.ends.high_watermark {
+                core.store
+                    .read_stable(log, offset, budget, bounds.at_least_one, &mut self.found)
+            } else {
+                core.store
+                    .read(log, offset, budget, bounds.at_least_one, &mut self.found)
+            };
+            match outcome {
+                Ok(outcome) => {
+                    let next = Position {
+                        offset: outcome.next_offset.0,
+                        ..position
+                    };
+                    read.bytes = outcome.bytes;
+                    read.pieces_count = self.found.len();
+                    read.next_offset = next.offset;
+                    read.more = next.offset < end;
+                    read.is_at_end = !read.more && divergence(core, log, next).is_none();
+                }
+                Err(error) => note_error(core, log, offset, error, &mut read),
+            }
+        }
+        match source {
             Source::Follower => read.of_follower(),
             Source::Leader | Source::Nearer(_) => read,
         }
-    }
-
-    fn read_log(
-        &mut self,
-        core: &mut Core,
-        log: LogId,
-        target: &FetchTarget,
-        bounds: ReadBounds,
-        pieces: &mut Vec<SendPiece>,
-    ) -> PartitionRead {
-        let serves = core.check_serves(log, target.source);
-        if let Err(code) = serves.and_then(|()| core.check_leader_epoch(log, target.leader_epoch)) {
-            return PartitionRead::failed(code);
-        }
-        let mut read = PartitionRead::failed(ErrorCode::None);
-        read.log_start = core.log_start(log).0;
-        read.high_watermark = core.store.committed_end(log).0;
-        read.pieces_start = pieces.len();
-        read.last_stable = core.store.stable_end(log).0;
-        let end = match bounds.isolation {
-            Isolation::ReadUncommitted => read.high_watermark,
-            Isolation::ReadCommitted => read.last_stable,
-        };
-        read.diverging = divergence(core, log, target);
-        if read.diverging.is_some() {
-            return read;
-        }
-        if target.offset < read.log_start {
-            read.error = ErrorCode::OffsetOutOfRange;
-            return read;
-        }
-        if let Source::Nearer(node) = target.source {
-            read.preferred_read_replica = node.0;
-            return read;
-        }
-        let budget = bounds.bytes_max.min(target.bytes_max());
-        let found = &mut self.read_pieces;
-        let offset = Offset(target.offset);
-        let store = &mut core.store;
-        let outcome = if end < read.high_watermark {
-            store.read_stable(
-                log,
-                offset,
-                (budget, bounds.at_least_one, bounds.memory),
-                found,
-            )
-        } else if bounds.memory {
-            store.read(log, offset, budget, bounds.at_least_one, found)
-        } else {
-            store.read_files(log, offset, budget, bounds.at_least_one, found)
-        };
-        match outcome {
-            Ok(outcome) => {
-                read.bytes = outcome.bytes;
-                read.next_offset = outcome.next_offset.0;
-                read.more = read.next_offset < end;
-                pieces.extend(found.drain(..).map(sent));
-                read.pieces_count = pieces.len() - read.pieces_start;
-            }
-            Err(error) => note_error(core, log, offset, error, &mut read),
-        }
-        found.clear();
-        read
     }
 }
 
@@ -130,14 +165,14 @@ fn note_error(core: &Core, log: LogId, offset: Offset, error: ReadError, read: &
 }
 
 /// Lists the aborted transactions among the records of a read that began at `from`.
-pub(super) fn list_aborted(
+fn list_aborted(
     core: &Core,
     log: LogId,
     from: i64,
     read: &mut PartitionRead,
     list: &mut Vec<AbortedTransaction>,
 ) {
-    if read.bytes > 0 {
+    if read.bytes > 0 && core.store.aborted_count(log) > 0 {
         let (start, ranges) = (
             list.len(),
             core.store
@@ -152,7 +187,7 @@ pub(super) fn list_aborted(
 }
 
 /// What the store read, as it is sent.
-fn sent(piece: ReadPiece) -> SendPiece {
+pub(super) fn sent(piece: ReadPiece) -> SendPiece {
     match piece {
         ReadPiece::Memory(slice) => SendPiece::Memory(slice),
         ReadPiece::File {

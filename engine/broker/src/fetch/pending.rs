@@ -1,9 +1,7 @@
 //! A fetch request that has not been answered, and what its current round has read.
 
-use std::sync::Arc;
-
 use highwater_base::transaction::Isolation;
-use highwater_base::{CoreId, ErrorCode, Now};
+use highwater_base::{ErrorCode, Now};
 use highwater_port::SendPiece;
 use highwater_store::LogId;
 use highwater_wire::fetch::AbortedTransaction;
@@ -11,9 +9,7 @@ use highwater_wire::fetch_response::NO_REPLICA;
 
 use super::session::FetchTarget;
 use crate::request::Request;
-
-/// The watch of a fetch that waits for no partition.
-pub const NO_WATCH: u64 = 0;
+use crate::slab::Key;
 
 /// How long an answer that is due waits for a position at most.
 const POSITION_WAIT_MS: u64 = 1000;
@@ -21,21 +17,46 @@ const POSITION_WAIT_MS: u64 = 1000;
 /// Where a pending fetch stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchState {
+    /// Its first round waits for the news that owners had `sent` when it arrived.
+    AwaitingNews { sent: u64 },
     /// Answers of other cores are outstanding.
     Reading,
     /// Waiting for a high-water mark or the deadline.
     Parked,
 }
 
+/// The offsets that a response reports of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ends {
+    pub high_watermark: i64,
+    pub last_stable: i64,
+    pub log_start: i64,
+}
+
+impl Ends {
+    pub const UNKNOWN: Ends = Ends {
+        high_watermark: -1,
+        last_stable: -1,
+        log_start: -1,
+    };
+
+    /// Where the log ends for a consumer.
+    #[must_use]
+    pub fn for_reader(self, isolation: Isolation) -> i64 {
+        match isolation {
+            Isolation::ReadUncommitted => self.high_watermark,
+            Isolation::ReadCommitted => self.last_stable,
+        }
+    }
+}
+
 /// What one partition gave in the current round.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionRead {
     pub error: ErrorCode,
-    pub high_watermark: i64,
-    pub last_stable: i64,
+    pub ends: Ends,
     /// Start and end in the fetch's `aborted`.
     pub aborted: (u32, u32),
-    pub log_start: i64,
     pub diverging: Option<(i32, i64)>,
     /// Another replica that the consumer is to read.
     pub preferred_read_replica: i32,
@@ -49,6 +70,10 @@ pub struct PartitionRead {
     pub next_offset: i64,
     /// The bound on bytes ended the read: there are more records than it returned.
     pub more: bool,
+    /// A read from `next_offset` gives nothing but these `ends` until the log changes.
+    pub is_at_end: bool,
+    /// It came with news, and stands for a read in the next round.
+    pub is_news: bool,
 }
 
 impl PartitionRead {
@@ -57,10 +82,8 @@ impl PartitionRead {
     pub fn failed(error: ErrorCode) -> PartitionRead {
         PartitionRead {
             error,
-            high_watermark: -1,
-            last_stable: -1,
+            ends: Ends::UNKNOWN,
             aborted: (0, 0),
-            log_start: -1,
             diverging: None,
             preferred_read_replica: NO_REPLICA,
             locating: false,
@@ -69,6 +92,8 @@ impl PartitionRead {
             bytes: 0,
             next_offset: -1,
             more: false,
+            is_at_end: false,
+            is_news: false,
         }
     }
 
@@ -120,11 +145,13 @@ impl SessionAnswer {
 pub struct PendingFetch {
     pub request: Request,
     pub session: SessionAnswer,
-    /// Where the consumer stands, if it says so.
-    pub rack: Option<Arc<str>>,
+    pub subscription: Key,
+    /// How many partitions the request or its session has.
+    pub wanted_partitions: usize,
     pub bytes_min: usize,
     pub bytes_max: usize,
     pub deadline_ns: u64,
+    /// All partitions of a full fetch. An incremental one lists only those that have changed.
     pub targets: Vec<FetchTarget>,
     pub reads: Vec<PartitionRead>,
     /// The targets this core owns: their places in `targets` and their logs, of the last round.
@@ -141,20 +168,16 @@ pub struct PendingFetch {
     pub located_ns: u64,
     /// All partitions have been looked at once.
     pub has_read: bool,
-    /// Other cores whose answers this round still needs.
+    /// Messages of other cores that it waits for.
     pub outstanding: usize,
-    /// Something moved while the round was reading.
+    /// A partition has changed since the last round began.
     pub dirty: bool,
     /// The answer leaves after this round, whatever it finds.
     pub last_round: bool,
     /// Its deadline is on the list; only a fetch that parks needs one.
     pub has_deadline: bool,
-    /// The number under which it waits for partitions of this core, if it does.
-    pub watch: u64,
     /// Its answer was due and waits for a position all the same, until a later deadline.
     pub waited_for_position: bool,
-    /// Cores that watch partitions for this fetch.
-    pub watching: Vec<CoreId>,
 }
 
 impl PendingFetch {
@@ -164,7 +187,8 @@ impl PendingFetch {
         PendingFetch {
             request,
             session: SessionAnswer::Full(0),
-            rack: None,
+            subscription: Key::FIRST,
+            wanted_partitions: 0,
             bytes_min: 0,
             bytes_max: 0,
             deadline_ns: 0,
@@ -184,9 +208,7 @@ impl PendingFetch {
             dirty: false,
             last_round: false,
             has_deadline: false,
-            watch: NO_WATCH,
             waited_for_position: false,
-            watching: Vec::new(),
         }
     }
 
@@ -194,12 +216,48 @@ impl PendingFetch {
     pub(super) fn begin(&mut self, request: Request, arrived_ns: u64) {
         self.request = request;
         self.state = FetchState::Reading;
-        self.watch = NO_WATCH;
         self.arrived_ns = arrived_ns;
         (self.parked_ns, self.waited_ns, self.located_ns) = (None, 0, 0);
         self.has_read = false;
         (self.dirty, self.last_round, self.has_deadline) = (false, false, false);
         self.waited_for_position = false;
+    }
+
+    /// One of its partitions has changed.
+    pub(super) fn wake(&mut self, key: Key, woken: &mut Vec<Key>) {
+        if !std::mem::replace(&mut self.dirty, true) {
+            woken.push(key);
+        }
+    }
+
+    /// The record bytes that it takes with news: none, unless any record completes it.
+    pub(super) fn bytes_with_news(&self) -> usize {
+        if self.bytes_min <= 1 {
+            self.bytes_max
+        } else {
+            0
+        }
+    }
+
+    /// Releases what a round has read. The next round reads it again.
+    pub(super) fn drop_records(&mut self) {
+        self.pieces.clear();
+        self.aborted.clear();
+    }
+
+    /// A round begins.
+    pub(super) fn unpark(&mut self, now: Now) {
+        if let Some(parked_ns) = self.parked_ns.take() {
+            let took_ns = now.monotonic_ns.saturating_sub(parked_ns);
+            if self.reads.iter().any(|read| read.locating) {
+                self.located_ns += took_ns;
+            } else {
+                self.waited_ns += took_ns;
+            }
+        }
+        self.last_round |= now.reached(self.deadline_ns);
+        self.dirty = false;
+        self.state = FetchState::Reading;
     }
 
     /// Whether it waits for something new.

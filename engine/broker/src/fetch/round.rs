@@ -1,22 +1,23 @@
-//! Rounds of a pending fetch, on the core that serves the connection and on those that own
-//! partitions.
+//! The rounds of a pending fetch, on the core that serves its connection.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use highwater_base::mutants::mutant;
-use highwater_base::transaction::Isolation;
-use highwater_base::{CoreId, ErrorCode, Now};
+use highwater_base::{CoreId, ErrorCode, Now, TopicId};
 use highwater_port::{ConnectionId, Outbox, SendPiece};
-use highwater_store::LogId;
 
 use super::answer::answer;
 use super::bounds::{ReadBounds, Shares};
 use super::foreign_files::ForeignFiles;
-use super::partition::list_aborted;
+use super::mail::{FetchMail, FetchPart, Interest, Parcel, Subscriber};
+use super::nearest::stays;
+use super::partition::sent;
 use super::pending::{FetchState, PartitionRead, PendingFetch};
-use super::session::FetchTarget;
+use super::session::{FetchTarget, PartitionName};
 use super::table::Fetches;
-use crate::message::{FetchPart, FetchResult, ForeignPiece, ForeignRead, Message};
+use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::request::Request;
 use crate::shard::core::Core;
@@ -28,69 +29,31 @@ const DEADLINES_KEPT_MIN: usize = 64;
 /// First version that names topics by id.
 const TOPIC_ID_FROM: i16 = 13;
 
-/// Where a target's partition is, or the error for the client.
-pub(super) fn locate(
+/// Where a partition is, or the error for the client.
+fn locate(
     core: &Core,
-    target: &FetchTarget,
+    name: &PartitionName,
     request: &Request,
-) -> Result<Owner, ErrorCode> {
+) -> Result<(TopicId, Owner), ErrorCode> {
     // Every round checks again, because a session or a parked fetch can outlive a permission.
-    let id = (request.version >= TOPIC_ID_FROM).then_some(target.topic_id);
-    let owner = core
-        .access(request)
-        .topic_or_id(&target.topic, id)?
-        .owner(target.partition, core.cores);
-    owner.ok_or(ErrorCode::UnknownTopicOrPartition)
+    let id = (request.version >= TOPIC_ID_FROM).then_some(name.topic_id);
+    let entry = core.access(request).topic_or_id(&name.topic, id)?;
+    let owner = entry.owner(name.partition, core.cores);
+    Ok((entry.id, owner.ok_or(ErrorCode::UnknownTopicOrPartition)?))
 }
 
-/// A target as the core that owns it gets it.
-fn part_of(core: &Core, index: u32, target: &FetchTarget) -> FetchPart {
-    let topic_id = if target.topic_id.is_zero() {
-        core.topic_id_of(&target.topic).unwrap_or_default()
-    } else {
-        target.topic_id
-    };
-    FetchPart {
-        index,
-        topic_id,
-        partition: target.partition,
-        offset: target.offset,
-        leader_epoch: target.leader_epoch,
-        last_fetched_epoch: target.last_fetched_epoch,
-        bytes_max: target.bytes_max(),
-        source: target.source,
-        stays: target.stays,
-    }
-}
-
-/// Lists the targets this core owns in `local`, makes parts for the other cores of theirs, and gives
-/// each target a place in `reads`: the error, if nobody owns it.
-fn sort_targets(
-    core: &Core,
-    targets: &[FetchTarget],
+fn interest_in(
+    core: &mut Core,
+    now: Now,
     request: &Request,
-    reads: &mut Vec<PartitionRead>,
-    local: &mut Vec<(u32, LogId)>,
-) -> Vec<(CoreId, Vec<FetchPart>)> {
-    let mut foreign: Vec<(CoreId, Vec<FetchPart>)> = Vec::new();
-    for (index, target) in targets.iter().enumerate() {
-        let mut error = ErrorCode::None;
-        match locate(core, target, request) {
-            Err(code) => error = code,
-            Ok(Owner::Here(log)) => local.push((index as u32, log)),
-            Ok(Owner::Offline) => error = ErrorCode::KafkaStorageError,
-            Ok(Owner::OtherNode) => error = ErrorCode::NotLeaderOrFollower,
-            Ok(Owner::Elsewhere(owner)) => {
-                let part = part_of(core, index as u32, target);
-                match foreign.iter_mut().find(|(known, _)| *known == owner) {
-                    Some((_, parts)) => parts.push(part),
-                    None => foreign.push((owner, vec![part])),
-                }
-            }
-        }
-        reads.push(PartitionRead::failed(error));
+    subscriber: &Subscriber,
+    target: &FetchTarget,
+) -> Interest {
+    Interest {
+        place: target.place,
+        position: target.position,
+        stays: subscriber.rack.is_some() && stays(core, now, request, target),
     }
-    foreign
 }
 
 impl Fetches {
@@ -99,12 +62,22 @@ impl Fetches {
         &mut self,
         core: &mut Core,
         now: Now,
-        fetch: PendingFetch,
+        mut fetch: PendingFetch,
         out: &mut Outbox<Message>,
     ) {
         let request = fetch.request;
+        // A produce on this connection may have been acknowledged earlier in this turn.
+        self.publish(core, out);
+        let subscription = self.subscriptions.get(fetch.subscription);
+        let sent = subscription.subscriber.news_sent.load(Ordering::SeqCst);
+        let missing = (sent - subscription.news_received) as usize;
+        fetch.state = FetchState::AwaitingNews { sent };
+        fetch.outstanding = missing;
         let key = self.pending.insert(fetch);
-        self.read_round(core, now, key, out);
+        subscription.fetch = Some(key);
+        if missing == 0 || mutant("F05") {
+            self.read_round(core, now, key, out);
+        }
         if let Some(fetch) = self.pending.get_mut(key) {
             let connection = core.connections.get_mut(request.connection);
             let connection = connection.expect("its request has just come");
@@ -113,7 +86,7 @@ impl Fetches {
         }
     }
 
-    /// Reads every partition once.
+    /// Reads every partition that is not quiet.
     pub(super) fn read_round(
         &mut self,
         core: &mut Core,
@@ -121,90 +94,103 @@ impl Fetches {
         key: Key,
         out: &mut Outbox<Message>,
     ) {
-        let fetch = self.fetch(key);
-        let targets = std::mem::take(&mut fetch.targets);
-        let mut pieces = std::mem::take(&mut fetch.pieces);
-        let mut reads = std::mem::take(&mut fetch.reads);
-        let mut local = std::mem::take(&mut fetch.local);
-        let (request, bytes_max, isolation) = (fetch.request, fetch.bytes_max, fetch.isolation);
-        fetch.aborted.clear();
-        if let Some(parked_ns) = fetch.parked_ns.take() {
-            let took_ns = now.monotonic_ns.saturating_sub(parked_ns);
-            if reads.iter().any(|read| read.locating) {
-                fetch.located_ns += took_ns;
-            } else {
-                fetch.waited_ns += took_ns;
-            }
+        let wanted = self.plan_round(core, now, key);
+        let fetch = self.pending.get_mut(key).expect("it was planned");
+        let subscription = self.subscriptions.get(fetch.subscription);
+        let subscriber = &subscription.subscriber;
+        fetch.outstanding = self.asking.len();
+        let shares = Shares::of(
+            wanted,
+            fetch.bytes_max,
+            fetch.outstanding,
+            !fetch.local.is_empty(),
+        );
+        let mut bounds = ReadBounds::new(shares.local);
+        let mut bytes_left = fetch.bytes_max;
+        for (index, log) in &fetch.local {
+            let target = &fetch.targets[*index as usize];
+            let interest = interest_in(core, now, &fetch.request, subscriber, target);
+            let read = &mut fetch.reads[*index as usize];
+            *read = self.reader.read(
+                core,
+                *log,
+                subscriber,
+                interest,
+                &mut bounds,
+                &mut fetch.aborted,
+            );
+            read.pieces_start = fetch.pieces.len();
+            fetch.pieces.extend(self.reader.found.drain(..).map(sent));
+            bytes_left = bytes_left.saturating_sub(read.bytes);
+            subscription.partitions[target.place as usize].learn(core.id, target.position, read);
         }
-        fetch.last_round |= now.reached(fetch.deadline_ns);
-        fetch.dirty = false;
-        pieces.clear();
-        reads.clear();
-        local.clear();
-        let foreign = sort_targets(core, &targets, &request, &mut reads, &mut local);
-        let shares = Shares::of(&targets, bytes_max, foreign.len(), !local.is_empty());
-        let mut total = 0usize;
-        for (index, log) in &local {
-            let at = *index as usize;
-            let bounds = ReadBounds {
-                bytes_max: shares.local.saturating_sub(total),
-                at_least_one: total == 0,
-                memory: true,
-                isolation,
+        if fetch.outstanding == 0 {
+            return self.conclude_round(core, now, key, out);
+        }
+        for (owner, parcel) in self.asking.drain() {
+            let read = FetchMail::Read {
+                subscriber: Arc::clone(subscriber),
+                bytes_max: shares.foreign(bytes_left, fetch.outstanding),
+                parcel,
             };
-            let read = self.read(core, *log, &targets[at], bounds, &mut pieces);
-            total += read.bytes;
-            reads[at] = read;
-            if isolation == Isolation::ReadCommitted && core.store.aborted_count(*log) > 0 {
-                list_aborted(
-                    core,
-                    *log,
-                    targets[at].offset,
-                    &mut reads[at],
-                    &mut self.fetch(key).aborted,
-                );
-            }
+            out.mail(owner, Message::Fetch(read));
         }
-        let fetch = self.fetch(key);
-        (fetch.targets, fetch.pieces) = (targets, pieces);
-        (fetch.reads, fetch.local) = (reads, local);
-        fetch.outstanding = foreign.len();
-        fetch.state = FetchState::Reading;
-        if foreign.is_empty() {
-            self.conclude_round(core, now, key, out);
-            return;
-        }
-        let bytes_left = shares.foreign(bytes_max.saturating_sub(total), foreign.len());
-        self.query_owners(key, foreign, bytes_left, out);
     }
 
-    /// Sends the other cores their parts of a round.
-    fn query_owners(
-        &mut self,
-        key: Key,
-        foreign: Vec<(CoreId, Vec<FetchPart>)>,
-        bytes_max: usize,
-        out: &mut Outbox<Message>,
-    ) {
-        let fetch = self.fetch(key);
-        let watch_below = if fetch.last_round { 0 } else { fetch.bytes_min };
-        for (owner, parts) in foreign {
-            if watch_below > 0 && !fetch.watching.contains(&owner) {
-                fetch.watching.push(owner);
+    /// Fills in the reads that are known, and sorts the other targets into the fetch's `local` and into
+    /// `asking`. Returns the sum of their limits.
+    fn plan_round(&mut self, core: &mut Core, now: Now, key: Key) -> usize {
+        let fetch = self
+            .pending
+            .get_mut(key)
+            .expect("a fetch that is stepped is pending");
+        let subscription = self.subscriptions.get(fetch.subscription);
+        fetch.unpark(now);
+        fetch.local.clear();
+        subscription.ask_for(0);
+        subscription.list_queued(fetch);
+        let mut wanted = 0;
+        for (index, (target, read)) in (0..).zip(fetch.targets.iter().zip(&mut fetch.reads)) {
+            let partition = &mut subscription.partitions[target.place as usize];
+            let is_news = std::mem::take(&mut read.is_news);
+            if !is_news && let Some(quiet) = partition.quiet_read(target.position) {
+                *read = quiet;
+                continue;
             }
-            let read = ForeignRead {
-                parts,
-                rack: fetch.rack.clone(),
-                isolation: fetch.isolation,
-                bytes_max,
-                watch_below,
+            let error = match locate(core, &target.name, &fetch.request) {
+                Ok((_, Owner::Elsewhere(_))) if is_news => continue,
+                Ok((topic_id, Owner::Elsewhere(owner))) => {
+                    self.asking
+                        .entry(owner, || self.parcels.take())
+                        .parts
+                        .push(FetchPart {
+                            index,
+                            topic_id,
+                            partition: target.name.partition,
+                            interest: interest_in(
+                                core,
+                                now,
+                                &fetch.request,
+                                &subscription.subscriber,
+                                target,
+                            ),
+                            unsent: partition.unsent,
+                        });
+                    ErrorCode::None
+                }
+                Ok((_, Owner::Here(log))) => {
+                    fetch.local.push((index, log));
+                    ErrorCode::None
+                }
+                Ok((_, Owner::Offline)) => ErrorCode::KafkaStorageError,
+                Ok((_, Owner::OtherNode)) => ErrorCode::NotLeaderOrFollower,
+                Err(code) => code,
             };
-            let ticket = key.to_ticket();
-            out.mail(owner, Message::FetchRead { ticket, read });
+            partition.known = None;
+            wanted += target.position.bytes_max();
+            *read = PartitionRead::failed(error);
         }
-        if watch_below > 0 {
-            self.subscribe(key);
-        }
+        wanted
     }
 
     /// All answers of the round are in: answer the client, read again, or park.
@@ -215,25 +201,26 @@ impl Fetches {
             core.meters.fetch_queue.record(took_ns);
         }
         // Without partitions there is nothing to wait for: a consumer that closes ends its session so.
-        let ends = fetch.last_round || fetch.targets.is_empty() || fetch.has_enough();
+        let ends = fetch.last_round || fetch.wanted_partitions == 0 || fetch.has_enough();
         if ends && !fetch.waits_for_position(now) {
             fetch.keep_to_bytes_max();
             self.end(core, key, out);
             return;
         }
+        fetch.drop_records();
         if fetch.dirty {
             self.read_round(core, now, key, out);
             return;
         }
         fetch.state = FetchState::Parked;
         fetch.parked_ns = Some(now.monotonic_ns);
-        // The next round reads them again; until then nobody's memory is held.
-        fetch.pieces.clear();
+        let subscription = fetch.subscription;
+        let bytes = fetch.bytes_with_news();
         if !std::mem::replace(&mut fetch.has_deadline, true) {
             let deadline_ns = fetch.deadline_ns;
             self.note_deadline(deadline_ns, key);
         }
-        self.subscribe(key);
+        self.subscriptions.get(subscription).ask_for(bytes);
     }
 
     /// Puts a deadline on the list. Those of fetches that were answered before are taken off when
@@ -251,7 +238,7 @@ impl Fetches {
     fn end(&mut self, core: &mut Core, key: Key, out: &mut Outbox<Message>) {
         let fetch = self.pending.remove(key);
         let mut fetch = fetch.expect("a fetch that is stepped is pending");
-        Fetches::unsubscribe(key, &mut fetch, out);
+        self.subscriptions.give_back(core, &fetch);
         // In its first round it is not on the connection's list yet.
         if let Some(connection) = core.connections.get_mut(fetch.request.connection)
             && let Some(at) = connection.fetches.iter().position(|known| *known == key)
@@ -264,10 +251,10 @@ impl Fetches {
     }
 
     /// Forgets a fetch whose connection is gone.
-    pub fn drop(&mut self, key: Key, out: &mut Outbox<Message>) {
+    pub fn drop(&mut self, key: Key) {
         let fetch = self.pending.remove(key);
-        let mut fetch = fetch.expect("a connection lists fetches that are pending");
-        Fetches::unsubscribe(key, &mut fetch, out);
+        let fetch = fetch.expect("a connection lists fetches that are pending");
+        self.subscriptions.close(Some(fetch.subscription));
         self.recycle(fetch);
     }
 
@@ -327,63 +314,29 @@ impl Fetches {
     }
 
     /// Another core has read its part of the current round of a fetch.
-    pub fn read_elsewhere(
+    pub(super) fn read_elsewhere(
         &mut self,
         core: &mut Core,
         now: Now,
-        (from, ticket): (CoreId, u64),
-        results: Vec<FetchResult>,
+        from: CoreId,
+        subscription: Key,
+        parcel: &Parcel,
         out: &mut Outbox<Message>,
     ) {
-        let key = Key::from_ticket(ticket);
         // The client may be gone.
-        let Some(fetch) = self.pending.get_mut(key) else {
+        let Some(subscription) = self.subscriptions.open.get_mut(subscription) else {
             return;
         };
-        for result in results {
-            let read = &mut fetch.reads[result.index as usize];
-            let first_aborted = fetch.aborted.len() as u32;
-            fetch.aborted.extend(result.aborted);
-            *read = PartitionRead {
-                error: result.error,
-                high_watermark: result.high_watermark,
-                last_stable: result.last_stable,
-                aborted: (first_aborted, fetch.aborted.len() as u32),
-                log_start: result.log_start,
-                diverging: result.diverging,
-                preferred_read_replica: result.preferred_read_replica,
-                locating: result.locating,
-                pieces_start: fetch.pieces.len(),
-                pieces_count: result.pieces.len(),
-                bytes: 0,
-                // Its owner has counted the read.
-                next_offset: -1,
-                more: result.more,
-            };
-            if result.locating && !fetch.watching.contains(&from) {
-                // That core reports when it knows the position, whether it was to watch or not.
-                fetch.watching.push(from);
-            }
-            for piece in result.pieces {
-                let piece = match piece {
-                    ForeignPiece::Memory(slice) => SendPiece::Shared(slice),
-                    ForeignPiece::File {
-                        name,
-                        offset,
-                        len,
-                        readable_end,
-                        expected,
-                    } => SendPiece::File {
-                        file: self.foreign_files.id_of(now, &name, out.disk()),
-                        offset,
-                        len,
-                        readable_end,
-                        head: Some(expected).filter(|_| !mutant("B36")),
-                    },
-                };
-                read.bytes += piece.len();
-                fetch.pieces.push(piece);
-            }
+        let key = subscription
+            .fetch
+            .expect("a fetch waits for what it has asked");
+        let fetch = self.pending.get_mut(key).expect("it has the subscription");
+        for (part, result) in parcel.parts.iter().zip(&parcel.results) {
+            let partition = &mut subscription.partitions[part.interest.place as usize];
+            partition.learn(from, part.interest.position, &result.read);
+            partition.unsent.add(result.counted);
+            fetch.reads[part.index as usize] =
+                fetch.import(now, parcel, result.read, &mut self.foreign_files, out);
         }
         fetch.outstanding -= 1;
         if fetch.outstanding > 0 {
@@ -391,9 +344,11 @@ impl Fetches {
         }
         // Retention may have taken a segment of this core while the others read theirs.
         let is_gone = |file| !ForeignFiles::has_named(file) && core.store.file_name(file).is_none();
-        match fetch.pieces.iter().filter_map(SendPiece::file).any(is_gone) {
-            true => self.read_round(core, now, key, out),
-            false => self.conclude_round(core, now, key, out),
+        if fetch.pieces.iter().filter_map(SendPiece::file).any(is_gone) {
+            fetch.drop_records();
+            self.read_round(core, now, key, out);
+        } else {
+            self.conclude_round(core, now, key, out);
         }
     }
 }
@@ -404,7 +359,7 @@ fn count(core: &mut Core, fetch: &PendingFetch) {
         let at = *index as usize;
         let read = &fetch.reads[at];
         if read.bytes > 0 {
-            let records = read.next_offset - fetch.targets[at].offset;
+            let records = read.next_offset - fetch.targets[at].position.offset;
             core.count_out(*log, records, read.bytes);
         }
     }
@@ -430,7 +385,6 @@ mod tests {
     use highwater_store::StoreConfig;
 
     use super::*;
-    use crate::fetch::nearest::Source;
     use crate::test_shard::{OTHER_CORE, TOPIC, TestShard};
 
     /// Three records a batch, more of them than the cache holds.
@@ -446,56 +400,56 @@ mod tests {
         shard
     }
 
-    fn fetch(shard: &mut TestShard, offset: i64, watch_below: usize) -> String {
-        let part = FetchPart {
-            index: 0,
+    fn fetch(shard: &mut TestShard, offset: i64) -> String {
+        let mut part = FetchPart {
             topic_id: TOPIC,
-            partition: 0,
-            offset,
-            leader_epoch: -1,
-            last_fetched_epoch: -1,
-            bytes_max: 1 << 20,
-            source: Source::default(),
-            stays: false,
+            ..FetchPart::default()
         };
-        let read = ForeignRead {
-            isolation: Default::default(),
-            parts: vec![part],
-            rack: None,
+        part.interest.position = FetchTarget::example("", 0, offset).position;
+        let message = Message::Fetch(FetchMail::Read {
+            subscriber: Arc::new(Subscriber::new(
+                OTHER_CORE,
+                Key::FIRST,
+                Default::default(),
+                None,
+            )),
             bytes_max: 1 << 20,
-            watch_below,
-        };
-        let message = Message::FetchRead { ticket: 1, read };
+            parcel: Box::new(Parcel {
+                parts: vec![part],
+                ..Parcel::default()
+            }),
+        });
         shard.step(|shard, now, out| shard.on_message(now, OTHER_CORE, message, out))
     }
 
     #[test]
     fn a_cold_fetch_waits_until_its_batches_are_verified() {
-        for watch_below in [1, 0] {
-            let mut shard = cold_shard();
-            let sent = fetch(&mut shard, 22, watch_below);
-            assert!(sent.contains("locating: true, pieces: []"), "{sent}");
-            let sent = shard.settle();
-            assert!(sent.contains("FetchWake"), "{sent}");
-            let sent = fetch(&mut shard, 22, watch_below);
-            assert!(sent.contains("pieces: [Memory"), "{sent}");
-        }
+        let mut shard = cold_shard();
+        let sent = fetch(&mut shard, 22);
+        assert!(
+            sent.contains("locating: true") && sent.contains("pieces: []"),
+            "{sent}"
+        );
+        let sent = shard.settle();
+        assert!(sent.contains("News"), "{sent}");
+        let sent = fetch(&mut shard, 22);
+        assert!(sent.contains("pieces: [Memory"), "{sent}");
     }
 
     #[test]
     fn records_that_cannot_be_read_are_a_storage_error_and_those_around_are_served() {
         let mut shard = cold_shard();
-        fetch(&mut shard, 22, 1);
+        fetch(&mut shard, 22);
         let mut sent = String::new();
-        while !sent.contains("FetchWake") {
+        while !sent.contains("News") {
             sent = shard.execute(Some(DiskError::Io(5)));
         }
-        let sent = fetch(&mut shard, 22, 1);
+        let sent = fetch(&mut shard, 22);
         assert!(sent.contains("KafkaStorageError"), "{sent}");
         let hole = shard.shard.core.store.holes(shard.log(0))[0];
-        fetch(&mut shard, hole.to, 1);
+        fetch(&mut shard, hole.to);
         shard.settle();
-        let sent = fetch(&mut shard, hole.to, 1);
+        let sent = fetch(&mut shard, hole.to);
         assert!(sent.contains("pieces: [Memory"), "{sent}");
     }
 }

@@ -10,63 +10,78 @@ use highwater_base::limits::FETCH_SESSION_PARTITIONS_MAX;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_meta::image::LookupMap;
 
-use super::nearest::Source;
+use super::pending::Ends;
 
-/// One partition a client fetches.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FetchTarget {
+/// A partition as the client names it: one of id and name is empty.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct PartitionName {
+    pub partition: i32,
     pub topic_id: TopicId,
     pub topic: Arc<str>,
-    pub partition: i32,
+}
+
+/// From where, and how much, a client wants to read of a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
     pub offset: i64,
     pub leader_epoch: i32,
     pub last_fetched_epoch: i32,
     pub bytes_max: i32,
-    /// Where the session keeps the partition, so that it is found without a search. It may have
-    /// moved since.
-    pub session_place: u32,
-    /// Found out for each request anew.
-    pub source: Source,
-    /// The consumer is not sent elsewhere for now.
-    pub stays: bool,
 }
 
-impl FetchTarget {
+impl Position {
     /// Bytes wanted of the partition, at most.
     #[must_use]
     pub fn bytes_max(&self) -> usize {
         usize::try_from(self.bytes_max).unwrap_or(0)
     }
-
-    pub(super) fn key(&self) -> Key {
-        Key {
-            topic_id: self.topic_id,
-            topic: Arc::clone(&self.topic),
-            partition: self.partition,
-        }
-    }
-
-    fn is_same_partition(&self, other: &FetchTarget) -> bool {
-        self.partition == other.partition
-            && self.topic_id == other.topic_id
-            && self.topic == other.topic
-    }
 }
 
-/// A partition as the client names it: one of id and name is empty.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Key {
-    topic_id: TopicId,
-    topic: Arc<str>,
-    partition: i32,
+/// One partition a client fetches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FetchTarget {
+    pub name: PartitionName,
+    pub position: Position,
+    /// Where the session keeps the partition, so that it is found without a search. It may have
+    /// moved since.
+    pub session_place: u32,
+    /// Where the subscription keeps it.
+    pub place: u32,
+}
+
+#[cfg(test)]
+impl FetchTarget {
+    pub(super) fn example(topic: &str, partition: i32, offset: i64) -> FetchTarget {
+        FetchTarget {
+            name: PartitionName {
+                partition,
+                topic_id: TopicId::ZERO,
+                topic: Arc::from(topic),
+            },
+            position: Position {
+                offset,
+                leader_epoch: -1,
+                last_fetched_epoch: -1,
+                bytes_max: 1 << 20,
+            },
+            session_place: 0,
+            place: 0,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
 struct SessionPartition {
     target: FetchTarget,
-    /// The high-water mark, the last stable offset and the log start.
-    known_offsets: [i64; 3],
-    forgotten: bool,
+    /// What the client was told last.
+    reported: Ends,
+}
+
+/// Names the state of a session between two requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Revision {
+    pub id: i32,
+    pub next_epoch: i32,
 }
 
 /// The partitions a client fetches, and the offsets of each that it knows.
@@ -75,10 +90,7 @@ pub struct FetchSession {
     id: i32,
     next_epoch: i32,
     partitions: Vec<SessionPartition>,
-    places: LookupMap<Key, u32>,
-    any_forgotten: bool,
-    /// Where the next answer starts, so that a small `max_bytes` starves no partition.
-    rotation: usize,
+    places: LookupMap<PartitionName, u32>,
 }
 
 /// What a request's session fields mean.
@@ -117,11 +129,9 @@ impl FetchSession {
             next_epoch: 1,
             partitions: Vec::with_capacity(targets.len()),
             places: LookupMap::default(),
-            any_forgotten: false,
-            rotation: 0,
         };
         for target in targets {
-            target.session_place = session.put(target.clone());
+            session.put(target);
         }
         Some(session)
     }
@@ -130,6 +140,14 @@ impl FetchSession {
     #[must_use]
     pub fn id(&self) -> i32 {
         self.id
+    }
+
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        Revision {
+            id: self.id,
+            next_epoch: self.next_epoch,
+        }
     }
 
     /// How many partitions it holds.
@@ -161,63 +179,45 @@ impl FetchSession {
     ///
     /// # Errors
     /// INVALID_REQUEST beyond the bound on partitions.
-    pub fn update(&mut self, target: FetchTarget) -> Result<(), ErrorCode> {
+    pub fn update(&mut self, target: &mut FetchTarget) -> Result<(), ErrorCode> {
         let is_full = self.partitions.len() >= FETCH_SESSION_PARTITIONS_MAX;
-        if is_full && !self.places.contains_key(&target.key()) {
+        if is_full && !self.places.contains_key(&target.name) {
             return Err(ErrorCode::InvalidRequest);
         }
         self.put(target);
         Ok(())
     }
 
-    fn put(&mut self, mut target: FetchTarget) -> u32 {
-        let key = target.key();
-        if let Some(place) = self.places.get(&key) {
+    fn put(&mut self, target: &mut FetchTarget) {
+        if let Some(place) = self.places.get(&target.name) {
             target.session_place = *place;
-            self.partitions[*place as usize].target = target;
-            return *place;
-        }
-        let place = self.partitions.len() as u32;
-        target.session_place = place;
-        self.places.insert(key, place);
-        self.partitions.push(SessionPartition::new(target));
-        place
-    }
-
-    /// Marks a partition as no longer wanted; [`FetchSession::drop_forgotten`] takes all of them out
-    /// at once.
-    pub fn forget(&mut self, topic_id: TopicId, topic: &Arc<str>, partition: i32) {
-        let key = Key {
-            topic_id,
-            topic: Arc::clone(topic),
-            partition,
-        };
-        if let Some(place) = self.places.remove(&key) {
-            self.partitions[place as usize].forgotten = true;
-            self.any_forgotten = true;
-        }
-    }
-
-    /// Takes out what was forgotten. The order of the others stays, and so do the runs of one topic.
-    pub fn drop_forgotten(&mut self) {
-        if !std::mem::take(&mut self.any_forgotten) {
+            self.partitions[*place as usize].target.position = target.position;
             return;
         }
-        self.partitions.retain(|known| !known.forgotten);
-        for (place, known) in self.partitions.iter_mut().enumerate() {
-            known.target.session_place = place as u32;
-            self.places.insert(known.target.key(), place as u32);
+        target.session_place = self.partitions.len() as u32;
+        self.places
+            .insert(target.name.clone(), target.session_place);
+        self.partitions.push(SessionPartition {
+            target: target.clone(),
+            reported: Ends::UNKNOWN,
+        });
+    }
+
+    /// Removes a partition that is no longer wanted. The last one takes its place.
+    pub fn forget(&mut self, name: &PartitionName) {
+        let Some(place) = self.places.remove(name) else {
+            return;
+        };
+        self.partitions.swap_remove(place as usize);
+        if let Some(moved) = self.partitions.get_mut(place as usize) {
+            moved.target.session_place = place;
+            self.places.insert(moved.target.name.clone(), place);
         }
     }
 
-    /// All targets, starting a little further on each time.
-    pub fn targets(&mut self) -> impl Iterator<Item = &FetchTarget> {
-        let start = if self.partitions.is_empty() {
-            0
-        } else {
-            self.rotation % self.partitions.len()
-        };
-        self.rotation = self.rotation.wrapping_add(1);
+    /// All targets, starting a little further on with each request, so that a small `max_bytes` starves none.
+    pub fn targets(&self) -> impl Iterator<Item = &FetchTarget> {
+        let start = self.next_epoch as usize % self.partitions.len().max(1);
         let (before, after) = self.partitions.split_at(start);
         after
             .iter()
@@ -227,27 +227,17 @@ impl FetchSession {
 
     /// Whether an answer without records about this partition has anything new for the client, which
     /// knows these offsets from then on.
-    pub fn report(&mut self, target: &FetchTarget, offsets: [i64; 3]) -> bool {
+    pub fn report(&mut self, target: &FetchTarget, ends: Ends) -> bool {
         let mut place = target.session_place as usize;
         let hit = self.partitions.get(place);
-        if !hit.is_some_and(|known| known.target.is_same_partition(target)) {
+        if hit.is_none_or(|known| known.target.name != target.name) {
             // A later request of the client has changed the session.
-            match self.places.get(&target.key()) {
+            match self.places.get(&target.name) {
                 Some(moved) => place = *moved as usize,
                 None => return true,
             }
         }
-        std::mem::replace(&mut self.partitions[place].known_offsets, offsets) != offsets
-    }
-}
-
-impl SessionPartition {
-    fn new(target: FetchTarget) -> SessionPartition {
-        SessionPartition {
-            target,
-            known_offsets: [-1; 3],
-            forgotten: false,
-        }
+        std::mem::replace(&mut self.partitions[place].reported, ends) != ends
     }
 }
 
@@ -256,17 +246,14 @@ mod tests {
     use super::*;
 
     fn target(topic: &str, partition: i32, offset: i64) -> FetchTarget {
-        FetchTarget {
-            topic_id: TopicId::ZERO,
-            topic: Arc::from(topic),
-            partition,
-            offset,
-            leader_epoch: -1,
-            last_fetched_epoch: -1,
-            bytes_max: 1 << 20,
-            session_place: 0,
-            source: Source::default(),
-            stays: false,
+        FetchTarget::example(topic, partition, offset)
+    }
+
+    fn upto(end: i64) -> Ends {
+        Ends {
+            high_watermark: end,
+            last_stable: end,
+            log_start: 0,
         }
     }
 
@@ -288,20 +275,26 @@ mod tests {
     #[test]
     fn only_news_is_reported() {
         let mut session = FetchSession::open(7, &mut [target("a", 0, 0)]).expect("small");
-        assert!(session.report(&target("a", 0, 0), [5, 5, 0]));
-        assert!(!session.report(&target("a", 0, 0), [5, 5, 0]));
-        assert!(session.report(&target("a", 0, 0), [6, 6, 0]));
+        assert!(session.report(&target("a", 0, 0), upto(5)));
+        assert!(!session.report(&target("a", 0, 0), upto(5)));
+        assert!(session.report(&target("a", 0, 0), upto(6)));
     }
 
     #[test]
     fn partitions_are_updated_forgotten_and_rotated() {
         let mut targets = [target("a", 0, 0), target("a", 1, 0), target("b", 0, 0)];
         let mut session = FetchSession::open(7, &mut targets).expect("small");
-        session.update(target("a", 1, 50)).expect("known");
-        session.forget(TopicId::ZERO, &Arc::from("a"), 0);
-        session.drop_forgotten();
-        let first: Vec<i64> = session.targets().map(|target| target.offset).collect();
-        let second: Vec<i64> = session.targets().map(|target| target.offset).collect();
+        session.update(&mut target("a", 1, 50)).expect("known");
+        session.forget(&target("a", 0, 0).name);
+        let first: Vec<i64> = session
+            .targets()
+            .map(|target| target.position.offset)
+            .collect();
+        session.advance(7, 1).expect("next");
+        let second: Vec<i64> = session
+            .targets()
+            .map(|target| target.position.offset)
+            .collect();
         assert_eq!((first, second), (vec![50, 0], vec![0, 50]));
     }
 
@@ -312,45 +305,42 @@ mod tests {
         let mut session = FetchSession::open(7, &mut targets).expect("small");
         let places: Vec<u32> = targets.iter().map(|target| target.session_place).collect();
         assert_eq!(places, [0, 1, 2, 3, 2], "named twice, kept once");
-        assert!(session.report(&targets[3], [5, 5, 0]));
-        session.forget(TopicId::ZERO, &Arc::from("a"), 1);
-        session.drop_forgotten();
+        assert!(session.report(&targets[3], upto(5)));
+        session.forget(&target("a", 1, 0).name);
         assert!(
-            !session.report(&targets[3], [5, 5, 0]),
+            !session.report(&targets[3], upto(5)),
             "found at its new place"
         );
         assert!(
-            session.report(&targets[1], [5, 5, 0]),
+            session.report(&targets[1], upto(5)),
             "forgotten: always news"
         );
-        session.update(target("a", 1, 9)).expect("new again");
+        session.update(&mut target("a", 1, 9)).expect("new again");
         let listed: Vec<FetchTarget> = session.targets().cloned().collect();
         let places: Vec<u32> = listed.iter().map(|target| target.session_place).collect();
-        assert_eq!(places, [0, 1, 2, 3]);
-        let offsets: Vec<i64> = listed.iter().map(|target| target.offset).collect();
-        assert_eq!(offsets, [0, 7, 0, 9]);
-        assert!(!session.report(&listed[2], [5, 5, 0]));
+        assert_eq!(places, [1, 2, 3, 0]);
+        let offsets: Vec<i64> = listed.iter().map(|target| target.position.offset).collect();
+        assert_eq!(offsets, [0, 7, 9, 0]);
+        assert!(!session.report(&listed[0], upto(5)));
     }
 
     #[test]
     fn the_largest_session_is_changed_without_searching() {
         let all = FETCH_SESSION_PARTITIONS_MAX as i32;
-        let topic: Arc<str> = Arc::from("a");
-        let named = |partition| FetchTarget {
-            topic: Arc::clone(&topic),
-            ..target("", partition, 0)
-        };
+        let named = |partition| target("a", partition, 0);
         let mut targets: Vec<FetchTarget> = (0..all).map(named).collect();
         let mut session = FetchSession::open(7, &mut targets).expect("just allowed");
         for partition in (0..all).rev() {
-            session.update(named(partition)).expect("known");
-            assert!(session.report(&targets[partition as usize], [1, 1, 0]));
+            session.update(&mut named(partition)).expect("known");
+            assert!(session.report(&targets[partition as usize], upto(1)));
         }
-        assert_eq!(session.update(named(all)), Err(ErrorCode::InvalidRequest));
+        assert_eq!(
+            session.update(&mut named(all)),
+            Err(ErrorCode::InvalidRequest)
+        );
         for partition in 0..all {
-            session.forget(TopicId::ZERO, &topic, partition);
+            session.forget(&target("a", partition, 0).name);
         }
-        session.drop_forgotten();
         assert_eq!(session.targets().count(), 0);
     }
 }

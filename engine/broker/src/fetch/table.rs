@@ -4,12 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use highwater_store::{LogId, ReadPiece};
+use highwater_base::allowance::NodeLimit;
+use highwater_security::authorizer::Mode;
+use highwater_store::LogId;
 
 use super::foreign_files::ForeignFiles;
+use super::mail::{Parcel, Parcels};
+use super::partition::Reader;
 use super::pending::PendingFetch;
-use super::waiters::{FetchWaiters, Watches};
-use crate::log_map::LogMap;
+use super::subscriptions::Subscriptions;
+use super::watches::Fired;
+use crate::per_core::PerCore;
 use crate::request::Request;
 use crate::shard::core::Core;
 use crate::slab::{Key, Slab};
@@ -24,40 +29,51 @@ pub struct Fetches {
     pub(super) deadlines: BinaryHeap<Reverse<(u64, Key)>>,
     /// To be looked at when the turn ends.
     pub(super) woken: Vec<Key>,
-    /// Who waits for something new, by log.
-    pub(super) waiters: LogMap<FetchWaiters>,
-    pub(super) watches: Watches,
+    pub subscriptions: Subscriptions,
+    /// The mode and the generation of the ACLs when the metadata last changed.
+    pub(super) access: Option<(Mode, u64)>,
+    pub(super) reader: Reader,
     pub(super) foreign_files: ForeignFiles,
-    /// Memory of the last read, used again.
-    pub(super) read_pieces: Vec<ReadPiece>,
+    pub(super) parcels: Parcels,
+    /// What the current round asks of other cores.
+    pub(super) asking: PerCore<Box<Parcel>>,
+    /// Memory of the last watches that fired, used again.
+    pub(super) fired: Vec<Fired>,
     /// Memory of the last answer's list of partitions, used again.
     pub(super) included: Vec<bool>,
     unnamed_topic: Arc<str>,
     last_session_id: i32,
 }
 
-impl Default for Fetches {
-    fn default() -> Fetches {
+impl Fetches {
+    #[must_use]
+    pub fn new(subscribed_partitions: NodeLimit) -> Fetches {
         Fetches {
             pending: Slab::default(),
             spares: Vec::new(),
             deadlines: BinaryHeap::new(),
             woken: Vec::new(),
-            waiters: LogMap::default(),
-            watches: Watches::default(),
+            subscriptions: Subscriptions::new(subscribed_partitions),
+            access: None,
+            reader: Reader::default(),
             foreign_files: ForeignFiles::default(),
-            read_pieces: Vec::new(),
+            parcels: Parcels::default(),
+            asking: PerCore::default(),
+            fired: Vec::new(),
             included: Vec::new(),
             unnamed_topic: Arc::from(""),
             last_session_id: 0,
         }
     }
-}
 
-impl Fetches {
     /// There is a new log.
     pub fn open_log(&mut self, log: LogId) {
-        self.waiters.open(log);
+        self.reader.watches.open_log(log);
+    }
+
+    /// The store is about to drop a log.
+    pub fn close_log(&mut self, log: LogId) {
+        self.reader.watches.close_log(log);
     }
 
     /// An entry for a request, with the memory of an earlier one.
@@ -73,7 +89,7 @@ impl Fetches {
         fetch.targets.clear();
         fetch.reads.clear();
         fetch.local.clear();
-        fetch.pieces.clear();
+        fetch.drop_records();
         self.spares.push(fetch);
     }
 

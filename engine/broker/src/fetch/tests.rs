@@ -12,25 +12,27 @@ use highwater_wire::fetch::{
 
 use crate::testing::{TestNode, batch};
 
-const VERSION: i16 = 12;
-const WAIT_MS: i32 = 10_000;
+pub(super) const VERSION: i16 = 12;
+pub(super) const WAIT_MS: i32 = 10_000;
 
 /// What a client asks for.
 #[derive(Clone, Debug)]
-struct Ask {
-    topics: Vec<(&'static str, Vec<(i32, i64)>)>,
-    bytes_min: i32,
-    bytes_max: i32,
-    partition_bytes_max: i32,
-    session: (i32, i32),
-    forgotten: Vec<(&'static str, Vec<i32>)>,
+pub(super) struct Ask {
+    pub topics: Vec<(&'static str, Vec<(i32, i64)>)>,
+    pub wait_ms: i32,
+    pub bytes_min: i32,
+    pub bytes_max: i32,
+    pub partition_bytes_max: i32,
+    pub session: (i32, i32),
+    pub forgotten: Vec<(&'static str, Vec<i32>)>,
 }
 
 impl Ask {
     /// Partitions of `orders` from the offsets given, with librdkafka's defaults.
-    fn of(partitions: &[(i32, i64)]) -> Ask {
+    pub(super) fn of(partitions: &[(i32, i64)]) -> Ask {
         Ask {
             topics: vec![("orders", partitions.to_vec())],
+            wait_ms: WAIT_MS,
             bytes_min: 1,
             bytes_max: 50 << 20,
             partition_bytes_max: 1 << 20,
@@ -73,7 +75,7 @@ impl Ask {
             })
             .collect();
         let request = FetchRequest {
-            max_wait_ms: WAIT_MS,
+            max_wait_ms: self.wait_ms,
             min_bytes: self.bytes_min,
             max_bytes: self.bytes_max,
             session_id: self.session.0,
@@ -90,25 +92,26 @@ impl Ask {
 
 /// What one partition's part of an answer says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Got {
-    topic: String,
-    partition: i32,
-    error: i16,
-    high_watermark: i64,
-    bytes: usize,
+pub(super) struct Got {
+    pub topic: String,
+    pub partition: i32,
+    pub error: i16,
+    pub high_watermark: i64,
+    pub log_start: i64,
+    pub bytes: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct FetchAnswer {
-    error: i16,
-    session: i32,
-    partitions: Vec<Got>,
+pub(super) struct FetchAnswer {
+    pub error: i16,
+    pub session: i32,
+    pub partitions: Vec<Got>,
     /// Topics as the answer lists them.
-    topics: usize,
+    pub topics: usize,
 }
 
 impl FetchAnswer {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.partitions.iter().map(|got| got.bytes).sum()
     }
 }
@@ -123,6 +126,7 @@ fn decode(body: &[u8]) -> FetchAnswer {
                 partition: partition.partition_index,
                 error: partition.error_code,
                 high_watermark: partition.high_watermark,
+                log_start: partition.log_start_offset,
                 bytes: partition.records.map_or(0, <[u8]>::len),
             });
         }
@@ -136,11 +140,11 @@ fn decode(body: &[u8]) -> FetchAnswer {
 }
 
 impl TestNode {
-    fn fetch(&mut self, core: usize, id: ConnectionId, ask: &Ask) -> FrameVerdict {
+    pub(super) fn fetch(&mut self, core: usize, id: ConnectionId, ask: &Ask) -> FrameVerdict {
         self.request(core, id, ApiKey::Fetch, VERSION, &ask.body())
     }
 
-    fn fetched(&mut self, core: usize, id: ConnectionId) -> Vec<FetchAnswer> {
+    pub(super) fn fetched(&mut self, core: usize, id: ConnectionId) -> Vec<FetchAnswer> {
         let bodies = self.answers(core, id, ApiKey::Fetch, VERSION);
         bodies.iter().map(|body| decode(body)).collect()
     }
@@ -160,7 +164,12 @@ impl TestNode {
     }
 
     /// A fetch that is answered without time passing.
-    fn fetch_at_once(&mut self, core: usize, id: ConnectionId, ask: &Ask) -> FetchAnswer {
+    pub(super) fn fetch_at_once(
+        &mut self,
+        core: usize,
+        id: ConnectionId,
+        ask: &Ask,
+    ) -> FetchAnswer {
         self.fetch(core, id, ask);
         self.settle();
         let mut answers = self.fetched(core, id);
@@ -500,10 +509,10 @@ fn fetches_of_a_closed_connection_are_forgotten() {
     node.disconnect(0, id);
     assert!(node.cores[0].host.service.fetches.pending.is_empty());
     node.settle();
-    assert_eq!(
-        node.cores[1].host.service.fetches.watches.foreign_count(),
-        0
-    );
+    let messages = node.messages;
+    node.append("orders", 1, &batch(10));
+    assert_eq!(node.messages, messages, "nobody is told");
+    assert_eq!(node.shard(1).fetches.reader.watches.count(), 0);
 }
 
 #[test]
@@ -581,18 +590,18 @@ fn fetches_that_ended_do_not_pile_up_on_an_idle_partition() {
     let mut node = TestNode::new(2, &[("orders", 2)]);
     let waiting = node.connect(0);
     node.fetch(0, waiting, &Ask::of(&[(0, 0), (1, 0)]));
-    let id = node.connect(0);
     for _ in 0..100 {
+        let id = node.connect(0);
         node.fetch(0, id, &Ask::of(&[(0, 0), (1, 0)]));
         node.settle();
         node.request(0, id, ApiKey::ApiVersions, 0, &[]);
         node.settle();
+        node.disconnect(0, id);
     }
     assert_eq!(node.fetched(0, waiting), []);
-    for partition in 0..2 {
-        let (core, log) = node.log_of("orders", partition);
-        let list = &node.cores[core].host.service.fetches.waiters[log];
-        assert!(list.len() <= 5, "{} entries for one fetch", list.len());
+    for core in 0..2 {
+        let count = node.shard(core).fetches.reader.watches.count();
+        assert!(count <= 6, "{count} watches for one fetch");
     }
     node.append("orders", 1, &batch(100));
     assert_eq!(node.fetched(0, waiting).len(), 1);

@@ -9,9 +9,12 @@ use highwater_wire::DecodeError;
 use highwater_wire::fetch::FetchRequest;
 
 use crate::fetch::answer::refuse;
-use crate::fetch::nearest::{Source, find_sources};
-use crate::fetch::pending::SessionAnswer;
-use crate::fetch::session::{FetchSession, FetchTarget, SessionRequest};
+use crate::fetch::nearest::note_rack;
+use crate::fetch::pending::{PendingFetch, SessionAnswer};
+use crate::fetch::session::{
+    FetchSession, FetchTarget, PartitionName, Position, Revision, SessionRequest,
+};
+use crate::fetch::subscription::Subscription;
 use crate::fetch::table::Fetches;
 use crate::message::Message;
 use crate::partition_table::Owner;
@@ -27,6 +30,8 @@ const SESSION_FROM: i16 = 7;
 const WAIT_MS_MAX: i32 = 60_000;
 /// What a partition weighs for steering: what will be read is not known yet, so that all weigh the same.
 const PARTITION_WEIGHT: u64 = 1024;
+/// The partitions that an average request counts for steering, at most.
+const PARTITIONS_COUNTED: u64 = 4;
 
 pub(super) fn handle(
     shard: &mut Shard,
@@ -46,8 +51,21 @@ pub(super) fn handle(
             return Ok(());
         }
     }
-    find_sources(core, (now, decoded.rack_id), &mut fetch);
-    count_traffic(core, &request, &fetch.targets);
+    fetch.isolation = Isolation::from_code(decoded.isolation_level);
+    let rack = note_rack(core, &request, decoded.rack_id);
+    fetch.subscription =
+        fetches
+            .subscriptions
+            .borrow(core, now, request.connection, fetch.isolation, rack);
+    subscribe(
+        core,
+        fetches.subscriptions.get(fetch.subscription),
+        &decoded,
+        &mut fetch,
+    );
+    if core.cores > 1 {
+        count_traffic(core, &fetch);
+    }
     let wanted_max = usize::try_from(decoded.max_bytes).unwrap_or(0);
     fetch.bytes_max = wanted_max.min(core.fetch_bytes_max(&request));
     // More than one answer can hold would never come together.
@@ -56,12 +74,11 @@ pub(super) fn handle(
     let wait_ms = decoded.max_wait_ms.clamp(0, WAIT_MS_MAX);
     fetch.deadline_ns = now.plus_ms(wait_ms as u64);
     fetch.last_round = wait_ms == 0;
-    fetch.isolation = Isolation::from_code(decoded.isolation_level);
     fetches.begin(core, now, fetch, out);
     Ok(())
 }
 
-/// Brings the connection's session up to date and lists what is to be fetched.
+/// Brings the connection's session up to date and lists the partitions that the request names.
 fn session_of(
     core: &mut Core,
     fetches: &mut Fetches,
@@ -73,23 +90,14 @@ fn session_of(
     let by_id = request.version >= TOPIC_ID_FROM;
     let wanted = SessionRequest::of(decoded.session_id, decoded.session_epoch);
     if let SessionRequest::Continue { id, epoch } = wanted {
-        // The list of what changed first, then of everything: the same memory serves both.
         list_targets(core, fetches, decoded, by_id, targets);
         let connection = core.connections.get_mut(request.connection);
         let session = connection.and_then(|connection| connection.session.as_mut());
         let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         session.advance(id, epoch)?;
-        for target in targets.drain(..) {
+        for target in targets {
             session.update(target)?;
         }
-        for topic in decoded.forgotten_topics_data.iter() {
-            let name: Arc<str> = Arc::from(topic.topic);
-            for partition in topic.partitions.iter() {
-                session.forget(topic.topic_id, &name, partition);
-            }
-        }
-        session.drop_forgotten();
-        targets.extend(session.targets().cloned());
         return Ok(SessionAnswer::Incremental(id));
     }
     list_targets(core, fetches, decoded, by_id, targets);
@@ -106,6 +114,59 @@ fn session_of(
         connection.session = session;
     }
     Ok(SessionAnswer::Full(id))
+}
+
+/// Brings the subscription up to date with the request, and removes forgotten partitions from the session.
+fn subscribe(
+    core: &mut Core,
+    subscription: &mut Subscription,
+    decoded: &FetchRequest<'_>,
+    fetch: &mut PendingFetch,
+) {
+    let connection = core.connections.get_mut(fetch.request.connection);
+    let session = connection.and_then(|connection| connection.session.as_mut());
+    let former = std::mem::replace(
+        &mut subscription.revision,
+        session.as_ref().map(|it| it.revision()),
+    );
+    let (SessionAnswer::Incremental(id), Some(session)) = (fetch.session, session) else {
+        fetch.wanted_partitions = fetch.targets.len();
+        return subscription.list_all(fetch);
+    };
+    if former
+        == Some(Revision {
+            id,
+            next_epoch: decoded.session_epoch,
+        })
+    {
+        fetch
+            .targets
+            .iter()
+            .for_each(|target| subscription.update(target));
+    } else {
+        subscription.forget_all();
+        session
+            .targets()
+            .for_each(|target| subscription.update(target));
+    }
+    fetch.targets.clear();
+    for forgotten in decoded.forgotten_topics_data.iter() {
+        let topic = match forgotten.topic {
+            "" => Arc::default(),
+            name => Arc::from(name),
+        };
+        let mut name = PartitionName {
+            partition: 0,
+            topic_id: forgotten.topic_id,
+            topic,
+        };
+        for partition in forgotten.partitions.iter() {
+            name.partition = partition;
+            session.forget(&name);
+            subscription.forget(&name);
+        }
+    }
+    fetch.wanted_partitions = session.partition_count();
 }
 
 fn end_session(core: &mut Core, request: &Request) {
@@ -149,34 +210,55 @@ fn list_targets(
         };
         for partition in topic.partitions.iter() {
             targets.push(FetchTarget {
-                topic_id: if by_id { topic.topic_id } else { TopicId::ZERO },
-                topic: Arc::clone(&name),
-                partition: partition.partition,
-                offset: partition.fetch_offset,
-                leader_epoch: partition.current_leader_epoch,
-                last_fetched_epoch: partition.last_fetched_epoch,
-                bytes_max: partition.partition_max_bytes,
+                name: PartitionName {
+                    partition: partition.partition,
+                    topic_id: if by_id { topic.topic_id } else { TopicId::ZERO },
+                    topic: Arc::clone(&name),
+                },
+                position: Position {
+                    offset: partition.fetch_offset,
+                    leader_epoch: partition.current_leader_epoch,
+                    last_fetched_epoch: partition.last_fetched_epoch,
+                    bytes_max: partition.partition_max_bytes,
+                },
                 session_place: 0,
-                source: Source::default(),
-                stays: false,
+                place: 0,
             });
         }
     }
 }
 
-fn count_traffic(core: &mut Core, request: &Request, targets: &[FetchTarget]) {
-    for target in targets {
-        let entry = if request.version >= TOPIC_ID_FROM {
-            core.table.by_id(target.topic_id)
+/// Counts the owners of a consumer's partitions for steering. A consumer with many is counted in few of its
+/// requests, so that idle partitions add nothing to the average request.
+fn count_traffic(core: &mut Core, fetch: &PendingFetch) {
+    let period = (fetch.wanted_partitions as u64)
+        .div_ceil(PARTITIONS_COUNTED)
+        .max(1);
+    let Some(connection) = core.connections.get_mut(fetch.request.connection) else {
+        return;
+    };
+    if fetch.request.sequence < connection.weigh_fetch_at {
+        return;
+    }
+    connection.weigh_fetch_at = fetch.request.sequence + period;
+    let session = connection.session.take();
+    let named = if session.is_some() {
+        &[][..]
+    } else {
+        &fetch.targets
+    };
+    for FetchTarget { name, .. } in session.iter().flat_map(FetchSession::targets).chain(named) {
+        let entry = if fetch.request.version >= TOPIC_ID_FROM {
+            core.table.by_id(name.topic_id)
         } else {
-            core.table.by_name(&target.topic)
+            core.table.by_name(&name.topic)
         };
-        let owner = entry.and_then(|entry| entry.owner(target.partition, core.cores));
-        let owner = match owner {
+        let owner = match entry.and_then(|entry| entry.owner(name.partition, core.cores)) {
             Some(Owner::Here(_) | Owner::Offline | Owner::OtherNode) => core.id,
             Some(Owner::Elsewhere(owner)) => owner,
             None => continue,
         };
-        core.count_traffic(request, owner, PARTITION_WEIGHT);
+        connection.count_traffic(owner, core.cores, PARTITION_WEIGHT);
     }
+    connection.session = session;
 }

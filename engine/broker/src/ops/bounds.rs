@@ -173,6 +173,13 @@ impl Shard {
                 journal.pinned_bytes_max,
                 journal.pinned_bytes,
             ),
+            met(
+                of_node(
+                    "subscribed_partitions",
+                    &self.fetches.subscriptions.partitions,
+                ),
+                self.fetches.subscriptions.rejections,
+            ),
             core("lent_bytes", borrowed_max, borrowed),
             // Cores lend records instead of copying them. The series stays for existing queries.
             core("foreign_copy_bytes", 64 << 20, 0),

@@ -48,6 +48,7 @@ pub(super) fn begin(cx: &mut Context<'_>, log: LogId) {
     store.set_decides_retention(log, true);
     let begins_at = store.epochs(log).last().map_or(Offset::ZERO, |last| last.1);
     cx.core.logs[log].leadership = Leadership::Unconfirmed { begins_at };
+    cx.fetches.touch(log);
     confirm(cx, log);
 }
 
@@ -59,7 +60,7 @@ pub fn confirm(cx: &mut Context<'_>, log: LogId) {
     {
         cx.core.logs[log].leadership = Leadership::Leads;
         cx.notify_coordinator(log, LogEvent::Leads);
-        cx.fetches.wake_waiters(log, cx.out);
+        cx.fetches.touch(log);
     }
 }
 
@@ -85,7 +86,7 @@ fn pause(cx: &mut Context<'_>, log: LogId) {
     cx.queries
         .refuse_all(cx.core, log, ErrorCode::NotLeaderOrFollower, cx.out);
     cx.notify_coordinator(log, LogEvent::Resigns);
-    cx.fetches.wake_waiters(log, cx.out);
+    cx.fetches.touch(log);
 }
 
 #[cfg(test)]

@@ -74,7 +74,7 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
         Effect::Answered(node, question) => owners.routing.answered(node, question),
         Effect::Unrepairable(log) => {
             reports::unrepairable(cx.core, log);
-            cx.fetches.wake_waiters(log, cx.out);
+            cx.fetches.touch(log);
         }
         Effect::Recompact(log, corrupt) => cx.core.compaction.cleaner.replace(log, corrupt),
         Effect::NotCopied(log, error) => reports::not_copied(cx.core, log, error),
@@ -140,7 +140,7 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
             let bytes = result.as_ref().map(|slice| slice.bytes());
             read_done(owners, cx, lookup, bytes.map_err(|error| *error));
         }
-        StoreEvent::Located { log } => cx.fetches.wake_waiters(log, cx.out),
+        StoreEvent::Located { log } => cx.fetches.touch(log),
         StoreEvent::FileWritten { ticket, result } => {
             owners.member.file_written(cx, ticket, result)
         }
@@ -186,7 +186,7 @@ fn discarded(cx: &mut Context<'_>, log: LogId, from: Offset, error: DiskError) {
 fn start_moved(cx: &mut Context<'_>, log: LogId, offset: Offset) {
     cx.notify_coordinator(log, LogEvent::StartMoved(offset));
     cx.queries.log_start_moved(cx.core, log, cx.out);
-    cx.fetches.wake_waiters(log, cx.out);
+    cx.fetches.touch(log);
 }
 
 fn handle_compaction_event(cx: &mut Context<'_>, event: StoreEvent) {
@@ -213,7 +213,7 @@ fn advanced(cx: &mut Context<'_>, log: LogId, stored: Stored) {
     };
     cx.notify_coordinator(log, LogEvent::Committed(committed));
     markers::acknowledge(cx, log, stored.committed);
-    cx.fetches.wake_waiters(log, cx.out);
+    cx.fetches.touch(log);
 }
 
 fn read_done(

@@ -58,7 +58,7 @@ impl Context<'_> {
             .configure(&mut self.core.store, log, None);
         self.produces.close_log(self.core, log, self.out);
         self.queries.close_log(self.core, log, self.out);
-        self.fetches.wake_waiters(log, self.out);
+        self.fetches.close_log(log);
         self.core.counters.partitions -= 1;
     }
 

@@ -8,7 +8,7 @@ use crate::segment::HEADER_BLOCK_BYTES;
 use crate::store::Store;
 
 impl Store {
-    /// [`Store::read`], or without `memory` [`Store::read_files`], up to [`Store::stable_end`].
+    /// [`Store::read`] up to [`Store::stable_end`].
     ///
     /// # Errors
     /// [`ReadError`]; no piece was added then.
@@ -16,7 +16,8 @@ impl Store {
         &mut self,
         log: LogId,
         offset: Offset,
-        (max_bytes, at_least_one, memory): (usize, bool, bool),
+        max_bytes: usize,
+        at_least_one: bool,
         pieces: &mut Vec<ReadPiece>,
     ) -> Result<ReadOutcome, ReadError> {
         let (state, stable) = (&self.logs[log], self.stable_end(log));
@@ -30,7 +31,7 @@ impl Store {
             let end = self.boundary_upto(log, offset, stable);
             cursor.end = Some(end.map_err(|missing| self.look_for(log, stable, &missing))?);
         }
-        self.read_committed(log, cursor, memory, pieces)
+        self.read_committed(log, cursor, true, pieces)
     }
 
     /// The start of the batch at `stable`, or of an earlier one after `from` that needs no lookup.
