@@ -4,8 +4,8 @@
 //! An [`AlignedBuffer`] is append-only: bytes below `filled` never change while anyone but the
 //! pool holds the buffer, so slices of them may be read by the kernel (a disk write, a socket
 //! send) while later bytes are being appended. The pool reuses a buffer only when nobody else
-//! holds it, on this core or, through a [`SharedSlice`], on another. This module has the only `unsafe` outside
-//! the reactor.
+//! holds it, on this core or, through a [`SharedSlice`], on another. This module has the only `unsafe`
+//! outside the reactor.
 
 #![allow(unsafe_code)]
 

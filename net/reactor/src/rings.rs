@@ -105,8 +105,8 @@ impl<T> Post<T> {
         self.sent
     }
 
-    /// Wakes the cores that were sent something. If a ring is full, [`CONTROL_ROOM`] follows, and the caller
-    /// has to flush again.
+    /// Wakes the cores that were sent something. If a ring is full, [`CONTROL_ROOM`] follows, and the
+    /// caller has to flush again.
     pub fn flush(&mut self) {
         let bit = 1 << (self.core % GROUP_CORES);
         self.unflushed.retain(|to| {

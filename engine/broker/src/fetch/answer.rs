@@ -52,11 +52,8 @@ pub(super) fn answer(
         if read.preferred_read_replica != NO_REPLICA {
             note_trip(core, &fetch.request, target);
         }
-        let place = (
-            target.name.topic_id,
-            &*target.name.topic,
-            target.name.partition,
-        );
+        let name = &target.name;
+        let place = (name.topic_id, &*name.topic, name.partition);
         let current_leader = hints.leader(core, place, read.error);
         let partition = row_of(target, read, current_leader);
         let aborted = (fetch.isolation == Isolation::ReadCommitted)

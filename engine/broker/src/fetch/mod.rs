@@ -1,9 +1,9 @@
 //! Fetch: a request costs what it returns, however many idle partitions and cores it names.
 //!
-//! A request becomes one [`pending::PendingFetch`], which borrows its connection's `subscription`. A *round*
-//! reads the partitions that the subscription does not know to be quiet: those of this core at once, and
-//! the others by message. The response leaves when there is enough (`min_bytes`), an error, or no time left.
-//! Otherwise the fetch parks until `news` of a partition starts another round.
+//! A request becomes one [`pending::PendingFetch`], which borrows its connection's `subscription`. A
+//! *round* reads the partitions that the subscription does not know to be quiet: those of this core at
+//! once, and the others by message. The response leaves when there is enough (`min_bytes`), an error, or no
+//! time left. Otherwise the fetch parks until `news` of a partition starts another round.
 //!
 //! Invariants, which `audit` checks against the logs:
 //!

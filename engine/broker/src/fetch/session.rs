@@ -215,7 +215,8 @@ impl FetchSession {
         }
     }
 
-    /// All targets, starting a little further on with each request, so that a small `max_bytes` starves none.
+    /// All targets, starting a little further on with each request, so that a small `max_bytes` starves
+    /// none.
     pub fn targets(&self) -> impl Iterator<Item = &FetchTarget> {
         let start = self.next_epoch as usize % self.partitions.len().max(1);
         let (before, after) = self.partitions.split_at(start);

@@ -1,8 +1,8 @@
 //! What the core of a connection knows of the partitions that its consumer fetches.
 //!
-//! A partition is *quiet* while the consumer asks for the offset at which the last read ended, and its owner
-//! has sent no news since. A round does not read such a partition, and an incremental fetch does not even
-//! list it. Consumers without a fetch session benefit too, because requests are compared by partition.
+//! A partition is *quiet* while the consumer asks for the offset at which the last read ended, and its
+//! owner has sent no news since. A round does not read such a partition, and an incremental fetch does not
+//! even list it. Consumers without a fetch session benefit too, because requests are compared by partition.
 //!
 //! Each wanted partition is quiet, queued, or listed in the pending fetch.
 
