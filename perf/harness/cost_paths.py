@@ -3,7 +3,9 @@
 import contextlib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from itertools import pairwise
 from pathlib import Path
+from statistics import median
 
 from kit import kafka, logins, machine
 from kit.cluster import Cluster, loopback_places
@@ -23,7 +25,7 @@ TOPIC = "floor"
 SETTINGS = ("idle=sleep", "pin_cores=false")
 # A new log rolls small segments at first, which a short run would not amortise.
 LARGE_SEGMENTS = f"first_segment_bytes={64 * MIB}"
-WINDOW_RECORDS = 8
+GROUP_RECORDS, WINDOW_RECORDS = 4, 8
 
 
 @dataclass(frozen=True)
@@ -137,17 +139,30 @@ def waiting_consumer(rig: Rig, shards: int, laps: int) -> list[Counts]:
             assert error == 0, f"Produce: error {error}"
             counters.wait_until_asleep(pair.shards)
 
-        def load(send: Callable[[int], object], records: int = 64 * laps) -> Work:
-            for record in range(records):
-                send(record % 64)
-            return Work(records, records * len(pair.batch))
+        def measure(send: Callable[[int], object]) -> Counts:
+            meter, readings = Meter(broker, rig.volume), []
 
-        load(pair.deliver, 128)
-        consumed = rig.count(broker, lambda: load(pair.deliver))
+            def load() -> Work:
+                for record in range(64 * laps):
+                    if record % GROUP_RECORDS == 0:
+                        readings.append(meter.traced())
+                    send(record % 64)
+                return Work(64 * laps, 64 * laps * len(pair.batch))
+
+            for record in range(128):
+                send(record % 64)
+            (counts,) = counters.count([meter], load)
+            # All shards tick at once, so one tick more than in the idle window would add several
+            # calls to each record. The median group has no tick.
+            for name in readings[0]:
+                groups = [now[name] - then[name] for then, now in pairwise(readings)]
+                counts[name] = median(groups) / GROUP_RECORDS
+            return counts
+
+        consumed = measure(pair.deliver)
         # Copies depend on a log's position in its block, so this topic gets the same history.
         kafka.create_topic(pair.producer, "unread", 64)
-        load(produce, 128)
-        return [consumed, rig.count(broker, lambda: load(produce))]
+        return [consumed, measure(produce)]
 
 
 def read_all(connection: Connection, partitions: int, batches: int) -> Work:

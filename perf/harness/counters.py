@@ -137,11 +137,13 @@ class Meter:
         return {name: operations.total(values, it) for name, it in METRICS.items()
                 if it in families}
 
+    def traced(self) -> Counts:
+        return {name: sum(struct.unpack("Q", os.read(it, 8))[0] for it in descriptors)
+                for name, descriptors in self.descriptors.items()}
+
     def observe(self) -> Counts:
         """The counts that are read without the broker's help."""
-        counts = self.volume.counts() if self.volume else {}
-        for name, descriptors in self.descriptors.items():
-            counts[name] = sum(struct.unpack("Q", os.read(it, 8))[0] for it in descriptors)
+        counts = self.traced() | (self.volume.counts() if self.volume else {})
         status = "".join((it / "status").read_text() for it in self.shards)
         counts["sleeps"] = sum(map(int, re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status)))
         counts["page faults"] = sum(int(it[7]) + int(it[9]) for it in map(stat_of, self.shards))
