@@ -8,7 +8,11 @@
 //! interval; one that was asked for begins at once. How far a pass is, is saved now and then and at a
 //! clean stop, so that the next process goes on there.
 //!
-//! It owns no clock and no pace of the device: so many bytes a second, one stretch at a time.
+//! It owns no clock and no pace of the device: so many bytes a second, one stretch at a time. The cores
+//! that are scrubbing share that rate, so the last one of them has all of it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use highwater_base::disk::{BootDisk, DiskOperation};
 use highwater_base::{CoreId, Now, Offset, PartitionIndex, Timestamp, TopicId};
@@ -99,6 +103,8 @@ pub(crate) struct Scrub {
     /// A pass that began before this is not enough.
     wanted_ms: Timestamp,
     next_at_ns: u64,
+    /// The time until which the reads of all cores have used up the rate.
+    schedule_ns: Arc<AtomicU64>,
     save_at_ns: u64,
     in_flight: bool,
     /// That read is for a comparison, and no part of a pass.
@@ -141,6 +147,11 @@ impl Store {
     /// Sets the scrubber's pace.
     pub fn set_scrub(&mut self, config: ScrubConfig) {
         self.scrub.config = config;
+    }
+
+    /// Makes the rate a limit for all stores that get the same `schedule_ns`, which starts at zero.
+    pub fn share_scrub_rate(&mut self, schedule_ns: Arc<AtomicU64>) {
+        self.scrub.schedule_ns = schedule_ns;
     }
 
     /// Reads how far the process before this one was. Without it a pass begins anew.
@@ -316,7 +327,9 @@ impl Store {
             let pace = self.scrub.config.bytes_per_second;
             let took_ns = bytes.saturating_mul(1_000_000_000) / pace;
             let from_ns = due_ns.max(now.monotonic_ns.saturating_sub(CREDIT_NS));
-            self.scrub.next_at_ns = from_ns + took_ns;
+            let schedule_ns = &self.scrub.schedule_ns;
+            schedule_ns.fetch_max(from_ns, Ordering::Relaxed);
+            self.scrub.next_at_ns = schedule_ns.fetch_add(took_ns, Ordering::Relaxed) + took_ns;
         } else {
             self.comparisons.end_read();
         }

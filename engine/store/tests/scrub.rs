@@ -192,3 +192,35 @@ fn a_segment_that_is_still_to_be_written_is_no_hole() {
     assert_eq!(world.store.scrub_progress().passes, 1);
     assert_eq!(world.store.holes(log), []);
 }
+
+#[test]
+fn the_cores_that_are_scrubbing_share_the_rate_of_the_node() {
+    const RATE: u64 = 10_000;
+    for scrubbing in [1, 4] {
+        let schedule = std::sync::Arc::default();
+        let mut cores = [(); 4].map(|()| stopped());
+        for (number, core) in cores.iter_mut().enumerate() {
+            start(core, RATE);
+            core.store
+                .share_scrub_rate(std::sync::Arc::clone(&schedule));
+            core.store.request_scrub(i64::from(number < scrubbing));
+        }
+        let mut seconds = 0;
+        while cores[..scrubbing]
+            .iter()
+            .any(|it| it.store.scrub_progress().passes == 0)
+        {
+            for core in (0..10).flat_map(|_| 0..4) {
+                cores[core].pass_ms(100);
+                cores[core].settle();
+            }
+            seconds += 1;
+            assert!(seconds < 1000, "the passes do not end");
+        }
+        let bytes: u64 = cores.iter().map(|it| it.store.scrub_progress().bytes).sum();
+        assert!(
+            (bytes / seconds).abs_diff(RATE) < RATE / 5,
+            "{scrubbing}: {bytes} bytes in {seconds} s"
+        );
+    }
+}
