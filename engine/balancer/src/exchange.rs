@@ -125,7 +125,8 @@ impl Scale {
 
     fn unit(&self, draft: &Draft, row: usize, node: usize) -> usize {
         let (first, count) = self.units[node];
-        first + draft.rows[row].original.core_slot as usize % count
+        let slot = draft.rows[row].original.core_slot;
+        first + usize::from(highwater_membership::core_of_slot(slot, count).0)
     }
 
     fn weight(&self, draft: &Draft, row: usize) -> i128 {

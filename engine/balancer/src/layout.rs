@@ -62,7 +62,7 @@ pub struct Partition {
     pub replicas: Vec<i32>,
     /// How many replicas it should have.
     pub factor: usize,
-    /// On each of its nodes it belongs to the core with this number, modulo their count.
+    /// Selects its core on each node: see [`highwater_membership::core_of_slot`].
     pub core_slot: u32,
     pub bytes: u64,
     /// Its largest recent size ([`crate::Peak`]), or 0 if that is unknown.

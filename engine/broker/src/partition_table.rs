@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use highwater_base::{CoreId, TopicId};
+use highwater_membership::core_of_slot;
 use highwater_meta::config::TopicConfig;
 use highwater_meta::image::{LookupMap, is_internal};
 use highwater_meta::{Image, Topic};
@@ -25,7 +26,7 @@ pub struct TopicEntry {
 /// What this core has of a partition.
 #[derive(Clone, Debug)]
 enum Place {
-    /// On the core with this number, modulo their count.
+    /// On the core that owns this slot.
     Slot(u32),
     OtherNode,
     Here(LogId),
@@ -54,10 +55,7 @@ impl TopicEntry {
         match self.places.get(index)? {
             Place::Here(log) => Some(Owner::Here(*log)),
             Place::Offline(_) => Some(Owner::Offline),
-            Place::Slot(slot) => {
-                let core = CoreId((*slot as usize % cores) as u16);
-                Some(Owner::Elsewhere(core))
-            }
+            Place::Slot(slot) => Some(Owner::Elsewhere(core_of_slot(*slot, cores))),
             Place::OtherNode => Some(Owner::OtherNode),
         }
     }

@@ -12,6 +12,7 @@
 pub mod context;
 pub mod core;
 mod inspection;
+pub mod shared_limits;
 pub mod shutdown;
 mod simulation;
 

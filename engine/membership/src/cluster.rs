@@ -10,6 +10,8 @@ use highwater_base::{CoreId, DiskId, Epoch, NodeId};
 use highwater_consensus::{Assignment, Incarnation, Partition, Quorum};
 
 use crate::record::{Record, Registration};
+use crate::slots::{SlotKinds, core_of_slot, is_modulo};
+use crate::spreading::CoreLoads;
 use crate::version;
 
 /// A node as it registered last.
@@ -22,7 +24,7 @@ pub struct Node {
 /// A partition, and where it is.
 #[derive(Clone, Debug)]
 struct Placement {
-    /// On each of its nodes it belongs to the core with this number, modulo their count.
+    /// Selects its core on each node: see [`core_of_slot`].
     core_slot: u32,
     assignment: Assignment,
 }
@@ -61,6 +63,8 @@ pub struct Cluster {
     automatic: BTreeSet<Partition>,
     /// The number of partitions that lack the replica of a replaced node.
     refills_left: usize,
+    /// The number of partitions with a modulo slot.
+    modulo_slots: usize,
 }
 
 /// Who leads a partition that others could lead as well.
@@ -301,6 +305,7 @@ impl Cluster {
         let epoch = Epoch(u32::from(leader.is_some()));
         let assignment = Assignment::new(epoch, leader, quorum);
         self.count_leader(None, replaceable_leader(&assignment));
+        self.modulo_slots += usize::from(is_modulo(core_slot));
         let placement = Placement {
             core_slot,
             assignment,
@@ -313,6 +318,7 @@ impl Cluster {
     pub fn remove(&mut self, partition: Partition) {
         self.automatic.remove(&partition);
         if let Some(removed) = self.partitions.remove(&partition) {
+            self.modulo_slots -= usize::from(is_modulo(removed.core_slot));
             self.refills_left -= usize::from(!removed.assignment.target.restores.is_empty());
             self.count_leader(replaceable_leader(&removed.assignment), None);
         }
@@ -376,7 +382,7 @@ impl Cluster {
         placement.map(|placement| &placement.assignment)
     }
 
-    /// On each of its nodes a partition belongs to the core with this number, modulo their count.
+    /// The slot that selects a partition's core on each node: see [`core_of_slot`].
     #[must_use]
     pub fn core_slot(&self, partition: Partition) -> Option<u32> {
         Some(self.partitions.get(&partition)?.core_slot)
@@ -387,7 +393,34 @@ impl Cluster {
     pub fn core_of(&self, partition: Partition, node: NodeId) -> Option<CoreId> {
         let core_slot = self.core_slot(partition)?;
         let cores = self.node(node)?.registration.cores;
-        Some(CoreId((core_slot % u32::from(cores.max(1))) as u16))
+        Some(core_of_slot(core_slot, cores.max(1).into()))
+    }
+
+    /// The chooser of range slots; `None` while new partitions get modulo slots.
+    #[must_use]
+    pub fn core_loads(&self) -> Option<CoreLoads> {
+        let cores = self
+            .nodes
+            .iter()
+            .map(|(id, node)| (*id, node.registration.cores));
+        let partitions = self
+            .partitions
+            .values()
+            .map(|it| (it.core_slot, &it.assignment.target.nodes[..]));
+        (self.version() >= version::CORE_RANGES).then(|| CoreLoads::new(cores, partitions))
+    }
+
+    /// The kinds of core slots that the links between nodes have to serve.
+    #[inline]
+    #[must_use]
+    pub fn slot_kinds(&self) -> SlotKinds {
+        if self.version() < version::CORE_RANGES {
+            SlotKinds::Modulo
+        } else if self.modulo_slots > 0 {
+            SlotKinds::Both
+        } else {
+            SlotKinds::Range
+        }
     }
 
     /// The partitions from this one on, in order.

@@ -10,7 +10,7 @@ use highwater_base::NodeId;
 pub struct Placed {
     /// The preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// On each of its nodes the partition belongs to the core with this number, modulo their count.
+    /// Selects its core on each node: see [`crate::core_of_slot`].
     pub core_slot: u32,
 }
 

@@ -10,13 +10,14 @@
 //! | 3 | digests of logs | unclean elections; a disk keeps which of its starts has joined last |
 //! | 4 | tails in doubt; producer state; corruption reports; the control lane | compaction; balancing |
 //! | 4 | calls to the leaders of partitions | transactions; groups of KIP-848; users, ACLs, quotas |
+//! | 5 | | new partitions map to cores by ranges |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
 /// The oldest one that this release knows, and that of a cluster whose metadata name none.
 pub const OLDEST: u16 = 2;
 /// The newest one, and that of a new cluster.
-pub const NEWEST: u16 = 4;
+pub const NEWEST: u16 = 5;
 
 /// From this one on, replicas compare their logs.
 pub const DIGESTS: u16 = 3;
@@ -41,3 +42,5 @@ pub const BALANCER: u16 = 4;
 pub const TRANSACTIONS: u16 = 4;
 /// From this one on, the metadata may have users, ACLs and quotas.
 pub const SECURITY: u16 = 4;
+/// From this one on, new partitions get range slots: see [`crate::SlotKinds`].
+pub const CORE_RANGES: u16 = 5;

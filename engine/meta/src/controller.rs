@@ -236,6 +236,7 @@ impl Controller {
         records: &mut Vec<MetadataRecord>,
     ) -> ChangeOutcome {
         let repeated = repeated(topics.iter().map(|topic| topic.name.as_str()));
+        let mut loads = image.cluster.core_loads();
         let (mut created, mut added) = (0, 0usize);
         let (mut names, slot) = (BTreeSet::new(), &mut image.next_core_slot());
         topics
@@ -262,7 +263,7 @@ impl Controller {
                     assignments: assigned(topic),
                     overrides: &overrides,
                 };
-                let replication_factor = self.place(image, &wanted, records)?;
+                let replication_factor = self.place(image, &wanted, loads.as_mut(), records)?;
                 records.push(MetadataRecord::Topic {
                     topic_id: topic_id.0,
                     name: topic.name.clone(),
@@ -349,6 +350,7 @@ impl Controller {
         records: &mut Vec<MetadataRecord>,
     ) -> ChangeOutcome {
         let repeated = repeated(topics.iter().map(|(name, ..)| name.as_str()));
+        let mut loads = image.cluster.core_loads();
         let mut added = 0usize;
         topics
             .iter()
@@ -367,7 +369,7 @@ impl Controller {
                     assignments: assignments.iter().flatten().map(Vec::as_slice).collect(),
                     overrides: &topic.overrides,
                 };
-                self.place(image, &wanted, records)?;
+                self.place(image, &wanted, loads.as_mut(), records)?;
                 records.push(MetadataRecord::Partitions {
                     topic_id: topic.id.0,
                     total: *total as u32,

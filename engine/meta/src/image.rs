@@ -19,7 +19,7 @@ use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
 use highwater_base::{CoreId, NodeId, Offset, PartitionIndex, TopicId};
 use highwater_consensus::Partition;
 use highwater_groups::OFFSETS_TOPIC;
-use highwater_membership::{Change, Cluster, Record};
+use highwater_membership::{Change, Cluster, Record, core_of_slot};
 
 use super::METADATA_TOPIC;
 use super::record::MetadataRecord;
@@ -301,8 +301,7 @@ impl Image {
         Effect::Reconfigure { topic: id }
     }
 
-    /// On this node a partition belongs to the core with this number, modulo their count. `None` when other
-    /// nodes have it.
+    /// The slot that selects a partition's core on this node. `None` when other nodes have it.
     #[must_use]
     pub fn core_slot(&self, topic: &Topic, partition: u32) -> Option<u32> {
         let replicas = self.cluster.partition(topic.partition(partition));
@@ -317,7 +316,7 @@ impl Image {
     #[must_use]
     pub fn core_of(&self, topic: &Topic, partition: u32, cores: usize) -> Option<CoreId> {
         let slot = self.core_slot(topic, partition)?;
-        Some(CoreId((slot as usize % cores) as u16))
+        Some(core_of_slot(slot, cores))
     }
 
     fn drop_topic(&mut self, topic_id: TopicId) -> Effect {

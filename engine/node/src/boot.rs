@@ -19,6 +19,7 @@ use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::metadata::snapshots::METADATA_RECORDS_MAX;
 use highwater_broker::shard::Shard;
+use highwater_broker::shard::shared_limits::SharedLimits;
 use highwater_gossip::discovery::Voter;
 use highwater_meta::config::node::LISTEN_ALLOWED;
 use highwater_meta::config::{Advertise, IdlePolicy, IoDriverChoice, NodeConfig};
@@ -32,8 +33,6 @@ use highwater_store::{Barrier, LedgerImage, Superblock};
 
 use crate::{barrier, configuration, logging, spares};
 
-/// Connections to other nodes: two between each pair of cores while both have dialled.
-const PEER_CONNECTIONS_MAX: usize = 1024;
 /// Enough for a startup and for thousands of metadata changes on a full disk.
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
 /// A slice of the work that concerns all logs of a core takes a few milliseconds.
@@ -94,6 +93,7 @@ pub struct ShardFactory {
     /// Only in a cluster of several nodes.
     cluster: Option<ClusterStart>,
     direct_io: bool,
+    pub limits: SharedLimits,
     handoff: MetadataHandoff,
     /// Cores that have recovered their share.
     recovered: AtomicUsize,
@@ -150,6 +150,11 @@ impl ShardFactory {
             })
         });
         Ok(ShardFactory {
+            limits: SharedLimits::new(
+                cluster
+                    .as_ref()
+                    .map_or(0, |_| highwater_reactor::peer_capacity()),
+            ),
             cluster: cluster.transpose()?,
             identity,
             ledgers,
@@ -176,7 +181,8 @@ impl ShardFactory {
         {
             self.handoff.publish(Err(error.clone()));
         }
-        let shard = result?;
+        let mut shard = result?;
+        self.limits.apply_to(&mut shard);
         let cores = self.identity.cores;
         if self.recovered.fetch_add(1, Ordering::AcqRel) + 1 == cores {
             self.take_over(cores)?;
@@ -367,10 +373,11 @@ pub fn reactor_config(
     config: &NodeConfig,
     probe: &DiskProbe,
     cores: usize,
-    is_cluster: bool,
+    limits: &SharedLimits,
 ) -> ReactorConfig {
     ReactorConfig {
-        peer_connections_max: if is_cluster { PEER_CONNECTIONS_MAX } else { 0 },
+        peer_connections_max: limits.peer_capacity,
+        peer_limit: limits.peer_limit.clone(),
         peer_frame_bytes_max: highwater_peer::FRAME_BYTES_MAX,
         // A machine without power answers nobody; whoever dials it tries again.
         peer_connect_timeout: Duration::from_millis(config.node_timeout_ms as u64) * 5 / 6,

@@ -82,7 +82,7 @@ pub fn serve(
     let reactor = ReactorConfig {
         pulse,
         security: security.transport,
-        ..boot::reactor_config(&config, &probe, cores, is_cluster)
+        ..boot::reactor_config(&config, &probe, cores, &factory.limits)
     };
     let console = crate::ops::start_console(&config, &node).map_err(BootError::of)?;
     let ending = highwater_reactor::run(

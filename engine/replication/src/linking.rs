@@ -10,6 +10,21 @@ use crate::isolation::Contact;
 use crate::replicator::Replicator;
 
 impl Replicator {
+    /// Adapts the lanes and their limits to the registered nodes and to the slots in use.
+    pub(crate) fn plan_links<M>(&mut self, step: &mut Step<'_, M>) {
+        let others = step
+            .cluster
+            .nodes()
+            .filter(|it| it.incarnation.node != self.local.me.node);
+        let cores = Vec::from_iter(others.map(|it| it.registration.cores));
+        if let Err(shortage) = self.links.plan(step.now, step.cluster.slot_kinds(), &cores)
+            && self.is_first()
+        {
+            step.effects
+                .push_back(Effect::PeerRejected(shortage.to_string()));
+        }
+    }
+
     pub(crate) fn handle_link_events<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
         if !self.heard.is_empty() {
             for event in std::mem::take(&mut self.heard) {

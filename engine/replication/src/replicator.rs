@@ -333,6 +333,9 @@ impl Replicator {
             let out = &mut self.local.out;
             control.applied(step.now, step.cluster, record, change, out);
         }
+        if let Some(Change::Registered(_) | Change::Removed(_) | Change::Finalized) = change {
+            self.plan_links(step);
+        }
         match change {
             Some(Change::Registered(node)) if node == self.local.me.node => {
                 let known = step.cluster.node(node).expect("it has registered");
@@ -381,6 +384,10 @@ impl Replicator {
     /// Does what is due.
     pub fn tick<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
         self.excuse_stall(step.now);
+        // After a startup, and when the last partition with a modulo slot is deleted.
+        if self.links.planned_kinds() != Some(step.cluster.slot_kinds()) {
+            self.plan_links(step);
+        }
         self.check_health(step);
         self.update_windows();
         let (now, out) = (step.now, &mut self.local.out);

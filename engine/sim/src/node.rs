@@ -13,6 +13,7 @@ use highwater_broker::cluster::vote_file::recover_state;
 use highwater_broker::identity::NodeIdentity;
 use highwater_broker::metadata::snapshots::METADATA_RECORDS_MAX;
 use highwater_broker::shard::Shard;
+use highwater_broker::shard::shared_limits::SharedLimits;
 use highwater_gossip::discovery::{Admission, Applicant, Voter};
 use highwater_gossip::seeker::{Seeker, Start};
 use highwater_meta::config::NodeConfig;
@@ -318,6 +319,8 @@ impl Node {
             };
             shards.push(recover_shard(CoreId(core), disk, &facts, metadata)?);
         }
+        let limits = SharedLimits::new(usize::MAX);
+        shards.iter_mut().for_each(|shard| limits.apply_to(shard));
         superblock.mark_serving(disk, run, cores as u16)?;
         forget_former_process(disk, cores)?;
         Ok(shards)

@@ -34,4 +34,4 @@ mod links;
 mod redial;
 
 pub use link::{Backlog, Link, RECEIPT};
-pub use links::{Event, Identity, Links, Peer, Process, Received};
+pub use links::{Event, Identity, Links, Peer, Process, Received, Shortage};

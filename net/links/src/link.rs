@@ -180,6 +180,11 @@ impl Link {
         is_silent
     }
 
+    /// Marks the link as being closed. Returns false if it already was.
+    pub(crate) fn retire(&mut self) -> bool {
+        std::mem::replace(&mut self.heard_ns, u64::MAX) != u64::MAX
+    }
+
     /// The other end has answered a question with [`RECEIPT`].
     pub fn confirm(&mut self, receipt: u64) {
         while let Some((bytes, _)) = self.receipts.front().copied()

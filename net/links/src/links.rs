@@ -2,6 +2,9 @@
 
 mod addresses;
 mod greeting;
+mod lanes;
+
+pub use lanes::Shortage;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -137,6 +140,9 @@ struct Known {
     target: Target,
     /// The data lane between two cores 0 is dialled only while a control lane shows that both have one.
     is_held: bool,
+    /// The two cores share no slots. Only the end that has dialled closes the link, because the other end
+    /// may have dialled on newer metadata.
+    is_surplus: bool,
     /// Where it listens, if it is to be dialled.
     address: Option<SocketAddr>,
     redial: Redial,
@@ -191,6 +197,7 @@ pub struct Links {
     /// A few; they are searched.
     known: Vec<Known>,
     hosts: BTreeMap<NodeId, addresses::Host>,
+    lanes: lanes::Lanes,
     greetings: Vec<Greeting>,
     /// Connections that have lost to a simultaneous dial of the other end, and when they are closed.
     /// The other end closes them first: if this one did, it could see no link at all for a moment.
@@ -214,6 +221,7 @@ impl Links {
             me,
             known: Vec::new(),
             hosts: BTreeMap::new(),
+            lanes: lanes::Lanes::default(),
             greetings: Vec::new(),
             superseded: Vec::new(),
             reported: Vec::new(),
@@ -258,6 +266,7 @@ impl Links {
             self.known.push(Known {
                 target,
                 is_held: are_first && !target.is_control,
+                is_surplus: false,
                 address: None,
                 redial: Redial::default(),
                 link: None,
@@ -407,25 +416,15 @@ impl Links {
 
     /// Dials who is due, says that this end is there, and closes connections on which nobody speaks.
     pub fn tick<M>(&mut self, now: Now, out: &mut Outbox<M>) {
+        self.dial(now, out);
         for known in &mut self.known {
-            let is_due = known.dial_at_ns().is_some_and(|at_ns| now.reached(at_ns));
-            if let Some(address) = known.address.filter(|_| is_due) {
-                known.redial.due_ns = None;
-                if address.ip().is_unspecified() {
-                    known.redial.fail(now, &mut self.prng);
-                    self.hosts
-                        .entry(known.target.peer.node)
-                        .or_default()
-                        .is_in_doubt = true;
-                } else {
-                    out.connect(address, known.target.ticket());
-                }
-            }
             if let Some(link) = &mut known.link {
                 link.tick(now, out);
                 if link.time_out(now) {
                     let reason = "the other node is silent";
                     out.close(link.connection, lost(reason));
+                } else if known.is_surplus && link.dialled_by == self.me.node && link.retire() {
+                    out.close(link.connection, lost("the two cores share no partitions"));
                 }
             }
         }

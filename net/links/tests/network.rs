@@ -10,6 +10,7 @@ use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, Epoch, NodeId, Now};
 use highwater_consensus::Ballot;
 use highwater_links::{Event, Identity, Links, Peer, Received};
+use highwater_membership::SlotKinds;
 use highwater_peer::Entry;
 use highwater_port::{
     CloseReason, ConnectError, ConnectionId, ConnectionInfo, CoreGauges, Frame, FrameVerdict,
@@ -241,8 +242,13 @@ impl World {
 
     /// A process starts. It knows where the others listen, and by and by who has how many cores.
     fn start(&mut self, node: usize) {
+        let cores = 1 + self.prng.below(4) as u16;
+        self.start_with(node, cores);
+    }
+
+    fn start_with(&mut self, node: usize, cores: u16) {
         self.starts[node] += 1;
-        self.cores[node] = 1 + self.prng.below(4) as u16;
+        self.cores[node] = cores;
         let cores = (0..self.cores[node]).map(|core| self.core(node, CoreId(core)));
         let cores = cores.collect();
         self.machines.start(node, cores);
@@ -411,5 +417,34 @@ fn nodes_that_dial_each_other_at_once_never_lose_each_other() {
         let mut world = World::new(seed);
         world.run(200 * MS);
         assert_eq!(world.counts.gaps.get(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn with_range_slots_two_nodes_keep_at_most_as_many_links_as_they_have_cores() {
+    let mut world = World::new(1);
+    (0..NODES).for_each(|node| {
+        world.machines.kill(node);
+    });
+    world.cores.fill(0);
+    world.start_with(0, 23);
+    world.start_with(1, 24);
+    for (kinds, data_lanes) in [
+        (SlotKinds::Modulo, 23 * 24),
+        (SlotKinds::Range, 23 + 24 - 1),
+    ] {
+        for place in Vec::from_iter(world.machines.services().map(|(place, _)| place)) {
+            let other = world.cores[1 - place.machine];
+            let planned = world
+                .machines
+                .step(place, |core, now, _| core.links.plan(now, kinds, &[other]));
+            assert_eq!(planned, Some(Ok(())));
+        }
+        world.run(world.now_ns() + 1500 * MS);
+        assert_eq!(
+            world.machines.network.ends().count(),
+            2 * (data_lanes + 1),
+            "{kinds:?}"
+        );
     }
 }

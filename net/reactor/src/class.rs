@@ -47,6 +47,8 @@ pub(crate) struct Class {
     /// Connections of the process.
     open: Arc<AtomicUsize>,
     connections_max: usize,
+    /// See [`ReactorConfig::peer_limit`].
+    limit: Option<Arc<AtomicUsize>>,
     pub receive_budget: ReceiveBudget,
     counts: Cell<ClassCounts>,
 }
@@ -62,11 +64,14 @@ impl Classes {
                 config.connections_max,
                 config.receive_bytes_max,
             ),
-            peers: Class::new(
-                open.peers,
-                config.peer_connections_max,
-                config.peer_receive_bytes_max,
-            ),
+            peers: Class {
+                limit: Some(Arc::clone(&config.peer_limit)),
+                ..Class::new(
+                    open.peers,
+                    config.peer_connections_max,
+                    config.peer_receive_bytes_max,
+                )
+            },
         }
     }
 
@@ -74,7 +79,7 @@ impl Classes {
     pub fn admit(&self, info: &ConnectionInfo) -> Result<(), Full> {
         let class = self.of(info.class);
         if !class.admit() {
-            return Err(Full("connections_max", class.connections_max));
+            return Err(Full("connections_max", class.connections_max()));
         }
         if self.count_address(info, 1) > self.per_address_max {
             self.leave(info);
@@ -121,6 +126,7 @@ impl Class {
         Class {
             open,
             connections_max,
+            limit: None,
             receive_budget: ReceiveBudget::new(receive_bytes_max),
             counts: Cell::default(),
         }
@@ -129,7 +135,7 @@ impl Class {
     /// Takes a place for one more connection; false, and counted, when there is none.
     pub fn admit(&self) -> bool {
         let before = self.open.fetch_add(1, Ordering::Relaxed);
-        if before < self.connections_max {
+        if before < self.connections_max() {
             return true;
         }
         self.leave();
@@ -149,7 +155,11 @@ impl Class {
     }
 
     pub fn connections_max(&self) -> usize {
-        self.connections_max
+        let limit = self
+            .limit
+            .as_ref()
+            .map_or(usize::MAX, |it| it.load(Ordering::Relaxed));
+        self.connections_max.min(limit)
     }
 
     pub fn count(&self, add: impl FnOnce(&mut ClassCounts)) {
@@ -192,5 +202,20 @@ mod tests {
         );
         let refused = cores.map(|core| core.of(clients).counts().connections_refused);
         assert_eq!(refused, [0, 1]);
+    }
+
+    #[test]
+    fn the_service_moves_the_limit_of_peers_within_their_descriptors() {
+        let config = ReactorConfig {
+            peer_connections_max: 5,
+            ..ReactorConfig::default()
+        };
+        let classes = Classes::new(&config, OpenConnections::default());
+        let peers = classes.of(ConnectionClass::Peer);
+        for (limit, open) in [(2, 2), (4, 4), (9, 5)] {
+            config.peer_limit.store(limit, Ordering::Relaxed);
+            while peers.admit() {}
+            assert_eq!(peers.open(), open);
+        }
     }
 }

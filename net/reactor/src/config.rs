@@ -3,6 +3,8 @@
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use highwater_base::CoreId;
@@ -104,6 +106,8 @@ pub struct ReactorConfig {
     /// Connections with other nodes of the whole process, whichever side connected; those under way
     /// count. Their descriptors are set aside before clients get any. By default there are none.
     pub peer_connections_max: usize,
+    /// A lower limit, which the service adapts to its cluster.
+    pub peer_limit: Arc<AtomicUsize>,
     /// What `receive_bytes_max` is for clients.
     pub peer_receive_bytes_max: usize,
     /// Largest frame of a connection that this node has made; a listener has its own bound.
@@ -156,6 +160,7 @@ impl Default for ReactorConfig {
             reserve_bytes_max: 0,
             peer_greeting_bytes_max: usize::MAX,
             peer_connections_max: 0,
+            peer_limit: Arc::new(AtomicUsize::new(usize::MAX)),
             peer_receive_bytes_max: 128 * 1024 * 1024,
             peer_frame_bytes_max: 100 * 1024 * 1024,
             peer_connect_timeout: Duration::from_secs(10),

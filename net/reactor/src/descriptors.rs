@@ -14,6 +14,28 @@ const FILES_PER_CORE_MIN: usize = 64;
 /// Connections with which a node is of any use.
 const CONNECTIONS_MIN: usize = 16;
 
+/// The fewest and the most peer connections that a member of a cluster provides for.
+const PEERS_MIN: usize = 1024;
+const PEERS_MAX: usize = 65_536;
+/// The buffers and tasks of a peer connection while its frames are small.
+const PEER_BYTES: u64 = 32 << 10;
+
+/// The peer connections that this process can afford: they may take an eighth of its descriptors and a
+/// sixteenth of its memory. The descriptors are set aside at startup, so the cluster can grow while clients
+/// use all of theirs.
+#[must_use]
+pub fn peer_capacity() -> usize {
+    peers_within(
+        raise_limit(),
+        crate::memory_limit().map_or(u64::MAX, |it| it.bytes),
+    )
+}
+
+fn peers_within(descriptors: usize, memory_bytes: u64) -> usize {
+    let by_memory = (memory_bytes / 16 / PEER_BYTES) as usize;
+    (descriptors / 8).min(by_memory).clamp(PEERS_MIN, PEERS_MAX)
+}
+
 /// Uses as many descriptors as the system allows; how many that is.
 pub(crate) fn raise_limit() -> usize {
     let mut limit = libc::rlimit {
@@ -195,5 +217,13 @@ mod tests {
                 assert!(files >= FILES_PER_CORE_MIN && connections >= 1);
             }
         }
+    }
+
+    #[test]
+    fn peers_get_a_share_of_the_descriptors_and_of_the_memory() {
+        assert_eq!(peers_within(4096, 256 << 30), PEERS_MIN);
+        assert_eq!(peers_within(65_536, 256 << 30), 8192);
+        assert_eq!(peers_within(65_536, 2 << 30), 4096);
+        assert_eq!(peers_within(usize::MAX, u64::MAX), PEERS_MAX);
     }
 }

@@ -87,7 +87,7 @@ pub use allocations::{CountingAllocator, thread_allocations};
 pub use boot_disk::OsBootDisk;
 pub use clock::{now, random_bytes};
 pub use config::{Deal, DirectIo, Idle, IoDriver, ListenerConfig, ReactorConfig};
-pub use descriptors::{DescriptorBudget, TooFewDescriptors, require_descriptors};
+pub use descriptors::{DescriptorBudget, TooFewDescriptors, peer_capacity, require_descriptors};
 pub use driver::{DriversInUse, drivers_in_use};
 pub use lock::{DirLock, LockError, lock_data_dir, lock_for_inspection};
 pub use memory_limit::memory_limit;

@@ -21,7 +21,7 @@ pub const FUNCTION_LINES_MAX: usize = 70;
 /// What each crate may depend on among ours.
 pub const EDGES: &[(&str, &[&str])] = &[
     ("highwater-base", &[]),
-    ("highwater-balancer", &[]),
+    ("highwater-balancer", &["highwater-membership"]),
     ("highwater-store", &["highwater-base"]),
     ("highwater-wire", &["highwater-base"]),
     ("highwater-groups", &["highwater-base", "highwater-wire"]),

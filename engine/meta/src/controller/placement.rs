@@ -6,8 +6,8 @@ use std::ops::Range;
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId, PartitionIndex, TopicId};
-use highwater_membership::place;
 use highwater_membership::version::BALANCER;
+use highwater_membership::{CoreLoads, place};
 
 use super::{ChangeError, Controller, NewTopic, refuse};
 use crate::config::shared::automatic_replication_factor;
@@ -199,6 +199,7 @@ impl Controller {
         &self,
         image: &Image,
         wanted: &Wanted<'_>,
+        loads: Option<&mut CoreLoads>,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<u16, ChangeError> {
         if !self.config.is_cluster {
@@ -213,7 +214,7 @@ impl Controller {
         let slots = (wanted.first_slot, wanted.first_slot.saturating_add(count));
         let mut fit = nodes.clone();
         fit.retain(|node| !self.unfit_nodes.contains(&node.0.0));
-        let Some(placed) = place(&fit, factor, slots).or_else(|| place(&nodes, factor, slots))
+        let Some(mut placed) = place(&fit, factor, slots).or_else(|| place(&nodes, factor, slots))
         else {
             return refuse(
                 ErrorCode::InvalidReplicationFactor,
@@ -223,14 +224,17 @@ impl Controller {
                 ),
             );
         };
+        for (placed, brokers) in placed.iter_mut().zip(&wanted.assignments) {
+            placed.replicas = brokers.iter().copied().map(NodeId).collect();
+        }
+        if let Some(loads) = loads {
+            loads.spread(&mut placed);
+        }
         let placed = placed.into_iter().map(|placed| PlacedPartition {
             nodes: placed.replicas.into_iter().map(|node| node.0).collect(),
             core_slot: placed.core_slot,
         });
-        let mut partitions: Vec<PlacedPartition> = placed.collect();
-        for (placed, brokers) in partitions.iter_mut().zip(&wanted.assignments) {
-            placed.nodes = brokers.to_vec();
-        }
+        let partitions: Vec<PlacedPartition> = placed.collect();
         let factor = partitions
             .first()
             .map_or(factor, |placed| placed.nodes.len());
@@ -287,7 +291,8 @@ fn min_insync(overrides: &[(String, String)], image: &Image) -> u32 {
 #[cfg(test)]
 mod tests {
     use highwater_base::DiskId;
-    use highwater_membership::{Record, Registration};
+    use highwater_membership::version::CORE_RANGES;
+    use highwater_membership::{Record, Registration, SlotKinds};
 
     use super::*;
     use crate::change::{
@@ -556,5 +561,29 @@ mod tests {
             dynamic.value(Layer::Node(node), "log.retention.ms")
         };
         assert_eq!([1, 2, 3].map(retention), [None, Some("2000"), Some("3000")]);
+    }
+
+    #[test]
+    fn only_partitions_created_after_the_upgrade_get_range_slots() {
+        let (mut controller, mut image) = cluster_of(3);
+        let slots = |image: &Image, name| {
+            let topic = image.topic_by_name(name).expect("created");
+            [0, 1, 2, 3].map(|it| image.core_slot(topic, it).expect("placed"))
+        };
+        image.apply(&MetadataRecord::VersionFinalized {
+            version: CORE_RANGES - 1,
+        });
+        run(&mut controller, &mut image, create("old", 3, &[]));
+        assert_eq!(image.cluster.slot_kinds(), SlotKinds::Modulo);
+        image.apply(&MetadataRecord::VersionFinalized {
+            version: CORE_RANGES,
+        });
+        run(&mut controller, &mut image, create("new", 3, &[]));
+        assert_eq!(slots(&image, "old"), [0, 0, 0, 1]);
+        assert_eq!(slots(&image, "new").map(|slot| slot >> 31), [1; 4]);
+        assert_eq!(image.cluster.slot_kinds(), SlotKinds::Both);
+        let topic_id = image.topic_by_name("old").expect("created").id.0;
+        image.apply(&MetadataRecord::TopicDeleted { topic_id });
+        assert_eq!(image.cluster.slot_kinds(), SlotKinds::Range);
     }
 }

@@ -5,10 +5,10 @@
 
 use std::net::SocketAddr;
 
-use highwater_base::{CoreId, NodeId, Now};
+use highwater_base::{NodeId, Now};
 use highwater_port::Outbox;
 
-use super::{Known, Links, Peer, Target};
+use super::{Known, Links};
 use crate::redial::Redial;
 
 /// The least time between two lookups of one name.
@@ -21,6 +21,7 @@ pub(super) struct Host {
     name: Option<String>,
     /// The address in the metadata.
     announced: Option<SocketAddr>,
+    pub cores: u16,
     pub is_in_doubt: bool,
     /// `u64::MAX` during a lookup.
     look_up_at_ns: u64,
@@ -46,7 +47,7 @@ impl Host {
 }
 
 impl Known {
-    fn move_to(&mut self, now: Now, address: SocketAddr) {
+    pub(super) fn move_to(&mut self, now: Now, address: SocketAddr) {
         if self.address.replace(address) != Some(address) && self.link.is_none() {
             self.redial = Redial::now(now);
         }
@@ -58,26 +59,14 @@ impl Links {
     /// are dialled until they are linked.
     pub fn know(&mut self, now: Now, node: NodeId, address: SocketAddr, cores: u16) {
         assert!(node != self.me.node, "a node has no link to itself");
-        self.hosts.entry(node).or_default().announce(address);
+        let host = self.hosts.entry(node).or_default();
+        host.announce(address);
+        host.cores = cores;
         let address = self
             .address(node)
             .filter(|_| address.ip().is_unspecified())
             .unwrap_or(address);
-        let (core, common) = (self.me.core.0, common_divisor(self.me.cores, cores));
-        let is_wanted = |other: u16| other < cores && other % common == core % common;
-        for known in &mut self.known {
-            if known.target.peer.node == node && !is_wanted(known.target.peer.core.0) {
-                known.address = None;
-            }
-        }
-        let control = (core == 0).then(|| Target::control(node));
-        let wanted = (0..cores).filter(|other| is_wanted(*other)).map(CoreId);
-        for target in control
-            .into_iter()
-            .chain(wanted.map(|core| Target::data(Peer { node, core })))
-        {
-            self.known_or_new(target).move_to(now, address);
-        }
+        self.choose_lanes(now, node, address);
     }
 
     /// A node has left for good: it is dialled no more, and may come back with another disk.
@@ -121,6 +110,26 @@ impl Links {
         dialled.for_each(|it| it.move_to(now, address));
     }
 
+    /// Dials the lanes that are due.
+    pub(super) fn dial<M>(&mut self, now: Now, out: &mut Outbox<M>) {
+        for at in 0..self.known.len() {
+            let known = &self.known[at];
+            let is_due = known.dial_at_ns().is_some_and(|at_ns| now.reached(at_ns));
+            let Some(address) = known.address.filter(|_| is_due) else {
+                continue;
+            };
+            let target = known.target;
+            let is_unresolved = address.ip().is_unspecified();
+            if is_unresolved || !self.has_room_for(target) {
+                self.known[at].redial.fail(now, &mut self.prng);
+                self.hosts.entry(target.peer.node).or_default().is_in_doubt |= is_unresolved;
+            } else {
+                self.known[at].redial.due_ns = None;
+                out.connect(address, target.ticket());
+            }
+        }
+    }
+
     pub(super) fn look_up_names<M>(&mut self, now: Now, out: &mut Outbox<M>) {
         for host in self
             .hosts
@@ -150,14 +159,4 @@ impl Links {
             }
         }
     }
-}
-
-/// The largest one of two numbers of cores. A partition's core on a node is its slot modulo their count,
-/// so two cores have partitions in common when this divides the difference of their numbers.
-fn common_divisor(one: u16, other: u16) -> u16 {
-    let (mut larger, mut smaller) = (one.max(1), other.max(1));
-    while smaller > 0 {
-        (larger, smaller) = (smaller, larger % smaller);
-    }
-    larger
 }

@@ -185,6 +185,9 @@ impl Links {
             let missing = || CloseReason::new("it is for a core that this node does not have");
             return is_here.then_some(Some(theirs.to_core)).ok_or_else(missing);
         }
+        if !self.has_room_for(target) {
+            return Err(lost("this core has reached its limit of data lanes"));
+        }
         self.admit(greeting, (target, &theirs), out, events)?;
         let dialled_by = greeting.dialled.map_or(theirs.node, |_| self.me.node);
         let process = Process {
