@@ -174,13 +174,17 @@ mod tests {
         counts
     }
 
-    /// No core differs from its node's mean by more than one partition after rounding, and `percent`.
+    /// Each core is within two partitions and `percent` of its node's mean; with 0, as near as possible.
     fn assert_even(placed: &[Placed], cluster: &[u16], replicas: usize, percent: f64) {
         for (node, cores) in (0..).zip(cluster) {
             let counts = per_core(placed, node, *cores, replicas);
             let mean = counts.iter().sum::<usize>() as f64 / f64::from(*cores);
-            let is_near =
-                |count: &usize| (*count as f64 - mean).abs() < 2.0 + mean * percent / 100.0;
+            let allowed = if percent > 0.0 {
+                2.0 + mean * percent / 100.0
+            } else {
+                1.0
+            };
+            let is_near = |count: &usize| (*count as f64 - mean).abs() < allowed;
             assert!(
                 counts.iter().all(is_near),
                 "{cluster:?}, first {replicas} replicas: {counts:?}"
@@ -208,7 +212,7 @@ mod tests {
             for size in [6, 24, 50, 288, 12_000] {
                 let placed = topics(cluster, 50, 1, size);
                 assert_even(&placed, cluster, 1, if size < 12_000 { 0.0 } else { 5.0 });
-                assert_even(&placed, cluster, 3, 25.0);
+                assert_even(&placed, cluster, 3, 15.0);
             }
         }
     }
@@ -218,8 +222,8 @@ mod tests {
         for cluster in CLUSTERS {
             for size in [1, 2, 3, 4, 6, 8, 12] {
                 let placed = topics(cluster, 50, 3600 / size, size);
-                assert_even(&placed, cluster, 1, if size == 1 { 0.0 } else { 25.0 });
-                assert_even(&placed, cluster, 3, 25.0);
+                assert_even(&placed, cluster, 1, if size == 1 { 0.0 } else { 15.0 });
+                assert_even(&placed, cluster, 3, 15.0);
             }
         }
     }
@@ -228,8 +232,8 @@ mod tests {
     fn partitions_stay_spread_when_nodes_get_other_numbers_of_cores() {
         for (before, after) in [(1, 8), (12, 24), (12, 11), (64, 31)] {
             let placed = topics(&[before; 3], 0, 1, 576);
-            assert_even(&placed, &[after; 3], 1, 25.0);
-            assert_even(&placed, &[after; 3], 3, 25.0);
+            assert_even(&placed, &[after; 3], 1, 15.0);
+            assert_even(&placed, &[after; 3], 3, 15.0);
         }
     }
 
