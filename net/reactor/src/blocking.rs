@@ -2,7 +2,8 @@
 //! syncing directories), on helper threads for the whole process.
 //!
 //! Each kind of work has its own: the first records of a new leader wait for a file, and a vote for a small
-//! one, while giving back the blocks of the former segment can take a tenth of a second.
+//! one, while giving back the blocks of the former segment can take a tenth of a second. Votes also
+//! share no thread and no lock with the index files that thousands of segments may write at once.
 
 use highwater_base::mutants::mutant;
 use std::ffi::CString;
@@ -25,6 +26,15 @@ use crate::reserve::Reserve;
 
 /// Threads that create segments. The filesystem commits their syncs together.
 const CREATING_THREADS: usize = 4;
+
+/// The directory with second copies of the vote and the superblock.
+const SPARE_DIRECTORY: &str = "spare";
+
+/// Whether a file holds state of the whole node, such as its vote. Its directory is never removed.
+fn is_node_state(path: &Path, data_dir: &Path) -> bool {
+    let directory = path.strip_prefix(data_dir).ok().and_then(Path::parent);
+    directory.is_some_and(|it| it == Path::new("") || it == Path::new(SPARE_DIRECTORY))
+}
 
 /// What the helper does.
 #[derive(Debug)]
@@ -66,7 +76,9 @@ pub(crate) struct Job {
 pub(crate) struct Helpers {
     creating: Sender<Job>,
     small_files: Sender<Job>,
+    node_state: Sender<Job>,
     tidying: Sender<Job>,
+    shared: Arc<Shared>,
 }
 
 /// Where a core sends jobs.
@@ -78,7 +90,10 @@ pub(crate) struct BlockingHandle {
 
 impl BlockingHandle {
     pub fn submit(&self, token: DiskToken, task: Task) {
-        let helper = match task {
+        let helper = match &task {
+            Task::WriteWhole { path, .. } if is_node_state(path, &self.helpers.shared.data_dir) => {
+                &self.helpers.node_state
+            }
             Task::Create {
                 is_essential: false,
                 ..
@@ -131,7 +146,9 @@ pub(crate) fn start(config: &ReactorConfig) -> io::Result<Helpers> {
     Ok(Helpers {
         creating: start_pool(CREATING_THREADS)?,
         small_files: start_pool(1)?,
+        node_state: start_pool(1)?,
         tidying: start_pool(1)?,
+        shared,
     })
 }
 
@@ -139,6 +156,9 @@ fn serve(jobs: &Mutex<Receiver<Job>>, shared: &Shared) {
     let next = || jobs.lock().ok()?.recv().ok();
     while let Some(job) = next() {
         let result = match &job.task {
+            Task::WriteWhole { path, .. } if is_node_state(path, &shared.data_dir) => {
+                perform(&job.task, shared)
+            }
             Task::Rename { from: path, .. } | Task::Remove { path } if path.is_dir() => {
                 let _guard = shared.tree.write();
                 perform(&job.task, shared)
@@ -205,7 +225,11 @@ fn perform(task: &Task, shared: &Shared) -> io::Result<()> {
             truncate(path, *size_bytes)
         }
         Task::WriteWhole { path, bytes } => {
-            reserve.run_essential(bytes.len() as u64, || write_whole(path, bytes))
+            // Only this thread creates such a directory, so one that exists is durable.
+            let has_directory =
+                is_node_state(path, &shared.data_dir) && path.parent().is_some_and(Path::is_dir);
+            let write = if has_directory { replace } else { write_whole };
+            reserve.run_essential(bytes.len() as u64, || write(path, bytes))
         }
         Task::Rename { from, to } => reserve.run_essential(0, || rename(from, to)),
         Task::Remove { path } => remove(path),
@@ -304,6 +328,10 @@ pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         create_directories(parent)?;
     }
+    replace(path, bytes)
+}
+
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut aside = path.as_os_str().to_owned();
     aside.push(".new");
     let aside = PathBuf::from(aside);
@@ -460,5 +488,47 @@ mod tests {
         let error = move_by_link(&moved, &old).expect_err("the name is taken");
         assert_eq!(error.raw_os_error(), Some(libc::EEXIST));
         fs::remove_dir_all(&root).expect("it is there");
+    }
+
+    #[test]
+    fn a_vote_is_written_while_index_files_wait() {
+        let root = std::env::temp_dir().join(format!("highwater-vote-{}", std::process::id()));
+        let config = ReactorConfig {
+            data_dir: root.clone(),
+            ..ReactorConfig::default()
+        };
+        let handle = BlockingHandle {
+            helpers: start(&config).unwrap(),
+            doorbell: Arc::new(Doorbell::new().unwrap()),
+        };
+        let mut done = Vec::new();
+        let mut wait_for = |count| {
+            let deadline_ns = crate::now().plus_ms(30_000);
+            while done.len() < count && !crate::now().reached(deadline_ns) {
+                std::thread::sleep(std::time::Duration::from_millis(1));
+                let mut more = Vec::new();
+                handle.doorbell.take_completions(&mut more);
+                done.extend(
+                    more.iter()
+                        .filter(|it| it.result.is_ok())
+                        .map(|it| it.token.0),
+                );
+            }
+            done.clone()
+        };
+        let removal_of_a_topic = handle.helpers.shared.tree.write();
+        for (token, name) in (0..).zip(["topics/a/0/0.index", "vote", "spare/vote"]) {
+            handle.submit(
+                DiskToken(token),
+                Task::WriteWhole {
+                    path: root.join(name),
+                    bytes: vec![1],
+                },
+            );
+        }
+        assert_eq!(wait_for(2), [1, 2]);
+        drop(removal_of_a_topic);
+        assert_eq!(wait_for(3), [1, 2, 0]);
+        fs::remove_dir_all(&root).unwrap();
     }
 }
