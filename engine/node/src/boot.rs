@@ -31,6 +31,7 @@ use highwater_reactor::{
 use highwater_store::journal::{self, Replayed};
 use highwater_store::{Barrier, LedgerImage, Superblock};
 
+use crate::cpus::CpuChoice;
 use crate::{barrier, configuration, logging, spares};
 
 /// Enough for a startup and for thousands of metadata changes on a full disk.
@@ -369,10 +370,10 @@ pub fn hold_addresses(
 
 /// The reactor's settings for a node.
 #[must_use]
-pub fn reactor_config(
+pub(crate) fn reactor_config(
     config: &NodeConfig,
     probe: &DiskProbe,
-    cores: usize,
+    cpus: CpuChoice,
     limits: &SharedLimits,
 ) -> ReactorConfig {
     ReactorConfig {
@@ -381,14 +382,14 @@ pub fn reactor_config(
         peer_frame_bytes_max: highwater_peer::FRAME_BYTES_MAX,
         // A machine without power answers nobody; whoever dials it tries again.
         peer_connect_timeout: Duration::from_millis(config.node_timeout_ms as u64) * 5 / 6,
-        cores,
+        cores: cpus.cores,
         io_driver: match config.io_driver {
             IoDriverChoice::Auto => IoDriver::Auto,
             IoDriverChoice::IoUring => IoDriver::IoUring,
             IoDriverChoice::Epoll => IoDriver::Epoll,
         },
-        pin: config.pin_cores,
-        first_core: config.first_core,
+        pin: cpus.pinned.is_some(),
+        cpus: cpus.pinned.unwrap_or_default(),
         idle: match config.idle {
             IdlePolicy::Spin => Idle::Spin,
             IdlePolicy::Adaptive => Idle::Adaptive {

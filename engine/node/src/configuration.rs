@@ -75,3 +75,11 @@ pub fn machine_name() -> String {
         name => name.to_string(),
     }
 }
+
+/// A data directory, or the directory in which it would be created.
+pub(crate) fn nearest_existing(data_dir: &Path) -> &Path {
+    data_dir
+        .ancestors()
+        .find(|it| it.exists())
+        .unwrap_or(Path::new("."))
+}

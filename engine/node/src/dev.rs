@@ -65,7 +65,7 @@ pub struct DevArgs {
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// CPU cores to use; 0 = all.
+    /// CPU cores to use; 0 = as many as `serve` uses.
     #[arg(long, value_name = "N", default_value_t = 1)]
     cores: usize,
     /// Any configuration key, as for `serve`. May be repeated.
@@ -75,7 +75,15 @@ pub struct DevArgs {
 
 /// Removes the directory when the node has ended.
 #[derive(Debug)]
-struct ThrowAway(PathBuf);
+pub(crate) struct ThrowAway(pub PathBuf);
+
+impl ThrowAway {
+    /// Names a directory for this process, and removes those that killed processes have left.
+    pub fn within(parent: &Path) -> ThrowAway {
+        remove_left_behind(parent);
+        ThrowAway(parent.join(format!("{DIRECTORY_PREFIX}{}", std::process::id())))
+    }
+}
 
 impl Drop for ThrowAway {
     fn drop(&mut self) {
@@ -155,10 +163,7 @@ fn greeting(address: impl std::fmt::Display, data_dir: &Path) -> String {
 /// # Errors
 /// A start that failed, in a sentence with the remedy.
 pub fn run(args: &DevArgs) -> Result<(), String> {
-    let parent = parent_of(args)?;
-    remove_left_behind(&parent);
-    let name = format!("{DIRECTORY_PREFIX}{}", std::process::id());
-    let throw_away = ThrowAway(parent.join(name));
+    let throw_away = ThrowAway::within(&parent_of(args)?);
     let config = NodeConfig::load(None, [], &args.pairs(&throw_away.0))
         .map_err(|error| error.to_string())?;
     if config.data_dir != throw_away.0 {

@@ -1,15 +1,22 @@
 //! `highwater doctor`: checks the machine and prints what to change for safety and speed.
 
+mod device;
+mod hiccups;
+mod measure;
+mod trial;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use highwater_broker::memory_budget::{self, MemoryBudget};
 use highwater_meta::config::NodeConfig;
 use highwater_port::{MemoryLimit, VolumeSpace};
-use highwater_reactor::{DescriptorBudget, DiskProbe};
+use highwater_reactor::{DescriptorBudget, DiskProbe, Topology};
 use serde::Serialize;
 
+use crate::cpus::CpuChoice;
 use crate::security::{Material, open_ports};
 use crate::{barrier, output};
 
@@ -19,12 +26,19 @@ pub struct DoctorArgs {
     /// The data directory to check, or where it will be.
     #[arg(long, value_name = "DIR", default_value = "highwater-data")]
     pub data_dir: PathBuf,
-    /// Also check the security settings of this configuration file.
+    /// Also check the CPU and security settings of this configuration file.
     #[arg(short, long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// One JSON object instead of a table.
     #[arg(long)]
     pub json: bool,
+    /// Also measure scheduling hiccups, the device and a temporary broker. It puts the machine under load.
+    #[arg(long)]
+    pub measure: bool,
+    /// The duration of each of the five measurements.
+    #[arg(long, value_name = "S", default_value_t = 3, requires = "measure",
+        value_parser = clap::value_parser!(u64).range(1..=60))]
+    pub seconds: u64,
 }
 
 /// How a check came out.
@@ -259,13 +273,7 @@ fn check_journal(data_dir: &Path) -> Check {
 }
 
 fn check_disk(data_dir: &Path) -> Vec<Check> {
-    let mut existing = data_dir;
-    while !existing.exists() {
-        match existing.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => existing = parent,
-            _ => existing = Path::new("."),
-        }
-    }
+    let existing = crate::configuration::nearest_existing(data_dir);
     let probe = match highwater_reactor::probe_disk(existing) {
         Ok(probe) => probe,
         Err(error) => {
@@ -292,7 +300,7 @@ fn check_disk(data_dir: &Path) -> Vec<Check> {
 /// Open files with which a core reopens few: below the default bound, above what most topics need.
 const FILES_PER_CORE_PLENTY: usize = 8192;
 
-fn check_limits() -> Check {
+fn check_limits(cores: usize) -> Check {
     let limits = read_line("/proc/self/limits").unwrap_or_default();
     let name = "Max open files";
     let line = limits.lines().find_map(|line| line.strip_prefix(name));
@@ -303,7 +311,6 @@ fn check_limits() -> Check {
         Some(number) => number.parse().unwrap_or(0),
         None => 0,
     };
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     match NodeConfig::load(None, [], &[]) {
         Ok(config) => {
             check_descriptors(limit, cores, config.connections_max, config.open_files_max)
@@ -313,8 +320,7 @@ fn check_limits() -> Check {
 }
 
 /// What the broker takes with the defaults, against what it may.
-fn check_memory() -> Check {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+fn check_memory(cores: usize) -> Check {
     let config = match NodeConfig::load(None, [], &[]) {
         Ok(config) => config,
         Err(error) => return problem("memory", error.to_string(), "reinstall this binary"),
@@ -433,19 +439,43 @@ fn check_clock() -> Check {
 /// Runs all checks and prints them. Fails when one is a problem.
 #[must_use]
 pub fn run(args: &DoctorArgs) -> ExitCode {
+    // The check of security reports an invalid configuration.
+    let config = crate::configuration::load(args.config.as_deref(), &[])
+        .or_else(|_| NodeConfig::load(None, [], &[]));
+    let cpus = CpuChoice::new(
+        &config.expect("the defaults are valid"),
+        Topology::of_process(),
+    );
+    // Before any other thread starts, so that the measurement receives the signals.
+    let measured = args
+        .measure
+        .then(|| measure::run(&args.data_dir, &cpus, Duration::from_secs(args.seconds)));
     let mut checks = vec![check_kernel(), check_io_uring()];
     checks.extend(check_disk(&args.data_dir));
-    checks.push(check_limits());
-    checks.push(check_memory());
+    checks.push(check_limits(cpus.cores));
+    checks.push(check_memory(cpus.cores));
+    checks.push(ok("shards", cpus.to_string()));
     checks.extend(check_cpu());
     checks.push(check_clock());
     checks.push(check_security(args.config.as_deref()));
+    let mut json = serde_json::json!({});
+    match measured {
+        Some(Ok(measured)) => {
+            checks.extend(measured.checks());
+            json["measurements"] = serde_json::json!(measured);
+        }
+        Some(Err(error)) => checks.push(problem(
+            "measurement",
+            error.to_string(),
+            "it needs a writable directory with 1 GiB free, on which no node runs",
+        )),
+        None => {}
+    }
     let bad = checks.iter().any(|check| check.verdict == Verdict::Problem);
+    json["healthy"] = (!bad).into();
+    json["checks"] = serde_json::json!(checks);
     let text = match args.json {
-        true => format!(
-            "{}\n",
-            serde_json::json!({ "healthy": !bad, "checks": checks })
-        ),
+        true => format!("{json}\n"),
         false => checks.iter().map(Check::text).collect(),
     };
     let printed = output::print(&text);

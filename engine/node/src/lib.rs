@@ -12,6 +12,7 @@ mod cluster_file;
 pub mod cluster_format;
 pub mod cluster_recover;
 pub mod configuration;
+mod cpus;
 pub mod dev;
 mod discovery;
 pub mod doctor;
@@ -26,6 +27,7 @@ pub mod security;
 pub mod serve;
 mod spares;
 mod systemd;
+pub mod tune;
 pub mod watchdog;
 
 /// The version this build calls itself; one that can lack rules says so.

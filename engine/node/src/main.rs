@@ -13,7 +13,7 @@ use clap_complete::env::Shells;
 use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
 use highwater_node::cluster_recover::{self, RecoverArgs};
 use highwater_node::{
-    configuration, dev, doctor, log_tool, logging, output, security, serve, watchdog,
+    configuration, dev, doctor, log_tool, logging, output, security, serve, tune, watchdog,
 };
 use highwater_reactor::{Ending, Pulse};
 
@@ -60,6 +60,8 @@ enum Command {
     Dev(dev::DevArgs),
     /// Check kernel, filesystem, limits, CPU and clock, and say what to change.
     Doctor(doctor::DoctorArgs),
+    /// Print the commands that tune this machine for low latency. It changes nothing itself.
+    Tune(tune::TuneArgs),
     /// Create certificates, settings and a first user for a secure cluster.
     #[command(subcommand, after_help = security::init::HELP)]
     Security(security::init::SecurityCommand),
@@ -121,7 +123,7 @@ struct ServeArgs {
     /// Address clients connect to.
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// CPU cores to use, one shard each; 0 = all.
+    /// CPU cores to use, one shard each; 0 = the physical cores, less one per large NUMA node.
     #[arg(long, value_name = "N")]
     cores: Option<usize>,
     /// Identity of this node, also its Kafka broker id.
@@ -257,6 +259,10 @@ fn main() -> ExitCode {
         Command::Serve(args) => report(run_serve(&args)),
         Command::Dev(args) => report(dev::run(&args)),
         Command::Doctor(args) => doctor::run(&args),
+        Command::Tune(args) => match tune::script(&args) {
+            Ok(script) => output::print(&script),
+            Err(error) => report(Err(error)),
+        },
         Command::Security(command) => match security::init::run(&command) {
             Ok(done) => output::print(&done),
             Err(error) => report(Err(error.to_string())),

@@ -16,11 +16,14 @@ use highwater_meta::config::{Advertise, IoDriverChoice, NodeConfig};
 use highwater_ops::access::OpsSecurity;
 use highwater_ops::{Endpoint, MemoryPool, Node, NodeFacts};
 use highwater_port::MemoryLimit;
-use highwater_reactor::{DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig};
+use highwater_reactor::{
+    DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig, Topology, confine_helpers,
+};
 use highwater_store::{Superblock, SuperblockError};
 
 use crate::boot::{self, BootError, Membership, ShardFactory};
 use crate::cluster_file::{self, ClusterFile};
+use crate::cpus::CpuChoice;
 use crate::ops::{Shards, process_figures};
 use crate::own_address::OwnAddress;
 use crate::quarantine_count::quarantine_source;
@@ -42,7 +45,9 @@ pub fn serve(
     // The operations thread starts before the cores; signals are the reactor's all the same.
     highwater_reactor::hold_signals();
     let supervisor = &Supervisor::start().map_err(BootError::of)?;
-    let (mut config, cores) = fit_machine(&config)?;
+    let (mut config, cpus) = fit_machine(&config)?;
+    let cores = cpus.cores;
+    let _helpers = cpus.pinned.as_ref().and_then(confine_helpers);
     let material = Material::load(&config).map_err(BootError)?;
     let _lock = highwater_reactor::lock_data_dir(&config.data_dir).map_err(BootError::of)?;
     let ControlFlow::Continue(places) = identify(&mut config, &material, supervisor)? else {
@@ -82,7 +87,7 @@ pub fn serve(
     let reactor = ReactorConfig {
         pulse,
         security: security.transport,
-        ..boot::reactor_config(&config, &probe, cores, &factory.limits)
+        ..boot::reactor_config(&config, &probe, cpus, &factory.limits)
     };
     let console = crate::ops::start_console(&config, &node).map_err(BootError::of)?;
     let ending = highwater_reactor::run(
@@ -104,9 +109,11 @@ pub fn serve(
     Ok(ending)
 }
 
-/// The configuration as this machine can run it, and the number of shards.
-fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, usize), BootError> {
-    let cores = core_count(config)?;
+/// The configuration as this machine can run it, and its shards.
+fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, CpuChoice), BootError> {
+    let cpus = CpuChoice::new(config, Topology::of_process());
+    tracing::info!("{cpus}");
+    let cores = cpus.cores;
     highwater_reactor::require_descriptors(cores).map_err(BootError::of)?;
     if config.io_driver == IoDriverChoice::IoUring {
         // Before anything is written.
@@ -119,7 +126,8 @@ fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, usize), BootError> {
     let mut config = fit_memory(config, cores)?;
     // Clients see this path, and do not know where this process was started.
     config.data_dir = std::path::absolute(&config.data_dir).map_err(BootError::of)?;
-    Ok((config, cores))
+    config.pin_cores = cpus.pinned.is_some();
+    Ok((config, cpus))
 }
 
 /// The cores have written to the superblock since it was read.
@@ -249,18 +257,6 @@ fn memory_pools(budget: &MemoryBudget) -> Vec<MemoryPool> {
             bytes_max: bytes as u64,
         })
         .collect()
-}
-
-/// The number of shards: what is configured, or one per CPU.
-fn core_count(config: &NodeConfig) -> Result<usize, BootError> {
-    let available = std::thread::available_parallelism()
-        .map_err(|error| BootError(format!("cannot count CPUs: {error}; set cores = N")))?
-        .get();
-    Ok(if config.cores == 0 {
-        available
-    } else {
-        config.cores
-    })
 }
 
 /// The configuration with a budget that fits the memory there is; what was reduced is logged.

@@ -12,6 +12,7 @@ use highwater_base::limits::DISK_OPERATIONS_MAX;
 use highwater_port::ConnectionClass;
 
 use crate::security::TransportSecurity;
+use crate::topology::CpuPlan;
 use crate::watchdog::Pulse;
 
 /// Who serves the connections of a listener.
@@ -76,10 +77,9 @@ pub struct ReactorConfig {
     /// Number of cores, one thread and one ring each.
     pub cores: usize,
     pub io_driver: IoDriver,
-    /// Pin the cores to the CPUs that the process may use, from CPU `first_core` on. If it may not use that
-    /// one, so many of its CPUs are skipped instead.
+    /// Pin the cores as `cpus` says.
     pub pin: bool,
-    pub first_core: usize,
+    pub cpus: CpuPlan,
     pub idle: Idle,
     /// Root of all paths in disk requests.
     pub data_dir: PathBuf,
@@ -146,7 +146,7 @@ impl Default for ReactorConfig {
             cores: 1,
             io_driver: IoDriver::Auto,
             pin: false,
-            first_core: 0,
+            cpus: CpuPlan::default(),
             idle: Idle::Sleep,
             data_dir: PathBuf::from("."),
             direct_io: DirectIo::Direct,

@@ -76,6 +76,7 @@ mod signal;
 mod stable_write;
 mod stream;
 mod timer;
+mod topology;
 mod turn;
 mod verified_range;
 mod volume;
@@ -89,15 +90,18 @@ pub use clock::{now, random_bytes};
 pub use config::{Deal, DirectIo, Idle, IoDriver, ListenerConfig, ReactorConfig};
 pub use descriptors::{DescriptorBudget, TooFewDescriptors, peer_capacity, require_descriptors};
 pub use driver::{DriversInUse, drivers_in_use};
+pub use libc::O_DIRECT;
 pub use lock::{DirLock, LockError, lock_data_dir, lock_for_inspection};
 pub use memory_limit::memory_limit;
 pub use outside::{OUTSIDE_MESSAGES_MAX, OutsideFull, OutsidePost};
+pub use pinning::{ConfinedHelpers, confine_helpers, run_on};
 pub use probe::{
-    DIRECT_IO_PROBE_PREFIX, Device, DiskProbe, Finding, IoUringUnavailable, ProbeError, WriteCache,
-    check_io_uring, probe_disk,
+    DIRECT_IO_PROBE_PREFIX, Device, DiskProbe, Finding, IoUringUnavailable, Mount, ProbeError,
+    WriteCache, check_io_uring, mount_of, probe_disk,
 };
 pub use process::{ProcessUse, process_use};
 pub use runtime::{Ending, ReactorError, hold_signals, run, wait_for_stop};
 pub use security::{ListenerSecurity, PeerSecurity, PeerStep, TransportSecurity};
+pub use topology::{Cpu, CpuPlan, Topology, format_cpu_list, parse_cpu_list};
 pub use volume::watch_volume;
 pub use watchdog::{Pulse, Watchdog, start_watchdog};

@@ -1,40 +1,109 @@
-//! Pins the thread of a core to its CPU.
+//! Applies a [`CpuPlan`]: pins each shard to its CPU, and keeps other threads off those CPUs.
+
+use std::io;
 
 use crate::config::ReactorConfig;
+use crate::topology::{Cpu, CpuPlan};
 
-/// Pins this thread, which still has the CPUs of the process.
-pub(crate) fn pin(config: &ReactorConfig, core: usize) {
+/// The CPUs that the calling thread may use, in ascending order. Empty if the kernel does not report them.
+pub(crate) fn allowed_cpus() -> Vec<usize> {
     let allowed = core_affinity::get_core_ids().unwrap_or_default();
-    let allowed: Vec<usize> = allowed.iter().map(|cpu| cpu.id).collect();
-    let cpu = cpu_of(&allowed, config.first_core, core);
-    if !cpu.is_some_and(|id| core_affinity::set_for_current(core_affinity::CoreId { id })) {
-        let cpus = allowed.len();
-        tracing::warn!(core, cpus, "this core could not be pinned to its CPU");
+    allowed.iter().map(|cpu| cpu.id).collect()
+}
+
+/// Thread 0 is the caller. An empty list changes nothing.
+fn set_affinity(thread: libc::pid_t, cpus: &[usize]) -> io::Result<()> {
+    let Some(highest) = cpus.iter().max() else {
+        return Ok(());
+    };
+    let bits = libc::c_ulong::BITS as usize;
+    let mut mask: Vec<libc::c_ulong> = vec![0; highest / bits + 1];
+    cpus.iter()
+        .for_each(|cpu| mask[cpu / bits] |= 1 << (cpu % bits));
+    // SAFETY: the kernel reads only the given number of bytes, and the mask lives for the call.
+    match unsafe { libc::sched_setaffinity(thread, size_of_val(&mask[..]), mask.as_ptr().cast()) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// `first` is the number of a CPU if the process may use that one, else a position among those it may use.
-fn cpu_of(allowed: &[usize], first: usize, core: usize) -> Option<usize> {
-    let start = allowed.iter().position(|cpu| *cpu == first);
-    allowed
-        .get(start.unwrap_or(first).saturating_add(core))
-        .copied()
+fn ids(cpus: &[Cpu]) -> Vec<usize> {
+    cpus.iter().map(|cpu| cpu.id).collect()
+}
+
+/// Restricts the calling thread to these CPUs. An empty list changes nothing.
+///
+/// # Errors
+/// The process may use none of them.
+pub fn run_on(cpus: &[Cpu]) -> io::Result<()> {
+    set_affinity(0, &ids(cpus))
+}
+
+/// Pins the calling thread to the CPU of a shard.
+pub(crate) fn pin(config: &ReactorConfig, core: usize) {
+    let cpus = &config.cpus.shards;
+    if cpus.get(core).is_none_or(|cpu| run_on(&[*cpu]).is_err()) {
+        tracing::warn!(
+            core,
+            cpus = cpus.len(),
+            "this core could not be pinned to its CPU"
+        );
+    }
+}
+
+/// Gives the thread its CPUs back when dropped: a node that restarts itself inherits them.
+#[derive(Debug)]
+pub struct ConfinedHelpers {
+    former: Vec<usize>,
+}
+
+/// Moves all threads of the process to the spare CPUs. Later threads inherit those, and shards then pin
+/// themselves.
+#[must_use]
+pub fn confine_helpers(plan: &CpuPlan) -> Option<ConfinedHelpers> {
+    if plan.spare.is_empty() {
+        return None;
+    }
+    let former = allowed_cpus();
+    let tasks = std::fs::read_dir("/proc/self/task")
+        .into_iter()
+        .flatten()
+        .flatten();
+    // A /proc of another PID namespace would name the threads of other processes.
+    let is_own = std::fs::read_link("/proc/self")
+        .is_ok_and(|it| it.as_os_str() == &*std::process::id().to_string());
+    let threads = tasks
+        .filter(|_| is_own)
+        .filter_map(|it| it.file_name().to_str()?.parse().ok());
+    for thread in threads.chain([0]) {
+        // The thread may have ended. If the call is forbidden, the shards report that.
+        let _ = set_affinity(thread, &ids(&plan.spare));
+    }
+    Some(ConfinedHelpers { former })
+}
+
+impl Drop for ConfinedHelpers {
+    fn drop(&mut self) {
+        // It fails only if the cpuset has lost all of them, and then the kernel has chosen others.
+        let _ = set_affinity(0, &self.former);
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Topology;
 
     #[test]
-    fn cores_find_their_cpus_in_any_cpuset() {
-        let cpus = |allowed: &[usize], first, cores| {
-            Vec::from_iter((0..cores).map(|core| cpu_of(allowed, first, core)))
-        };
-        assert_eq!(cpus(&[0, 1, 2, 3], 2, 2), [Some(2), Some(3)]);
-        assert_eq!(cpus(&[4, 5, 6, 7], 4, 2), [Some(4), Some(5)]);
-        assert_eq!(cpus(&[1], 0, 1), [Some(1)]);
-        assert_eq!(cpus(&[0, 8, 9], 0, 3), [Some(0), Some(8), Some(9)]);
-        assert_eq!(cpus(&[4, 5, 6, 7], 2, 2), [Some(6), Some(7)]);
-        assert_eq!(cpus(&[0, 1], 1, 2), [Some(1), None]);
+    fn the_main_thread_gets_its_cpus_back_for_a_restart() {
+        let before = allowed_cpus();
+        let spare = Topology::of_process().cpus.split_off(before.len() - 1);
+        let confined = confine_helpers(&CpuPlan {
+            shards: Vec::new(),
+            spare,
+        });
+        assert_eq!(allowed_cpus(), before[before.len() - 1..]);
+        drop(confined);
+        assert_eq!(allowed_cpus(), before);
     }
 }

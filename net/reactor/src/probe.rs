@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 pub use device::{Device, WriteCache};
 pub use directories::{DIRECT_IO_PROBE_PREFIX, Finding};
+pub use mount::Mount;
 pub(crate) use statx::{of_file, why_buffered};
 
 /// A data directory's filesystem and device.
@@ -114,4 +115,13 @@ pub fn probe_disk(path: &Path) -> Result<DiskProbe, ProbeError> {
             .or_else(|| device.why_flushes_are_dropped()),
         device,
     })
+}
+
+/// The mount that an existing directory is on. Unlike [`probe_disk`], it writes nothing.
+#[must_use]
+pub fn mount_of(path: &Path) -> Option<Mount> {
+    let path = fs::canonicalize(path).ok()?;
+    let top = statx::of_path(&path).ok()?;
+    let mounts = mount::parse(&fs::read("/proc/self/mountinfo").ok()?);
+    mount::find(&mounts, top.mount_id, top.device, &path).cloned()
 }

@@ -17,7 +17,10 @@ const POLL: Duration = Duration::from_millis(5);
 
 pub(crate) fn start<S: Service>(core: &Rc<Core<S>>, name: String) {
     let (core, asked) = (Rc::clone(core), name.clone());
+    let spare = core.config.cpus.spare.clone();
     let look_up = move || {
+        // If this fails, the lookup shares the CPU of its core.
+        let _ = crate::run_on(&spare);
         Vec::from_iter(
             asked
                 .to_socket_addrs()
