@@ -1,7 +1,12 @@
 //! From the settings `cores`, `first_core` and `pin_cores` to the shards of this machine.
 
+use std::path::Path;
+
 use highwater_meta::config::NodeConfig;
-use highwater_reactor::{CpuPlan, Topology, format_cpu_list};
+use highwater_reactor::{CpuPlan, OsBootDisk, Topology, format_cpu_list};
+use highwater_store::Superblock;
+
+use crate::cluster_file::ClusterFile;
 
 /// How many shards a node runs, and where.
 #[derive(Debug)]
@@ -13,9 +18,25 @@ pub(crate) struct CpuChoice {
 }
 
 impl CpuChoice {
-    pub fn new(config: &NodeConfig, topology: Topology) -> CpuChoice {
+    /// For the node in `data_dir` on this machine. The startup reports a directory that cannot be read.
+    pub fn of_node(config: &NodeConfig, data_dir: &Path) -> CpuChoice {
+        let disk = OsBootDisk::new(data_dir, false);
+        let is_member = matches!(ClusterFile::read(&disk, data_dir), Ok(Some(_)));
+        let superblock = Superblock::open(&disk).ok().filter(|_| is_member);
+        CpuChoice::new(
+            config,
+            Topology::of_process(),
+            superblock.map(|it| it.served_cores.into()),
+        )
+    }
+
+    /// `former` is the number of shards with which a member of a cluster last served.
+    fn new(config: &NodeConfig, topology: Topology, former: Option<usize>) -> CpuChoice {
         let is_set = |key| config.origins.contains_key(key);
-        let cores = Some(config.cores).filter(|cores| *cores > 0);
+        // Earlier releases used every CPU. A member keeps that: 62 shards beside 64 need 1,984 links for
+        // modulo slots, and a node that is not upgraded yet accepts 1,024.
+        let kept = former.filter(|it| *it == topology.quota.unwrap_or(topology.cpus.len()));
+        let cores = Some(config.cores).filter(|cores| *cores > 0).or(kept);
         let first = (config.pin_cores && is_set("first_core")).then_some(config.first_core);
         let plan = topology.plan(cores, first);
         // Containers with quotas see the same CPUs, and would all choose the same ones.
@@ -89,7 +110,20 @@ mod tests {
             let config = NodeConfig::load(None, [], set.as_slice()).expect("valid");
             let cpus = Topology::read("/nonexistent".as_ref(), &Vec::from_iter(0..8)).cpus;
             assert_eq!(
-                CpuChoice::new(&config, Topology { cpus, quota }).to_string(),
+                CpuChoice::new(&config, Topology { cpus, quota }, None).to_string(),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_member_that_ran_on_every_cpu_keeps_its_shards_unless_cores_is_set() {
+        for (former, set, expected) in [(64, "0", 64), (16, "0", 63), (64, "32", 32)] {
+            let config =
+                NodeConfig::load(None, [], &[("cores".into(), set.into())]).expect("valid");
+            let topology = Topology::read("/nonexistent".as_ref(), &Vec::from_iter(0..64));
+            assert_eq!(
+                CpuChoice::new(&config, topology, Some(former)).cores,
                 expected
             );
         }

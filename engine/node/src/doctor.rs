@@ -13,7 +13,7 @@ use clap::Args;
 use highwater_broker::memory_budget::{self, MemoryBudget};
 use highwater_meta::config::NodeConfig;
 use highwater_port::{MemoryLimit, VolumeSpace};
-use highwater_reactor::{DescriptorBudget, DiskProbe, Topology};
+use highwater_reactor::{DescriptorBudget, DiskProbe};
 use serde::Serialize;
 
 use crate::cpus::CpuChoice;
@@ -442,10 +442,7 @@ pub fn run(args: &DoctorArgs) -> ExitCode {
     // The check of security reports an invalid configuration.
     let config = crate::configuration::load(args.config.as_deref(), &[])
         .or_else(|_| NodeConfig::load(None, [], &[]));
-    let cpus = CpuChoice::new(
-        &config.expect("the defaults are valid"),
-        Topology::of_process(),
-    );
+    let cpus = CpuChoice::of_node(&config.expect("the defaults are valid"), &args.data_dir);
     // Before any other thread starts, so that the measurement receives the signals.
     let measured = args
         .measure

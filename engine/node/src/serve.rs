@@ -16,9 +16,7 @@ use highwater_meta::config::{Advertise, IoDriverChoice, NodeConfig};
 use highwater_ops::access::OpsSecurity;
 use highwater_ops::{Endpoint, MemoryPool, Node, NodeFacts};
 use highwater_port::MemoryLimit;
-use highwater_reactor::{
-    DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig, Topology, confine_helpers,
-};
+use highwater_reactor::{DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig, confine_helpers};
 use highwater_store::{Superblock, SuperblockError};
 
 use crate::boot::{self, BootError, Membership, ShardFactory};
@@ -111,7 +109,7 @@ pub fn serve(
 
 /// The configuration as this machine can run it, and its shards.
 fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, CpuChoice), BootError> {
-    let cpus = CpuChoice::new(config, Topology::of_process());
+    let cpus = CpuChoice::of_node(config, &config.data_dir);
     tracing::info!("{cpus}");
     let cores = cpus.cores;
     highwater_reactor::require_descriptors(cores).map_err(BootError::of)?;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use highwater_reactor::{CpuPlan, Mount, Topology, format_cpu_list, parse_cpu_list};
+use highwater_reactor::{CpuPlan, Mount, format_cpu_list, parse_cpu_list};
 
 use crate::configuration;
 use crate::cpus::CpuChoice;
@@ -35,8 +35,8 @@ type Commands = Result<Vec<String>, &'static str>;
 /// The configuration is invalid.
 pub fn script(args: &TuneArgs) -> Result<String, String> {
     let config = configuration::load(args.config.as_deref(), &[]).map_err(|it| it.to_string())?;
-    let cpus = CpuChoice::new(&config, Topology::of_process());
     let data_dir = args.data_dir.as_ref().unwrap_or(&config.data_dir);
+    let cpus = CpuChoice::of_node(&config, data_dir);
     let mount = highwater_reactor::mount_of(configuration::nearest_existing(data_dir));
     Ok(format!(
         "#!/bin/sh\n# For {cpus}.\n# Nothing has been changed. Run these commands as root; they last until the \
@@ -231,6 +231,8 @@ fn mount_options(mount: Option<&Mount>) -> Commands {
 
 #[cfg(test)]
 mod tests {
+    use highwater_reactor::Topology;
+
     use super::*;
     use crate::dev::ThrowAway;
 
