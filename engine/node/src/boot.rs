@@ -373,7 +373,7 @@ pub fn hold_addresses(
 pub(crate) fn reactor_config(
     config: &NodeConfig,
     probe: &DiskProbe,
-    cpus: CpuChoice,
+    cpus: &CpuChoice,
     limits: &SharedLimits,
 ) -> ReactorConfig {
     ReactorConfig {
@@ -389,7 +389,7 @@ pub(crate) fn reactor_config(
             IoDriverChoice::Epoll => IoDriver::Epoll,
         },
         pin: cpus.pinned.is_some(),
-        cpus: cpus.pinned.unwrap_or_default(),
+        cpus: cpus.pinned.clone().unwrap_or_default(),
         idle: match config.idle {
             IdlePolicy::Spin => Idle::Spin,
             IdlePolicy::Adaptive => Idle::Adaptive {

@@ -44,7 +44,6 @@ pub fn serve(
     highwater_reactor::hold_signals();
     let supervisor = &Supervisor::start().map_err(BootError::of)?;
     let (mut config, cpus) = fit_machine(&config)?;
-    let cores = cpus.cores;
     let _helpers = cpus.pinned.as_ref().and_then(confine_helpers);
     let material = Material::load(&config).map_err(BootError)?;
     let _lock = highwater_reactor::lock_data_dir(&config.data_dir).map_err(BootError::of)?;
@@ -53,7 +52,7 @@ pub fn serve(
     };
     let (is_cluster, for_nodes) = (places.is_some(), places.as_ref().map(|it| it.0));
     // Before anything is written: a taken port must not cost a clean stop.
-    let (addresses, bound) = boot::hold_addresses(&config, cores, for_nodes)?;
+    let (addresses, bound) = boot::hold_addresses(&config, cpus.cores, for_nodes)?;
     let listen = bound[0];
     let security = material.start(&mut config, &bound).map_err(BootError)?;
     let probe = highwater_reactor::probe_disk(&config.data_dir).map_err(BootError::of)?;
@@ -69,12 +68,12 @@ pub fn serve(
         advertised: security.advertised,
         security: Arc::new(security.node),
         config: Arc::clone(&config),
-        cores,
+        cores: cpus.cores,
         volume,
     };
     let (node, endpoint) = start_endpoint(&mut identity, security.ops)?;
     let metrics = endpoint.as_ref().map(Endpoint::address);
-    let ready_line = ready_line(&config, cores, listen, metrics);
+    let ready_line = ready_line(&config, cpus.cores, listen, metrics);
     let membership = places.map(|(address, founders)| Membership {
         founders,
         address,
@@ -85,7 +84,7 @@ pub fn serve(
     let reactor = ReactorConfig {
         pulse,
         security: security.transport,
-        ..boot::reactor_config(&config, &probe, cpus, &factory.limits)
+        ..boot::reactor_config(&config, &probe, &cpus, &factory.limits)
     };
     let console = crate::ops::start_console(&config, &node).map_err(BootError::of)?;
     let ending = highwater_reactor::run(
@@ -93,7 +92,7 @@ pub fn serve(
         addresses,
         move |core: CoreId| factory.make(core),
         move |_, post| {
-            let cores = cores as u16;
+            let cores = cpus.cores as u16;
             let shards = Shards { post, cores };
             node.serves(Box::new(shards.clone()));
             console.get_or_init(|| shards.clone());

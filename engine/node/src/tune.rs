@@ -39,8 +39,8 @@ pub fn script(args: &TuneArgs) -> Result<String, String> {
     let cpus = CpuChoice::of_node(&config, data_dir);
     let mount = highwater_reactor::mount_of(configuration::nearest_existing(data_dir));
     Ok(format!(
-        "#!/bin/sh\n# For {cpus}.\n# Nothing has been changed. Run these commands as root; they last until the \
-         next boot.\n{}",
+        "#!/bin/sh\n# For {cpus}.\n# Nothing has been changed. Run these commands as root; they last until \
+         the next boot.\n{}",
         sections(Path::new("/"), &cpus.in_use(), mount.as_ref())
     ))
 }

@@ -132,7 +132,7 @@ impl Topology {
 
     /// Chooses CPUs for so many shards, or for the default number.
     ///
-    /// `first` is the lowest CPU to use if the process may use it, and otherwise the number of CPUs to skip.
+    /// `first` is the lowest CPU to use if the process may use it, or else the number of CPUs to skip.
     /// An operator who sets both gets consecutive CPUs, whatever their topology.
     #[must_use]
     pub fn plan(&self, shards: Option<usize>, first: Option<usize>) -> CpuPlan {

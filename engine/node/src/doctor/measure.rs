@@ -125,7 +125,7 @@ impl Measurements {
             judge(
                 "broker latency",
                 format!(
-                    "{} for 1 KiB: {:.1} and {:.1} times the device's; CPUs paused for up to {pause_us:.0} µs",
+                    "{} for 1 KiB: {:.1} and {:.1} times the device's; longest hiccup {pause_us:.0} µs",
                     latency(broker),
                     broker.p50_us / device.p50_us,
                     broker.p99_us / device.p99_us
@@ -137,7 +137,7 @@ impl Measurements {
                 "broker throughput",
                 format!("{}: {:.0} % of the device's", rate(broker), 100.0 * share),
                 share >= 0.5,
-                "the load shares the CPUs with the broker; confirm with `highwater bench` from another machine",
+                "the load shares the CPUs; confirm with `highwater bench` from another machine",
             ),
         ];
         cpus.iter().map(of_cpu).chain(of_writes).collect()
