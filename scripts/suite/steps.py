@@ -108,7 +108,7 @@ def of_one_node(is_full: bool) -> list[Step]:
         _full("system-calls", "direct I/O, sendfile, one core per partition",
               _chaos("system_calls"), Package("strace", "strace"), needs.RING),
         Step("costs", "limits on system calls, copies and writes per request",
-             "perf/limits --binary $HIGHWATER", (needs.RING,)),
+             "perf/limits --binary $HIGHWATER", (needs.RING, Package("valgrind", "valgrind"))),
         Step("kills", f"{kills} kills under load",
              _chaos("kill9", f"--cycles {kills} --partitions 12")),
         Step("group-kills", f"{group_kills} kills during rebalances and commits",
