@@ -44,6 +44,12 @@ impl AlignedBuffer {
         AlignedBuffer::of(Memory::zeroed(capacity))
     }
 
+    /// The same for a buffer that is kept for reuse: from the thread's arena if possible.
+    #[must_use]
+    pub fn pooled(capacity: usize) -> AlignedBuffer {
+        AlignedBuffer::of(Memory::pooled(capacity))
+    }
+
     fn of(memory: Memory) -> AlignedBuffer {
         AlignedBuffer {
             memory: memory.start,
@@ -273,7 +279,7 @@ impl BufferPool {
             return None;
         }
         self.bytes_allocated += bytes;
-        Some(Rc::new(AlignedBuffer::of(Memory::pooled(bytes))))
+        Some(Rc::new(AlignedBuffer::pooled(bytes)))
     }
 
     /// A buffer that exceeds the bound, unless another one does so already.

@@ -26,6 +26,8 @@ const BORROWED_QUARTERS_REPLICAS: usize = 3;
 /// All append windows together grow to at most the cache divided by this, so that windows being
 /// filled leave room for those being written and for the readers of the tail.
 const WINDOW_SHARES: usize = 4;
+/// The list of cached buffers starts with room for a default cache of large windows.
+const CACHED_MIN: usize = 128;
 
 /// The memory that the logs of a core share.
 #[derive(Debug)]
@@ -58,7 +60,7 @@ impl Buffers {
         Buffers {
             pool: BufferPool::new(bytes_max),
             bytes_max,
-            cached: VecDeque::new(),
+            cached: VecDeque::with_capacity(CACHED_MIN),
             windows: LogQueue::default(),
             are_windows_in_use: false,
             borrowed: Borrowed::default(),

@@ -518,7 +518,7 @@ impl MarksLedger {
         // Snapshots are rare and large; only buffers for ordinary flushes are kept.
         self.buffers
             .retain(|buffer| Rc::strong_count(buffer) > 1 || buffer.capacity() <= 16 * BLOCK_BYTES);
-        Rc::new(AlignedBuffer::with_capacity(bytes.max(4 * BLOCK_BYTES)))
+        Rc::new(AlignedBuffer::pooled(bytes.max(4 * BLOCK_BYTES)))
     }
 
     /// Whether a token is one of the ledger's.

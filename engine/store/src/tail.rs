@@ -18,6 +18,8 @@ use crate::reload::Loading;
 pub const WINDOW_BYTES_MIN: usize = 16 * 1024;
 /// Largest append window, unless one batch needs more.
 pub const WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A log with such windows has room for this many, so that its list does not grow step by step.
+const BUSY_BUFFERS_MIN: usize = 32;
 
 /// One buffer of the tail and where it lies in its segment's file.
 #[derive(Debug)]
@@ -125,6 +127,10 @@ impl Tail {
     ) {
         self.window_bytes = buffer.capacity();
         let tail = self.placed(buffer, segment_base, file_start, first);
+        if self.window_bytes >= WINDOW_BYTES_MAX {
+            self.buffers
+                .reserve(BUSY_BUFFERS_MIN.saturating_sub(self.buffers.len()));
+        }
         self.buffers.push_back(tail);
         self.count_written();
     }

@@ -22,7 +22,7 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Chunks of a core that are mapped before their use, for many logs that take a window in the same turn.
 const CHUNKS_MAPPED: usize = 16;
 /// A core takes its first buffers from the heap, so an idle one has no resident chunk.
-const LIGHT_USE_BYTES: usize = 512 << 10;
+const LIGHT_USE_BYTES: usize = 2 << 20;
 
 /// [`ARENA_CHUNK_BYTES`] that begin at a huge page.
 struct Chunk {

@@ -70,8 +70,7 @@ impl PrivateCopy {
             Some(sole) => sole.reset(),
             None => memory = None,
         }
-        let memory =
-            memory.unwrap_or_else(|| Rc::new(AlignedBuffer::with_capacity(WRITE_COPY_BYTES_MAX)));
+        let memory = memory.unwrap_or_else(|| Rc::new(AlignedBuffer::pooled(WRITE_COPY_BYTES_MAX)));
         self.memory = Some(Rc::clone(&memory));
         memory
     }

@@ -63,7 +63,7 @@ impl Writes {
             Rc::get_mut(&mut buffer)?.reset();
             Some(buffer)
         });
-        let fresh = || AlignedBuffer::with_capacity(WRITE_BLOCKS_MAX as usize * BLOCK_BYTES);
+        let fresh = || AlignedBuffer::pooled(WRITE_BLOCKS_MAX as usize * BLOCK_BYTES);
         Flight {
             buffer: emptied.unwrap_or_else(|| Rc::new(fresh())),
             first_block,
