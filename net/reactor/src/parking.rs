@@ -11,12 +11,15 @@ use crate::readiness::BellReader;
 
 /// The resolution of the runtime's timers.
 const INTERVAL_NS: u64 = 1_000_000;
+/// A core that yields less often goes to sleep by itself, and parking would only add system calls.
+const PASSES_MIN: u32 = 8;
 
 /// One task's way to park.
 pub(crate) struct Parking {
     bell: Doorbell,
     reader: BellReader,
     due_at_ns: u64,
+    passes: u32,
 }
 
 impl Parking {
@@ -27,14 +30,17 @@ impl Parking {
             bell,
             reader,
             due_at_ns: 0,
+            passes: 0,
         })
     }
 
     /// Parks if that is due.
     pub async fn pass_by(&mut self, now_ns: u64) {
-        if now_ns < self.due_at_ns {
+        self.passes += 1;
+        if now_ns < self.due_at_ns || self.passes < PASSES_MIN {
             return;
         }
+        self.passes = 0;
         self.due_at_ns = now_ns + INTERVAL_NS;
         self.bell.count_one();
         self.reader.wait().await;

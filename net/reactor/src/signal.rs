@@ -98,7 +98,7 @@ pub(crate) async fn yield_now() {
 }
 
 /// The task that wakes those that yielded: woken by them, it comes behind everything ready then. It
-/// parks once a millisecond, so tasks that keep yielding do not stop the runtime's timers.
+/// parks up to once a millisecond, so tasks that keep yielding do not stop the runtime's timers.
 pub(crate) async fn wake_yielded() {
     let mut parking = Parking::new().expect("an eventfd can be made");
     let mut tasks = Vec::new();
