@@ -18,6 +18,9 @@ use highwater_base::limits::{ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD};
 use memmap2::{Advice, MmapMut, MmapRaw};
 use rtrb::{Consumer, Producer, RingBuffer};
 
+use crate::config::ReactorConfig;
+use crate::pinning::run_on;
+
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Chunks of a core that are mapped before their use, for many logs that take a window in the same turn.
 const CHUNKS_MAPPED: usize = 16;
@@ -195,8 +198,19 @@ fn supply_all(mut supplies: Vec<Supply>) {
     }
 }
 
+/// The arenas of all cores, with their helpers.
+pub(crate) fn start(config: &ReactorConfig) -> io::Result<Vec<CoreArena>> {
+    let plan = config.cpus.clone();
+    let nodes = (0..config.cores).map(|core| config.cpus.numa_node_of(core));
+    start_on(nodes, move |node| {
+        if let Err(error) = run_on(&plan.helpers_on(node)) {
+            tracing::warn!(%error, node, "buffers may not be local to this NUMA node");
+        }
+    })
+}
+
 /// The arenas of cores on these NUMA nodes. `settle` moves the calling thread to the CPUs of a node.
-pub(crate) fn start(
+fn start_on(
     nodes: impl Iterator<Item = usize>,
     settle: impl Fn(usize) + Clone + Send + 'static,
 ) -> io::Result<Vec<CoreArena>> {
@@ -315,7 +329,7 @@ mod tests {
     fn each_numa_node_has_one_helper_that_moves_there() {
         let (sender, settled) = std::sync::mpsc::channel();
         let settle = move |node| sender.send(node).expect("the test listens");
-        let arenas = start([0, 2, 0, 2, 2].into_iter(), settle).expect("threads");
+        let arenas = start_on([0, 2, 0, 2, 2].into_iter(), settle).expect("threads");
         let names = Vec::from_iter(arenas.iter().filter_map(|it| it.helper.0.name()));
         assert_eq!(
             names,

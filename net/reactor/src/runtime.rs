@@ -137,8 +137,7 @@ pub fn run<S: Service>(
     let helpers = blocking::start(&config).map_err(system("starting the disk helper"))?;
     let pools = Pools::start(&config).map_err(system("starting the login threads"))?;
     let boxes = mailboxes(config.cores).map_err(system("eventfd"))?;
-    let arenas = arena::start((0..config.cores).map(|_| 0), |_| ())
-        .map_err(system("starting the arenas"))?;
+    let arenas = arena::start(&config).map_err(system("starting the arenas"))?;
     let doorbells = Vec::from_iter(boxes.iter().map(|it| Arc::clone(&it.1.doorbell)));
     let outside: Vec<Arc<OutsideMail<S::Message>>> =
         (0..config.cores).map(|_| Arc::default()).collect();
