@@ -630,3 +630,12 @@ fn every_consumer_is_woken_as_often_as_it_waits() {
         }
     }
 }
+
+#[test]
+fn a_fetch_of_more_than_500_000_partitions_is_rejected_before_it_takes_memory() {
+    let mut node = TestNode::new(1, &[("orders", 1)]);
+    let id = node.connect(0);
+    let verdict = node.fetch(0, id, &Ask::of(&vec![(0, 0); 500_001]));
+    assert!(matches!(verdict, FrameVerdict::Close(_)), "{verdict:?}");
+    assert_eq!(node.shard(0).fetches.subscriptions.count(), 0);
+}

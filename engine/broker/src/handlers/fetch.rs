@@ -8,6 +8,7 @@ use highwater_port::Outbox;
 use highwater_wire::DecodeError;
 use highwater_wire::fetch::FetchRequest;
 
+use super::{CHANGE_ENTRIES_MAX, check_entries};
 use crate::fetch::answer::refuse;
 use crate::fetch::nearest::note_rack;
 use crate::fetch::pending::{PendingFetch, SessionAnswer};
@@ -40,6 +41,10 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(FetchRequest::parse)?;
+    // An entry takes more than a byte, so a usual request need not be walked for this.
+    if arrived.body().len() > CHANGE_ENTRIES_MAX {
+        check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
+    }
     let Shard { core, fetches, .. } = shard;
     let request = arrived.request;
     let mut fetch = fetches.entry(core, request);

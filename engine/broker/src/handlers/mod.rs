@@ -84,7 +84,7 @@ fn check_entries(entries: impl Iterator<Item = usize>) -> Result<(), DecodeError
     Err(DecodeError::Invalid {
         field: "number of entries",
         found: found as i64,
-        allowed: "at most 500000 in one change of the metadata",
+        allowed: "at most 500000 in one fetch or change of the metadata",
     })
 }
 
