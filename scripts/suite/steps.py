@@ -138,6 +138,7 @@ def of_clusters(is_full: bool) -> list[Step]:
               needs.ROOT_USER, *needs.CONFLUENT),
         _full("standstill", "clients of a node that hangs", _chaos("standstill")),
         _full("changes", "a cluster that changes under load", _chaos("cluster_changes")),
+        _full("many-cores", "large nodes, and clusters of unequal nodes", _chaos("many_cores")),
         _full("rolling", "a rolling restart, upgrade and rollback under load",
               _chaos("rolling", f"--rounds 2 --old-commit {LAST_RELEASE}"),
               needs.Commit(LAST_RELEASE)),
