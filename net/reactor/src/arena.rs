@@ -269,10 +269,8 @@ mod tests {
         let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
         let mut pages = vec![0u8; len / page_bytes];
         // SAFETY: `pages` has a byte for each page of the range.
-        assert_eq!(
-            unsafe { libc::mincore(start.cast_mut().cast(), len, pages.as_mut_ptr()) },
-            0
-        );
+        let result = unsafe { libc::mincore(start.cast_mut().cast(), len, pages.as_mut_ptr()) };
+        assert_eq!(result, 0);
         pages.iter().filter(|page| **page & 1 == 1).count() * page_bytes
     }
 
