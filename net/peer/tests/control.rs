@@ -307,7 +307,8 @@ fn nodes_that_do_not_belong_together_know_why() {
         protocol: (PROTOCOL.1 + 1, PROTOCOL.1 + 3),
         ..two.clone()
     };
-    assert!(strange(one.agree(&much_newer)).contains("versions (5, 7)"));
+    let named = format!("versions {:?}", much_newer.protocol);
+    assert!(strange(one.agree(&much_newer)).contains(&named));
     let elsewhere = Hello {
         cluster: ClusterId([4; 16]),
         ..two.clone()
