@@ -57,7 +57,7 @@ class JetStream(Server):
             PROGRAMS / "nats", "--no-context", "--server", self.address, "--timeout=60s", "bench",
             "js", "pub", mode, "replay", "--create", "--no-progress", "--clients", CONNECTIONS,
             "--msgs", records, "--size", RECORD_BYTES, "--csv", results,
-            "--maxbytes", 2 * self.bench.fill_bytes, preexec_fn=pinned({self.bench.cores.client}))
+            "--maxbytes", self.bench.fill_bytes, preexec_fn=pinned({self.bench.cores.client}))
         clients = list(csv.DictReader(results.read_text().splitlines()))
         return {"records": sum(int(it["MsgCount"]) for it in clients),
                 "seconds": max(float(it["DurationSecs"]) for it in clients)}
@@ -81,5 +81,5 @@ def fastest(bench: Bench, volume: Volume) -> tuple[str, Callable[[], Sample]]:
     rates = {mode: window(bench, volume, mode, RECORDS_MIN).mb_per_s for mode in MODES}
     say(f"NATS on {volume.name}, MB/s: " + ", ".join(f"{it} {rates[it]:.1f}" for it in MODES))
     mode = max(MODES, key=rates.__getitem__)
-    records = min(int(rates[mode] * 1e6 * bench.seconds), bench.fill_bytes) // RECORD_BYTES
+    records = min(int(rates[mode] * 1e6 * bench.seconds), bench.fill_bytes // 2) // RECORD_BYTES
     return mode, partial(window, bench, volume, mode, max(records, RECORDS_MIN))
