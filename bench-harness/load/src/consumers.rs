@@ -111,6 +111,9 @@ async fn read_hot(reader: Reader, tasks: Tasks, common: Arc<Common>) {
             Err(_) => {}
         }
         let produced = common.producing.load(Ordering::SeqCst) == 0;
+        if !produced {
+            last_ns = now;
+        }
         let quiet = now.saturating_sub(last_ns) > QUIET_NS;
         if (produced && quiet) || now >= tasks.times.drained_ns {
             return;
