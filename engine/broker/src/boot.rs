@@ -262,7 +262,7 @@ pub fn recover_shard(
         group_id_seed: facts.seeds[1],
         compaction_seed: facts.seeds[2] ^ u64::from(core.0),
     });
-    shard.core.guards.inquiries.restored = metadata.restored;
+    crate::transactions::restored_ends::recover(&mut shard.core, boot, &metadata.restored)?;
     Ok(shard)
 }
 

@@ -9,6 +9,7 @@ pub mod calls;
 pub mod guards;
 pub mod inquiries;
 pub mod markers;
+pub(crate) mod restored_ends;
 pub mod serving;
 
 use highwater_base::coordinator::Ticket;

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::Outcome;
-use highwater_base::{Now, Offset, TopicId};
-use highwater_store::LogId;
+use highwater_base::{Now, Offset};
+use highwater_store::{LogId, PartitionKey};
 use highwater_transactions::STATE_TOPIC;
 use highwater_transactions::call::{Call, Inquiry, Verdict};
 
@@ -68,8 +68,8 @@ pub struct Inquiries {
     logs: BTreeMap<LogId, WatchedLog>,
     visits: BTreeSet<(u64, LogId)>,
     calls: usize,
-    /// The topics that this startup has restored from quarantine.
-    pub restored: Vec<TopicId>,
+    /// See [`super::restored_ends`].
+    pub(super) restored_ends: BTreeMap<PartitionKey, Offset>,
 }
 
 impl Inquiries {
@@ -107,13 +107,10 @@ pub fn inherit(core: &mut Core, now: Now, log: LogId) {
         return;
     }
     let (store, inquiries) = (&core.store, &mut core.guards.inquiries);
-    let is_restored = store
+    let restored_end = store
         .key(log)
-        .is_some_and(|key| inquiries.restored.contains(&key.topic_id));
-    let watched = inquiries.schedule(log, now.monotonic_ns);
-    if is_restored {
-        watched.restored_end = store.log_end(log);
-    }
+        .and_then(|key| inquiries.restored_ends.get(&key).copied());
+    inquiries.schedule(log, now.monotonic_ns).restored_end = restored_end.unwrap_or_default();
 }
 
 fn may_have_transactions(core: &Core, log: LogId) -> bool {

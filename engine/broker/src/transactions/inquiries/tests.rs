@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use highwater_base::record_batch::ATTRIBUTE_TRANSACTIONAL;
 use highwater_base::transaction::{ProducerEpoch, Protocol};
-use highwater_base::{BatchHeader, CoreId, NodeId};
+use highwater_base::{BatchHeader, CoreId, NodeId, TopicId};
 use highwater_port::MemoryHost;
 use highwater_transactions::{Action, Request};
 
@@ -10,6 +10,7 @@ use super::*;
 use crate::testing::{TestNode, batch};
 use crate::transactions::calls::Caller;
 use crate::transactions::guards::Access;
+use crate::transactions::restored_ends;
 
 const PRODUCER: ProducerEpoch = ProducerEpoch::new(7, 0);
 
@@ -91,9 +92,17 @@ impl Scene {
         let mut scene = Scene::new();
         scene.begin();
         scene.end(outcome);
-        scene.node.shard(0).core.guards.inquiries.restored = vec![scene.topic];
         scene.inherit_record(PRODUCER);
+        scene.recover(&[scene.topic]);
         scene
+    }
+
+    /// The part of a startup that concerns restored topics.
+    fn recover(&mut self, restored: &[TopicId]) {
+        let test = &mut self.node.cores[0];
+        let core = &mut test.host.service.core;
+        restored_ends::recover(core, &mut test.disk, restored).expect("the disk works");
+        inherit(core, self.node.now, self.log);
     }
 
     /// The outcome of the record after so much time; `None` while it is open.
@@ -170,4 +179,27 @@ fn a_long_transaction_commits_after_its_coordinator_was_unavailable() {
     assert_eq!(scene.outcome_after_ms(4 * INTERVAL_MS), None);
     scene.end(Outcome::Commit);
     assert_eq!(scene.outcome_after_ms(100), Some(Outcome::Commit));
+}
+
+#[test]
+fn a_restored_transaction_stays_suspect_through_crashes() {
+    let mut scene = Scene::restored_after(Outcome::Abort);
+    for _ in 0..2 {
+        scene.node.restart();
+        scene.recover(&[]);
+    }
+    scene.begin();
+    scene.end(Outcome::Commit);
+    assert_eq!(scene.outcome_after_ms(500), Some(Outcome::Abort));
+}
+
+#[test]
+fn a_transaction_that_began_after_the_restore_is_not_suspect_after_a_crash() {
+    let mut scene = Scene::restored_after(Outcome::Abort);
+    assert_eq!(scene.outcome_after_ms(100), Some(Outcome::Abort));
+    let later = ProducerEpoch::new(8, 0);
+    scene.inherit_record(later);
+    scene.node.restart();
+    scene.recover(&[]);
+    assert!(!is_suspect(&scene.node.shard(0).core, scene.log, later.id));
 }

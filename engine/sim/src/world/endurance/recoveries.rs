@@ -132,6 +132,12 @@ impl World {
             .expect("the topic is in quarantine");
         let note = read_note(disk, entry).expect("a deleted topic has a note");
         put_back(disk, entry, topic, &note).expect("the topic can be restored");
+        if detail.chance(1, 2) {
+            // The power fails between the registration of the topic and the verdicts.
+            self.start(0);
+            self.pass(detail.below(10 * MS));
+            self.lose_power(0);
+        }
         self.start_or_lose_power(0);
         witnesses
     }
