@@ -150,6 +150,9 @@ class Directory:
     def read_lock(self, content, _):
         content.check(not content.data, 0, "a lock is empty")
 
+    def read_restored_end(self, content, _):
+        content.check(not content.data, 0, "a restored end is empty")
+
     def read_reserve(self, content, _):
         content.check(not content.data.strip(b"\0"), 0, "a reserve has only zeros")
         content.note(0, len(content.data), "zeros")
