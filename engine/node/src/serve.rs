@@ -292,6 +292,8 @@ fn describe_memory(budget: &MemoryBudget, limit: &MemoryLimit) {
         total_mb = budget.total_bytes() >> 20,
         tail_cache_mb = budget.tail_cache_bytes >> 20,
         receive_buffers_mb = budget.receive_bytes >> 20,
+        // Cores lend records instead of copying them. The field stays for readers of the JSON log.
+        copies_mb = 0,
         cores_mb = budget.cores_bytes >> 20,
         rings_mb = budget.rings_bytes >> 20,
         write_copies_mb = budget.write_copies_bytes >> 20,
