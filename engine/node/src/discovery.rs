@@ -217,7 +217,7 @@ impl Discovery<'_> {
                 let Ok((length, from)) = socket.recv_from(&mut buffer) else {
                     break;
                 };
-                if let Some(response) = PeerSecurity::open(peers, from, &buffer[..length])
+                if let Some(response) = PeerSecurity::open(peers, &socket, from, &buffer[..length])
                     .and_then(|it| seeker.receive(from, &it))
                 {
                     let _ = socket.send_to(&PeerSecurity::seal(peers, &response), from);

@@ -4,7 +4,12 @@
 //! layout (1) | sender (16) | counter (8) | time in ms (8) | ciphertext | tag (16)
 //! ```
 //! Each process picks a random sender id, from which its key derives, so the counter is a unique nonce. A
-//! receiver drops counters that it has seen, and old times, which covers what it saw before a restart.
+//! receiver drops old times, and counters that it has seen.
+//!
+//! A receiver cannot know what it saw before a restart, and clocks may differ. So it drops the messages of
+//! an unknown sender, and returns a challenge, which the sender answers with a proof. Each of the two has
+//! the random id of its addressee, so it was sealed after the addressee started. The addressee accepts only
+//! higher counters from then on. This costs two processes one message, which any datagram may lose anyway.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +18,12 @@ use highwater_base::mutants::mutant;
 
 use crate::Secret;
 
-/// Differs from the first byte of every unsealed datagram.
-const LAYOUT: u8 = 3;
+/// The layouts. They differ from the first byte of every unsealed datagram.
+const MESSAGE: u8 = 3;
+const CHALLENGE: u8 = 4;
+const PROOF: u8 = 5;
+/// Earlier releases count from zero and answer no challenge, so only the age limits their replays.
+const FIRST_COUNTER: u64 = 1 << 63;
 const HEADER_BYTES: usize = 33;
 /// What sealing adds.
 pub const OVERHEAD_BYTES: usize = HEADER_BYTES + 16;
@@ -41,6 +50,24 @@ impl Window {
     }
 }
 
+/// What to do with an authentic datagram.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Opened {
+    /// Deliver this message.
+    Message(Vec<u8>),
+    /// Send this datagram back.
+    Reply(Vec<u8>),
+    Nothing,
+}
+
+/// The authenticated contents of a datagram.
+struct Contents {
+    layout: u8,
+    sender: [u8; 16],
+    counter: u64,
+    body: Vec<u8>,
+}
+
 /// One process's state for both directions.
 #[derive(Debug)]
 pub struct Seal {
@@ -62,7 +89,7 @@ fn key_and_nonce(secret: &Secret, sender: &[u8; 16], counter: u64) -> (LessSafeK
 /// Whether a datagram claims to be sealed.
 #[must_use]
 pub fn is_sealed(datagram: &[u8]) -> bool {
-    datagram.starts_with(&[LAYOUT])
+    matches!(datagram, [MESSAGE | CHALLENGE | PROOF, ..])
 }
 
 impl Seal {
@@ -72,16 +99,20 @@ impl Seal {
         Seal {
             secrets,
             sender,
-            counter: 0,
+            counter: FIRST_COUNTER,
             windows: BTreeMap::new(),
         }
     }
 
     /// Returns the datagram for a message.
     pub fn seal(&mut self, now_ms: i64, message: &[u8]) -> Vec<u8> {
+        self.encrypt(MESSAGE, now_ms, message)
+    }
+
+    fn encrypt(&mut self, layout: u8, now_ms: i64, message: &[u8]) -> Vec<u8> {
         self.counter += 1;
         let header = [
-            &[LAYOUT][..],
+            &[layout][..],
             &self.sender,
             &self.counter.to_be_bytes(),
             &now_ms.to_be_bytes(),
@@ -96,13 +127,12 @@ impl Seal {
         [header, body].concat()
     }
 
-    /// Returns the message of a datagram.
-    ///
-    /// # Errors
-    /// Why it is dropped.
-    pub fn open(&mut self, now_ms: i64, datagram: &[u8]) -> Result<Vec<u8>, &'static str> {
+    fn decrypt(&self, now_ms: i64, datagram: &[u8]) -> Result<Contents, &'static str> {
         let split = || {
-            let (sender, rest) = datagram.strip_prefix(&[LAYOUT])?.split_first_chunk()?;
+            let (sender, rest) = datagram
+                .get(1..)
+                .filter(|_| is_sealed(datagram))?
+                .split_first_chunk()?;
             let (counter, rest) = rest.split_first_chunk()?;
             let (sent_ms, body) = rest.split_first_chunk()?;
             Some((
@@ -130,15 +160,125 @@ impl Seal {
         if sent_ms.abs_diff(now_ms) > AGE_MS_MAX {
             return Err("it is a replay, or the clocks differ by more than ten minutes");
         }
+        Ok(Contents {
+            layout: datagram[0],
+            sender: *sender,
+            counter,
+            body: message,
+        })
+    }
+
+    /// Handles a received datagram.
+    ///
+    /// # Errors
+    /// Why it is dropped.
+    pub fn open(&mut self, now_ms: i64, datagram: &[u8]) -> Result<Opened, &'static str> {
+        let Contents {
+            layout,
+            sender,
+            counter,
+            body,
+        } = self.decrypt(now_ms, datagram)?;
+        if layout != MESSAGE && body != self.sender && !mutant("A64") {
+            return Ok(Opened::Nothing);
+        }
+        if !self.windows.contains_key(&sender) {
+            let window = if layout != MESSAGE {
+                // Every lower counter counts as seen.
+                let seen = if mutant("A65") { 0 } else { !1 };
+                Window {
+                    highest: counter,
+                    seen,
+                    heard_ms: now_ms,
+                }
+            } else if counter < FIRST_COUNTER || sender == self.sender || mutant("A63") {
+                Window::default()
+            } else {
+                return Ok(Opened::Reply(self.encrypt(CHALLENGE, now_ms, &sender)));
+            };
+            self.remember(sender, window);
+        }
+        let window = self.windows.get_mut(&sender).expect("the sender is known");
+        if !window.accept(counter) && !mutant("A07") {
+            return Err("it is a duplicate");
+        }
+        window.heard_ms = now_ms;
+        Ok(match layout {
+            MESSAGE => Opened::Message(body),
+            CHALLENGE => Opened::Reply(self.encrypt(PROOF, now_ms, &sender)),
+            _ => Opened::Nothing,
+        })
+    }
+
+    fn remember(&mut self, sender: [u8; 16], window: Window) {
         if self.windows.len() >= SENDERS_MAX
-            && let Some((&oldest, _)) = self.windows.iter().min_by_key(|it| it.1.heard_ms)
+            && let Some((&oldest, _)) = self.windows.iter().min_by_key(|(_, it)| it.heard_ms)
         {
             self.windows.remove(&oldest);
         }
-        let window = self.windows.entry(*sender).or_default();
-        window.heard_ms = now_ms;
-        (window.accept(counter) || mutant("A07"))
-            .then_some(message)
-            .ok_or("it is a duplicate")
+        self.windows.insert(sender, window);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn process(id: u8) -> Seal {
+        Seal::new(vec![Secret::new("secret")], [id; 16])
+    }
+
+    fn reply(to: &mut Seal, datagram: &[u8]) -> Vec<u8> {
+        match to.open(0, datagram) {
+            Ok(Opened::Reply(reply)) => reply,
+            other => panic!("expected a reply, got {other:?}"),
+        }
+    }
+
+    fn delivers(to: &mut Seal, datagram: &[u8]) -> bool {
+        matches!(to.open(0, datagram), Ok(Opened::Message(_)))
+    }
+
+    /// Returns everything that `sender` has sent.
+    fn introduce(sender: &mut Seal, receiver: &mut Seal, clock_ms: i64) -> [Vec<u8>; 3] {
+        let first = sender.seal(clock_ms, b"first");
+        let proof = reply(sender, &reply(receiver, &first));
+        assert_eq!(receiver.open(0, &proof), Ok(Opened::Nothing));
+        let second = sender.seal(clock_ms, b"second");
+        assert!(delivers(receiver, &second));
+        assert!(delivers(sender, &receiver.seal(0, b"back")));
+        [first, proof, second]
+    }
+
+    #[test]
+    fn nothing_is_replayed_after_a_restart() {
+        for clock_ms in [-500_000, 0, 500_000] {
+            let mut sender = process(1);
+            let recorded = introduce(&mut sender, &mut process(2), clock_ms);
+            let mut restarted = process(3);
+            assert!(!recorded.iter().any(|it| delivers(&mut restarted, it)));
+            introduce(&mut sender, &mut restarted, clock_ms);
+            assert!(!recorded.iter().any(|it| delivers(&mut restarted, it)));
+        }
+    }
+
+    #[test]
+    fn a_lost_proof_is_requested_again() {
+        let [mut sender, mut receiver] = [1, 2].map(process);
+        let challenge = reply(&mut receiver, &sender.seal(0, b"first"));
+        reply(&mut sender, &challenge);
+        introduce(&mut sender, &mut receiver, 0);
+    }
+
+    #[test]
+    fn an_earlier_release_is_not_challenged() {
+        let datagram = Seal {
+            counter: 0,
+            ..process(1)
+        }
+        .seal(0, b"old");
+        let mut receiver = process(2);
+        assert!(delivers(&mut receiver, &datagram));
+        assert!(!delivers(&mut receiver, &datagram));
     }
 }

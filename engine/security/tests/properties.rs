@@ -9,7 +9,7 @@ use highwater_security::buckets::Buckets;
 use highwater_security::principal_rules::PrincipalRules;
 use highwater_security::quota::Limit;
 use highwater_security::scram::{Client, Credential, Hash, Server};
-use highwater_security::seal::Seal;
+use highwater_security::seal::{Opened, Seal};
 use highwater_security::{Secret, sasl};
 
 fn name(random: &mut Prng) -> String {
@@ -94,7 +94,8 @@ fn a_sealed_datagram_opens_once() {
         assert!(receiver.open(0, &corrupt(random, datagram)).is_err());
         assert_eq!(
             receiver.open(0, datagram).ok(),
-            seen.insert(index).then(|| index.to_be_bytes().to_vec())
+            seen.insert(index)
+                .then(|| Opened::Message(index.to_be_bytes().to_vec()))
         );
     }
     assert!(

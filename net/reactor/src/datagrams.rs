@@ -57,6 +57,7 @@ fn receive<S: Service>(core: &Core<S>, socket: &UdpSocket) -> io::Result<()> {
         match socket.recv_from(&mut buffer) {
             Ok((len, from)) => match PeerSecurity::open(
                 core.config.security.peers.as_deref(),
+                socket,
                 from,
                 &buffer[..len],
             ) {

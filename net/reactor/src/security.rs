@@ -2,16 +2,16 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use highwater_base::mutants::mutant;
 use highwater_security::Secret;
-use highwater_security::seal::{Seal, is_sealed};
+use highwater_security::seal::{Opened, Seal, is_sealed};
 use highwater_tls::keys::Keys;
 
 use crate::clock::now;
-use crate::closings;
+use crate::{closings, datagrams};
 
 /// For all sockets.
 #[derive(Clone, Debug, Default)]
@@ -80,10 +80,11 @@ impl PeerSecurity {
         }
     }
 
-    /// The message of a datagram, unless that is dropped.
+    /// The message of a datagram, unless that is dropped. The seal's own replies go to `socket`.
     #[must_use]
     pub fn open<'a>(
         security: Option<&PeerSecurity>,
+        socket: &UdpSocket,
         from: SocketAddr,
         datagram: &'a [u8],
     ) -> Option<Cow<'a, [u8]>> {
@@ -93,9 +94,12 @@ impl PeerSecurity {
             return Some(datagram.into());
         };
         let opened = it.lock().open(now().wall_ms, datagram);
-        opened
-            .inspect_err(|why| closings::dropped_datagram(from, why))
-            .ok()
-            .map(Cow::Owned)
+        match opened {
+            Ok(Opened::Message(message)) => return Some(message.into()),
+            Ok(Opened::Reply(reply)) => datagrams::send(socket, from, &reply),
+            Ok(Opened::Nothing) => {}
+            Err(why) => closings::dropped_datagram(from, why),
+        }
+        None
     }
 }
