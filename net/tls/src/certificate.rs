@@ -1,7 +1,11 @@
 //! What the broker reads from a certificate.
 
 use x509_parser::asn1_rs::{Tag, ToDer};
-use x509_parser::x509::AttributeTypeAndValue;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::{AttributeTypeAndValue, X509Name, X509Version};
+
+const RSA_BITS_MIN: usize = 2048;
 
 /// The attribute types that have names in RFC 2253.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -21,6 +25,10 @@ const KEYWORDS: [(&str, &str); 9] = [
 pub struct Certificate {
     /// As Java's `X500Principal` prints it.
     pub subject: String,
+    pub(crate) issuer: String,
+    /// Whether it counts as a CA in a trust file.
+    pub(crate) may_sign: bool,
+    pub(crate) has_weak_key: bool,
     /// Seconds since 1970.
     pub validity: std::ops::RangeInclusive<i64>,
     /// The cluster and the node, if the subject has `O=CLUSTER` and `CN=node-ID`.
@@ -74,31 +82,46 @@ fn print(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     Some(format!("{}=#{hex}", keyword.unwrap_or(&id)))
 }
 
+fn print_name(name: &X509Name<'_>) -> Option<String> {
+    let parts = name
+        .iter()
+        .map(|part| Some(Option::<Vec<_>>::from_iter(part.iter().map(print))?.join("+")));
+    let mut parts = Option::<Vec<_>>::from_iter(parts)?;
+    parts.reverse();
+    Some(parts.join(","))
+}
+
+/// Old roots have no basic constraints: they have version 1, or only a key usage.
+fn may_sign(certificate: &X509Certificate<'_>) -> bool {
+    match (certificate.basic_constraints(), certificate.key_usage()) {
+        (Ok(Some(constraints)), _) => constraints.value.ca,
+        (Ok(None), Ok(Some(usage))) => usage.value.key_cert_sign(),
+        _ => {
+            certificate.version() == X509Version::V1
+                && certificate.subject() == certificate.issuer()
+        }
+    }
+}
+
 impl Certificate {
     /// `None` unless the bytes are a certificate in DER.
     #[must_use]
     pub fn parse(der: &[u8]) -> Option<Certificate> {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         let (name, validity) = (parsed.subject(), parsed.validity());
-        let mut parts: Vec<String> = name
-            .iter()
-            .map(|part| {
-                Some(
-                    part.iter()
-                        .map(print)
-                        .collect::<Option<Vec<_>>>()?
-                        .join("+"),
-                )
-            })
-            .collect::<Option<_>>()?;
-        parts.reverse();
         let id = name
             .iter_common_name()
             .next()
             .and_then(|it| text_of(it)?.strip_prefix("node-")?.parse().ok());
         let node = name.iter_organization().next().and_then(text_of).zip(id);
         Some(Certificate {
-            subject: parts.join(","),
+            subject: print_name(name)?,
+            issuer: print_name(parsed.issuer())?,
+            may_sign: may_sign(&parsed),
+            has_weak_key: match parsed.public_key().parsed() {
+                Ok(PublicKey::RSA(key)) => 8 * key.modulus.len() < RSA_BITS_MIN,
+                other => matches!(other, Ok(PublicKey::DSA(_))),
+            },
             validity: validity.not_before.timestamp()..=validity.not_after.timestamp(),
             node,
         })

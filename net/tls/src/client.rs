@@ -7,7 +7,8 @@ use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 
-use crate::pem::{Pem, root_store};
+use crate::pem::Pem;
+use crate::server_verifier::ServerVerifier;
 use crate::session::Side;
 use crate::{Session, provider};
 
@@ -28,7 +29,8 @@ impl ClientTls {
             ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder
             .map_err(|error| error.to_string())?
-            .with_root_certificates(root_store(authorities)?);
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(ServerVerifier::new(authorities)?));
         let mut config = match identity {
             Some((chain, key)) => builder
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(chain.with_key(key)?))),

@@ -2,13 +2,16 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 
 use rustls::ServerConfig;
-use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection, WebPkiClientVerifier};
+use rustls::pki_types::UnixTime;
+use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
 use rustls::sign::SingleCertAndKey;
 
 use crate::certificate::Certificate;
-use crate::pem::{Pem, root_store};
+use crate::client_verifier::ClientVerifier;
+use crate::pem::Pem;
 use crate::session::Side;
 use crate::{ClientTls, Session, provider};
 
@@ -54,6 +57,7 @@ impl KeyFiles {
 pub struct Loaded {
     contents: Contents,
     pub server: Arc<ServerConfig>,
+    verifier: Option<Arc<ClientVerifier>>,
     /// For connections to other nodes.
     client: Option<ClientTls>,
     pub certificate: Certificate,
@@ -78,23 +82,12 @@ impl Loaded {
                 "the certificate in {chain:?} {state}; renew it, or correct the clock"
             ));
         }
-        let verifier = match authorities {
-            None => WebPkiClientVerifier::no_client_auth(),
-            Some(file) => {
-                let builder = WebPkiClientVerifier::builder_with_provider(
-                    root_store(Some(file))?.into(),
-                    provider(),
-                );
-                let builder = if client_auth == ClientAuth::Requested {
-                    builder.allow_unauthenticated()
-                } else {
-                    builder
-                };
-                builder
-                    .build()
-                    .map_err(|error| format!("{file:?}: {error}"))?
-            }
-        };
+        let verifier = authorities
+            .as_ref()
+            .map(|file| {
+                ClientVerifier::new(file, client_auth != ClientAuth::Requested).map(Arc::new)
+            })
+            .transpose()?;
         let versions = if is_node {
             &[&rustls::version::TLS13][..]
         } else {
@@ -103,9 +96,11 @@ impl Loaded {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(versions)
             .map_err(|error| error.to_string())?;
-        let mut server = builder
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
+        let builder = match verifier.clone() {
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
+            None => builder.with_no_client_auth(),
+        };
+        let mut server = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
         // A resumed session would skip a changed list of CAs.
         (server.session_storage, server.send_tls13_tickets) =
             (Arc::new(NoServerSessionStorage {}), 0);
@@ -121,13 +116,17 @@ impl Loaded {
         let loaded = Loaded {
             contents,
             server: Arc::new(server),
+            verifier,
             client,
             certificate,
             expires_s,
         };
         if is_node {
             loaded.connect_to_itself().map_err(|why| {
-                format!("other nodes would reject {:?}: {why}", loaded.contents.0)
+                format!(
+                    "other nodes would reject {:?}: {why}; see docs/security.md",
+                    loaded.contents.0
+                )
             })?;
         }
         Ok(loaded)
@@ -140,6 +139,17 @@ impl Loaded {
             client.receive(&mut std::mem::take(&mut server.output), &mut |_| {})?;
         }
         self.node_of(Some(&self.certificate))
+    }
+
+    /// Checks a client's chain as a handshake would, and returns its first certificate.
+    ///
+    /// # Errors
+    /// Why it would be rejected.
+    pub fn verify_client(&self, chain: &Pem, now_s: i64) -> Result<Certificate, String> {
+        let verifier = self.verifier.as_ref().ok_or("client_auth is none")?;
+        let chain = chain.certificates()?;
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s.max(0).cast_unsigned()));
+        verifier.verify(&chain[0], &chain[1..], now)
     }
 
     /// Begins the session of an accepted connection.

@@ -6,14 +6,21 @@
 pub mod certificate;
 mod client;
 #[cfg(feature = "server")]
+mod client_verifier;
+#[cfg(feature = "server")]
 pub mod keys;
 pub mod pem;
+mod rejection;
+mod server_verifier;
 mod session;
+#[cfg(all(test, feature = "server"))]
+mod tests;
+mod version_1;
 
 use std::sync::Arc;
 
 pub use client::ClientTls;
-pub use session::{ENCRYPTED_BYTES_MAX, PLAINTEXT_BYTES_MAX, Session};
+pub use session::{ENCRYPTED_BYTES_MAX, KeyWear, PLAINTEXT_BYTES_MAX, Session};
 
 /// The cryptography for every use of rustls. AES-128 comes first, because it is the fastest.
 #[must_use]

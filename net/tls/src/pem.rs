@@ -10,6 +10,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
+use crate::version_1::as_version_3;
+
 const FILE_BYTES_MAX: u64 = 4 << 20;
 const CONVERT: &str = "convert DER, PKCS #12 or JKS with `openssl` or `keytool -list -rfc`";
 
@@ -81,14 +83,16 @@ impl Pem {
             true => format!("{key:?} is encrypted; decrypt it with `openssl pkey`"),
             false => format!("{key:?} has no complete PEM private key in UTF-8; {CONVERT}"),
         })?;
-        CertifiedKey::from_der(self.certificates()?, private, &crate::provider()).map_err(|error| {
-            match error {
+        let chain = self.certificates()?;
+        let first = vec![as_version_3(&chain[0]).into_owned()];
+        CertifiedKey::from_der(first, private, &crate::provider())
+            .map(|it| CertifiedKey::new(chain, it.key))
+            .map_err(|error| match error {
                 rustls::Error::InconsistentKeys(_) => {
                     format!("the key in {key:?} does not match the first certificate in {self:?}")
                 }
                 error => format!("cannot use {self:?} with {key:?}: {error}"),
-            }
-        })
+            })
     }
 }
 

@@ -2,7 +2,9 @@
 
 use rustls::client::UnbufferedClientConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError};
-use rustls::{CertificateError, CommonState, Error, InvalidMessage};
+use rustls::{CertificateError, CommonState, Error, InvalidMessage, SupportedCipherSuite};
+
+use crate::rejection::cause_and_remedy;
 
 /// What one call of [`Session::encrypt`] takes.
 pub const PLAINTEXT_BYTES_MAX: usize = 64 * 1024;
@@ -10,6 +12,19 @@ pub const PLAINTEXT_BYTES_MAX: usize = 64 * 1024;
 pub const ENCRYPTED_BYTES_MAX: usize = PLAINTEXT_BYTES_MAX + 512;
 /// Received bytes that do not form a whole record or handshake message yet.
 const INCOMPLETE_BYTES_MAX: usize = 64 * 1024;
+/// The plaintext of one TLS record.
+const RECORD_BYTES_MAX: usize = 16 * 1024;
+
+/// How close a session is to the most records that its key may encrypt. With TLS 1.2 and AES-GCM that is
+/// 2^24, and then rustls ends the session. TLS 1.3 replaces its keys instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyWear {
+    Low,
+    /// At most a sixteenth is left.
+    High,
+    /// At most a thirty-second is left.
+    Critical,
+}
 
 pub(crate) enum Side {
     Client(UnbufferedClientConnection),
@@ -33,6 +48,7 @@ pub struct Session {
     /// The other end has sent its closing notice. It may keep the socket open until it gets ours.
     pub is_closed_by_peer: bool,
     has_failed: bool,
+    records_sent: u64,
 }
 
 impl std::fmt::Debug for Session {
@@ -46,6 +62,10 @@ fn explain(error: &Error) -> String {
         Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => "its certificate is not signed by a trusted CA".into(),
+        Error::InvalidCertificate(CertificateError::Other(error)) => match error.0.downcast_ref() {
+            Some(error) => format!("its certificate {}", cause_and_remedy(error)),
+            None => error.to_string(),
+        },
         Error::NoCertificatesPresented => "it presented no certificate".into(),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "it does not use TLS; check security.protocol, or peer_tls between nodes".into()
@@ -100,6 +120,7 @@ impl Session {
             output: Vec::new(),
             is_closed_by_peer: false,
             has_failed: false,
+            records_sent: 0,
         }
     }
 
@@ -126,6 +147,21 @@ impl Session {
                 .filter(|_| !self.is_handshaking())?
                 .first()?,
         )
+    }
+
+    /// Tells the caller when to close the connection, so that it does not end within a message.
+    #[must_use]
+    pub fn key_wear(&self) -> KeyWear {
+        let Some(SupportedCipherSuite::Tls12(suite)) = self.common().negotiated_cipher_suite()
+        else {
+            return KeyWear::Low;
+        };
+        let limit = suite.common.confidentiality_limit;
+        match limit.saturating_sub(self.records_sent) {
+            left if left <= limit / 32 => KeyWear::Critical,
+            left if left <= limit / 16 => KeyWear::High,
+            _ => KeyWear::Low,
+        }
     }
 
     fn step(
@@ -230,6 +266,7 @@ impl Session {
     /// # Errors
     /// The session is not open.
     pub fn encrypt(&mut self, plaintext: &[u8], into: &mut [u8]) -> Result<usize, String> {
+        self.records_sent += plaintext.len().div_ceil(RECORD_BYTES_MAX) as u64;
         self.write(Write::Data(plaintext, into))
     }
 

@@ -44,7 +44,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("highwater-security", &["highwater-base"]),
-    ("highwater-tls", &[]),
+    ("highwater-tls", &["highwater-base"]),
     ("highwater-ops", &["highwater-security", "highwater-tls"]),
     (
         "highwater-console",
