@@ -137,6 +137,8 @@ pub struct Connection {
     pub unsent: bool,
     /// No answer leaves any more; the socket is being closed.
     pub closing: bool,
+    /// It gets one request at a time; see [`Connection::quiesce`].
+    is_winding_down: bool,
     pub client: ClientFacts,
     pub caller: Caller,
 }
@@ -202,6 +204,7 @@ impl Connection {
             paused: false,
             unsent: false,
             closing: false,
+            is_winding_down: false,
             caller: Caller::default(),
             client: ClientFacts::default(),
         }
@@ -231,6 +234,11 @@ impl Connection {
     /// Whether no further request may be taken on, `requests_max` being allowed.
     #[must_use]
     pub fn is_full(&self, requests_max: usize) -> bool {
+        let requests_max = if self.is_winding_down {
+            1
+        } else {
+            requests_max
+        };
         self.slots.len() >= requests_max || self.answer_bytes > CONNECTION_ANSWER_BYTES_MAX
     }
 
@@ -268,6 +276,13 @@ impl Connection {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.slots.is_empty()
+    }
+
+    /// Whether closing now would lose no response. A client that pipelines may never be idle, so after
+    /// `is_urgent` its next request waits for all earlier ones.
+    pub fn quiesce(&mut self, is_urgent: bool) -> bool {
+        self.is_winding_down |= is_urgent;
+        self.is_idle() && self.moving_to.is_none()
     }
 
     /// The request turns out to change nothing: what comes behind it need not wait for its answer.
@@ -379,6 +394,16 @@ mod tests {
             Answer::One(SendPiece::Bytes(bytes)) => Some(bytes),
             other => panic!("unexpected {other:?}"),
         }
+    }
+
+    #[test]
+    fn a_connection_that_must_close_finishes_its_requests_and_takes_no_more() {
+        let mut connection = Connection::new(Ipv4Addr::LOCALHOST.into());
+        let request = connection.open_slot(None);
+        assert!(!connection.quiesce(false) && !connection.is_full(8));
+        assert!(!connection.quiesce(true) && connection.is_full(8));
+        connection.fill(request, piece("a"));
+        assert!(popped(&mut connection).is_some() && connection.quiesce(true));
     }
 
     #[test]

@@ -191,6 +191,11 @@ impl Service for Shard {
         }
     }
 
+    fn quiesce(&mut self, connection: ConnectionId, is_urgent: bool) -> bool {
+        let state = self.core.connections.get_mut(connection);
+        state.is_some_and(|it| it.quiesce(is_urgent))
+    }
+
     fn on_closed(
         &mut self,
         now: Now,

@@ -106,6 +106,12 @@ pub trait Service: Sized + 'static {
     /// Everything queued on a connection has been handed to the kernel.
     fn on_drained(&mut self, now: Now, connection: ConnectionId, out: &mut Outbox<Self::Message>);
 
+    /// The host has to close a connection soon, and asks after each [`Service::on_drained`] whether no
+    /// request is in progress. With `is_urgent` the service works towards such a moment.
+    fn quiesce(&mut self, _connection: ConnectionId, _is_urgent: bool) -> bool {
+        true
+    }
+
     /// A connection is gone.
     fn on_closed(
         &mut self,

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use highwater_base::disk::FileId;
 use highwater_port::{CloseKind, CloseReason, SendPiece, Service};
-use highwater_tls::Session;
+use highwater_tls::{KeyWear, Session};
 use monoio::net::TcpStream;
 
 use crate::connection::Connection;
@@ -75,10 +75,25 @@ pub(crate) fn let_go<S: Service>(core: &Core<S>, connection: &Connection<S::Mess
 
 fn drained<S: Service>(core: &Rc<Core<S>>, connection: &Connection<S::Message>) {
     core.step(|service, now, out| service.on_drained(now, connection.id, out));
+    let wear = connection.tls.borrow().as_deref().map(Session::key_wear);
     if connection.closing.borrow().is_some() {
         connection.shut_down();
+    } else if let Some(wear @ (KeyWear::High | KeyWear::Critical)) = wear {
+        close_if_quiet(core, connection, wear);
     }
     connection.reader.set();
+}
+
+#[cold]
+fn close_if_quiet<S: Service>(core: &Core<S>, connection: &Connection<S::Message>, wear: KeyWear) {
+    core.step(|service, _, out| {
+        if service.quiesce(connection.id, wear == KeyWear::Critical) {
+            let why =
+                "its TLS 1.2 key has encrypted nearly 2^24 records; TLS 1.3 has no such limit";
+            connection.paused.set(true);
+            out.close(connection.id, CloseReason::of(CloseKind::Tls, why));
+        }
+    });
 }
 
 fn wake_writer<S: Service>(core: &Rc<Core<S>>, connection: &Rc<Connection<S::Message>>) {
