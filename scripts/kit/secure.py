@@ -69,7 +69,8 @@ class SecureNode(Highwater):
         super().__init__(
             site.binary, options.pop("data_dir", site.directory.parent / str(node)), site.port,
             sets=list(sets), host=host, words=("--config", self.files / "highwater.toml"),
-            environment={"HIGHWATER_OPS_LISTEN": f"{host}:0"}, **options)
+            environment={"HIGHWATER_OPS_LISTEN": f"{host}:0"} | options.pop("environment", {}),
+            **options)
         self.port = site.port
 
     def _command(self) -> list[str]:

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import ssl
 import subprocess
 import threading
 import time
@@ -32,7 +33,15 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def do_GET(self) -> None:
-        self.reply({"keys": self.server.published})
+        """A query is the target of a redirect."""
+        if target := self.path.partition("?")[2]:
+            self.send_response_only(302)
+            self.send_header("Location", target)
+            self.send_header("Content-Length", "0")
+            self.send_header("Connection", "close")
+            self.end_headers()
+        else:
+            self.reply({"keys": self.server.published})
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers["Content-Length"]))
@@ -40,9 +49,12 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class TokenIssuer(ThreadingHTTPServer):
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, tls: ssl.SSLContext | None = None) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.key, self.url = directory / "issuer.key", f"http://127.0.0.1:{self.server_port}/"
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+            self.url = self.url.replace("http", "https")
         self.published = [self.new_key()]
         self.sets = [
             f"oauth_keys={self.url}", f"oauth_issuer={self.url}", f"oauth_audience={AUDIENCE}"]

@@ -1,23 +1,33 @@
 //! Verifies the JSON Web Tokens of OAUTHBEARER. There is no unsigned mode and no shared-key mode.
 
+mod key;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use highwater_base::mutants::mutant;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::Value;
 
+use self::key::Key;
 use crate::sasl::{Failure, OTHER_IDENTITY};
 use crate::{NAME_BYTES_MAX, Secret};
 
 /// How far the issuer's clock may differ.
 const CLOCK_SKEW_MS: i64 = 30_000;
-const KEYS_MAX: usize = 64;
+const KEYS_MAX: usize = 1024;
+/// The most signatures that one token can make the node check.
+const ATTEMPTS_MAX: usize = 64;
+
+/// The node cannot judge any token. This is no verdict: the client should try again, or try another node.
+pub const NO_KEYS: Failure = "this node has not loaded oauth_keys yet; its log says why";
 
 /// What a token must say.
 #[derive(Clone, Debug, Default)]
 pub struct TokenRules {
     pub issuer: String,
+    /// The accepted audiences, separated by commas.
     pub audience: String,
     /// The claim that names the user.
     pub claim: String,
@@ -25,48 +35,27 @@ pub struct TokenRules {
     pub prefix: String,
 }
 
-#[derive(Debug)]
-struct Key {
-    id: Option<String>,
-    algorithm: Algorithm,
-    key: DecodingKey,
+/// A token in the compact form of RFC 7515, not yet verified.
+struct Parts<'a> {
+    header: Value,
+    claims: &'a str,
+    signed: &'a str,
+    signature: &'a str,
 }
 
-impl Key {
-    /// The key decides the algorithm; a token's header never does.
-    fn of(jwk: &Value) -> Option<Key> {
-        let algorithm = match (
-            jwk["kty"].as_str()?,
-            jwk["crv"].as_str(),
-            jwk["alg"].as_str(),
-        ) {
-            _ if jwk["use"] == "enc" => return None,
-            ("RSA", _, None) => Algorithm::RS256,
-            ("RSA", _, Some(name)) if name.starts_with(['R', 'P']) => name.parse().ok()?,
-            ("EC", Some("P-256"), _) => Algorithm::ES256,
-            ("EC", Some("P-384"), _) => Algorithm::ES384,
-            ("OKP", Some("Ed25519"), _) => Algorithm::EdDSA,
-            _ => return None,
-        };
-        let key = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
-        Some(Key {
-            id: jwk["kid"].as_str().map(String::from),
-            algorithm,
-            key,
-        })
-    }
+fn decode_json(part: &str) -> Option<Value> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
+}
 
-    fn claims(&self, token: &Secret) -> Option<Value> {
-        // The library would read the clock, so it checks only the signature.
-        let mut validation = Validation::new(self.algorithm);
-        validation.required_spec_claims.clear();
-        (validation.validate_exp, validation.validate_aud) = (false, false);
-        Some(
-            jsonwebtoken::decode(token.expose(), &self.key, &validation)
-                .ok()?
-                .claims,
-        )
-    }
+fn split(token: &Secret) -> Option<Parts<'_>> {
+    let (signed, signature) = str::from_utf8(token.expose()).ok()?.rsplit_once('.')?;
+    let (header, claims) = signed.split_once('.').filter(|_| !signature.is_empty())?;
+    Some(Parts {
+        header: decode_json(header)?,
+        claims,
+        signed,
+        signature,
+    })
 }
 
 /// Shared by the threads that verify tokens and the one that fetches keys.
@@ -78,7 +67,7 @@ pub struct TokenVerifier {
 }
 
 impl TokenVerifier {
-    /// It rejects every token until it has keys.
+    /// It returns [`NO_KEYS`] until it has keys.
     #[must_use]
     pub fn new(rules: TokenRules) -> TokenVerifier {
         TokenVerifier {
@@ -95,6 +84,11 @@ impl TokenVerifier {
         let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let set: Value =
             serde_json::from_slice(json).map_err(|error| format!("it is not JSON: {error}"))?;
+        if let Some(url) = set["jwks_uri"].as_str().filter(|_| set["keys"].is_null()) {
+            return Err(format!(
+                "it is a discovery document; set oauth_keys to its jwks_uri, {url:?}"
+            ));
+        }
         let keys = Vec::from_iter(
             set["keys"]
                 .as_array()
@@ -104,7 +98,8 @@ impl TokenVerifier {
         );
         if !(1..=KEYS_MAX).contains(&keys.len()) {
             return Err(format!(
-                "it has {} RSA, P-256, P-384 or Ed25519 signing keys; allowed is 1 to {KEYS_MAX}",
+                "it has {} signing keys of RSA (2048 to 8192 bits), P-256, P-384, P-521 or Ed25519; \
+                 allowed is 1 to {KEYS_MAX}",
                 keys.len()
             ));
         }
@@ -112,9 +107,45 @@ impl TokenVerifier {
         Ok(())
     }
 
-    /// Whether a token has named an unknown key since the last call.
+    /// Whether a token has matched no key since the last call.
     pub fn take_key_request(&self) -> bool {
         self.wants_keys.swap(false, Ordering::Relaxed)
+    }
+
+    fn signed_claims(&self, token: &Secret) -> Result<Value, Failure> {
+        const MALFORMED: Failure = "the token is not a signed JWT";
+        let Parts {
+            header,
+            claims,
+            signed,
+            signature,
+        } = split(token).ok_or(MALFORMED)?;
+        let algorithm = header["alg"].as_str().ok_or(MALFORMED)?;
+        if !header["crit"].is_null() {
+            return Err("the token's header has `crit`, but no extension is supported");
+        }
+        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        if keys.is_empty() && !self.rules.issuer.is_empty() {
+            return Err(NO_KEYS);
+        }
+        let id = header["kid"].as_str();
+        let named = || {
+            keys.iter()
+                .filter(|it| id.is_none() || it.id.is_none() || it.id.as_deref() == id)
+        };
+        let fitting = || named().filter(|it| it.allows(algorithm)).take(ATTEMPTS_MAX);
+        if fitting().any(|it| it.has_signed(algorithm, signed.as_bytes(), signature)) {
+            return decode_json(claims).ok_or(MALFORMED);
+        }
+        // Some issuers replace a key and keep its id, or use no ids.
+        self.wants_keys.store(true, Ordering::Relaxed);
+        Err(match (named().next(), fitting().next()) {
+            (None, _) => "the token's key is not among oauth_keys, or is weak or unsupported",
+            (_, None) => {
+                "the token's signature algorithm does not fit the type or the `alg` of its key"
+            }
+            _ => "the token's signature is invalid",
+        })
     }
 
     /// Returns the user, and for how many milliseconds the token is still accepted.
@@ -127,30 +158,19 @@ impl TokenVerifier {
         authorization_id: Option<&str>,
         now_ms: i64,
     ) -> Result<(String, u64), Failure> {
-        let header = jsonwebtoken::decode_header(token.expose())
-            .map_err(|_| "the token is not a signed JWT")?;
-        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
-        let mut named = keys
-            .iter()
-            .filter(|it| header.kid.is_none() || it.id == header.kid)
-            .peekable();
-        if named.peek().is_none() {
-            self.wants_keys.store(true, Ordering::Relaxed);
-            return Err("the token's key is not among oauth_keys");
-        }
-        let claims = named
-            .find_map(|it| it.claims(token))
-            .ok_or("the token's signature is invalid")?;
+        let claims = self.signed_claims(token)?;
         let TokenRules {
             issuer,
             audience,
             claim,
             prefix,
         } = &self.rules;
-        let is_for_us = claims["aud"] == *audience
-            || claims["aud"]
-                .as_array()
-                .is_some_and(|all| all.iter().any(|it| it == audience));
+        let named = claims["aud"]
+            .as_array()
+            .map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+        // The whole setting counts too, for one audience with a comma in it.
+        let mut accepted = audience.split(',').map(str::trim).chain([&audience[..]]);
+        let is_for_us = accepted.any(|ours| !ours.is_empty() && named.iter().any(|it| it == ours));
         let ms_until = |name: &str| {
             claims[name]
                 .as_f64()
@@ -168,7 +188,7 @@ impl TokenVerifier {
             ),
             (
                 is_for_us || mutant("A06"),
-                "the token's audience does not include oauth_audience",
+                "the token's audience is not among oauth_audience",
             ),
             (left_ms > -CLOCK_SKEW_MS, "the token has expired"),
             (

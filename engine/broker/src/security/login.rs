@@ -16,6 +16,7 @@ use highwater_security::audit::{Entry, Event};
 use highwater_security::authorizer::Subject;
 use highwater_security::sasl::{Failure, Mechanism, decode_bearer, decode_plain};
 use highwater_security::scram::{Credential, Hash, Server, WRONG_PASSWORD};
+use highwater_security::token::NO_KEYS;
 use highwater_security::{ANONYMOUS, Secret};
 use highwater_wire::sasl_authenticate::SaslAuthenticateResponse;
 use highwater_wire::sasl_handshake::SaslHandshakeResponse;
@@ -407,6 +408,10 @@ impl Core {
             lifetime_ms,
         } = verified;
         let (id, principal) = (request.connection, format!("User:{user}"));
+        if result == Err(NO_KEYS) {
+            // Clients treat a failed login as final, but retry after a lost connection.
+            return self.end_login(id, NO_KEYS, out);
+        }
         let is_stale =
             credential.is_some_and(|it| it != self.credential_or_decoy(&user, Some(it.hash)));
         let caller = self.caller(id);

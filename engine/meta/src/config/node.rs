@@ -166,6 +166,7 @@ pub struct NodeConfig {
     pub peer_secret_file: String,
     pub oauth_keys: String,
     pub oauth_ca_file: String,
+    pub oauth_proxy: String,
     pub oauth_issuer: String,
     pub oauth_audience: String,
     pub oauth_principal_claim: String,

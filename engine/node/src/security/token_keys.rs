@@ -7,10 +7,12 @@ use highwater_cli::text_file::SETTINGS_BYTES_MAX;
 use highwater_meta::config::NodeConfig;
 use highwater_security::token::TokenVerifier;
 use highwater_tls::pem::Pem;
+use ureq::{Proxy, ProxyProtocol};
 
 use super::{path_of, read};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+const REDIRECTS_MAX: u32 = 3;
 
 pub(super) fn is_url(config: &NodeConfig) -> bool {
     config.oauth_keys.contains("://")
@@ -22,8 +24,48 @@ fn authorities(config: &NodeConfig) -> Result<Option<Pem>, String> {
         .transpose()
 }
 
+/// No message quotes the value, which may include a password.
+fn proxy(config: &NodeConfig) -> Result<Option<Proxy>, &'static str> {
+    let proxy = match &config.oauth_proxy[..] {
+        "" => return Ok(None),
+        _ if !config.oauth_keys.starts_with("https://") => {
+            return Err("oauth_proxy is set, but oauth_keys is not an https:// URL");
+        }
+        "environment" => Proxy::try_from_env(),
+        url => Proxy::new(url)
+            .ok()
+            .filter(|_| url.contains("://") && !url.contains('@')),
+    };
+    let is_http = |it: &Proxy| matches!(it.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
+    proxy.filter(is_http).map(Some).ok_or(
+        "oauth_proxy must be http://HOST:PORT without a password, or \"environment\" with an HTTP proxy \
+         in HTTPS_PROXY",
+    )
+}
+
+fn fetch(config: &NodeConfig) -> Result<Vec<u8>, String> {
+    let is_https = config.oauth_keys.starts_with("https://");
+    highwater_cli::http::agent(authorities(config)?.as_ref(), TIMEOUT)?
+        .get(&config.oauth_keys)
+        .config()
+        .proxy(proxy(config)?)
+        // A redirect must not lead to keys that the network could alter.
+        .https_only(is_https)
+        .max_redirects(if is_https { REDIRECTS_MAX } else { 0 })
+        .build()
+        .call()
+        .and_then(|mut it| {
+            it.body_mut()
+                .with_config()
+                .limit(SETTINGS_BYTES_MAX)
+                .read_to_vec()
+        })
+        .map_err(|error| error.to_string())
+}
+
 /// Reads a file at once. A URL is only checked: a node starts while its issuer is down.
 pub(super) fn check(config: &NodeConfig, tokens: &TokenVerifier) -> Result<(), String> {
+    proxy(config)?;
     let Some((scheme, rest)) = config.oauth_keys.split_once("://") else {
         return if config.oauth_keys.is_empty() {
             Ok(())
@@ -49,16 +91,7 @@ pub(super) fn check(config: &NodeConfig, tokens: &TokenVerifier) -> Result<(), S
 
 pub(super) fn load(config: &NodeConfig, tokens: &TokenVerifier) -> Result<(), String> {
     let json = match is_url(config) {
-        true => highwater_cli::http::agent(authorities(config)?.as_ref(), TIMEOUT)?
-            .get(&config.oauth_keys)
-            .call()
-            .and_then(|mut it| {
-                it.body_mut()
-                    .with_config()
-                    .limit(SETTINGS_BYTES_MAX)
-                    .read_to_vec()
-            })
-            .map_err(|error| error.to_string()),
+        true => fetch(config),
         false => Ok(read(config, "oauth_keys", &config.oauth_keys)?
             .expose()
             .to_vec()),
