@@ -3,6 +3,7 @@
 mod device;
 mod hiccups;
 mod measure;
+mod security;
 mod trial;
 
 use std::path::{Path, PathBuf};
@@ -17,7 +18,6 @@ use highwater_reactor::{DescriptorBudget, DiskProbe};
 use serde::Serialize;
 
 use crate::cpus::CpuChoice;
-use crate::security::{Material, open_ports};
 use crate::{barrier, output};
 
 /// Flags of `doctor`.
@@ -29,6 +29,9 @@ pub struct DoctorArgs {
     /// Also check the CPU and security settings of this configuration file.
     #[arg(short, long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Also check a client's certificate chain, in PEM, against each listener with client_auth.
+    #[arg(long, value_name = "FILE")]
+    pub client_cert: Option<PathBuf>,
     /// One JSON object instead of a table.
     #[arg(long)]
     pub json: bool,
@@ -122,31 +125,6 @@ fn check_kernel() -> Check {
             release,
             "use Linux 6.1 or later; older kernels are not tested, and may run on epoll only",
         )
-    }
-}
-
-fn check_security(file: Option<&Path>) -> Check {
-    let config = crate::configuration::load(file, &[]).map_err(|error| error.to_string());
-    match config.and_then(|it| Ok((Material::load(&it)?.days_left(), open_ports(&it).join(", ")))) {
-        Err(why) => problem(
-            "security",
-            why,
-            "correct the settings; a node would not start",
-        ),
-        Ok((Some(days @ ..30), _)) => advice(
-            "security",
-            format!("a certificate expires in {days} days"),
-            "renew it",
-        ),
-        Ok((_, open)) if open.is_empty() => ok(
-            "security",
-            "the settings open no port beyond loopback to strangers",
-        ),
-        Ok((_, open)) => advice(
-            "security",
-            format!("no credentials are needed for {open}"),
-            "follow docs/security.md, or restrict the network",
-        ),
     }
 }
 
@@ -454,7 +432,7 @@ pub fn run(args: &DoctorArgs) -> ExitCode {
     checks.push(ok("shards", cpus.to_string()));
     checks.extend(check_cpu());
     checks.push(check_clock());
-    checks.push(check_security(args.config.as_deref()));
+    checks.extend(security::checks(args));
     let mut json = serde_json::json!({});
     match measured {
         Some(Ok(measured)) => {

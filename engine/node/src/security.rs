@@ -4,6 +4,8 @@
 mod audit_log;
 mod authority;
 pub mod init;
+mod placement;
+pub(crate) mod private_files;
 mod reload;
 mod token_keys;
 
@@ -21,10 +23,11 @@ use highwater_ops::access::OpsSecurity;
 use highwater_reactor::{ListenerSecurity, PeerSecurity, PeerStep, TransportSecurity, now};
 use highwater_security::Secret;
 use highwater_security::principal_rules::PrincipalRules;
-use highwater_security::sasl::Protocol;
+use highwater_security::sasl::{Mechanism, Protocol};
 use highwater_security::token::{TokenRules, TokenVerifier};
 use highwater_security::users::User;
 use highwater_tls::keys::{ClientAuth, KeyFiles, Keys};
+use highwater_tls::pem::Pem;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::configuration;
@@ -178,6 +181,33 @@ pub(crate) fn open_ports(config: &NodeConfig) -> Vec<String> {
         .collect()
 }
 
+/// The listeners that offer PLAIN without TLS.
+pub(crate) fn cleartext_listeners(config: &NodeConfig) -> Vec<&str> {
+    let without_tls = config.listeners().filter(|(_, it)| !it.protocol().has_tls);
+    without_tls
+        .filter(|(_, it)| {
+            it.mechanisms(config)
+                .is_some_and(|all| all.contains(&Mechanism::Plain))
+        })
+        .map(|(name, _)| name)
+        .collect()
+}
+
+fn warn_about_exposure(config: &NodeConfig, open_ports: &[String]) {
+    for port in open_ports {
+        tracing::warn!(
+            port,
+            "anyone who reaches this port can use it without credentials; see docs/security.md"
+        );
+    }
+    for listener in cleartext_listeners(config) {
+        tracing::warn!(
+            listener,
+            "PLAIN without TLS sends passwords in the clear; let only a proxy that ends TLS reach this port"
+        );
+    }
+}
+
 impl Material {
     /// It uses neither the network nor the data directory.
     pub fn load(config: &NodeConfig) -> Result<Material, String> {
@@ -235,6 +265,12 @@ impl Material {
             .min()
     }
 
+    /// The subject of a client's chain, if this listener would accept it.
+    pub fn verify_client(&self, listener: &str, chain: &Pem) -> Result<String, String> {
+        let keys = self.certificates.get(listener).ok_or("it has no TLS")?;
+        Ok(keys.current().verify_client(chain, now_s())?.subject)
+    }
+
     /// The node that the certificate for peers names.
     pub fn certified_node(&self) -> Option<i32> {
         Some(
@@ -269,12 +305,7 @@ impl Material {
             turn_core_dumps_off()?;
         }
         let (machine, open) = (configuration::machine_name(), open_ports(config));
-        for port in &open {
-            tracing::warn!(
-                port,
-                "anyone who reaches this port can use it without credentials; see docs/security.md"
-            );
-        }
+        warn_about_exposure(config, &open);
         let mut transport = TransportSecurity {
             listeners: BTreeMap::new(),
             peers: self.peers.clone(),

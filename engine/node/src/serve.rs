@@ -25,7 +25,7 @@ use crate::cpus::CpuChoice;
 use crate::ops::{Shards, process_figures};
 use crate::own_address::OwnAddress;
 use crate::quarantine_count::quarantine_source;
-use crate::security::Material;
+use crate::security::{Material, private_files};
 use crate::systemd::Supervisor;
 use crate::{barrier, configuration, discovery, formatting, spares};
 
@@ -42,6 +42,7 @@ pub fn serve(
 ) -> Result<Ending, BootError> {
     // The operations thread starts before the cores; signals are the reactor's all the same.
     highwater_reactor::hold_signals();
+    private_files::restrict_new();
     let supervisor = &Supervisor::start().map_err(BootError::of)?;
     let (mut config, cpus) = fit_machine(&config)?;
     let _helpers = cpus.pinned.as_ref().and_then(confine_helpers);
@@ -55,11 +56,7 @@ pub fn serve(
     let (addresses, bound) = boot::hold_addresses(&config, cpus.cores, for_nodes)?;
     let listen = bound[0];
     let security = material.start(&mut config, &bound).map_err(BootError)?;
-    let probe = highwater_reactor::probe_disk(&config.data_dir).map_err(BootError::of)?;
-    require_flushes(&probe, config.allow_no_barrier)?;
-
-    let mut disk = OsBootDisk::new(&config.data_dir, probe.buffered.is_none());
-    let superblock = formatting::open_superblock(&mut disk, &config.data_dir, config.node_id)?;
+    let (probe, mut disk, superblock) = open_data_dir(&config)?;
     let config = Arc::new(config);
     let volume = highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?;
     let mut identity = NodeIdentity {
@@ -104,6 +101,16 @@ pub fn serve(
     drop(endpoint);
     mark_clean(&mut disk)?;
     Ok(ending)
+}
+
+/// Formats an empty directory.
+fn open_data_dir(config: &NodeConfig) -> Result<(DiskProbe, OsBootDisk, Superblock), BootError> {
+    let probe = highwater_reactor::probe_disk(&config.data_dir).map_err(BootError::of)?;
+    require_flushes(&probe, config.allow_no_barrier)?;
+    let mut disk = OsBootDisk::new(&config.data_dir, probe.buffered.is_none());
+    let superblock = formatting::open_superblock(&mut disk, &config.data_dir, config.node_id)?;
+    private_files::restrict_existing(&config.data_dir);
+    Ok((probe, disk, superblock))
 }
 
 /// The configuration as this machine can run it, and its shards.

@@ -138,3 +138,17 @@ def strangers_are_limited_in_size_time_and_number(args: Namespace, path: Path) -
         assert all(it.is_closed() for it in waiting)
         node.line(lambda it: "no login within 10000 ms" in it, 5, "name the timeout")
         assert is_served(admin) and is_served(site.log_in())
+
+
+@in_directory
+def plain_without_tls_has_to_be_named(args: Namespace, path: Path) -> None:
+    site, unsupported = new_site(args, path), 33
+
+    def log_in(password: str) -> set[int]:
+        return errors(logins.plain(Connection("127.0.0.1", site.port + 2), "admin", password))
+
+    with serving(site, *site.listener("SASL_PLAINTEXT")):
+        assert log_in(site.settings["sasl.password"]) == {unsupported}
+    with serving(site, *site.listener("SASL_PLAINTEXT", "sasl_mechanisms=PLAIN")) as node:
+        assert not log_in(site.settings["sasl.password"]) and log_in("wrong") == {LOGIN_FAILED}
+        node.line(lambda it: "PLAIN without TLS" in it and "SECOND" in it, 5, "warn")

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import random
 import socket
 import ssl
@@ -10,7 +11,7 @@ from argparse import Namespace
 from pathlib import Path
 
 from kit import commands, kafka, logins
-from kit.checks import in_directory
+from kit.checks import in_directory, require_root
 from kit.highwater import refused_start
 from kit.records import record_batch
 from kit.secure import Site
@@ -81,12 +82,13 @@ def incomplete_settings_refuse_the_start(args: Namespace, path: Path) -> None:
         ("does not match", [*site.listener("SSL"), *tls, certificate]),
         ("tls_ca_file", [*site.listener("SSL", "client_auth=required"), *tls]),
         ("client_auth", site.listener("PLAINTEXT", "client_auth=required")),
-        ("sasl_mechanisms", site.listener("SASL_PLAINTEXT", "sasl_mechanisms=PLAIN")),
+        ("sasl_mechanisms", site.listener("SASL_PLAINTEXT", "sasl_mechanisms=OAUTHBEARER")),
         ("not a configuration key", site.listener("SSL", "clientauth=required")),
         ("nothing uses TLS", tls), ("peer_cert_file", ["peer_tls=require"]),
         ("peer_tls", [f"peer_cert_file={key}"]), ("User:NAME", ["super_users=admin"]),
         ("oauth_audience", ["oauth_keys=keys.json", "oauth_issuer=a"]),
         ("https://", ["oauth_keys=ftp://127.0.0.1:1", "oauth_issuer=a", "oauth_audience=b"]),
+        ("oauth_proxy", ["oauth_proxy=environment"]),
         ("first_user_file", [f"first_user_file={key}"]),
         ("audit_log_file", [f"audit_log_file={path}/no/such"]),
     ):
@@ -152,3 +154,30 @@ def a_closing_notice_is_returned(args: Namespace, path: Path) -> None:
             assert isinstance(connection.socket, ssl.SSLSocket)
             connection.socket.settimeout(5)
             assert connection.socket.unwrap().recv(1) == b""
+
+
+@in_directory
+def files_are_private_in_a_public_directory(args: Namespace, path: Path) -> None:
+    site, data = new_site(args, path), path / "1"
+    data.mkdir(0o755)
+    with serving(site) as node:
+        site.admin("topic", "create", "t")
+        site.admin("produce", "t", stdin="a\n")
+        node.stop()
+        assert (data / "lock").exists()
+        for file in data.rglob("*"):
+            assert not file.stat().st_mode & 0o077, file
+            # As an earlier release left it.
+            file.chmod(0o755 if file.is_dir() else 0o644)
+        node.start_again()
+        assert not [it for it in data.iterdir() if it.stat().st_mode & 0o077]
+
+
+@in_directory
+def a_renewed_certificate_keeps_its_owner(args: Namespace, path: Path) -> None:
+    require_root("to give a file away")
+    site, service = new_site(args, path), 65_532
+    file = site.directory / "node-1" / "server.pem"
+    os.chown(file, service, service)
+    site.issue("node", "1=127.0.0.1")
+    assert (file.stat().st_uid, file.stat().st_mode & 0o777) == (service, 0o600)

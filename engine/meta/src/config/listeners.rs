@@ -79,7 +79,8 @@ impl ListenerSettings {
         !self.protocol().has_sasl && self.client_auth != "required"
     }
 
-    /// `None` if a name is unknown. The default is every mechanism that the listener can offer.
+    /// `None` if a name is unknown. The default is every mechanism that the listener can offer, except
+    /// PLAIN without TLS.
     #[must_use]
     pub fn mechanisms(&self, node: &NodeConfig) -> Option<Vec<Mechanism>> {
         let Protocol { has_tls, has_sasl } = self.protocol();
@@ -87,7 +88,7 @@ impl ListenerSettings {
             has_sasl
                 && match it {
                     Mechanism::Scram(_) => true,
-                    Mechanism::Plain => has_tls,
+                    Mechanism::Plain => has_tls || !self.sasl_mechanisms.is_empty(),
                     Mechanism::OauthBearer => has_tls && !node.oauth_keys.is_empty(),
                 }
         };
@@ -111,8 +112,8 @@ impl ListenerSettings {
             matches!(&self.client_auth[..], "requested" | "required"),
             "the path of a PEM file, here or as a node key",
         );
-        let mechanisms = "on a SASL listener SCRAM-SHA-256 and SCRAM-SHA-512, with SASL_SSL also PLAIN, \
-            and with oauth_keys also OAUTHBEARER";
+        let mechanisms = "on a SASL listener SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN, and with SASL_SSL \
+            and oauth_keys also OAUTHBEARER";
         let checks = [
             (
                 "address",

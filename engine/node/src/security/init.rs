@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File};
 use std::io::Write;
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::authority::{Authority, Holder};
 use super::join;
+use super::placement::Placement;
 
 /// Closes the help of the group.
 pub const HELP: &str = "Examples:
@@ -84,7 +85,11 @@ pub struct InitArguments {
     /// The name of the cluster, and of the profile.
     #[arg(long, value_name = "NAME", default_value = "highwater", value_parser = name)]
     cluster_name: String,
-    /// The port of the SASL_SSL listener.
+    /// The nodes' data_dir; nodes that share a host get data-ID below it. The default is
+    /// /var/lib/highwater, or DIR/data-ID for a node on loopback.
+    #[arg(long, value_name = "PATH")]
+    data_dir: Option<PathBuf>,
+    /// The port of the SASL_SSL listener. Each further node on the same host adds 10.
     #[arg(long, default_value_t = 9094)]
     port: u16,
     /// The first user, who is a super user.
@@ -135,13 +140,17 @@ struct State {
     cluster: String,
     port: u16,
     seeds: Vec<String>,
+    #[serde(default)]
+    placements: Vec<Placement>,
+    data_dir: Option<PathBuf>,
     clients: Authority,
     nodes: Authority,
     peer_secret: String,
     first_user: User,
 }
 
-/// Replaces a file atomically. Only its owner can read it.
+/// Replaces a file atomically. Only its owner can read it. If root writes it, it belongs to the owner of
+/// the file that it replaces, so that a service can read its renewed certificates.
 fn write(path: &Path, text: &str) -> Outcome<()> {
     let fresh = path.with_added_extension("new");
     let attempt = || {
@@ -149,12 +158,20 @@ fn write(path: &Path, text: &str) -> Outcome<()> {
             .recursive(true)
             .mode(0o700)
             .create(path.with_file_name(""))?;
+        // A leftover could be a link, or have another mode.
+        if fresh.symlink_metadata().is_ok() {
+            std::fs::remove_file(&fresh)?;
+        }
         let mut file = File::options()
             .write(true)
-            .create(true)
-            .truncate(true)
+            .create_new(true)
             .mode(0o600)
             .open(&fresh)?;
+        if let Ok(old) = path.metadata()
+            && rustix::process::geteuid().is_root()
+        {
+            fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        }
         file.write_all(text.as_bytes())
             .and_then(|()| file.sync_all())?;
         std::fs::rename(&fresh, path)
@@ -163,6 +180,37 @@ fn write(path: &Path, text: &str) -> Outcome<()> {
 }
 
 impl State {
+    fn new(arguments: &InitArguments, password: &str) -> Outcome<State> {
+        let mut state = State {
+            cluster: arguments.cluster_name.clone(),
+            port: arguments.port,
+            seeds: Vec::new(),
+            placements: Vec::new(),
+            data_dir: arguments
+                .data_dir
+                .as_ref()
+                .map(std::path::absolute)
+                .transpose()?,
+            clients: Authority::new("Highwater CA")?,
+            nodes: Authority::new("Highwater node CA")?,
+            peer_secret: STANDARD.encode(Secret::random().expose()) + "\n",
+            first_user: User {
+                name: arguments.user.clone(),
+                credentials: credentials_of(password),
+            },
+        };
+        for node in &arguments.node {
+            state.assign(node)?;
+        }
+        state.seeds = state
+            .placements
+            .iter()
+            .take(3)
+            .map(Placement::peer_address)
+            .collect();
+        Ok(state)
+    }
+
     fn read(place: &Place) -> Outcome<State> {
         let path = place.directory.join(STATE_FILE);
         let state = read_bytes(&path, SETTINGS_BYTES_MAX)
@@ -175,33 +223,58 @@ impl State {
         })?)
     }
 
-    fn settings(&self, (id, hosts): &Node) -> String {
-        let host = &hosts[0];
-        let bind = match host.parse::<IpAddr>() {
-            Ok(address) if address.is_loopback() => host,
-            Ok(IpAddr::V6(_)) => "::",
-            _ if host == "localhost" => "127.0.0.1",
-            _ => "0.0.0.0",
-        };
-        let membership = match &self.seeds[..] {
-            [_] => String::new(),
-            seeds => format!("cluster_name = {:?}\nseeds = {seeds:?}\n", self.cluster),
-        };
-        format!(
-            include_str!("node_settings.toml"),
-            id = id,
-            membership = membership,
-            user = self.first_user.name,
-            hosts = hosts,
-            ops = join(bind, 9644),
-            address = join(bind, self.port),
-            host = host
+    fn save(&self, place: &Place) -> Outcome<()> {
+        write(
+            &place.directory.join(STATE_FILE),
+            &serde_json::to_string(self)?,
         )
     }
 
+    /// A node keeps its ports unless it moves to another host.
+    fn assign(&mut self, (id, hosts): &Node) -> Outcome<Placement> {
+        self.placements
+            .retain(|it| it.id != *id || it.host == hosts[0]);
+        if let Some(known) = self.placements.iter().find(|it| it.id == *id) {
+            return Ok(known.clone());
+        }
+        let new = Placement::new(*id, &hosts[0], self.port, &self.placements)?;
+        self.placements.push(new.clone());
+        Ok(new)
+    }
+
+    fn settings(&self, place: &Place, node: &Placement, hosts: &[String]) -> Outcome<String> {
+        let mut membership = String::new();
+        if self.seeds.len() > 1 {
+            membership = format!(
+                "cluster_name = {:?}\nseeds = {:?}\n",
+                self.cluster, self.seeds
+            );
+            if node.needs_peer_address(&self.placements) {
+                membership += &format!("peer_address = {:?}\n", node.peer_address());
+            }
+        }
+        let output = std::path::absolute(&place.directory)?;
+        let data_dir = node.data_dir(&self.placements, self.data_dir.as_deref(), &output);
+        Ok(format!(
+            include_str!("node_settings.toml"),
+            id = node.id,
+            data_dir = toml::Value::try_from(data_dir)?,
+            membership = membership,
+            user = self.first_user.name,
+            hosts = hosts,
+            ops = node.listen_address(node.ops_port),
+            address = node.listen_address(node.port),
+            host = node.host
+        ))
+    }
+
     /// Renews the certificates, and keeps every other file that exists, because it may have been edited.
-    fn write_node(&self, place: &Place, node: &Node) -> Outcome<PathBuf> {
+    fn write_node(&mut self, place: &Place, node: &Node) -> Outcome<PathBuf> {
+        let placement = self.assign(node)?;
         let directory = place.directory.join(format!("node-{}", node.0));
+        if !directory.exists() {
+            self.save(place)?;
+        }
         write(
             &directory.join("server.pem"),
             &self
@@ -223,13 +296,24 @@ impl State {
             ("peer-ca.pem", &self.nodes.certificate),
             ("peer.secret", &self.peer_secret),
             ("first-user.json", &serde_json::to_string(&self.first_user)?),
-            ("highwater.toml", &self.settings(node)),
+            (
+                "highwater.toml",
+                &self.settings(place, &placement, &node.1)?,
+            ),
         ];
         for (name, text) in files.iter().filter(|it| !directory.join(it.0).exists()) {
             write(&directory.join(name), text)?;
         }
         Ok(directory)
     }
+}
+
+/// Java reads properties as Latin-1 with escapes.
+fn escape_property(value: &str) -> String {
+    String::from_iter(value.encode_utf16().map(|unit| match u8::try_from(unit) {
+        Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    }))
 }
 
 /// Returns the file for Java, which `highwater` reads too.
@@ -260,8 +344,8 @@ fn write_client_settings(
         &format!(
             "{common}sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
              username=\"{user}\" password=\"{password}\";\nssl.truststore.type=PEM\n\
-             ssl.truststore.certificates={}\n",
-            state.clients.certificate.trim().replace('\n', " \\\n  ")
+             ssl.truststore.location={}\n",
+            escape_property(&authority.to_string_lossy())
         ),
     )?;
     Ok(java)
@@ -272,9 +356,9 @@ fn init(arguments: &InitArguments) -> Outcome<String> {
         place,
         node: nodes,
         cluster_name: cluster,
-        port,
         user,
         no_profile,
+        ..
     } = arguments;
     let (directory, shown) = (&place.directory, place.directory.to_string_lossy());
     if directory.read_dir().is_ok_and(|mut it| it.next().is_some()) {
@@ -287,24 +371,7 @@ fn init(arguments: &InitArguments) -> Outcome<String> {
         return Err("two nodes have the same id".into());
     }
     let password = highwater_cli::random_password();
-
-    let state = State {
-        cluster: cluster.clone(),
-        port: *port,
-        seeds: nodes
-            .iter()
-            .take(3)
-            .map(|it| join(&it.1[0], 9093))
-            .collect(),
-        clients: Authority::new("Highwater CA")?,
-        nodes: Authority::new("Highwater node CA")?,
-        peer_secret: STANDARD.encode(Secret::random().expose()) + "\n",
-        first_user: User {
-            name: user.clone(),
-            credentials: credentials_of(&password),
-        },
-    };
-    write(&directory.join(STATE_FILE), &serde_json::to_string(&state)?)?;
+    let mut state = State::new(arguments, &password)?;
     let quoted = |path: &Path| shlex::try_quote(&path.to_string_lossy()).map(String::from);
     let mut text = format!(
         "Wrote {shown}. {STATE_FILE} has the keys of the CAs; no node needs it.\n\n\
@@ -316,7 +383,12 @@ fn init(arguments: &InitArguments) -> Outcome<String> {
             quoted(&state.write_node(place, node)?.join("highwater.toml"))?
         );
     }
-    let servers = Vec::from_iter(nodes.iter().map(|it| join(&it.1[0], *port))).join(",");
+    if state.data_dir.is_some() || !state.placements.iter().any(Placement::is_loopback) {
+        text += "\nOr give the files of a new node to the packaged service:\n  \
+                 install -o highwater -m 600 node-ID/* /etc/highwater/\n";
+    }
+    let servers =
+        Vec::from_iter(state.placements.iter().map(|it| join(&it.host, it.port))).join(",");
     let file = write_client_settings(directory, &state, &password, &servers)?;
     let mut flag = format!("--command-config {}", quoted(&file)?);
     match (!no_profile).then(|| highwater_cli::add_profile(cluster, servers, file)) {

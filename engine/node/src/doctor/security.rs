@@ -1,0 +1,114 @@
+//! Checks the security settings, and a client's certificate against them.
+
+use std::path::Path;
+
+use highwater_meta::config::NodeConfig;
+use highwater_security::principal_rules::PrincipalRules;
+use highwater_tls::pem::Pem;
+
+use super::{Check, DoctorArgs, advice, ok, problem};
+use crate::security::{Material, cleartext_listeners, open_ports};
+
+const SECURITY: &str = "security";
+const CLIENT: &str = "client certificate";
+
+pub(super) fn checks(args: &DoctorArgs) -> Vec<Check> {
+    let config =
+        crate::configuration::load(args.config.as_deref(), &[]).map_err(|it| it.to_string());
+    let (material, config) = match config.and_then(|it| Ok((Material::load(&it)?, it))) {
+        Ok(loaded) => loaded,
+        Err(why) => {
+            return vec![problem(
+                SECURITY,
+                why,
+                "correct the settings; a node would not start",
+            )];
+        }
+    };
+    let mut checks = check_settings(&config, &material);
+    if let Some(file) = &args.client_cert {
+        checks.extend(check_client(&config, &material, file));
+    }
+    checks
+}
+
+fn check_settings(config: &NodeConfig, material: &Material) -> Vec<Check> {
+    let mut checks = Vec::new();
+    if let Some(days @ ..30) = material.days_left() {
+        checks.push(advice(
+            SECURITY,
+            format!("a certificate expires in {days} days"),
+            "renew it",
+        ));
+    }
+    let open = open_ports(config).join(", ");
+    if !open.is_empty() {
+        let found = format!("no credentials are needed for {open}");
+        checks.push(advice(
+            SECURITY,
+            found,
+            "follow docs/security.md, or restrict the network",
+        ));
+    }
+    for listener in cleartext_listeners(config) {
+        let found = format!("{listener} offers PLAIN without TLS");
+        checks.push(advice(
+            SECURITY,
+            found,
+            "let only a proxy that ends TLS reach its port",
+        ));
+    }
+    if checks.is_empty() {
+        checks.push(ok(
+            SECURITY,
+            "the settings open no port beyond loopback to strangers",
+        ));
+    }
+    checks
+}
+
+fn check_client(config: &NodeConfig, material: &Material, file: &Path) -> Vec<Check> {
+    let chain = match Pem::read(file).and_then(|it| it.certificates().map(|_| it)) {
+        Ok(chain) => chain,
+        Err(why) => return vec![problem(CLIENT, why, "pass a PEM file to --client-cert")],
+    };
+    let rules =
+        PrincipalRules::parse(&config.tls_principal_rules).expect("the configuration was checked");
+    let mut checks = Vec::new();
+    for (name, listener) in config.listeners() {
+        if !matches!(&listener.client_auth[..], "requested" | "required") {
+            continue;
+        }
+        let outcome = material.verify_client(name, &chain).and_then(|subject| {
+            if listener.protocol().has_sasl {
+                return Ok(format!("{subject:?}; the principal comes from SASL"));
+            }
+            let user = rules
+                .apply(&subject)
+                .map(|user| format!("it as User:{user}"));
+            user.ok_or(format!(
+                "no rule of tls_principal_rules gives a name for {subject:?}"
+            ))
+        });
+        checks.push(match outcome {
+            Ok(how) => ok(
+                CLIENT,
+                format!("{name} accepts {}", highwater_cli::printable::line(&how)),
+            ),
+            Err(why) => problem(
+                CLIENT,
+                format!("{name}: {why}"),
+                "see \"Certificates\" in docs/security.md",
+            ),
+        });
+    }
+    if checks.is_empty() {
+        let remedy = "pass the node's file to --config, and set client_auth on a listener";
+        checks.push(problem(
+            CLIENT,
+            "no listener asks for a certificate",
+            remedy,
+        ));
+    }
+    checks
+}
