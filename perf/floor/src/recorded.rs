@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use crc_fast::CrcAlgorithm::Crc32Iscsi;
+use crc_fast::checksum_combine;
+
 use crate::floor_frames::crc32c;
 use crate::kafka_frames::{
     BATCH_ATTRIBUTES_AT, BATCH_CRC_AT, CORRELATION_AT, Decoder, check_error,
@@ -35,6 +38,37 @@ pub(crate) struct Batch {
     /// The batch's place in its request.
     pub(crate) range: Range<usize>,
     pub(crate) records: u32,
+    checksum: Checksum,
+}
+
+/// Computes a batch's checksum from its header alone, because the bytes after that never change.
+struct Checksum {
+    of_rest: u32,
+    /// The polynomial that carries the header's checksum past those bytes.
+    shift: u32,
+}
+
+impl Checksum {
+    /// The polynomial of CRC-32C, and the polynomial 1, with their bits reflected.
+    const MODULUS: u32 = 0x82f6_3b78;
+    const ONE: u32 = 1 << 31;
+
+    fn new(rest: &[u8]) -> Checksum {
+        let shift = checksum_combine(Crc32Iscsi, Self::ONE.into(), 0, rest.len() as u64) as u32;
+        Checksum {
+            of_rest: crc32c(rest),
+            shift,
+        }
+    }
+
+    fn with_header(&self, header: &[u8]) -> u32 {
+        let (mut sum, mut term) = (self.of_rest, crc32c(header));
+        for bit in (0..32).rev() {
+            sum ^= term * (self.shift >> bit & 1);
+            term = (term >> 1) ^ (Self::MODULUS * (term & 1));
+        }
+        sum
+    }
 }
 
 pub(crate) struct Recorded {
@@ -87,11 +121,13 @@ impl Recorded {
             let end = bytes.len() - request.bytes.len();
             let range = end - batch.bytes.len()..end;
             batch.take(RECORD_COUNT_AT)?;
+            let checksum = Checksum::new(batch.bytes);
             let records = batch.i32()? as u32;
             batches.push(Batch {
                 partition,
                 range,
                 records,
+                checksum,
             });
             request.skip_tags()?;
         }
@@ -112,7 +148,9 @@ impl Recorded {
             put(bytes, EPOCH_AT, &[0; 2]);
             put(bytes, SEQUENCE_AT, &sequence.to_be_bytes());
             *sequence = sequence.wrapping_add(batch.records) & i32::MAX as u32;
-            let checksum = crc32c(&bytes[BATCH_ATTRIBUTES_AT..]);
+            let checksum = batch
+                .checksum
+                .with_header(&bytes[BATCH_ATTRIBUTES_AT..RECORD_COUNT_AT]);
             put(bytes, BATCH_CRC_AT, &checksum.to_be_bytes());
         }
         &self.frame
