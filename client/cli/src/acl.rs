@@ -10,7 +10,7 @@ use highwater_client::driver::on_tokio::Client;
 use highwater_security::acl::{
     ALL_USERS, Acl, AclFilter, CLUSTER, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
-use highwater_security::authorizer::{Acls, MODE_KEY, Subject, Verdict};
+use highwater_security::authorizer::{Acls, MODE_CONFLICT_KEY, MODE_KEY, Subject, Verdict};
 use serde_json::json;
 
 use crate::CommandError;
@@ -325,6 +325,7 @@ async fn check(selection: &Selection) -> Result<(), CommandError> {
     if setting(MODE_KEY) == "audit" {
         text += "The mode is audit, so denials are only logged\n";
     }
+    text.extend(setting(MODE_CONFLICT_KEY).lines().map(line));
     print_either(selection.common.json, &json!(rows), &text)?;
     rows.iter()
         .all(|it| it["allowed"] == true)

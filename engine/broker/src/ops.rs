@@ -176,6 +176,10 @@ impl Shard {
         CoreFigures {
             core: self.core.id.0,
             stopping: self.core.stop != Stop::Serving,
+            authorization: highwater_ops::access::ModeFigures {
+                mode: self.core.image.security.mode.name(),
+                conflict: self.core.image.mode_conflict(),
+            },
             security: *self.core.security.counts.borrow(),
             requests: self.core.meters.requests(),
             connections: self.core.connections.len() as u64,

@@ -101,6 +101,7 @@ pub struct CoreSecurity {
     verifying: usize,
     throttling: Throttling,
     user_generation: u64,
+    logged_conflict: Option<String>,
     pub(crate) counts: RefCell<SecurityCounts>,
 }
 
@@ -112,8 +113,19 @@ impl CoreSecurity {
             verifying: 0,
             throttling: Throttling::default(),
             user_generation: 0,
+            logged_conflict: None,
             counts: RefCell::default(),
         }
+    }
+
+    fn log_conflict(&mut self, conflict: Option<String>) {
+        if let Some(detail) = conflict
+            .as_deref()
+            .filter(|_| conflict != self.logged_conflict)
+        {
+            tracing::warn!(detail, "the authorization settings conflict");
+        }
+        self.logged_conflict = conflict;
     }
 
     pub(crate) fn deadline_ns(&self) -> Option<u64> {
@@ -181,8 +193,11 @@ impl Core {
         self.report_charges(now, out);
     }
 
-    /// Runs after each batch of metadata.
+    /// Runs at startup and after each batch of metadata.
     pub(crate) fn follow_security(&mut self, out: &mut Outbox<Message>) {
+        if self.id == CoreId(0) && !self.is_joining() {
+            self.security.log_conflict(self.image.mode_conflict());
+        }
         let (known, own) = (&self.image.security, &mut self.security);
         let has_new_quotas =
             std::mem::replace(&mut own.throttling.generation, known.quota_generation)

@@ -29,6 +29,7 @@ impl Service for Shard {
         self.core.store.take_attached(out.disk());
         self.core.announce_offline(out);
         self.core.follow_nodes(now);
+        self.core.follow_security(out);
         let (owners, mut cx) = self.split(now, out);
         if let Some(node) = &mut owners.metadata.node {
             node.start(&mut cx);

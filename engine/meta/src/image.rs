@@ -3,6 +3,7 @@
 //! `apply` is the only way to change it. It also returns what the core that holds the image has to
 //! do about the change: open partitions, drop them, hand a new configuration to the store.
 
+mod mode;
 pub(crate) mod nodes;
 mod replicas;
 pub mod security;

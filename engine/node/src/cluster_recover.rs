@@ -6,24 +6,19 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_base::disk::BootDisk;
-use highwater_base::{DiskId, Epoch, NodeId, Offset};
+use highwater_base::{DiskId, Epoch, NodeId};
 use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::cluster::recovery::{Survivor, make_only_voter, marked_end};
 use highwater_gossip::discovery::Voter;
-use highwater_meta::config::TopicConfig;
-use highwater_meta::record::decode_batch;
-use highwater_meta::{Image, METADATA_TOPIC};
 use highwater_reactor::{OsBootDisk, lock_data_dir};
 use highwater_store::Superblock;
-use highwater_store::inspect::{
-    BatchAt, Finding, Gravity, VerifyHost, find_partitions, verify_node, verify_partition,
-};
 use serde::Serialize;
 
 use crate::boot::BootError;
 use crate::cluster_file::{self, ClusterFile};
 use crate::cluster_format;
 use crate::spares;
+use crate::stored_metadata::StoredMetadata;
 
 /// Closes the help of the command.
 pub const HELP: &str = "\
@@ -89,54 +84,11 @@ struct Report {
     partitions: Vec<PartitionReport>,
 }
 
-/// Folds the whole metadata log, committed or not: the only voter commits all of it.
-struct MetadataReader {
-    image: Image,
-    term: Epoch,
-    end: Offset,
-    corruption: Option<String>,
-}
-
-impl VerifyHost for MetadataReader {
-    fn finding(&mut self, finding: Finding) {
-        if finding.kind.gravity() == Gravity::Damage {
-            self.corruption
-                .get_or_insert(format!("{}: {}", finding.file, finding.detail));
-        }
-    }
-
-    fn batch(&mut self, batch: &BatchAt<'_>) {
-        match decode_batch(batch.header, batch.bytes) {
-            Ok(records) => {
-                for (offset, record) in (batch.header.base_offset as u64..).zip(&records) {
-                    self.image.apply_at(offset, record);
-                }
-            }
-            Err(error) => self.corruption = Some(error.to_string()),
-        }
-        self.term = Epoch(batch.header.partition_leader_epoch as u32);
-        self.end = batch.header.next_offset();
-    }
-
-    fn scanned(&mut self, _bytes: u64) {}
-}
-
 /// Reads the directory as the next startup would find it, and changes nothing.
 fn inspect(disk: &OsBootDisk, superblock: &Superblock, address: String) -> Result<Report, String> {
     let me = superblock.node_id;
-    let mut reader = MetadataReader {
-        image: Image::new(me.0, TopicConfig::default()),
-        term: Epoch(0),
-        end: Offset::ZERO,
-        corruption: None,
-    };
-    let facts = verify_node(disk, &mut reader);
-    let places = find_partitions(disk, &mut reader);
-    // A startup handles corruption outside the metadata log.
-    reader.corruption = None;
-    for place in places.iter().filter(|place| place.topic == METADATA_TOPIC) {
-        verify_partition(disk, place, &facts, &mut reader);
-    }
+    // The only voter commits the whole log.
+    let reader = StoredMetadata::read(disk, me);
     let image = &reader.image;
     if let Some(corruption) = &reader.corruption {
         return Err(format!("its metadata log is corrupt ({corruption})"));
@@ -159,7 +111,7 @@ fn inspect(disk: &OsBootDisk, superblock: &Superblock, address: String) -> Resul
                 Some(it) if it.has_replica(me) => Loss::NotCopied,
                 _ => Loss::All,
             };
-            let ledgers = facts.ledgers.as_ref().filter(|_| may_lose != Loss::All);
+            let ledgers = reader.ledgers.as_ref().filter(|_| may_lose != Loss::All);
             partitions.push(PartitionReport {
                 topic: topic.name.to_string(),
                 partition,

@@ -1,5 +1,6 @@
 //! `highwater doctor`: checks the machine and prints what to change for safety and speed.
 
+mod authorization;
 mod device;
 mod hiccups;
 mod measure;
@@ -433,6 +434,7 @@ pub fn run(args: &DoctorArgs) -> ExitCode {
     checks.extend(check_cpu());
     checks.push(check_clock());
     checks.extend(security::checks(args));
+    checks.extend(authorization::check(args));
     let mut json = serde_json::json!({});
     match measured {
         Some(Ok(measured)) => {

@@ -26,6 +26,7 @@ mod quarantine_count;
 pub mod security;
 pub mod serve;
 mod spares;
+mod stored_metadata;
 mod systemd;
 pub mod tune;
 pub mod watchdog;

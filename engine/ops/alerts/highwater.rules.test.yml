@@ -167,7 +167,17 @@ tests:
         values: 2000000x20 1000000x20
       - series: highwater_key_reloads_failing{instance="a"}
         values: 0x20 1x20
+      - series: highwater_authorization_mode_conflict{instance="a"}
+        values: 0x10 1x30
     alert_rule_test:
+      - {eval_time: 22m, alertname: HighwaterAuthorizationModeConflict, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterAuthorizationModeConflict
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: the authorization settings of a conflict
+              description: "highwater cluster status names the nodes and the remedy."
       - {eval_time: 22m, alertname: HighwaterCertificateExpiresSoon, exp_alerts: []}
       - eval_time: 30m
         alertname: HighwaterCertificateExpiresSoon

@@ -240,6 +240,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload its keys"
           description: "It uses the previous ones. Its log has the reason."
+      - alert: HighwaterAuthorizationModeConflict
+        expr: highwater_authorization_mode_conflict > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the authorization settings of {{ $labels.instance }} conflict"
+          description: "highwater cluster status names the nodes and the remedy."
       - alert: HighwaterTransactionOpenTooLong
         expr: highwater_transaction_oldest_open_seconds > 1200
         for: 1m

@@ -45,6 +45,14 @@ pub struct SecurityCounts {
     pub throttled_ns: u64,
 }
 
+/// The authorization mode in force.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct ModeFigures {
+    pub mode: &'static str,
+    /// How the nodes' files contradict it.
+    pub conflict: Option<String>,
+}
+
 /// The rules in force.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AccessRules {

@@ -271,8 +271,16 @@ async fn group(Extension(view): Extension<View>, Path(name): Path<String>) -> An
     Ok(Json(group).into_response())
 }
 
-async fn config(Extension(view): Extension<View>) -> Response {
-    Json(&view.node.facts.config).into_response()
+async fn config(Extension(view): Extension<View>) -> Answered {
+    let cores = collect::core_figures(view.cores()?).await?;
+    let mut config = view.node.facts.config.clone();
+    if let Some(known) = cores.first().map(|it| &it.authorization)
+        && let Some(own) = config["authorization_mode"].as_str()
+        && (own != known.mode || known.conflict.is_some())
+    {
+        config["authorization_in_force"] = json!(known);
+    }
+    Ok(Json(config).into_response())
 }
 
 async fn openapi() -> Response {

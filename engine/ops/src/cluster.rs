@@ -120,7 +120,11 @@ pub fn lacks(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<Lack> {
         .into_iter()
         .flat_map(|it| &it.differing_settings);
     let settings = differing.map(|it| lack("the same setting on all nodes".to_owned(), it));
+    let conflict = cores
+        .first()
+        .and_then(|it| it.authorization.conflict.as_ref());
     nodes
+        .chain(conflict.map(|it| lack("one authorization mode in all settings".to_owned(), it)))
         .chain(under_replicated)
         .chain(leaders)
         .chain(settings)

@@ -240,6 +240,7 @@ pub struct SlowPartition {
 pub struct CoreFigures {
     pub core: u16,
     pub stopping: bool,
+    pub authorization: crate::access::ModeFigures,
     pub security: crate::access::SecurityCounts,
     pub requests: Vec<ApiRequests>,
     pub connections: u64,

@@ -12,9 +12,11 @@ use crate::acl::{
 
 /// The broker key of [`Mode`].
 pub const MODE_KEY: &str = "authorization.mode";
+/// A read-only broker key that exists while the nodes' files contradict the mode, and explains how.
+pub const MODE_CONFLICT_KEY: &str = "authorization.mode.conflict";
 
-/// What verdicts are used for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// What verdicts are used for. A greater mode is stricter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
     #[default]
     Off,
@@ -26,6 +28,12 @@ pub enum Mode {
 impl Mode {
     /// In the order of the variants.
     pub const NAMES: [&str; 3] = ["off", "audit", "enforce"];
+
+    /// Its value in settings.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        Mode::NAMES[self as usize]
+    }
 
     /// An unknown name enforces.
     #[must_use]

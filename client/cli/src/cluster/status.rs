@@ -5,11 +5,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use highwater_balancer::{INTERNAL_REPLICAS, NodeState};
 use highwater_client::calls::{
-    ClusterDescription, DescribeCluster, ElectionInDoubt, FetchMetadata, ListElectionsInDoubt,
-    ListReassignments, OngoingReassignment, Target,
+    ClusterDescription, ConfigResource, DescribeCluster, DescribeConfigs, ElectionInDoubt,
+    FetchMetadata, ListElectionsInDoubt, ListReassignments, OngoingReassignment, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{MetadataAnswer, PartitionMetadata};
+use highwater_security::authorizer::MODE_CONFLICT_KEY;
 use serde_json::{Value, json};
 
 use crate::CommandError;
@@ -251,6 +252,17 @@ fn notes(report: &highwater_balancer::Report) -> String {
         .collect()
 }
 
+/// It does not change the exit code, because the rolling restart that resolves it waits for code 0.
+async fn mode_conflict(client: &Client) -> Option<String> {
+    let call = DescribeConfigs {
+        resource: ConfigResource::AllBrokers,
+    };
+    let settings = tokio::time::timeout(CONTROLLER_TIMEOUT, client.call(Target::Any, &call)).await;
+    // The user may lack DescribeConfigs.
+    let mut settings = settings.ok()?.ok()?.into_iter();
+    settings.find(|it| it.name == MODE_CONFLICT_KEY)?.value
+}
+
 pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
     let cluster = client.call(Target::Any, &DescribeCluster).await?;
     let metadata = client
@@ -269,7 +281,13 @@ pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
             .flat_map(|it| absences(&cluster, &metadata, it)),
     );
     findings.extend(super::disks::findings(client, &cluster, balancer.as_ref()).await);
-    let notes = balancer.as_ref().map(notes).unwrap_or_default();
+    let conflict = mode_conflict(client).await;
+    let notes = String::from_iter(
+        conflict
+            .iter()
+            .map(|it| line(it))
+            .chain(balancer.as_ref().map(notes)),
+    );
     let (table, nodes) = nodes(&cluster, &health);
     let (doubts, elections) = describe_elections(&elections_in_doubt(client, &cluster).await);
     let document = json!({
@@ -280,7 +298,7 @@ pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
         "unavailable": health.unavailable,
         "under_replicated": health.under_replicated,
         "moving": moving.len(),
-        "findings": findings,
+        "findings": Vec::from_iter(findings.iter().chain(&conflict)),
         "balancer": balancer.map(|it| super::balancer::summary(&it).1),
         "elections_in_doubt": elections,
     });

@@ -19,6 +19,7 @@ use highwater_membership::{Record, Registration, version};
 use highwater_meta::Image;
 use highwater_meta::config::broker::Layer;
 use highwater_meta::record::MetadataRecord;
+use highwater_security::authorizer::MODE_KEY;
 use highwater_store::spare::Spare;
 use highwater_store::{LedgerImage, PartitionKey, Superblock};
 
@@ -155,6 +156,7 @@ fn takeover(
     [MetadataRecord::ProducerIds { next }]
         .into_iter()
         .chain(keep_shared_settings(me, image))
+        .chain(keep_mode(image))
         .chain(records)
         .collect()
 }
@@ -177,6 +179,23 @@ fn keep_shared_settings(me: NodeId, image: &Image) -> Option<MetadataRecord> {
     (is_changed && !mutant("B54")).then(|| MetadataRecord::BrokerConfig {
         node_id: Some(me.0),
         config: config.into_iter().collect(),
+    })
+}
+
+/// The same for the authorization mode, so that a recovery does not open the cluster.
+fn keep_mode(image: &Image) -> Option<MetadataRecord> {
+    (image.has_mode_of_others() && !mutant("A51")).then(|| {
+        let mode = image.security.mode.name();
+        tracing::warn!(
+            "the recovery keeps the lost nodes' {MODE_KEY}={mode} as a run-time setting"
+        );
+        let mut config = image.dynamic().layer(Layer::Cluster).to_vec();
+        config.push((MODE_KEY.to_owned(), mode.to_owned()));
+        config.sort();
+        MetadataRecord::BrokerConfig {
+            node_id: None,
+            config,
+        }
     })
 }
 

@@ -10,6 +10,7 @@ use highwater_meta::config::layers::origin_word;
 use highwater_meta::config::topic::{self, ConfigKey, ConfigType};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
+use highwater_security::authorizer::{MODE_CONFLICT_KEY, MODE_KEY, Mode};
 use highwater_wire::answer_text::shortened;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -154,7 +155,7 @@ fn encode(
                     decoded.include_synonyms,
                     decoded.include_documentation,
                 );
-                let is_static = entry.source == SOURCE_STATIC_BROKER;
+                let is_static = entry.source == SOURCE_STATIC_BROKER && !is_of_others(core, entry);
                 DescribeConfigsResourceResult {
                     origin: is_static.then(|| origin_word(origins, &entry.name)),
                     ..row
@@ -304,6 +305,11 @@ fn broker_chain(core: &Core, key: &BrokerKey) -> Vec<(String, String, i8)> {
             true => (format!("PLAINTEXT://{host}:{port}"), String::new()),
             false => (core.node.config.advertised_listeners.clone(), String::new()),
         }
+    } else if key.name == MODE_KEY {
+        (
+            core.image.strictest_file_mode().name().into(),
+            Mode::Off.name().into(),
+        )
     } else {
         key.at_start(&core.node.config, core.image.file_defaults())
     };
@@ -324,7 +330,24 @@ fn broker_entries(core: &Core, name: &str) -> Resource {
     let entries = broker::KEYS
         .iter()
         .map(|key| Entry::of_broker(key, broker_chain(core, key)));
-    Resource::described(entries.collect())
+    Resource::described(entries.chain(mode_conflict(core)).collect())
+}
+
+/// Whether a value comes from the files of other nodes.
+fn is_of_others(core: &Core, entry: &Entry) -> bool {
+    entry.name == MODE_CONFLICT_KEY || entry.name == MODE_KEY && core.image.has_mode_of_others()
+}
+
+fn mode_conflict(core: &Core) -> Option<Entry> {
+    Some(Entry {
+        name: MODE_CONFLICT_KEY.into(),
+        value: Some(shortened(core.image.mode_conflict()?)),
+        source: SOURCE_STATIC_BROKER,
+        kind: ConfigType::String,
+        documentation: "How the nodes' files contradict authorization.mode.",
+        read_only: true,
+        synonyms: Vec::new(),
+    })
 }
 
 /// No name means what was changed at run time for all brokers of the cluster.
@@ -335,7 +358,7 @@ fn cluster_entries(core: &Core) -> Resource {
         let chain = vec![(name.clone(), value.clone(), SOURCE_DYNAMIC_DEFAULT)];
         Some(Entry::of_broker(key, chain))
     });
-    Resource::described(entries.collect())
+    Resource::described(entries.chain(mode_conflict(core)).collect())
 }
 
 /// The log levels that the configuration file gives: one for everything, others by module.

@@ -13,6 +13,7 @@ use std::fmt;
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
 use highwater_membership::Cluster;
+use highwater_security::authorizer::MODE_KEY;
 
 use super::broker::{
     self, BUILT_IN, DynamicConfig, Layer, PRODUCER_ID_EXPIRATION, REPLICATION_FACTOR, Setting,
@@ -153,6 +154,7 @@ impl SharedSettings {
     /// This process started with these values.
     pub(crate) fn configure(&mut self, node: &NodeConfig, topic_defaults: &TopicConfig) {
         self.own = values_at_start(node, topic_defaults);
+        self.own.insert(MODE_KEY, node.authorization_mode.clone());
         if node.peer_tls != "off" {
             self.own.insert(PEER_TLS, node.peer_tls.clone());
         }

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use highwater_base::NodeId;
 use highwater_security::Secret;
 use highwater_security::acl::{Acl, AclFilter};
-use highwater_security::authorizer::{Acls, MODE_KEY, Mode};
+use highwater_security::authorizer::{Acls, Mode};
 use highwater_security::quota::{Entity, Quotas, Values};
 use highwater_security::scram::{Credential, Hash};
 use highwater_security::users::Users;
 
-use crate::config::broker::Layer;
 use crate::config::shared::{LISTENERS, PEER_TLS, published};
 use crate::image::{Effect, Image};
 use crate::record::{Hidden, MetadataRecord};
@@ -19,8 +18,8 @@ use crate::record::{Hidden, MetadataRecord};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Security {
     pub mode: Mode,
-    /// From this node's configuration.
-    pub(crate) default_mode: Mode,
+    /// From this node's configuration, which an offline tool may not have.
+    pub(crate) file_mode: Option<Mode>,
     pub acls: Arc<Acls>,
     pub users: Users,
     pub quotas: Quotas,
@@ -197,15 +196,6 @@ impl Security {
 }
 
 impl Image {
-    pub(super) fn resolve_mode(&mut self) {
-        let security = &mut self.security;
-        let mode = self
-            .dynamic
-            .value(Layer::Cluster, MODE_KEY)
-            .map_or(security.default_mode, Mode::named);
-        security.acl_generation += u64::from(std::mem::replace(&mut security.mode, mode) != mode);
-    }
-
     /// Whether a node has published that it accepts only peers with certificates.
     #[must_use]
     pub fn requires_peer_tls(&self, node: NodeId) -> bool {

@@ -12,14 +12,14 @@ use crate::config::{NodeConfig, TopicConfig};
 impl Image {
     /// Takes the shared settings that are no topic defaults from the node's configuration.
     pub fn configure_node(&mut self, config: &NodeConfig) {
-        self.security.default_mode = Mode::named(&config.authorization_mode);
-        self.resolve_mode();
+        self.security.file_mode = Some(Mode::named(&config.authorization_mode));
         self.shared.configure(config, &self.file_defaults);
         self.resolve_shared_settings();
     }
 
     /// Computes the shared settings again, and the topics' configurations if one has changed.
     pub(super) fn resolve_shared_settings(&mut self) {
+        self.resolve_mode();
         if self.shared.resolve(&self.dynamic, &self.cluster) {
             self.apply_defaults();
         }

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use highwater_security::authorizer::Mode;
+
 use super::{Snapshot, per_core};
 use crate::catalog as metric;
 use crate::text::Exposition;
@@ -13,7 +15,14 @@ pub(super) fn expose(snapshot: &Snapshot<'_>, text: &mut Exposition) {
         it.security.failed_logins
     });
     per_core(cores, text, metric::DENIALS, |it| it.security.denials);
+    let known = cores
+        .first()
+        .map(|it| it.authorization.clone())
+        .unwrap_or_default();
+    let mode = Mode::NAMES.iter().position(|it| *it == known.mode);
     for (family, value) in [
+        (metric::MODE, mode.unwrap_or(0) as f64),
+        (metric::MODE_CONFLICT, known.conflict.is_some().into()),
         (
             metric::THROTTLED,
             cores

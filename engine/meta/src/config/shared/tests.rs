@@ -195,3 +195,38 @@ fn malformed_published_values_are_ignored() {
     );
     assert_eq!(retention_ms(&log.image(1, &[])), WEEK_MS);
 }
+
+#[test]
+fn the_strictest_mode_of_any_file_applies_until_the_last_one_changes() {
+    let strict = [("authorization_mode", "enforce")];
+    let seen = |image: Image| {
+        (
+            image.security.mode.name(),
+            image.mode_conflict().unwrap_or_default(),
+        )
+    };
+    let mut log = Log::published(4);
+    assert_eq!(seen(log.image(3, &[])), ("off", String::new()));
+    log.publish(1, &strict);
+    log.publish(2, &[("authorization_mode", "audit")]);
+    let (mode, conflict) = seen(log.image(3, &[]));
+    assert!(
+        mode == "enforce" && conflict.contains("audit on node 2, off on node 3"),
+        "{conflict}"
+    );
+    assert!(log.image(3, &[]).has_mode_of_others() && !log.image(1, &strict).has_mode_of_others());
+    assert_eq!(
+        seen(Log(log.image(1, &strict).snapshot()).image(3, &[])).0,
+        "enforce"
+    );
+    assert_eq!(seen(log.image(1, &[])).0, "audit");
+
+    log.set(None, &[(MODE_KEY, "enforce")]);
+    assert_eq!(seen(log.image(3, &[])), ("enforce", String::new()));
+    log.set(None, &[(MODE_KEY, "audit")]);
+    let (mode, conflict) = seen(log.image(3, &[]));
+    assert!(
+        mode == "audit" && conflict.contains("which is enforce on node 1."),
+        "{conflict}"
+    );
+}
