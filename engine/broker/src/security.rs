@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod changes;
+pub(crate) mod freshness;
 mod listeners;
 pub(crate) mod login;
 mod needs;
@@ -176,6 +177,7 @@ impl Core {
     pub(crate) fn access_rules(&self, user: &str) -> AccessRules {
         let known = &self.image.security;
         AccessRules {
+            freshness: freshness::freshness(self),
             mode: known.mode,
             acls: Arc::clone(&known.acls),
             credential: self.credential_or_decoy(user, None),

@@ -18,6 +18,7 @@ use crate::admission::Admission;
 use crate::cluster::discovery;
 use crate::connection::Connection;
 use crate::message::Message;
+use crate::security::freshness::excludes_connection;
 use crate::shard::Shard;
 use crate::shard::shutdown::{Progress, Stop};
 use crate::transactions::{inquiries, serving};
@@ -108,6 +109,9 @@ impl Service for Shard {
         if self.core.is_joining() {
             let reason = "this node has not joined its cluster yet";
             return FrameVerdict::Close(CloseReason::new(reason));
+        }
+        if self.core.is_isolated() && excludes_connection(&self.core, connection) {
+            return FrameVerdict::Close(CloseReason::new(highwater_ops::access::CUT_OFF));
         }
         if !self.core.stop.is_active() {
             // Answers under way still leave; then the sockets are shut.

@@ -96,6 +96,8 @@ async fn route(console: &Rc<Console>, visit: &Visit) -> Outcome<Response> {
     if !access::is_own_host(&console.node.facts.security.hosts, &head.headers) {
         return Err(Failure::forbidden(access::FOREIGN_HOST));
     }
+    // Nothing is served before the node has current rules.
+    rules_for(console, "").await?;
     if let (&Method::GET | &Method::HEAD, Some(asset)) = (&head.method, assets::find(path)) {
         return Ok(asset);
     }

@@ -11,6 +11,7 @@ use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::cluster::recovery::{Survivor, make_only_voter, marked_end};
 use highwater_gossip::discovery::Voter;
 use highwater_reactor::{OsBootDisk, lock_data_dir};
+use highwater_security::acl::{Acl, AclFilter};
 use highwater_store::Superblock;
 use serde::Serialize;
 
@@ -82,6 +83,11 @@ struct Report {
     metadata_end_offset: i64,
     removed_nodes: Vec<i32>,
     partitions: Vec<PartitionReport>,
+    /// The lost nodes may have deleted or changed any of these.
+    users: Vec<String>,
+    acls: Vec<Acl>,
+    /// Unless the node's file gets a stricter one.
+    authorization_mode: &'static str,
 }
 
 /// Reads the directory as the next startup would find it, and changes nothing.
@@ -133,6 +139,14 @@ fn inspect(disk: &OsBootDisk, superblock: &Superblock, address: String) -> Resul
             .map(|node| node.0)
             .collect(),
         partitions,
+        users: image.security.users.by_name.keys().cloned().collect(),
+        acls: image
+            .security
+            .acls
+            .matching(&AclFilter::ALL)
+            .cloned()
+            .collect(),
+        authorization_mode: image.security.mode.name(),
     })
 }
 
@@ -202,6 +216,34 @@ pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
     }
 }
 
+fn describe_access(report: &Report) -> String {
+    if report.users.is_empty() && report.acls.is_empty() {
+        return String::new();
+    }
+    let mut text = format!(
+        "The authorization mode returns to {}, and users and ACLs return to those below. Deleted users,\n\
+         old passwords and revoked rights may be among them: review them before clients connect.\n",
+        report.authorization_mode
+    );
+    for user in &report.users {
+        let _ = writeln!(text, "  user {user:?}");
+    }
+    for it in &report.acls {
+        let _ = writeln!(
+            text,
+            "  ACL  {:?} {:?} from {:?} to {:?} {:?} {:?} ({:?})",
+            it.permission,
+            it.principal,
+            it.host,
+            it.operation,
+            it.resource_type,
+            it.name,
+            it.pattern_type
+        );
+    }
+    text + "\n"
+}
+
 fn describe(report: &Report, args: &RecoverArgs) -> String {
     let Report {
         node_id,
@@ -246,6 +288,7 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
          The data directories of nodes {:?} can never join again.\n",
         report.removed_nodes
     );
+    text += &describe_access(report);
     let _ = match report.executed {
         false => writeln!(
             text,

@@ -31,6 +31,9 @@ use crate::{Answer, Node, Question};
 const PROBES: [&str; 3] = ["/health", "/ready", "/in-sync"];
 /// Why a request that fails [`is_own_host`] is rejected.
 pub const FOREIGN_HOST: &str = "the Host header names another host; add it to ops_hosts";
+/// Why a node rejects a request in the state [`Freshness::CutOff`].
+pub const CUT_OFF: &str = "this node is cut off from its cluster, so its users and ACLs may be outdated; \
+     use another node, or start the nodes that are down";
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 /// Passwords that need no second PBKDF2.
 const REMEMBERED_MAX: usize = 256;
@@ -53,6 +56,16 @@ pub struct ModeFigures {
     pub conflict: Option<String>,
 }
 
+/// Whether a node can rely on its users and ACLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    Current,
+    /// It admits only super users.
+    CutOff,
+    /// It admits nobody.
+    Joining,
+}
+
 /// The rules in force.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AccessRules {
@@ -60,6 +73,16 @@ pub struct AccessRules {
     pub acls: Arc<Acls>,
     /// Of the user in the question, or a decoy.
     pub credential: Credential,
+    pub freshness: Freshness,
+}
+
+impl AccessRules {
+    fn check_freshness(&self, is_super: bool) -> Result<(), Rejection> {
+        match self.freshness == Freshness::Current || is_super {
+            true => Ok(()),
+            false => Err((StatusCode::SERVICE_UNAVAILABLE, CUT_OFF.into())),
+        }
+    }
 }
 
 /// The node's security, as far as the endpoint applies or reports it.
@@ -177,7 +200,7 @@ pub type Rejection = (StatusCode, String);
 type Restriction = Option<(Arc<Acls>, Subject)>;
 
 /// # Errors
-/// Core 0 does not answer.
+/// Core 0 does not answer, or has not caught up with its cluster.
 pub async fn rules_for(node: &Node, user: &str) -> Result<Box<AccessRules>, String> {
     match query(
         node.cores().map_err(|it| it.reason)?,
@@ -188,6 +211,13 @@ pub async fn rules_for(node: &Node, user: &str) -> Result<Box<AccessRules>, Stri
     )
     .await
     {
+        Ok(Answer::Access(rules)) if rules.freshness == Freshness::Joining => {
+            node.facts
+                .security
+                .is_restricted
+                .store(true, Ordering::Relaxed);
+            Err(crate::cluster::NOT_JOINED.into())
+        }
         Ok(Answer::Access(rules)) => Ok(rules),
         Ok(_) => Err("core 0 answered another question".into()),
         Err(silent) => Err(silent.to_string()),
@@ -263,6 +293,7 @@ pub fn check_right(
     subject: &Subject,
     path: &str,
 ) -> Result<(), Rejection> {
+    rules.check_freshness(subject.is_super)?;
     let operation = if path == "/v1/config" {
         Operation::DescribeConfigs
     } else {
@@ -317,6 +348,9 @@ pub async fn verify(
     rules: &AccessRules,
 ) -> Result<Subject, Rejection> {
     let (security, user) = (&node.facts.security, claim.user());
+    if let Claim::Password(..) = claim {
+        rules.check_freshness(security.super_users.contains(&format!("User:{user}")))?;
+    }
     let login = match claim {
         Claim::Nothing => Ok(ANONYMOUS.to_owned()),
         Claim::Password(user, password) => accepts(node, user, password, &rules.credential)

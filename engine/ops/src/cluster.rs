@@ -10,7 +10,7 @@ use crate::node::NotReady;
 use crate::refusals::Refusal;
 use crate::text::Exposition;
 
-const NOT_JOINED: &str = "the node has not joined its cluster yet: it joins when a majority of \
+pub(crate) const NOT_JOINED: &str = "the node has not joined its cluster yet: it joins when a majority of \
      the nodes is connected and it has caught up; start the nodes that are down";
 
 /// Something that is missing while clients are served all the same.

@@ -26,7 +26,13 @@ pub struct Users {
 }
 
 impl Users {
-    /// A user's credential. Any hash will do for `None`. `first` counts until it is created.
+    /// Whether the cluster has never had a user. Only then does the first user's file count.
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        self.salt_secret.is_none()
+    }
+
+    /// A user's credential. Any hash will do for `None`.
     #[must_use]
     pub fn find<'a>(
         &'a self,
@@ -34,7 +40,7 @@ impl Users {
         hash: Option<Hash>,
         first: Option<&'a User>,
     ) -> Option<&'a Credential> {
-        let first = first.filter(|it| it.name == name && (!self.had_first || mutant("A04")));
+        let first = first.filter(|it| it.name == name && (self.is_new() || mutant("A04")));
         let credentials = self.by_name.get(name).or(first.map(|it| &it.credentials))?;
         credentials
             .iter()

@@ -1,6 +1,7 @@
 //! The changes of the metadata that this core has requested, until their outcomes arrive.
 
 use highwater_base::Offset;
+use highwater_base::mutants::mutant;
 use highwater_meta::METADATA_LEADER;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion, SecurityChange};
 use highwater_port::Outbox;
@@ -41,7 +42,7 @@ pub struct Changes {
     pending: Slab<Pending>,
     producer_ids: ProducerIds,
     publication: Publication,
-    /// When the creation of the first user may be requested again.
+    /// When the creation of the first user may be requested again; 0 before the first attempt.
     first_user_at_ns: u64,
     pub(crate) loads: LoadReports,
 }
@@ -98,7 +99,7 @@ impl Changes {
         );
     }
 
-    /// Creates the user of `first_user_file`, unless the cluster has had one.
+    /// Creates the user of `first_user_file`, if the cluster had never had a user when this node joined.
     pub(crate) fn create_first_user(&mut self, cx: &mut Context<'_>) {
         let is_due = cx.core.id == METADATA_LEADER
             && !cx.core.image.security.users.had_first
@@ -107,7 +108,13 @@ impl Changes {
             && is_due
             && !cx.core.is_joining()
         {
-            self.first_user_at_ns = u64::MAX;
+            let is_first_attempt = std::mem::replace(&mut self.first_user_at_ns, u64::MAX) == 0;
+            if is_first_attempt && !cx.core.image.security.users.is_new() && !mutant("A54") {
+                return tracing::warn!(
+                    "first_user_file is ignored, because the cluster has had users; name one of them in \
+                     super_users"
+                );
+            }
             let entries = vec![SecurityChange::SetUser {
                 user: user.clone(),
                 is_first: true,

@@ -412,6 +412,9 @@ impl Core {
             // Clients treat a failed login as final, but retry after a lost connection.
             return self.end_login(id, NO_KEYS, out);
         }
+        if super::freshness::excludes(self, &principal) {
+            return self.end_login(id, highwater_ops::access::CUT_OFF, out);
+        }
         let is_stale =
             credential.is_some_and(|it| it != self.credential_or_decoy(&user, Some(it.hash)));
         let caller = self.caller(id);
