@@ -207,7 +207,10 @@ impl Image {
                 self.next_producer_id = self.next_producer_id.max(*next);
                 Effect::None
             }
-            MetadataRecord::SnapshotBegin | MetadataRecord::SnapshotEnd => Effect::None,
+            MetadataRecord::SnapshotBegin | MetadataRecord::SnapshotEnd => {
+                self.security.is_in_snapshot = *record == MetadataRecord::SnapshotBegin;
+                Effect::None
+            }
             MetadataRecord::WrittenAt { offset } => {
                 self.written_at = Some(*offset);
                 Effect::None

@@ -18,6 +18,7 @@ pub struct User {
 /// All users.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Users {
+    /// The newest credential comes first.
     pub by_name: BTreeMap<String, Vec<Credential>>,
     /// Unknown users get salts from it, so that all nodes give the same ones.
     pub salt_secret: Option<Secret>,
@@ -32,7 +33,7 @@ impl Users {
         self.salt_secret.is_none()
     }
 
-    /// A user's credential. Any hash will do for `None`.
+    /// A user's credential. `None` selects the one that was set last.
     #[must_use]
     pub fn find<'a>(
         &'a self,
@@ -55,8 +56,8 @@ impl Users {
         hash: Option<Hash>,
         first: Option<&User>,
     ) -> Credential {
-        // It is computed for known users too, so that both take the same time.
-        let (found, hash) = (self.find(name, hash, first), hash.unwrap_or(Hash::Sha256));
+        // It is computed for known users too, so that both take the same time. Our tools set SHA-512 last.
+        let (found, hash) = (self.find(name, hash, first), hash.unwrap_or(Hash::Sha512));
         let salt = self
             .salt_secret
             .clone()

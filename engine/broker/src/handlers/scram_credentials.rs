@@ -58,7 +58,9 @@ fn encode_described(
             None => (ErrorCode::ResourceNotFound, Vec::new()),
             Some(all) => (
                 ErrorCode::None,
-                all.iter()
+                Hash::ALL
+                    .iter()
+                    .filter_map(|hash| all.iter().find(|it| it.hash == *hash))
                     .map(|it| CredentialInfo {
                         mechanism: it.hash as i8,
                         iterations: it.iterations as i32,

@@ -20,6 +20,8 @@ pub struct Security {
     pub mode: Mode,
     /// From this node's configuration, which an offline tool may not have.
     pub(crate) file_mode: Option<Mode>,
+    /// A snapshot lists a user's newest credential first, and the rest of the log lists it last.
+    pub(super) is_in_snapshot: bool,
     pub acls: Arc<Acls>,
     pub users: Users,
     pub quotas: Quotas,
@@ -122,15 +124,17 @@ impl Security {
                 if let Some(hash) = Hash::from_code(*mechanism)
                     && let Some((stored, server)) = keys.0.split_at_checked(hash.bytes())
                 {
-                    all.push(Credential {
-                        hash,
-                        iterations: *iterations,
-                        salt: salt.clone(),
-                        stored_key: Secret::new(stored),
-                        server_key: Secret::new(server),
-                    });
+                    all.insert(
+                        if self.is_in_snapshot { all.len() } else { 0 },
+                        Credential {
+                            hash,
+                            iterations: *iterations,
+                            salt: salt.clone(),
+                            stored_key: Secret::new(stored),
+                            server_key: Secret::new(server),
+                        },
+                    );
                 }
-                all.sort_by_key(|it| it.hash);
                 self.users
                     .by_name
                     .extend((!all.is_empty()).then(|| (user.clone(), all)));
@@ -214,5 +218,33 @@ impl Image {
             .find_map(|it| it.strip_prefix(name)?.strip_prefix("://"))?
             .rsplit_once(':')?;
         Some((host.trim_matches(['[', ']']), port.parse().ok()?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::TopicConfig;
+
+    #[test]
+    fn the_newest_credential_stays_the_newest_through_snapshots() {
+        let newest = |it: &Image| it.security.users.find("app", None, None).map(|it| it.hash);
+        let mut image = Image::new(1, TopicConfig::default());
+        for hash in [
+            Hash::Sha256,
+            Hash::Sha512,
+            Hash::Sha256,
+            Hash::Sha256,
+            Hash::Sha512,
+        ] {
+            let credential = Credential::new(hash, &Secret::new("salted"), b"salt", 4096);
+            image.apply(&MetadataRecord::of_credential("app", &credential));
+            assert_eq!(newest(&image), Some(hash));
+            let before = std::mem::replace(&mut image, Image::new(1, TopicConfig::default()));
+            for record in before.snapshot() {
+                image.apply(&record);
+            }
+            assert_eq!(newest(&image), Some(hash));
+        }
     }
 }
