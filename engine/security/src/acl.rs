@@ -100,6 +100,14 @@ impl Acl {
         crate::check_name("the resource name", &self.name)?;
         crate::check_name("the principal", &self.principal)?;
         crate::check_name("the host", &self.host)?;
+        let can_match =
+            |it: IpAddr| it == it.to_canonical() && !it.is_unspecified() && !it.is_multicast();
+        if self.host != WILDCARD && !self.host.parse().is_ok_and(can_match) {
+            return Err(format!(
+                "the host is {:?}, which matches no client; write one IP address, or * for all",
+                self.host
+            ));
+        }
         if !self.principal.contains(':') {
             return Err(format!(
                 "the principal is {:?}; write it as User:NAME",
