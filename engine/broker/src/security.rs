@@ -1,23 +1,24 @@
 //! Who is on a connection, what they may do, and how fast. `highwater_security` has the rules.
 
 pub(crate) mod access;
+pub(crate) mod audit;
 pub(crate) mod changes;
 pub(crate) mod freshness;
 mod listeners;
 pub(crate) mod login;
 mod needs;
+pub(crate) mod objects;
 mod throttle;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use highwater_base::{CoreId, Now};
 use highwater_meta::config::listeners::PLAINTEXT;
 use highwater_ops::access::{AccessRules, SecurityCounts};
 use highwater_port::{ConnectionId, Outbox};
-use highwater_security::audit::{AuditLog, Entry, Event};
+use highwater_security::audit::{AuditLog, Event, Repeats};
 use highwater_security::authorizer::Subject;
 use highwater_security::principal_rules::PrincipalRules;
 use highwater_security::sasl::Mechanism;
@@ -77,6 +78,8 @@ impl Default for NodeSecurity {
 pub struct Caller {
     /// An index into [`NodeSecurity::listeners`].
     listener: usize,
+    /// The console has opened it for one of its users.
+    pub(crate) is_console: bool,
     subject: Option<Arc<Subject>>,
     /// From then on, only a login is admitted.
     pub(crate) valid_until_ns: u64,
@@ -103,6 +106,7 @@ pub struct CoreSecurity {
     throttling: Throttling,
     user_generation: u64,
     logged_conflict: Option<String>,
+    repeats: RefCell<Repeats>,
     pub(crate) counts: RefCell<SecurityCounts>,
 }
 
@@ -115,6 +119,7 @@ impl CoreSecurity {
             throttling: Throttling::default(),
             user_generation: 0,
             logged_conflict: None,
+            repeats: RefCell::default(),
             counts: RefCell::default(),
         }
     }
@@ -138,7 +143,7 @@ impl CoreSecurity {
 }
 
 impl Core {
-    fn caller(&mut self, id: ConnectionId) -> &mut Caller {
+    pub(crate) fn caller(&mut self, id: ConnectionId) -> &mut Caller {
         &mut self
             .connections
             .get_mut(id)
@@ -146,14 +151,9 @@ impl Core {
             .caller
     }
 
-    fn audit(&self, listener: usize, (principal, address): (&str, IpAddr), event: Event<'_>) {
-        if let Some(log) = &self.node.security.audit {
-            log.record(&Entry {
-                event,
-                principal,
-                address,
-                listener: &self.node.security.listeners[listener].name,
-            });
+    fn audit(&self, id: ConnectionId, principal: &str, event: Event<'_>) {
+        if let Some(author) = audit::Author::of(self, id, principal) {
+            author.record(self, event);
         }
     }
 

@@ -240,6 +240,7 @@ impl Service for Shard {
     ) {
         if let Message::Console(principal) = message {
             self.on_connection(now, connection, info, out);
+            self.core.caller(connection).is_console = true;
             return self.core.set_subject(connection, principal, u64::MAX);
         }
         let Message::Adopt(travelling) = message else {

@@ -10,7 +10,8 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_base::mutants::mutant;
 use highwater_ops::access::{self, AccessRules, Claim};
-use highwater_ops::view::View;
+use highwater_ops::audit::Source;
+use highwater_ops::view::{Restriction, View};
 use highwater_ops::visit::Visit;
 use highwater_security::audit::Event;
 use highwater_security::authorizer::{Mode, Subject};
@@ -18,6 +19,7 @@ use highwater_security::{ANONYMOUS, Secret};
 use serde_json::json;
 
 use crate::arguments::Arguments;
+use crate::audit::{AuditEntry, source_of};
 use crate::caller::Caller;
 use crate::failure::{Failure, Outcome};
 use crate::sessions::Proof;
@@ -108,7 +110,22 @@ async fn route(console: &Rc<Console>, visit: &Visit) -> Outcome<Response> {
         return session(console, visit, &arguments).await;
     }
     let (subject, rules) = identify(console, visit).await?;
-    if console.policy.level(&rules) < needed && !mutant("A22") {
+    let outcome = async {
+        check_level(console, &rules, needed)?;
+        let caller = admit(console, subject.clone(), &rules, &source_of(visit))?;
+        api::respond(&caller, head.method.as_str(), path, &arguments).await
+    };
+    if needed == Level::Describe && path != "/v1/cluster/settings" {
+        return outcome.await;
+    }
+    let entry = AuditEntry::new(console, visit, &subject.principal, &arguments);
+    let outcome = outcome.await;
+    entry.finish(outcome.as_ref().map_or_else(|it| it.0, Response::status));
+    outcome
+}
+
+fn check_level(console: &Console, rules: &AccessRules, needed: Level) -> Outcome<()> {
+    if console.policy.level(rules) < needed && !mutant("A22") {
         return Err(Failure::forbidden(match needed {
             Level::Write => {
                 "this console cannot change anything; set ops_console = \"write\" to allow it"
@@ -118,13 +135,7 @@ async fn route(console: &Rc<Console>, visit: &Visit) -> Outcome<Response> {
             }
         }));
     }
-    api::respond(
-        &admit(console, subject, *rules, path)?,
-        head.method.as_str(),
-        path,
-        &arguments,
-    )
-    .await
+    Ok(())
 }
 
 /// Programs send neither header. No form can send JSON, and no response permits another origin's script to.
@@ -179,7 +190,7 @@ async fn verify(
         ));
     }
     Ok((
-        access::verify(&console.node, visit.address, claim, &rules).await?,
+        access::verify(&console.node, &source_of(visit), claim, &rules).await?,
         rules,
     ))
 }
@@ -223,15 +234,15 @@ fn require_login(console: &Console, subject: &Subject, rules: &AccessRules) -> O
 fn admit(
     console: &Rc<Console>,
     subject: Subject,
-    rules: AccessRules,
-    path: &str,
+    rules: &AccessRules,
+    source: &Source,
 ) -> Outcome<Caller> {
-    require_login(console, &subject, &rules)?;
-    access::check_right(&console.node.facts.security, &rules, &subject, path)?;
+    require_login(console, &subject, rules)?;
+    access::check_right(&console.node.facts.security, rules, &subject, source)?;
     console.last_used.set(Instant::now());
     let view = View {
         node: Arc::clone(&console.node),
-        restriction: (rules.mode == Mode::Enforce).then(|| (rules.acls, subject.clone())),
+        restriction: Some(Restriction::new(rules, subject.clone(), source)),
     };
     Ok(Caller {
         console: Rc::clone(console),
@@ -251,8 +262,8 @@ pub(crate) async fn admit_relayed(
     admit(
         console,
         subject,
-        *rules_for(console, "").await?,
-        "/v1/cluster",
+        &*rules_for(console, "").await?,
+        &Source::new(address, "/v1/cluster", &HeaderMap::new()),
     )
     .map_err(|it| Failure::forbidden(format!("node {}: {}", facts.node_id, it.1)))
 }
@@ -274,7 +285,7 @@ async fn session(console: &Console, visit: &Visit, arguments: &Arguments) -> Out
             }
             facts.security.record(
                 &subject.principal,
-                visit.address,
+                &source_of(visit),
                 Event::Login { mechanism: "HTTP" },
             );
             let proof = if let Claim::Token(token) = claim {

@@ -10,6 +10,7 @@
 mod api;
 mod arguments;
 mod assets;
+mod audit;
 mod cache;
 mod caller;
 mod failure;

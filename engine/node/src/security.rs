@@ -337,6 +337,8 @@ impl Material {
             super_users: config.super_users.clone(),
             tokens: Arc::clone(&self.tokens),
             audit: audit.clone(),
+            repeats: Arc::default(),
+            denials: Arc::default(),
             is_restricted: Arc::new((config.ops_login || may_enforce).into()),
             certificates: self.certificates.clone().into_iter().collect(),
             open_listeners: open.len(),

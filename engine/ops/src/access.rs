@@ -13,7 +13,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
-use highwater_security::audit::{Action, AuditLog, Entry, Event};
+use highwater_security::audit::{Action, AuditLog, Event, Repeats};
 use highwater_security::authorizer::{Acls, Mode, Subject};
 use highwater_security::sasl::decode_basic;
 use highwater_security::scram::{Credential, WRONG_PASSWORD};
@@ -23,12 +23,15 @@ use highwater_tls::keys::Keys;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::audit::Source;
 use crate::collect::query;
-use crate::view::View;
+use crate::view::{Restriction, View};
 use crate::{Answer, Node, Question};
 
 /// Without the right, these routes give only their status.
 const PROBES: [&str; 3] = ["/health", "/ready", "/in-sync"];
+/// Every permitted read of these is in the audit log.
+const AUDITED: [&str; 2] = ["/v1/config", "/v1/connections"];
 /// Why a request that fails [`is_own_host`] is rejected.
 pub const FOREIGN_HOST: &str = "the Host header names another host; add it to ops_hosts";
 /// Why a node rejects a request in the state [`Freshness::CutOff`].
@@ -97,6 +100,9 @@ pub struct OpsSecurity {
     pub super_users: Vec<String>,
     pub tokens: Arc<TokenVerifier>,
     pub audit: Option<Arc<dyn AuditLog>>,
+    pub repeats: Arc<Mutex<Repeats>>,
+    /// Requests that lacked their right on the cluster.
+    pub denials: Arc<AtomicU64>,
     /// Whether a request may need rights, which decides while no core responds.
     pub is_restricted: Arc<AtomicBool>,
     /// By listener.
@@ -112,18 +118,6 @@ impl OpsSecurity {
             .iter()
             .map(|(name, keys)| (&name[..], keys.current().expires_s - now_s))
             .collect()
-    }
-
-    /// Writes to the audit log.
-    pub fn record(&self, principal: &str, address: IpAddr, event: Event<'_>) {
-        if let Some(log) = &self.audit {
-            log.record(&Entry {
-                event,
-                principal,
-                address,
-                listener: "ops",
-            });
-        }
     }
 }
 
@@ -197,7 +191,6 @@ fn accepts(node: &Node, user: &str, password: &Secret, credential: &Credential) 
 
 /// A status and a reason.
 pub type Rejection = (StatusCode, String);
-type Restriction = Option<(Arc<Acls>, Subject)>;
 
 /// # Errors
 /// Core 0 does not answer, or has not caught up with its cluster.
@@ -226,10 +219,9 @@ pub async fn rules_for(node: &Node, user: &str) -> Result<Box<AccessRules>, Stri
 
 async fn authorize(
     node: &Node,
-    address: IpAddr,
-    path: &str,
+    source: &Source,
     claim: Claim,
-) -> Result<Restriction, Rejection> {
+) -> Result<Option<Restriction>, Rejection> {
     let security = &node.facts.security;
     let rules = match rules_for(node, claim.user()).await {
         Ok(rules) => rules,
@@ -250,10 +242,10 @@ async fn authorize(
             ));
         }
         _ if !security.needs_login && rules.mode == Mode::Off => return Ok(None),
-        _ => verify(node, address, &claim, &rules).await?,
+        _ => verify(node, source, &claim, &rules).await?,
     };
-    check_right(security, &rules, &subject, path)?;
-    Ok((rules.mode == Mode::Enforce).then_some((rules.acls, subject)))
+    check_right(security, &rules, &subject, source)?;
+    Ok(Some(Restriction::new(&rules, subject, source)))
 }
 
 /// Runs before every route, and gives it the caller's [`View`].
@@ -263,18 +255,37 @@ pub(crate) async fn guard(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let path = request.uri().path().to_owned();
+    let source = Source::new(address, request.uri().path(), request.headers());
+    let (method, path) = (request.method().clone(), &source.path[..]);
     let verdict = match node.facts.security.checks_host {
         true if !is_own_host(&node.facts.security.hosts, request.headers()) => {
             Err((StatusCode::FORBIDDEN, FOREIGN_HOST.into()))
         }
-        _ => authorize(&node, address, &path, claim_of(request.headers())).await,
+        _ => authorize(&node, &source, claim_of(request.headers())).await,
     };
     let restriction = verdict.as_ref().ok().cloned().flatten();
-    request.extensions_mut().insert(View { node, restriction });
+    request.extensions_mut().insert(View {
+        node: Arc::clone(&node),
+        restriction,
+    });
     match verdict {
-        Ok(_) => next.run(request).await,
-        Err(_) if PROBES.contains(&&*path) => {
+        Ok(restriction) => {
+            let response = next.run(request).await;
+            if AUDITED.contains(&path) {
+                let principal = restriction
+                    .as_ref()
+                    .map_or(ANONYMOUS, |it| &it.subject.principal);
+                let event = Event::Http {
+                    method: method.as_str(),
+                    request: path,
+                    object: &json!({}),
+                    status: response.status().as_u16(),
+                };
+                node.facts.security.record(principal, &source, event);
+            }
+            response
+        }
+        Err(_) if PROBES.contains(&path) => {
             (next.run(request).await.status(), Json(json!({}))).into_response()
         }
         Err((status, why)) => {
@@ -291,8 +302,9 @@ pub fn check_right(
     security: &OpsSecurity,
     rules: &AccessRules,
     subject: &Subject,
-    path: &str,
+    source: &Source,
 ) -> Result<(), Rejection> {
+    let path = &source.path[..];
     rules.check_freshness(subject.is_super)?;
     let operation = if path == "/v1/config" {
         Operation::DescribeConfigs
@@ -311,14 +323,16 @@ pub fn check_right(
             Event::WouldDeny
         };
         if !PROBES.contains(&path) {
+            security.denials.fetch_add(1, Ordering::Relaxed);
             security.record(
                 &subject.principal,
-                subject.host,
+                source,
                 event(Action {
                     request: path,
                     operation,
                     resource_type: ResourceType::Cluster,
                     resource: CLUSTER,
+                    filtered: false,
                 }),
             );
         }
@@ -343,7 +357,7 @@ pub fn check_right(
 /// The password or token is wrong.
 pub async fn verify(
     node: &Node,
-    address: IpAddr,
+    source: &Source,
     claim: &Claim,
     rules: &AccessRules,
 ) -> Result<Subject, Rejection> {
@@ -365,11 +379,11 @@ pub async fn verify(
         }
     };
     let subject = match login {
-        Ok(principal) => Subject::new(principal, address, &security.super_users),
+        Ok(principal) => Subject::new(principal, source.address, &security.super_users),
         Err(reason) => {
             security.record(
                 &format!("User:{user}"),
-                address,
+                source,
                 Event::LoginFailed {
                     mechanism: "HTTP",
                     reason,

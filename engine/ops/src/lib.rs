@@ -9,6 +9,7 @@
 
 pub mod access;
 mod api;
+pub mod audit;
 pub mod catalog;
 pub mod cluster;
 pub mod collect;

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use highwater_security::acl::{Operation, ResourceType};
-use highwater_security::authorizer::{Acls, Subject};
+use highwater_security::authorizer::{Acls, Mode, Subject};
 
+use crate::access::AccessRules;
+use crate::audit::Source;
 use crate::figures::GroupFigures;
 use crate::node::NotReady;
 use crate::{Answer, Cores, Node, OpenQuestion};
@@ -13,7 +15,29 @@ use crate::{Answer, Cores, Node, OpenQuestion};
 #[derive(Clone)]
 pub struct View {
     pub node: Arc<Node>,
-    pub restriction: Option<(Arc<Acls>, Subject)>,
+    pub restriction: Option<Restriction>,
+}
+
+/// A caller, and the rules that apply to it.
+#[derive(Clone)]
+pub struct Restriction {
+    mode: Mode,
+    acls: Arc<Acls>,
+    pub(crate) subject: Subject,
+    source: Source,
+}
+
+impl Restriction {
+    /// For one request.
+    #[must_use]
+    pub fn new(rules: &AccessRules, subject: Subject, source: &Source) -> Restriction {
+        Restriction {
+            mode: rules.mode,
+            acls: Arc::clone(&rules.acls),
+            subject,
+            source: source.clone(),
+        }
+    }
 }
 
 impl View {
@@ -32,10 +56,22 @@ impl Cores for View {
     }
 
     fn sees(&self, kind: ResourceType, name: &str) -> bool {
-        self.restriction.as_ref().is_none_or(|(acls, subject)| {
-            acls.decide(subject, Operation::Describe, (kind, name))
-                .allows()
-        })
+        let Some(it) = self.restriction.as_ref().filter(|it| it.mode != Mode::Off) else {
+            return true;
+        };
+        let is_granted = it
+            .acls
+            .decide(&it.subject, Operation::Describe, (kind, name))
+            .allows();
+        if !is_granted && it.mode == Mode::Audit {
+            self.node.facts.security.record_unfiltered(
+                &it.subject.principal,
+                &it.source,
+                kind,
+                name,
+            );
+        }
+        is_granted || it.mode == Mode::Audit
     }
 }
 

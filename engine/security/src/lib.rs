@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
+#[cfg(feature = "server")]
 pub mod audit;
 pub mod authorizer;
 pub mod buckets;

@@ -9,6 +9,8 @@ use std::sync::atomic::Ordering;
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Now};
 use highwater_port::Outbox;
+use highwater_security::audit::REPEAT_NS;
+use highwater_security::authorizer::Mode;
 use highwater_store::LogId;
 
 use super::bounds::ReadBounds;
@@ -29,9 +31,12 @@ impl Fetches {
         self.reader.watches.touch(log);
     }
 
-    /// After a change of the ACLs or of the mode, every subscription checks its partitions again.
+    /// After a change of the ACLs or of the mode, every subscription checks its partitions again. In the
+    /// mode `audit` it also does so periodically, so that an idle consumer keeps appearing in the log.
     pub fn follow_access(&mut self, core: &Core) {
-        let access = Some((core.image.security.mode, core.image.security.acl_generation));
+        let known = &core.image.security;
+        let interval = (known.mode == Mode::Audit).then_some(core.meters.now_ns / REPEAT_NS);
+        let access = Some((known.mode, known.acl_generation, interval));
         if std::mem::replace(&mut self.access, access) == access || mutant("F03") {
             return;
         }

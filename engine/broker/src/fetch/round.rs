@@ -66,6 +66,9 @@ impl Fetches {
         out: &mut Outbox<Message>,
     ) {
         let request = fetch.request;
+        if core.image.security.mode == highwater_security::authorizer::Mode::Audit {
+            self.follow_access(core);
+        }
         // A produce on this connection may have been acknowledged earlier in this turn.
         self.publish(core, out);
         let subscription = self.subscriptions.get(fetch.subscription);

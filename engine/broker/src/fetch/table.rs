@@ -31,7 +31,7 @@ pub struct Fetches {
     pub(super) woken: Vec<Key>,
     pub subscriptions: Subscriptions,
     /// The mode and the generation of the ACLs when the metadata last changed.
-    pub(super) access: Option<(Mode, u64)>,
+    pub(super) access: Option<(Mode, u64, Option<u64>)>,
     pub(super) reader: Reader,
     pub(super) foreign_files: ForeignFiles,
     pub(super) parcels: Parcels,

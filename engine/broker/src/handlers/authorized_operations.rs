@@ -45,7 +45,7 @@ pub(super) fn if_requested(
         _ if !is_requested => return NOT_REQUESTED,
         ResourceType::Topic => TOPIC,
         ResourceType::Group => GROUP,
-        ResourceType::Cluster if access.sees(kind, name) => CLUSTER,
+        ResourceType::Cluster if access.allows(Operation::Describe, kind, name) => CLUSTER,
         ResourceType::Cluster
         | ResourceType::TransactionalId
         | ResourceType::DelegationToken

@@ -6,10 +6,12 @@ use std::collections::BTreeSet;
 use highwater_base::Now;
 use highwater_groups::{GroupAnswer, GroupRequest};
 use highwater_port::Outbox;
+use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
+use serde_json::json;
 
 use super::as_code;
 use super::group_requests::{check_group_entries, mismatched};
@@ -17,6 +19,7 @@ use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
+use crate::security::audit::ChangeLog;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -34,13 +37,18 @@ pub(super) fn handle(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(DeleteGroupsRequest::parse)?;
     check_group_entries([decoded.groups_names.len()].into_iter())?;
+    let access = shard.core.access(&arrived.request);
+    let mut log = ChangeLog::of(access);
     let parts = named(&decoded)
         .into_iter()
         .map(|group| {
+            let denial = access.denial(Operation::Delete, ResourceType::Group, group);
+            log.add(denial, || json!({"group": group}));
             let group = group.to_string();
             (group.clone(), GroupRequest::Delete { group })
         })
         .collect();
+    log.finish();
     let request = ClientRequest::new(arrived.hold(), encode);
     shard
         .groups

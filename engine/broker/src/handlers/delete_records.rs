@@ -12,11 +12,13 @@ use highwater_wire::delete_records::{
     DeleteRecordsTopicResult,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
+use serde_json::json;
 
 use super::as_code;
 use crate::gather::Replies;
 use crate::message::{Message, Query, QueryResult};
 use crate::request::{Arrived, HeldRequest};
+use crate::security::audit::ChangeLog;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -51,10 +53,10 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(DeleteRecordsRequest::parse)?;
-    let mut parts = Vec::new();
+    let access = shard.core.access(&arrived.request);
+    let (mut parts, mut log) = (Vec::new(), ChangeLog::of(access));
     for (topic, offsets) in offsets_of(&decoded) {
         let is_internal = is_internal(topic);
-        let access = shard.core.access(&arrived.request);
         let id = access.topic_id(topic).and_then(|id| match is_internal {
             // This can accept the loss of every group's offsets.
             true => access
@@ -85,9 +87,17 @@ pub(super) fn handle(
                 }
                 offset => (id, Query::DeleteRecords { offset }),
             };
+            log.add(id.err(), || match compact {
+                0 => json!({"topic": topic, "partition": partition, "offset": offset}),
+                _ => json!({
+                    "topic": topic, "partition": partition, "action": "compact",
+                    "accepts_loss": compact == ACCEPT_LOSS,
+                }),
+            });
             parts.push((id, partition, query));
         }
     }
+    log.finish();
     shard
         .queries
         .gather(&mut shard.core, arrived.hold(), encode, parts, out);

@@ -18,6 +18,7 @@ use highwater_wire::{ApiKey, EncodeError};
 
 use crate::message::Message;
 use crate::request::Request;
+use crate::security::audit::ChangeLog;
 use crate::shard::core::Core;
 
 type Denial = fn(i16, &mut Vec<u8>) -> Result<(), EncodeError>;
@@ -50,9 +51,43 @@ denials! {
     UpdateFeatures => UpdateFeaturesResponse,
 }
 
+/// Their handlers call [`is_change_denied`], because the audit log needs the decoded request.
+const CHANGES: [ApiKey; 3] = [
+    ApiKey::AlterPartitionReassignments,
+    ApiKey::UnregisterBroker,
+    ApiKey::UpdateFeatures,
+];
+
 /// Whether the request was denied, and has its response.
 #[inline]
 pub(crate) fn is_denied(core: &mut Core, request: &Request, out: &mut Outbox<Message>) -> bool {
+    denial_of(request.api_key).is_some()
+        && !CHANGES.contains(&request.api_key)
+        && deny(core, request, out)
+}
+
+/// The same for a change of these entries.
+pub(super) fn is_change_denied<T>(
+    core: &mut Core,
+    request: &Request,
+    entries: impl IntoIterator<Item = T>,
+    object: fn(T) -> serde_json::Value,
+    out: &mut Outbox<Message>,
+) -> bool {
+    let is_denied = deny(core, request, out);
+    if is_denied {
+        let mut log = ChangeLog::of(core.access(request));
+        for entry in entries {
+            log.add(Some(ErrorCode::ClusterAuthorizationFailed), || {
+                object(entry)
+            });
+        }
+        log.finish();
+    }
+    is_denied
+}
+
+fn deny(core: &mut Core, request: &Request, out: &mut Outbox<Message>) -> bool {
     let denial = denial_of(request.api_key)
         .filter(|_| core.access(request).to_cluster().is_err() && !mutant("A19"));
     denial

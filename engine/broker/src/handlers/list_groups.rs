@@ -3,7 +3,7 @@
 use highwater_base::{CoreId, ErrorCode, Now};
 use highwater_groups::{GroupAnswer, GroupRequest, OFFSETS_TOPIC};
 use highwater_port::Outbox;
-use highwater_security::acl::{CLUSTER, ResourceType};
+use highwater_security::acl::ResourceType;
 use highwater_wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use highwater_wire::{Array, DecodeError, EncodeError};
 
@@ -63,7 +63,7 @@ fn encode(
 ) -> Result<(), EncodeError> {
     let (mut groups, mut first_error) = (Vec::new(), ErrorCode::None);
     let access = core.access(&held.request);
-    let sees_all = access.sees(ResourceType::Cluster, CLUSTER);
+    let sees_all = access.has_cluster_alternative();
     for answer in replies.iter() {
         let GroupAnswer::List {
             error,

@@ -9,7 +9,7 @@ use highwater_meta::change::{Change, ChangeOutcome, NewTopic};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic};
 use highwater_port::{CloseReason, Outbox};
-use highwater_security::acl::{CLUSTER, ResourceType};
+use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
@@ -190,7 +190,7 @@ fn auto_creation(core: &Core, request: &Request, decoded: &MetadataRequest<'_>) 
         &core.image,
         topics.iter().filter(|it| {
             it.name
-                .is_some_and(|name| access.sees(ResourceType::Topic, name))
+                .is_some_and(|name| access.allows(Operation::Describe, ResourceType::Topic, name))
         }),
     )
 }

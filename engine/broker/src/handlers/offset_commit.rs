@@ -16,6 +16,7 @@ use highwater_wire::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
+use serde_json::json;
 
 use super::as_code;
 use super::group_requests::{check_group_entries, mismatched};
@@ -24,6 +25,7 @@ use crate::gather::Replies;
 use crate::message::Message;
 use crate::partition_table::TopicEntry;
 use crate::request::{Arrived, HeldRequest};
+use crate::security::audit::ChangeLog;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -47,12 +49,29 @@ pub(super) fn handle(
     let mut offsets = Vec::new();
     let access = shard.core.access(&arrived.request);
     let permit = access.to(ResourceType::Group, decoded.group_id);
+    let is_member = decoded.generation_id_or_member_epoch >= 0;
+    let mut log = if is_member {
+        None
+    } else {
+        ChangeLog::of_commit(access, decoded.group_id)
+    };
     for topic in decoded.topics.iter() {
         let id = (arrived.request.version >= TOPIC_ID_FROM).then_some(topic.topic_id);
         let entry = permit.and_then(|_| access.topic_or_id(topic.name, id));
         let committed = committable(entry, &topic, &mut request.refused);
         offsets.extend(committed);
+        if let Some(log) = &mut log {
+            for it in topic.partitions {
+                log.add(entry.err(), || {
+                    json!({
+                        "group": decoded.group_id, "topic": entry.map_or(topic.name, |it| &it.name),
+                        "partition": it.partition_index, "offset": it.committed_offset,
+                    })
+                });
+            }
+        }
     }
+    log.into_iter().for_each(ChangeLog::finish);
     let group = decoded.group_id.to_string();
     let group_request = (!offsets.is_empty()).then(|| {
         let identity = MemberIdentity {

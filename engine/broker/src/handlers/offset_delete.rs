@@ -5,11 +5,13 @@ use std::sync::Arc;
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{GroupAnswer, GroupRequest, PartitionResults};
 use highwater_port::Outbox;
+use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
+use serde_json::json;
 
 use super::as_code;
 use super::group_requests::{check_group_entries, mismatched};
@@ -18,6 +20,7 @@ use crate::coordinator::requests::ClientRequest;
 use crate::gather::Replies;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
+use crate::security::audit::ChangeLog;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -31,10 +34,16 @@ pub(super) fn handle(
     check_group_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut topics = Vec::new();
+    let access = shard.core.access(&arrived.request);
+    let denial = access.denial(Operation::Delete, ResourceType::Group, decoded.group_id);
+    let mut log = ChangeLog::of(access);
     for topic in decoded.topics.iter() {
-        let entry = shard.core.access(&arrived.request).topic(topic.name);
+        let entry = access.topic(topic.name);
         let mut partitions = Vec::new();
         for requested in topic.partitions.iter() {
+            log.add(denial.or(entry.err()), || json!({
+                "group": decoded.group_id, "topic": topic.name, "partition": requested.partition_index,
+            }));
             let exists = entry.is_ok_and(|entry| entry.has_partition(requested.partition_index));
             request.refused.push(if exists {
                 partitions.push(requested.partition_index);
@@ -47,6 +56,7 @@ pub(super) fn handle(
             topics.push((Arc::clone(&entry.name), partitions));
         }
     }
+    log.finish();
     let group = decoded.group_id.to_string();
     // The coordinator checks the group even if no partition is valid.
     let parts = vec![(group.clone(), GroupRequest::DeleteOffsets { group, topics })];

@@ -18,6 +18,7 @@ use highwater_wire::list_partition_reassignments::{
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
+use super::denial::is_change_denied;
 use super::{as_answer, check_entries};
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
@@ -51,6 +52,10 @@ pub(super) fn handle_alter(
             brokers: wanted.replicas.map(|brokers| brokers.iter().collect()),
             pinning,
         }));
+    }
+    let object = crate::security::objects::reassignment;
+    if is_change_denied(&mut shard.core, &arrived.request, &partitions, object, out) {
+        return Ok(());
     }
     let change = Change::Reassign {
         partitions,

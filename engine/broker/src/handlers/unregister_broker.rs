@@ -5,8 +5,10 @@ use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_port::Outbox;
 use highwater_wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use highwater_wire::{DecodeError, EncodeError};
+use serde_json::json;
 
 use super::as_code;
+use super::denial::is_change_denied;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -19,6 +21,10 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let broker = arrived.decode(UnregisterBrokerRequest::parse)?.broker_id;
+    let object = |it: i32| json!({"broker": it.to_string()});
+    if is_change_denied(&mut shard.core, &arrived.request, [broker], object, out) {
+        return Ok(());
+    }
     let is_listed = shard.core.brokers().iter().any(|it| it.id == broker);
     if is_listed && shard.core.is_up(broker) {
         let request = arrived.request;

@@ -9,8 +9,10 @@ use highwater_wire::update_features::{
     UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
+use serde_json::json;
 
 use super::as_answer;
+use super::denial::is_change_denied;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -23,6 +25,19 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(UpdateFeaturesRequest::parse)?;
+    let levels = decoded
+        .feature_updates
+        .iter()
+        .map(|it| it.max_version_level);
+    if is_change_denied(
+        &mut shard.core,
+        &arrived.request,
+        levels,
+        |it| json!({"version": it}),
+        out,
+    ) {
+        return Ok(());
+    }
     match wanted(&shard.core, &decoded) {
         Ok(change) => shard.request_change(arrived, encode, change, out),
         Err(why) => {

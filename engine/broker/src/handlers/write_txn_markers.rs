@@ -8,11 +8,13 @@ use highwater_wire::write_txn_markers::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
+use serde_json::json;
 
 use super::group_requests::check_group_entries;
 use crate::gather::Replies;
 use crate::message::{Message, Query, QueryResult};
 use crate::request::{Arrived, HeldRequest};
+use crate::security::audit::ChangeLog;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -32,6 +34,7 @@ pub(super) fn handle(
             .chain([decoded.markers.len()]),
     )?;
     let mut queries = Vec::new();
+    let mut log = ChangeLog::of(shard.core.access(&arrived.request));
     for it in decoded.markers {
         let marker = Marker {
             producer: ProducerEpoch::new(it.producer_id, it.producer_epoch),
@@ -48,14 +51,17 @@ pub(super) fn handle(
             } else {
                 shard.core.access(&arrived.request).topic_id(topic.name)
             };
-            queries.extend(
-                topic
-                    .partition_indexes
-                    .iter()
-                    .map(|partition| (id, partition, Query::Abort(marker))),
-            );
+            for partition in topic.partition_indexes {
+                log.add(id.err(), || {
+                    json!({
+                        "topic": topic.name, "partition": partition, "producer_id": it.producer_id,
+                    })
+                });
+                queries.push((id, partition, Query::Abort(marker)));
+            }
         }
     }
+    log.finish();
     shard
         .queries
         .gather(&mut shard.core, arrived.hold(), encode, queries, out);

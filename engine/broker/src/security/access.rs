@@ -2,26 +2,26 @@
 //! which only this file makes, or ask here themselves.
 
 use std::collections::BTreeSet;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, LookupMap, TopicId};
 use highwater_port::ConnectionId;
-use highwater_security::NAME_BYTES_MAX;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
-use highwater_security::audit::{Action, Event};
+use highwater_security::audit::{Action, Event, hash_of};
 use highwater_security::authorizer::{Mode, Subject};
 use highwater_wire::ApiKey;
 
 use crate::partition_table::TopicEntry;
 use crate::request::Request;
 use crate::security::Caller;
-use crate::security::needs::needs_of;
+use crate::security::needs::{alternative_on_cluster, needs_of};
 use crate::shard::core::Core;
 
 /// A connection forgets its verdicts when it has this many.
 const VERDICTS_MAX: usize = 4096;
+
+type Logged = for<'a> fn(Action<'a>) -> Event<'a>;
 
 /// Something that a request was allowed to reach.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,7 @@ pub(super) struct Verdicts {
     /// The topic that was allowed last, and all that were.
     last: Option<(TopicId, ApiKey)>,
     topics: LookupMap<(TopicId, ApiKey), ()>,
-    /// Hashes of what is in the audit log already.
+    /// Hashes of the permitted uses that are in the audit log already.
     audited: BTreeSet<u64>,
 }
 
@@ -110,9 +110,59 @@ impl<'a> Access<'a> {
         self.mode() != Mode::Enforce || self.is_granted(operation, (kind, name))
     }
 
-    /// Whether a response may name this resource.
+    /// The error that a later check of this operation gives; nothing is logged.
+    pub fn denial(self, operation: Operation, kind: ResourceType, name: &str) -> Option<ErrorCode> {
+        (!self.allows(operation, kind, name)).then(|| denial(kind))
+    }
+
+    /// Whether a response may name this resource. The mode `audit` logs what it would leave out.
     pub fn sees(self, kind: ResourceType, name: &str) -> bool {
+        if self.mode() == Mode::Audit
+            && let Some((_, subject)) = self.caller()
+            && !self.is_granted(Operation::Describe, (kind, name))
+        {
+            let (core, listing) = (self.core, (&subject.principal, self.api, kind));
+            if core
+                .security
+                .repeats
+                .borrow_mut()
+                .is_name_due(core.meters.now_ns, listing, name)
+            {
+                let event: Logged = |it| {
+                    Event::WouldDeny(Action {
+                        filtered: true,
+                        ..it
+                    })
+                };
+                self.log(subject, event, Operation::Describe, (kind, name));
+            }
+        }
         self.allows(Operation::Describe, kind, name)
+    }
+
+    /// Whether a right on the cluster replaces the request's rights on single resources.
+    pub fn has_cluster_alternative(self) -> bool {
+        alternative_on_cluster(self.api)
+            .is_some_and(|it| self.is_granted(it, (ResourceType::Cluster, CLUSTER)))
+    }
+
+    fn log(
+        self,
+        subject: &Subject,
+        event: Logged,
+        operation: Operation,
+        (resource_type, resource): (ResourceType, &str),
+    ) {
+        let request = &format!("{:?}", self.api);
+        let action = Action {
+            request,
+            operation,
+            resource_type,
+            resource,
+            filtered: false,
+        };
+        self.core
+            .audit(self.connection, &subject.principal, event(action));
     }
 
     /// For a list of all resources. Its encoder must filter it with [`Access::sees`].
@@ -135,50 +185,54 @@ impl<'a> Access<'a> {
             return Ok(Permit(()));
         }
         let (caller, subject) = self.caller().ok_or(denial(kind))?;
-        let (is_granted, is_enforced) = (
-            self.is_granted(operation, (kind, name)),
-            self.mode() == Mode::Enforce,
+        let (core, resource) = (self.core, (kind, name));
+        if self.is_granted(operation, resource) || self.has_cluster_alternative() {
+            let generation = core.image.security.acl_generation;
+            let mut verdicts = caller.verdicts.borrow_mut();
+            if verdicts.generation != generation
+                || verdicts.audited.len().max(verdicts.topics.len()) >= VERDICTS_MAX
+            {
+                *verdicts = Verdicts {
+                    generation,
+                    ..Verdicts::default()
+                };
+            }
+            if verdicts.audited.insert(hash_of((operation, resource)))
+                || operation == Operation::Delete
+            {
+                let event: Logged = |it| Event::Access(it);
+                self.log(subject, event, operation, resource);
+            }
+            return Ok(Permit(()));
+        }
+        core.security.counts.borrow_mut().denials += 1;
+        let is_enforced = self.mode() == Mode::Enforce;
+        let key = (
+            &subject.principal,
+            subject.host,
+            self.api,
+            operation,
+            resource,
+            is_enforced,
         );
-        self.core.security.counts.borrow_mut().denials += u64::from(!is_granted);
-        let (generation, mut verdicts) = (
-            self.core.image.security.acl_generation,
-            caller.verdicts.borrow_mut(),
-        );
-        if verdicts.generation != generation
-            || verdicts.audited.len().max(verdicts.topics.len()) >= VERDICTS_MAX
+        if core
+            .security
+            .repeats
+            .borrow_mut()
+            .is_due(core.meters.now_ns, key)
         {
-            *verdicts = Verdicts {
-                generation,
-                ..Verdicts::default()
+            let event: Logged = if is_enforced {
+                |it| Event::Denied(it)
+            } else {
+                |it| Event::WouldDeny(it)
             };
+            self.log(subject, event, operation, resource);
         }
-        let is_first = verdicts.audited.insert(
-            BuildHasherDefault::<DefaultHasher>::default().hash_one((operation, kind, name)),
-        );
-        if is_first || is_granted && operation == Operation::Delete {
-            let (request, resource) = (
-                &format!("{:?}", self.api),
-                &name[..name.floor_char_boundary(NAME_BYTES_MAX)],
-            );
-            let event = match (is_granted, is_enforced) {
-                (true, _) => Event::Access,
-                (false, true) => Event::Denied,
-                (false, false) => Event::WouldDeny,
-            };
-            self.core.audit(
-                caller.listener,
-                (&subject.principal, subject.host),
-                event(Action {
-                    request,
-                    operation,
-                    resource_type: kind,
-                    resource,
-                }),
-            );
+        if is_enforced {
+            Err(denial(kind))
+        } else {
+            Ok(Permit(()))
         }
-        (is_granted || !is_enforced)
-            .then_some(Permit(()))
-            .ok_or(denial(kind))
     }
 
     /// Checks what the request's API needs on a resource.
@@ -270,7 +324,13 @@ impl<'a> Access<'a> {
 
     #[cold]
     fn decide_topic(self, caller: &Caller, entry: &TopicEntry) -> Result<(), ErrorCode> {
+        let denials = || self.core.security.counts.borrow().denials;
+        let before = denials();
         self.to(ResourceType::Topic, &entry.name)?;
+        // What only the mode `audit` permits is counted on every request.
+        if denials() > before && !mutant("A55") {
+            return Ok(());
+        }
         let (mut verdicts, key) = (caller.verdicts.borrow_mut(), (entry.id, self.api));
         verdicts.last = Some(key);
         verdicts.topics.insert(key, ());

@@ -1,30 +1,32 @@
 //! Authorizes a client's change of the metadata entry by entry. The controller gets only the permitted
 //! entries, and trusts the node. The node that the client asked writes the audit log.
 
-use std::sync::Arc;
-
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_groups::OFFSETS_TOPIC;
 use highwater_meta::change::{Changed, ConfigChange, ConfigTarget, SecurityChange, TopicRef};
+use highwater_meta::config::broker::Layer;
 use highwater_meta::config::shared::PUBLISHED;
 use highwater_meta::{Change, ChangeError, ChangeOutcome};
+use highwater_ops::access::{CUT_OFF, Freshness};
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
-use highwater_security::audit::Event;
-use highwater_security::authorizer::{MODE_KEY, Mode, Subject};
-use highwater_wire::ApiKey;
-use highwater_wire::answer_text::shortened;
+use highwater_security::authorizer::{MODE_KEY, Mode};
+use highwater_wire::{ApiKey, NODE_MODE};
+use serde_json::{Value, json};
 
 use crate::security::access::{Access, Permit};
+use crate::security::audit::{Author, ChangeLog};
+use crate::security::freshness::freshness;
+use crate::security::objects;
 use crate::shard::core::Core;
 
 /// The verdicts on a change, kept until its outcome arrives.
 #[derive(Debug, Default)]
 pub(crate) struct Screening {
-    /// For each entry, its description for the audit log or its rejection.
+    /// For each entry, its object for the audit log or its rejection. JSON text takes the least memory.
     entries: Vec<Result<String, ChangeError>>,
-    /// Unless there is nothing to log: the listener, and who asked.
-    author: Option<(usize, Arc<Subject>)>,
+    /// `None` if there is nothing to log.
+    author: Option<Author>,
 }
 
 type Checked = Result<Permit, ChangeError>;
@@ -50,123 +52,177 @@ fn check_deletion(access: Access<'_>, topic: &TopicRef) -> Checked {
     access.to(ResourceType::Topic, name).map_err(denied)
 }
 
-fn check_configuration(access: Access<'_>, change: &ConfigChange) -> Checked {
-    let permit = match &change.target {
-        ConfigTarget::Topic(name) => return access.to(ResourceType::Topic, name).map_err(denied),
-        ConfigTarget::Group(name) => return access.to(ResourceType::Group, name).map_err(denied),
-        ConfigTarget::Broker(_) => access.to_cluster().map_err(denied)?,
+/// It applies in every mode: otherwise a stranger could prepare a way in before ACLs are enforced.
+fn require_super_user(access: Access<'_>, what: &str) -> Result<(), ChangeError> {
+    if access.caller().is_some_and(|it| it.1.is_super) || mutant("A56") {
+        return Ok(());
+    }
+    let message = format!("only one of super_users may change {what}; log in as one of them");
+    Err(ChangeError::new(
+        ErrorCode::ClusterAuthorizationFailed,
+        message,
+    ))
+}
+
+fn check_security(access: Access<'_>, entry: &SecurityChange) -> Checked {
+    let permit = access.to_cluster().map_err(denied)?;
+    let principal = match entry {
+        SecurityChange::SetUser { user, .. } => format!("User:{}", user.name),
+        SecurityChange::DeleteCredentials { user, .. } => format!("User:{user}"),
+        SecurityChange::CreateAcl(_)
+        | SecurityChange::DeleteAcls(_)
+        | SecurityChange::Quota { .. }
+        | SecurityChange::Invalid(_) => return Ok(permit),
     };
-    // These keys could turn ACLs off or redirect clients, so they need the right to change ACLs.
-    for (_, _, value) in change
-        .operations
-        .iter()
-        .filter(|it| [MODE_KEY, PUBLISHED].contains(&&*it.0) && !mutant("A14"))
+    let core = access.core;
+    if core.node.config.super_users.contains(&principal) || core.image.is_super_anywhere(&principal)
     {
-        access
-            .require(Operation::Alter, ResourceType::Cluster, CLUSTER)
-            .map_err(denied)?;
-        let enforces = value
-            .as_ref()
-            .is_some_and(|it| it.trim().eq_ignore_ascii_case("enforce"));
-        if enforces && !access.is_granted(Operation::Alter, (ResourceType::Cluster, CLUSTER)) {
-            let message = format!(
-                "{MODE_KEY}=enforce would lock you out; set it as one of super_users, or as a user \
-                 with Alter on the cluster"
-            );
-            return Err(ChangeError::new(ErrorCode::InvalidConfig, message));
-        }
+        require_super_user(
+            access,
+            &format!("the credentials of the super user {principal}"),
+        )?;
     }
     Ok(permit)
 }
 
-fn describe(entry: &SecurityChange) -> String {
-    match entry {
-        SecurityChange::SetUser { user, .. } => format!("SetUser {:?}", user.name),
-        SecurityChange::Quota { entity, values } => format!(
-            "Quota {entity:?} {:?}",
-            Vec::from_iter(values.iter().map(|it| (&it.0, it.1.map(f64::from_bits))))
-        ),
-        SecurityChange::CreateAcl(_)
-        | SecurityChange::DeleteAcls(_)
-        | SecurityChange::DeleteCredentials { .. }
-        | SecurityChange::Invalid(_) => format!("{entry:?}"),
+fn check_configuration(access: Access<'_>, change: &ConfigChange) -> Checked {
+    let broker = match &change.target {
+        ConfigTarget::Topic(name) => return access.to(ResourceType::Topic, name).map_err(denied),
+        ConfigTarget::Group(name) => return access.to(ResourceType::Group, name).map_err(denied),
+        ConfigTarget::Broker(name) => name.parse().ok().map(Layer::Node),
+    };
+    // These keys turn ACLs off or move replicas, so they need Alter instead of AlterConfigs.
+    let needs_alter = |key: &str| [MODE_KEY, NODE_MODE].contains(&key) && !mutant("A14");
+    let keys = || change.operations.iter().map(|it| &it.0[..]);
+    let node_mode = broker.and_then(|it| access.core.image.dynamic().value(it, NODE_MODE));
+    let mut permit = None;
+    if keys().any(needs_alter) || change.replace && node_mode.is_some() {
+        permit = Some(
+            access
+                .require(Operation::Alter, ResourceType::Cluster, CLUSTER)
+                .map_err(denied)?,
+        );
     }
+    let permit = permit.filter(|_| !change.replace && keys().all(needs_alter));
+    let permit = permit.map_or_else(|| access.to_cluster().map_err(denied), Ok)?;
+    if keys().any(|it| it == PUBLISHED) {
+        require_super_user(access, PUBLISHED)?;
+    }
+    let mut modes = change
+        .operations
+        .iter()
+        .filter(|it| it.0 == MODE_KEY)
+        .flat_map(|it| &it.2);
+    if modes.any(|it| it.trim().eq_ignore_ascii_case("enforce"))
+        && !access.is_granted(Operation::Alter, (ResourceType::Cluster, CLUSTER))
+    {
+        let message = format!(
+            "{MODE_KEY}=enforce would lock you out; set it as one of super_users, or as a user with \
+             Alter on the cluster"
+        );
+        return Err(ChangeError::new(ErrorCode::InvalidConfig, message));
+    }
+    Ok(permit)
 }
 
-fn debug(entry: &impl std::fmt::Debug) -> String {
-    format!("{entry:?}")
+/// A request whose entries are being checked.
+struct Sieve<'a> {
+    access: Access<'a>,
+    is_logged: bool,
+}
+
+impl Sieve<'_> {
+    fn retain<T>(
+        self,
+        entries: &mut Vec<T>,
+        object: impl Fn(&T) -> Value,
+        check: impl Fn(&T) -> Checked,
+    ) -> Screening {
+        let author = Author::of_change(self.access).filter(|_| self.is_logged);
+        let (mut verdicts, mut rejections) = (Vec::new(), ChangeLog::of(self.access));
+        let is_current = freshness(self.access.core) == Freshness::Current;
+        entries.retain(|entry| {
+            let verdict = check(entry).and_then(|_| match is_current {
+                true => Ok(author
+                    .as_ref()
+                    .map(|_| object(entry).to_string())
+                    .unwrap_or_default()),
+                false => Err(ChangeError::new(ErrorCode::RequestTimedOut, CUT_OFF)),
+            });
+            if let (Err(error), true) = (&verdict, self.is_logged) {
+                rejections.add(Some(error.code), || object(entry));
+            }
+            let is_kept = verdict.is_ok();
+            verdicts.push(verdict);
+            is_kept
+        });
+        rejections.finish();
+        Screening {
+            entries: verdicts,
+            author,
+        }
+    }
+
+    /// For a change of the whole cluster, which has one entry.
+    fn single(self, object: Value) -> Screening {
+        let access = self.access;
+        self.retain(&mut vec![object], Value::clone, |_| {
+            access.to_cluster().map_err(denied)
+        })
+    }
 }
 
 impl Screening {
     /// Removes the entries that are denied.
     pub fn of(access: Access<'_>, change: &mut Change) -> Screening {
-        let is_logged = !access.core.node.config.audit_log_file.is_empty()
-            && !change.only_validates()
-            && access.api != ApiKey::DescribeQuorum;
-        let author = access
-            .caller()
-            .filter(|_| is_logged)
-            .map(|it| (it.0.listener, Arc::clone(it.1)));
-        let (mut it, cluster) = (
-            Screening {
-                entries: Vec::new(),
-                author,
-            },
-            || access.to_cluster().map_err(denied),
-        );
+        let is_logged = !change.only_validates() && access.api != ApiKey::DescribeQuorum;
+        let (it, cluster) = (Sieve { access, is_logged }, || {
+            access.to_cluster().map_err(denied)
+        });
+        let creation = |name: &str| access.to_create(name).map_err(denied);
+        let is_unclean = matches!(change, Change::ElectUncleanLeaders { .. });
+        let election =
+            |it: &(String, i32)| json!({"topic": it.0, "partition": it.1, "unclean": is_unclean});
         match change {
-            Change::CreateTopics { topics, .. } => it.retain(topics, debug, |topic| {
-                access.to_create(&topic.name).map_err(denied)
-            }),
-            Change::DeleteTopics { topics } => {
-                it.retain(topics, debug, |topic| check_deletion(access, topic))
+            Change::CreateTopics { topics, .. } => {
+                it.retain(topics, objects::new_topic, |it| creation(&it.name))
             }
-            Change::CreatePartitions { topics, .. } => it.retain(topics, debug, |topic| {
-                access.to(ResourceType::Topic, &topic.0).map_err(denied)
-            }),
-            Change::Configure { changes, .. } => {
-                it.retain(changes, debug, |change| check_configuration(access, change))
+            Change::DeleteTopics { topics } => it.retain(
+                topics,
+                |it| objects::topic(access.core, it),
+                |it| check_deletion(access, it),
+            ),
+            Change::CreatePartitions { topics, .. } => {
+                it.retain(topics, objects::growth, |topic| {
+                    access.to(ResourceType::Topic, &topic.0).map_err(denied)
+                })
             }
-            Change::Security { entries, .. } => it.retain(entries, describe, |_| cluster()),
-            Change::Reassign { partitions, .. } => it.retain(partitions, debug, |_| cluster()),
+            Change::Configure { changes, .. } => it.retain(changes, objects::settings, |it| {
+                check_configuration(access, it)
+            }),
+            Change::Security { entries, .. } => {
+                it.retain(entries, objects::security, |it| check_security(access, it))
+            }
+            Change::Reassign { partitions, .. } => {
+                it.retain(partitions, objects::reassignment, |_| cluster())
+            }
             Change::ElectPreferredLeaders { partitions }
             | Change::ElectUncleanLeaders { partitions } => {
-                it.retain(partitions, debug, |_| cluster())
+                it.retain(partitions, election, |_| cluster())
             }
-            Change::Finalize { .. }
-            | Change::Unregister { .. }
-            | Change::DescribeQuorum
-            | Change::DescribeBalancer { .. } => {
-                it.retain(&mut vec![&*change], debug, |_| cluster())
-            }
-            Change::CreateOffsetsTopic => it.retain(&mut vec![OFFSETS_TOPIC], debug, |name| {
-                access.to_create(name).map_err(denied)
-            }),
+            Change::Finalize { version, .. } => it.single(json!({"version": version})),
+            Change::Unregister { broker } => it.single(json!({"broker": broker.to_string()})),
+            Change::DescribeQuorum | Change::DescribeBalancer { .. } => it.single(Value::Null),
+            Change::CreateOffsetsTopic => it.retain(
+                &mut vec![OFFSETS_TOPIC],
+                |it| json!({"topic": it}),
+                |it| creation(it),
+            ),
             Change::CreateTransactionTopic
             | Change::ProducerIds
             | Change::DeleteRecords { .. }
             | Change::ReportLoads { .. } => unreachable!("only the node requests {change:?}"),
         }
-        it
-    }
-
-    fn retain<T>(
-        &mut self,
-        entries: &mut Vec<T>,
-        describe: fn(&T) -> String,
-        check: impl Fn(&T) -> Checked,
-    ) {
-        entries.retain(|entry| {
-            let text = self
-                .author
-                .as_ref()
-                .map(|_| shortened(describe(entry)))
-                .unwrap_or_default();
-            let verdict = check(entry).map(|_| text);
-            let is_kept = verdict.is_ok();
-            self.entries.push(verdict);
-            is_kept
-        });
     }
 
     /// Whether anything is left for the controller.
@@ -182,32 +238,25 @@ impl Screening {
         outcome: &[Result<Changed, ChangeError>],
     ) -> ChangeOutcome {
         let mut results = outcome.iter().cloned();
-        self.entries
-            .into_iter()
-            .map(|entry| {
-                let (change, outcome) = (
-                    &entry?,
-                    results
-                        .next()
-                        .unwrap_or(Err(denied(ErrorCode::UnknownServerError))),
-                );
-                if let Some((listener, subject)) = &self.author {
-                    let result = outcome
-                        .as_ref()
-                        .map_or_else(|it| it.code, |_| ErrorCode::None)
-                        .kafka_name();
-                    core.audit(
-                        *listener,
-                        (&subject.principal, subject.host),
-                        Event::Change {
-                            request: &debug(&api),
-                            change,
-                            result,
-                        },
-                    );
+        let merged = self.entries.into_iter().map(|entry| {
+            let object = entry?;
+            let outcome = results
+                .next()
+                .unwrap_or(Err(denied(ErrorCode::UnknownServerError)));
+            if let Some(author) = &self.author {
+                let code = outcome
+                    .as_ref()
+                    .map_or_else(|it| it.code, |_| ErrorCode::None);
+                let record = |object| author.record_change(core, api, &object, code.kafka_name());
+                match &outcome {
+                    Ok(Changed::AclsDeleted(acls)) if !acls.is_empty() => {
+                        acls.iter().for_each(|acl| record(json!({"acl": acl})));
+                    }
+                    Ok(_) | Err(_) => record(serde_json::from_str(&object).unwrap_or_default()),
                 }
-                outcome
-            })
-            .collect()
+            }
+            outcome
+        });
+        merged.collect()
     }
 }

@@ -80,10 +80,6 @@ impl Core {
         mechanism: &str,
         failure: Option<&str>,
     ) {
-        let connection = self
-            .connections
-            .get(id)
-            .expect("the connection is being served");
         let mut counts = self.security.counts.borrow_mut();
         counts.logins += u64::from(failure.is_none());
         counts.failed_logins += u64::from(failure.is_some());
@@ -91,11 +87,7 @@ impl Core {
             mechanism,
             reason,
         });
-        self.audit(
-            connection.caller.listener,
-            (principal, connection.peer),
-            event,
-        );
+        self.audit(id, principal, event);
     }
 
     /// Nothing more is admitted, though frames may arrive until the socket is closed.
@@ -155,6 +147,7 @@ impl Core {
                 principal: "",
                 address: info.peer.ip(),
                 listener,
+                client: "",
             });
         }
     }

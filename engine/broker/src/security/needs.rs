@@ -70,3 +70,14 @@ pub(super) fn needs_of(api: ApiKey) -> &'static [(ResourceType, Operation)] {
         | ApiKey::DescribeCluster => &[],
     }
 }
+
+/// An operation on the cluster that Kafka accepts in place of those of [`needs_of`].
+pub(super) fn alternative_on_cluster(api: ApiKey) -> Option<Operation> {
+    let alternatives = [
+        (ApiKey::DeleteTopics, Operation::Delete),
+        (ApiKey::ListGroups, Operation::Describe),
+        (ApiKey::OffsetForLeaderEpoch, Operation::ClusterAction),
+        (ApiKey::WriteTxnMarkers, Operation::ClusterAction),
+    ];
+    alternatives.iter().find(|it| it.0 == api).map(|it| it.1)
+}

@@ -174,6 +174,7 @@ pub struct NodeConfig {
     pub authorization_mode: String,
     pub first_user_file: String,
     pub audit_log_file: String,
+    pub audit_log_mb: u32,
     pub super_users: Vec<String>,
     pub connections_max_reauth_ms: u32,
     pub logins_pending_max: usize,

@@ -33,6 +33,9 @@ const METADATA_VOTERS: &str = "metadata.voters";
 pub(crate) const PEER_ADDRESS: &str = "peer.address";
 pub(crate) const PEER_TLS: &str = "peer.tls";
 pub(crate) const LISTENERS: &str = "listeners";
+/// The [`fingerprint`] of each of the first [`SUPER_USERS_MAX`] super users, because names can be long.
+pub(crate) const SUPER_USERS: &str = "super.users";
+const SUPER_USERS_MAX: usize = 100;
 const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 const INT_MAX: &str = "2147483647";
 
@@ -128,6 +131,13 @@ fn values_at_start(node: &NodeConfig, topic_defaults: &TopicConfig) -> Values {
     KEYS.iter().map(|(name, ..)| (*name, value(name))).collect()
 }
 
+/// A short hash of a principal. A collision only protects the credentials of one more user.
+pub(crate) fn fingerprint(principal: &str) -> String {
+    let hash = highwater_security::Secret::default().derive(principal.as_bytes());
+    let first = hash.expose().first_chunk().expect("a hash has 32 bytes");
+    format!("{:08x}", u32::from_be_bytes(*first))
+}
+
 /// What a node has published for a key.
 pub(crate) fn published<'a>(
     dynamic: &'a DynamicConfig,
@@ -155,6 +165,14 @@ impl SharedSettings {
     pub(crate) fn configure(&mut self, node: &NodeConfig, topic_defaults: &TopicConfig) {
         self.own = values_at_start(node, topic_defaults);
         self.own.insert(MODE_KEY, node.authorization_mode.clone());
+        if !node.super_users.is_empty() {
+            let all = node
+                .super_users
+                .iter()
+                .take(SUPER_USERS_MAX)
+                .map(|it| fingerprint(it));
+            self.own.insert(SUPER_USERS, Vec::from_iter(all).join(","));
+        }
         if node.peer_tls != "off" {
             self.own.insert(PEER_TLS, node.peer_tls.clone());
         }

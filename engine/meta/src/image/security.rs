@@ -10,7 +10,7 @@ use highwater_security::quota::{Entity, Quotas, Values};
 use highwater_security::scram::{Credential, Hash};
 use highwater_security::users::Users;
 
-use crate::config::shared::{LISTENERS, PEER_TLS, published};
+use crate::config::shared::{LISTENERS, PEER_TLS, SUPER_USERS, fingerprint, published};
 use crate::image::{Effect, Image};
 use crate::record::{Hidden, MetadataRecord};
 
@@ -200,6 +200,15 @@ impl Security {
 }
 
 impl Image {
+    /// Whether any node has published this principal as one of its super users.
+    #[must_use]
+    pub fn is_super_anywhere(&self, principal: &str) -> bool {
+        let (wanted, nodes) = (fingerprint(principal), self.cluster.nodes());
+        let mut lists =
+            nodes.filter_map(|it| published(&self.dynamic, it.incarnation.node, SUPER_USERS));
+        lists.any(|it| it.contains(&wanted))
+    }
+
     /// Whether a node has published that it accepts only peers with certificates.
     #[must_use]
     pub fn requires_peer_tls(&self, node: NodeId) -> bool {

@@ -85,6 +85,15 @@ impl LineQueue {
         }
     }
 
+    /// Whether a less important line is to be pushed, or else counts as lost. It may use half the queue.
+    pub fn admits_minor(&self) -> bool {
+        let has_room = self.progress.queued_bytes.load(Ordering::Relaxed) < BYTES_MAX / 2;
+        self.progress
+            .lost
+            .fetch_add((!has_room).into(), Ordering::Relaxed);
+        has_room
+    }
+
     /// Lines lost so far.
     pub fn lost(&self) -> u64 {
         self.progress.lost.load(Ordering::Relaxed)

@@ -14,7 +14,12 @@ pub(super) fn expose(snapshot: &Snapshot<'_>, text: &mut Exposition) {
     per_core(cores, text, metric::LOGINS_FAILED, |it| {
         it.security.failed_logins
     });
-    per_core(cores, text, metric::DENIALS, |it| it.security.denials);
+    let of_http = security.denials.load(Ordering::Relaxed);
+    text.family(metric::DENIALS);
+    for it in cores {
+        let denials = it.security.denials + if it.core == 0 { of_http } else { 0 };
+        text.sample(&[("core", &it.core.to_string())], denials as f64);
+    }
     let known = cores
         .first()
         .map(|it| it.authorization.clone())
