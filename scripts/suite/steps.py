@@ -162,6 +162,7 @@ def of_clusters(is_full: bool) -> list[Step]:
         Step("cluster-protocol", "connection limits and Kafka's responses",
              _chaos("cluster_protocol")),
         Step("operator-commands", "overlapping and cancelled moves", _chaos("operator_commands")),
+        Step("secure-states", "no node acts on outdated users and ACLs", _chaos("secure_states")),
         _full("formation", "nodes with seeds form, replace and balance", _chaos("formation")),
         _full("secure-cluster", "an open cluster becomes secure, and rotates its keys",
               _chaos("secure_cluster"), OPENSSL, *needs.CONFLUENT),

@@ -18,7 +18,7 @@ from kit.records import record_batch
 from kit.secure import PASSWORD, Site
 from kit.waiting import until
 
-from .every_api import populate
+from .requests import populate
 from .setup import CLUSTER_DENIED, TOPIC_DENIED, audited, is_served, new_site, serving
 
 

@@ -2,49 +2,14 @@
 
 from argparse import Namespace
 from pathlib import Path
-from typing import Any
 
 from kit import kafka
 from kit.checks import in_directory
 from kit.connection import Connection
-from kit.messages import SCHEMAS, Field, Message, Schema, call, errors, values
-from kit.records import record_batch
-from kit.secure import Site
+from kit.messages import SCHEMAS, call, errors, values
 
+from .requests import BEFORE_LOGIN, filled, populate, probe
 from .setup import DENIALS, audited, new_site, serving
-
-BEFORE_LOGIN = ("ApiVersions", "SaslHandshake", "SaslAuthenticate")
-NEVER_DENIED = ("DescribeCluster", "ListGroups", "ListTransactions")
-# Values that make a request valid, so that only its authorization can fail.
-NUMBERS = {
-    "acks": -1, "num_partitions": 1, "replication_factor": 1, "count": 9, "offset": -1,
-    "resource_type": 2, "resource_type_filter": 2, "pattern_type": 3, "pattern_type_filter": 3,
-    "operation": 3, "permission_type": 3, "mechanism": 1, "iterations": 4096, "replica_id": -1,
-    "session_timeout_ms": 10_000, "timeout_ms": 10_000, "transaction_timeout_ms": 10_000,
-    "partition_max_bytes": 9999,
-}
-
-
-def filled(field: Field, version: int, name: str, topic_id: bytes) -> Any:
-    """Every text is `name`, and every array has one element."""
-    kind, children = field.kind.removeprefix("[]"), field.children(version)
-    constants = {"string": name, "uuid": topic_id, "records": record_batch(), "bytes": bytes(32)}
-    value = constants.get(kind, NUMBERS.get(field.name))
-    if children and field.name != "cursor":
-        value = {it.name: filled(it, version, name, topic_id) for it in children}
-        if "topic_id" in value and any(topic_id):
-            value["name"] = None
-    return [value] if field.kind.startswith("[]") else value
-
-
-def populate(site: Site, name: str) -> None:
-    """A topic, a group, a transactional id, a user, a quota and an ACL with this name."""
-    site.admin("topic", "create", name)
-    site.admin("produce", name, "-X", f"transactional.id={name}", stdin="hidden")
-    site.admin("group", "reset-offsets", name, "--topic", name, "--to-earliest", "--execute")
-    site.create_user(name)
-    site.allow(name, "read", "--topic", name)
-    site.admin("quota", "set", "--user", name, "producer_byte_rate=1GB")
 
 
 def state(admin: Connection) -> object:
@@ -52,21 +17,6 @@ def state(admin: Connection) -> object:
     ends = values(call(admin, "DescribeQuorum", 0), "high_watermark")
     listed = call(admin, "ListGroups", 4)
     return [*ends, *values(call(admin, "DescribeLogDirs", 1), "partition_size"), listed]
-
-
-def probe(nobody: Connection, api: Schema, version: int, topic_id: bytes) -> None:
-    def send(request: Message) -> bytes:
-        response: bytes = nobody.call(api.key, version, api.body(version, request))
-        assert b"hidden" not in response, f"{api.name} {version} leaks: {response!r}"
-        return response
-
-    send({"acks": 1})
-    codes = errors(api.parse(version, send(filled(api.request, version, "exists", topic_id))))
-    # These versions of DescribeLogDirs have no error code, and list nothing.
-    is_silent = api.name in NEVER_DENIED or (api.name == "DescribeLogDirs" and version < 3)
-    assert codes <= {*DENIALS} and (codes or is_silent), f"{api.name} {version}: errors {codes}"
-    exists, absent = (send(filled(api.request, version, it, b"")) for it in ("exists", "absent"))
-    assert exists.replace(b"exists", b"absent") == absent, f"{api.name} {version} tells what exists"
 
 
 @in_directory
@@ -106,7 +56,14 @@ NEEDS = {
     "DescribeTransactions": "describe:transactional-id", "DescribeAcls": "describe:cluster",
     "CreateAcls": "alter:cluster", "AlterClientQuotas": "alter-configs:cluster",
     "DeleteGroups": "delete:group", "DeleteTopics": "delete:topic", "CreateTopics": "create:topic",
+    "OffsetForLeaderEpoch": "describe:topic", "WriteTxnMarkers": "alter:cluster",
 }
+# Kafka accepts these instead.
+ALTERNATIVES = (
+    ("DeleteTopics", "delete:cluster"), ("CreateTopics", "create:cluster"),
+    ("OffsetForLeaderEpoch", "cluster-action:cluster"),
+    ("WriteTxnMarkers", "cluster-action:cluster"),
+)
 
 
 @in_directory
@@ -122,7 +79,7 @@ def each_right_is_necessary_and_sufficient(args: Namespace, path: Path) -> None:
         populate(site, "exists")
         site.create_user("app")
         app = site.log_in("app")
-        for name, text in NEEDS.items():
+        for name, text in (*NEEDS.items(), *ALTERNATIVES):
             version, needs = SCHEMAS[name].versions[0], text.split()
             request = filled(SCHEMAS[name].request, version, "exists", b"")
             for need in needs:
