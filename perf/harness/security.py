@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 from argparse import Namespace
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
@@ -31,6 +32,8 @@ KEYS = [
     "quota_error_percent", "elections", "logins_per_s",
 ]
 LOGINS_PER_S, QUOTA_BYTES, QUOTA_S = 1000, 5_000_000, 10
+# A flood first spends the ten seconds of quota that it has saved up, at full speed.
+BURST_S = 4
 Samples = dict[str, list[float]]
 
 
@@ -57,13 +60,17 @@ def consumed_per_cpu(bench: Bench, server: Any, *reach: object) -> list[float]:
     return found
 
 
-def add_limited_user(site: Site) -> None:
+def add_user(site: Site) -> None:
     site.create_user("app")
     site.allow("app", "all", "--topic=*")
-    quotas = (f"{it}_byte_rate={QUOTA_BYTES}" for it in ("producer", "consumer"))
-    site.admin("quota", "set", "--user=app", *quotas)
     settings = site.settings | {"sasl.username": "app", "sasl.password": PASSWORD}
     (site.directory / "app").write_text("".join(f"{it}={settings[it]}\n" for it in settings))
+
+
+def add_limited_user(site: Site) -> None:
+    add_user(site)
+    quotas = (f"{it}_byte_rate={QUOTA_BYTES}" for it in ("producer", "consumer"))
+    site.admin("quota", "set", "--user=app", *quotas)
 
 
 def flood(bench: Bench, site: Site, kind: str) -> float:
@@ -71,7 +78,7 @@ def flood(bench: Bench, site: Site, kind: str) -> float:
     flags = ["--topic=old", "--fill-mb=1"] if kind == "consume" else [
         "--topic=flood", "--closed-loop", "--in-flight=64", "--connections=4"]
     series = load(
-        bench, kind, *flags, "--seconds", QUOTA_S, "--warm-up-seconds=1",
+        bench, kind, *flags, "--seconds", QUOTA_S, "--warm-up-seconds", BURST_S,
         "--command-config", site.directory / "app")
     return float(abs(series["bytes_per_s"] / QUOTA_BYTES - 1) * 100)
 
@@ -94,6 +101,7 @@ def one_round(bench: Bench, site: Site, found: Samples) -> None:
         found["logins"].append(latency(bench, *admin)["p99_9_us"])
         found["rate"].append(rate.result())
         error = pool.submit(flood, bench, site, "produce")
+        time.sleep(BURST_S)
         found["flood"].append(latency(bench, *admin)["p99_9_us"])
     found["error"].append(error.result())
     say(str({name: round(it[-1], 1) for name, it in found.items()}))

@@ -1,7 +1,7 @@
 //! One core's copy of the node's token buckets.
 //!
 //! A core charges its copy at once, and reports the charges to the other cores every 100 ms, or as soon as
-//! they reach its share of a burst. So a client gets its whole quota on one core, and no more on many.
+//! they reach its share of 200 ms. So a client gets its whole quota on one core, and no more on many.
 
 use highwater_base::LookupMap;
 use highwater_base::mutants::mutant;
@@ -10,8 +10,10 @@ use crate::quota::Limit;
 
 /// How often cores exchange their charges.
 const REPORT_NS: u64 = 100_000_000;
-/// An idle client saves up this much of its quota.
-pub const BURST_NS: u64 = 200_000_000;
+/// An idle client saves up this much of its quota, as in Kafka's default window.
+pub const BURST_NS: u64 = 10_000_000_000;
+/// The charges that all cores together may have kept to themselves.
+const UNREPORTED_NS_MAX: u64 = 200_000_000;
 /// Debt beyond an hour is forgiven.
 const DEBT_NS_MAX: u64 = 3_600_000_000_000;
 /// Further buckets in use at once share one.
@@ -50,7 +52,7 @@ impl Buckets {
         let bucket = self.add(now_ns, limit.bucket, cost_ns);
         bucket.unreported_ns = bucket.unreported_ns.saturating_add(cost_ns);
         let until_ns = bucket.full_at_ns.saturating_sub(BURST_NS);
-        if bucket.unreported_ns >= BURST_NS / cores {
+        if bucket.unreported_ns >= UNREPORTED_NS_MAX / cores {
             self.report_at_ns = Some(now_ns);
         }
         until_ns
@@ -79,5 +81,27 @@ impl Buckets {
     #[must_use]
     pub fn report_at_ns(&self) -> Option<u64> {
         self.report_at_ns
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_client_saves_up_ten_seconds_and_no_more() {
+        const SECOND_NS: u64 = 1_000_000_000;
+        let limit = Limit {
+            bucket: 1,
+            per_second: 1e6,
+        };
+        let mut buckets = Buckets::default();
+        for now_ns in [100, 111, 500].map(|seconds| seconds * SECOND_NS) {
+            assert_eq!(buckets.charge(now_ns, limit, 10_000_000, 1), now_ns);
+            assert_eq!(
+                buckets.charge(now_ns, limit, 1_000_000, 1),
+                now_ns + SECOND_NS
+            );
+        }
     }
 }

@@ -106,7 +106,7 @@ def a_quota_pauses_its_user_until_it_is_removed(args: Namespace, path: Path) -> 
         site.create_user("app")
         site.allow("app", "all", "--topic=t")
         kafka.create_topic(admin, "t")
-        data = [{"name": "t", "partition_data": [{"records": record_batch([bytes(60_000)])}]}]
+        data = [{"name": "t", "partition_data": [{"records": record_batch([bytes(70_000)])}]}]
         wanted = [{"topic": "t", "partitions": [{"partition_max_bytes": 99}]}]
         cases: tuple[tuple[str, str, Message], ...] = (
             ("producer_byte_rate=1kB", "Produce", {"acks": 1, "topic_data": data}),
@@ -126,13 +126,14 @@ def a_quota_pauses_its_user_until_it_is_removed(args: Namespace, path: Path) -> 
             site.admin("quota", "unset", "--user=app", quota.partition("=")[0])
             assert all(it.receive() for it in paused)
         for entity in ("--user=app", "--ip=127.0.0.1"):
-            site.admin("quota", "set", entity, "connection_creation_rate=2")
+            site.admin("quota", "set", entity, "connection_creation_rate=1")
             began = time.monotonic()
-            assert all(is_served(site.log_in("app")) for _ in range(2))
-            assert time.monotonic() - began > 0.5, f"the quota of {entity} delays nothing"
+            # Ten are saved up.
+            assert all(is_served(site.log_in("app")) for _ in range(13))
+            assert time.monotonic() - began > 2, f"the quota of {entity} delays nothing"
             site.admin("quota", "unset", entity, "connection_creation_rate")
-        # This allows a microsecond a second.
-        site.admin("quota", "set", "--client-id=highwater-kit", "request_percentage=0.0001")
+        # This allows a microsecond in ten seconds.
+        site.admin("quota", "set", "--client-id=highwater-kit", "request_percentage=0.00001")
         for _ in range(100):
             admin.send(SCHEMAS["Metadata"].key, 9, SCHEMAS["Metadata"].body(9, {}))
             if not select([admin.socket], [], [], 0.3)[0]:
