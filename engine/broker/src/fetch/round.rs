@@ -241,7 +241,7 @@ impl Fetches {
     fn end(&mut self, core: &mut Core, key: Key, out: &mut Outbox<Message>) {
         let fetch = self.pending.remove(key);
         let mut fetch = fetch.expect("a fetch that is stepped is pending");
-        self.subscriptions.give_back(core, &fetch);
+        let keeps_session = self.subscriptions.give_back(core, &fetch);
         // In its first round it is not on the connection's list yet.
         if let Some(connection) = core.connections.get_mut(fetch.request.connection)
             && let Some(at) = connection.fetches.iter().position(|known| *known == key)
@@ -250,6 +250,9 @@ impl Fetches {
         }
         count(core, &fetch);
         answer(core, &mut fetch, &mut self.included, out);
+        if !keeps_session {
+            super::subscriptions::end_session(core, &fetch.request);
+        }
         self.recycle(fetch);
     }
 

@@ -1,24 +1,50 @@
 //! The subscriptions of a core: which ones stay with their connections between fetches, and for how long
 //! their knowledge counts.
 
-use highwater_base::Now;
 use highwater_base::allowance::{Allowance, NodeLimit};
 use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
+use highwater_base::mutants::mutant;
 use highwater_base::transaction::Isolation;
+use highwater_base::{ErrorCode, Now};
 use highwater_port::ConnectionId;
 
 use super::mail::Subscriber;
 use super::pending::PendingFetch;
 use super::subscription::Subscription;
+use crate::request::Request;
 use crate::shard::core::Core;
 use crate::slab::{Key, Slab};
 
 /// A subscription starts afresh when it has twice the wanted partitions and this many more.
 const UNWANTED_MAX: usize = 1024;
+/// Unknown or denied partitions that a connection keeps between fetches. Naming them needs no right.
+const UNREADABLE_MAX: usize = 16;
 /// Every partition is read this often, which limits the harm of a change that fails to notify.
 const REFRESH_MS: u64 = 30_000;
 /// The same for consumers with a rack. No watch covers the choice of their replica.
 const RACK_REFRESH_MS: u64 = 100;
+
+/// A partition that fails is read again in every fetch, so this covers the whole session.
+fn count_unreadable(fetch: &PendingFetch) -> usize {
+    let errors = [
+        ErrorCode::TopicAuthorizationFailed,
+        ErrorCode::UnknownTopicId,
+        ErrorCode::UnknownTopicOrPartition,
+    ];
+    fetch
+        .reads
+        .iter()
+        .filter(|read| errors.contains(&read.error))
+        .count()
+}
+
+/// Ends the fetch session of a request's connection, if it has one.
+pub(crate) fn end_session(core: &mut Core, request: &Request) {
+    let connection = core.connections.get_mut(request.connection);
+    if connection.is_some_and(|connection| connection.session.take().is_some()) {
+        core.counters.fetch_sessions -= 1;
+    }
+}
 
 #[derive(Debug)]
 pub struct Subscriptions {
@@ -76,8 +102,9 @@ impl Subscriptions {
             .expect("a subscription is open while it has a holder")
     }
 
-    /// Returns the subscription of a fetch that ends to its connection, if there is room for it.
-    pub(super) fn give_back(&mut self, core: &mut Core, fetch: &PendingFetch) {
+    /// Returns the subscription of a fetch that ends to its connection, if there is room for it. False if
+    /// the connection has to lose its fetch session too; the client then sends a full fetch.
+    pub(super) fn give_back(&mut self, core: &mut Core, fetch: &PendingFetch) -> bool {
         let subscription = self
             .open
             .get_mut(fetch.subscription)
@@ -85,15 +112,24 @@ impl Subscriptions {
         subscription.unlist(fetch);
         let added = &subscription.partitions[subscription.admitted..];
         let growth = added.len();
-        let is_wasteful = subscription.partitions.len()
-            > 2 * fetch.wanted_partitions + UNWANTED_MAX
-            || added
-                .iter()
-                .any(|it| it.target.name.topic.len() > TOPIC_NAME_BYTES_MAX);
+        if growth > 0 {
+            let unreadable = count_unreadable(fetch);
+            let is_excessive = unreadable > UNREADABLE_MAX && !mutant("A77")
+                || added
+                    .iter()
+                    .any(|it| it.target.name.topic.len() > TOPIC_NAME_BYTES_MAX);
+            if is_excessive || unreadable >= fetch.wanted_partitions {
+                self.close(Some(fetch.subscription));
+                return !is_excessive;
+            }
+        }
+        let is_wasteful =
+            subscription.partitions.len() > 2 * fetch.wanted_partitions + UNWANTED_MAX;
         let lacks_room = growth > 0 && self.partitions.used() + growth > self.partitions.max();
         if lacks_room || is_wasteful {
             self.rejections += u64::from(lacks_room);
-            return self.close(Some(fetch.subscription));
+            self.close(Some(fetch.subscription));
+            return true;
         }
         if growth > 0 {
             subscription.admitted += growth;
@@ -102,6 +138,7 @@ impl Subscriptions {
         let connection = core.connections.get_mut(fetch.request.connection);
         let connection = connection.expect("a fetch ends with its connection");
         self.close(connection.subscription.replace(fetch.subscription));
+        true
     }
 
     #[must_use]

@@ -16,6 +16,7 @@ use crate::fetch::session::{
     FetchSession, FetchTarget, PartitionName, Position, Revision, SessionRequest,
 };
 use crate::fetch::subscription::Subscription;
+use crate::fetch::subscriptions::end_session;
 use crate::fetch::table::Fetches;
 use crate::message::Message;
 use crate::partition_table::Owner;
@@ -172,13 +173,6 @@ fn subscribe(
         }
     }
     fetch.wanted_partitions = session.partition_count();
-}
-
-fn end_session(core: &mut Core, request: &Request) {
-    let connection = core.connections.get_mut(request.connection);
-    if connection.is_some_and(|connection| connection.session.take().is_some()) {
-        core.counters.fetch_sessions -= 1;
-    }
 }
 
 /// A session, unless this core has its share of them or the list is too long: then the client
