@@ -141,6 +141,7 @@ impl Metadata {
         cx.core.limit_replication();
         cx.core.redirect_calls();
         cx.core.follow_security(cx.out);
+        cx.groups.follow_acls(cx.core);
         cx.core.follow_nodes(cx.now);
         self.changes.publish_settings(cx);
         None

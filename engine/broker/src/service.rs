@@ -36,6 +36,7 @@ impl Service for Shard {
             node.start(&mut cx);
         }
         owners.replicas.start(&mut cx);
+        cx.groups.follow_acls(cx.core);
         owners.metadata.changes.create_first_user(&mut cx);
         self.drain(now, out);
     }

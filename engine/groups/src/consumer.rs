@@ -7,6 +7,7 @@
 //! Memory is ahead of the log (`records`), and a response with news waits for the commit. `classic` serves
 //! members of the old protocol while a group migrates, and `hosting` keeps all this inside a `Group`.
 
+pub(crate) mod access;
 mod assigning;
 mod assignors;
 mod classic;
@@ -169,6 +170,7 @@ impl ConsumerGroup {
         }
         if known.is_none_or(|it| {
             (&it.subscription, it.assignor) != (&profile.subscription, profile.assignor)
+                || turn.topics.viewer(it) != turn.topics.viewer(&profile)
         }) {
             self.raise_epoch(turn.now);
         }

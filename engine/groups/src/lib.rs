@@ -42,6 +42,7 @@ pub use answer::{
     DescribedGroup, DescribedMember, FetchedOffset, GroupAnswer, GroupOffsets, JoinAnswer,
     JoinedMember, LeftMember, ListedGroup, PartitionResults, SyncAnswer,
 };
+pub use consumer::access::{TopicAccess, Viewer};
 pub use consumer::messages::{
     ConsumerHeartbeat, ConsumerHeartbeatAnswer, DescribedConsumer, DescribedConsumerGroup,
     Rejection,

@@ -2,13 +2,15 @@
 
 mod harness;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use harness::{GROUP, World, config};
 use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::{
-    ConsumerHeartbeat, GroupAnswer, GroupRequest, Partitions, Ticket, describe_consumer_record,
+    ConsumerHeartbeat, GroupAnswer, GroupRequest, Partitions, Ticket, TopicAccess, Viewer,
+    describe_consumer_record,
 };
 
 #[derive(Default)]
@@ -17,17 +19,21 @@ struct Member {
     epoch: i32,
     owned: Partitions,
     assignor: Option<String>,
+    /// A member with one subscribes by pattern.
+    principal: &'static str,
     waits_for: Option<Ticket>,
 }
 
 impl Member {
     fn send(&mut self, world: &mut World) {
-        let by_pattern = self.id % 3 == 2;
+        let by_pattern = self.id % 3 == 2 || !self.principal.is_empty();
         self.waits_for = Some(world.send(GroupRequest::ConsumerHeartbeat(Box::new(
             ConsumerHeartbeat {
                 group: GROUP.into(),
                 member: self.id.to_string(),
                 epoch: self.epoch,
+                principal: self.principal.into(),
+                client_host: format!("/10.0.0.{}", self.id),
                 rebalance_timeout_ms: Some(60_000),
                 topics: (!by_pattern).then(|| vec!["topic".into()]),
                 pattern: by_pattern.then(|| "top.*".into()),
@@ -77,7 +83,7 @@ fn count_owned(members: &[Member]) -> usize {
     all.len()
 }
 
-fn converge(world: &mut World, members: &mut [Member], partitions: usize) {
+fn exchange_heartbeats(world: &mut World, members: &mut [Member]) {
     for at in (0..members.len()).cycle().take(8 * members.len()) {
         members[at].send(world);
         world.flush();
@@ -85,6 +91,10 @@ fn converge(world: &mut World, members: &mut [Member], partitions: usize) {
         world.pass_ms(10);
         count_owned(members);
     }
+}
+
+fn converge(world: &mut World, members: &mut [Member], partitions: usize) {
+    exchange_heartbeats(world, members);
     assert_eq!(count_owned(members), partitions);
     let fair = partitions / members.len()..=partitions.div_ceil(members.len());
     assert!(members.iter().all(|it| fair.contains(&it.owned.len())));
@@ -165,4 +175,74 @@ fn random_values_are_decoded_or_rejected() {
         describe_consumer_record(prng.below(10) as i16, &bytes).is_ok()
     });
     assert!((1..25_000).contains(&decoded.count()));
+}
+
+/// The principals and hosts that may describe "topic". Nobody may describe another.
+#[derive(Debug)]
+struct Allowed(&'static [&'static str]);
+
+impl TopicAccess for Allowed {
+    fn names_host(&self, host: IpAddr) -> bool {
+        self.0.contains(&host.to_string().as_str())
+    }
+
+    fn may_describe(&self, viewer: &Viewer, topic: &str) -> bool {
+        topic == "topic" && (viewer.host.is_some() || self.0.contains(&viewer.principal.as_str()))
+    }
+}
+
+/// Sets the rules, over "topic" with 4 partitions and a hidden one with 12.
+fn allow(world: &mut World, generation: u64, allowed: &'static [&'static str]) {
+    set_partitions(world, 4);
+    world
+        .coordinator
+        .set_topic(&Arc::from("top-secret"), Some((TopicId([2; 16]), 12)));
+    world
+        .coordinator
+        .follow_access(generation, || Some(Box::new(Allowed(allowed))));
+}
+
+fn members_of(principals: [&'static str; 4]) -> [Member; 4] {
+    std::array::from_fn(|id| Member {
+        id,
+        principal: principals[id],
+        ..Member::default()
+    })
+}
+
+fn shares(world: &mut World, members: &mut [Member]) -> Vec<usize> {
+    exchange_heartbeats(world, members);
+    members.iter().map(|it| it.owned.len()).collect()
+}
+
+#[test]
+fn a_pattern_counts_only_the_topics_that_its_member_may_see() {
+    let mut world = World::new(config());
+    let mut members = members_of(["a", "a", "b", "b"]);
+    allow(&mut world, 1, &["a", "b"]);
+    assert_eq!(shares(&mut world, &mut members), [1, 1, 1, 1]);
+    allow(&mut world, 2, &["a"]);
+    assert_eq!(shares(&mut world, &mut members), [2, 2, 0, 0]);
+    members[0].principal = "b";
+    assert_eq!(shares(&mut world, &mut members), [0, 4, 0, 0]);
+    allow(&mut world, 3, &["10.0.0.3"]);
+    assert_eq!(shares(&mut world, &mut members), [0, 0, 0, 4]);
+    world.coordinator.follow_access(4, || None);
+    assert_eq!(shares(&mut world, &mut members), [4, 4, 4, 4]);
+}
+
+#[test]
+fn a_new_coordinator_knows_what_each_member_may_see() {
+    let mut world = World::new(config());
+    let mut members = members_of(["a", "a", "b", "b"]);
+    allow(&mut world, 1, &["a"]);
+    exchange_heartbeats(&mut world, &mut members);
+    let epoch = members[0].epoch;
+    world.restart();
+    allow(&mut world, 7, &["a"]);
+    assert_eq!(shares(&mut world, &mut members), [2, 2, 0, 0]);
+    assert_eq!(members[0].epoch, epoch, "a failover alone moves nothing");
+    world.restart();
+    allow(&mut world, 1, &["b"]);
+    assert_eq!(shares(&mut world, &mut members), [0, 0, 2, 2]);
 }

@@ -4,6 +4,7 @@
 mod damage_tests;
 #[cfg(test)]
 pub(crate) mod tests;
+mod topic_access;
 
 use highwater_base::transaction::Claim;
 use highwater_base::{ErrorCode, Now};

@@ -59,6 +59,7 @@ pub(super) fn handle(
             .connections
             .get(arrived.request.connection)
             .map_or_else(String::new, |it| format!("/{}", it.peer)),
+        principal: principal_of(core, &arrived.request),
         rebalance_timeout_ms: Some(decoded.rebalance_timeout_ms).filter(|ms| *ms >= 0),
         topics: decoded
             .subscribed_topic_names
@@ -87,6 +88,11 @@ pub(super) fn handle(
         out,
     );
     Ok(())
+}
+
+fn principal_of(core: &Core, request: &Request) -> String {
+    let caller = core.access(request).caller();
+    caller.map_or_else(String::new, |(_, subject)| subject.principal.clone())
 }
 
 fn check(
@@ -146,7 +152,7 @@ fn encode(
         .ok()
         .and_then(|it| it.assignment.as_ref())
         .map(by_topic);
-    // A pattern may match topics that the member may not see.
+    // The assignment may be older than the ACLs.
     let is_visible = |id| {
         core.image.topic(id).is_none_or(|it| {
             core.access(&held.request)

@@ -88,7 +88,7 @@ impl<'a> Access<'a> {
     }
 
     /// `None` if the client is gone, which may do nothing.
-    pub(super) fn caller(self) -> Option<(&'a Caller, &'a Arc<Subject>)> {
+    pub(crate) fn caller(self) -> Option<(&'a Caller, &'a Arc<Subject>)> {
         let caller = &self.core.connections.get(self.connection)?.caller;
         Some((caller, caller.subject.as_ref()?))
     }

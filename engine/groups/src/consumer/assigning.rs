@@ -10,6 +10,7 @@ use std::sync::Arc;
 use highwater_base::TopicId;
 use highwater_wire::pattern::Pattern;
 
+use super::access::Viewer;
 use super::assignors::{Assignor, Plan, Topic};
 use super::member::Subscription;
 use super::topics::{Partitions, Topics};
@@ -21,6 +22,8 @@ const SLICE_WORK: usize = 2000;
 pub(super) const PAUSE_NS: u64 = 500_000;
 /// The work of looking up or matching one name.
 const NAME_COST: usize = 8;
+/// The work of checking one topic against the access rules.
+const ACCESS_COST: usize = 16;
 
 #[derive(Debug)]
 enum Phase {
@@ -35,13 +38,24 @@ enum Phase {
     Done,
 }
 
+/// A member as it was when the job began.
+#[derive(Debug)]
+struct Candidate {
+    id: Arc<str>,
+    subscription: Arc<Subscription>,
+    viewer: Option<Viewer>,
+    target: Arc<Partitions>,
+    /// The index of its subscription in the plan, once that is resolved.
+    planned: usize,
+}
+
 #[derive(Debug)]
 pub(super) struct Job {
     epoch: i32,
     phase: Phase,
-    members: Vec<(Arc<str>, Arc<Subscription>, Arc<Partitions>)>,
-    /// The index of each shared subscription, by its address.
-    subscriptions: BTreeMap<usize, usize>,
+    members: Vec<Candidate>,
+    /// The index of each shared subscription, by its address and its viewer.
+    subscriptions: BTreeMap<(usize, Option<Viewer>), usize>,
     topic_ids: Vec<TopicId>,
     topics: BTreeMap<TopicId, usize>,
     topics_hash: i64,
@@ -68,26 +82,23 @@ impl Job {
                     .next()
                 {
                     Some((name, topic)) => {
+                        let mut work = 2 * NAME_COST;
                         if pattern.matches(name) {
-                            self.subscribe(*topic);
+                            work += self.subscribe_if_visible(at, topics, name, *topic);
                         }
-                        (
-                            Phase::Matching(at, pattern, Some(Arc::clone(name))),
-                            2 * NAME_COST,
-                        )
+                        (Phase::Matching(at, pattern, Some(Arc::clone(name))), work)
                     }
                     None => (Phase::Resolving(at + 1), 0),
                 }
             }
             Phase::Adding => match self.members.get(self.plan.shares.len()) {
-                Some((_, subscription, target)) => {
+                Some(Candidate {
+                    planned, target, ..
+                }) => {
                     let former = target
                         .iter()
                         .filter_map(|(id, partition)| Some((*self.topics.get(id)?, *partition)));
-                    self.plan.add_member(
-                        self.subscriptions[&Arc::as_ptr(subscription).addr()],
-                        former,
-                    );
+                    self.plan.add_member(*planned, former);
                     (Phase::Adding, NAME_COST + 2 * target.len())
                 }
                 None => (Phase::Planning, 0),
@@ -97,7 +108,12 @@ impl Job {
                 .step()
                 .map_or((Phase::Comparing(0), 0), |work| (Phase::Planning, work)),
             Phase::Comparing(at) if at < self.members.len() => {
-                let (partitions, (id, _, former)) = (
+                let (
+                    partitions,
+                    Candidate {
+                        id, target: former, ..
+                    },
+                ) = (
                     std::mem::take(&mut self.plan.shares[at].partitions),
                     &self.members[at],
                 );
@@ -115,13 +131,12 @@ impl Job {
     }
 
     fn resolve(&mut self, at: usize, topics: &Topics) -> (Phase, usize) {
-        let (subscription, next) = (Arc::clone(&self.members[at].1), self.subscriptions.len());
-        if *self
-            .subscriptions
-            .entry(Arc::as_ptr(&subscription).addr())
-            .or_insert(next)
-            < next
-        {
+        let member = &mut self.members[at];
+        let subscription = Arc::clone(&member.subscription);
+        let key = (Arc::as_ptr(&subscription).addr(), member.viewer.clone());
+        let next = self.subscriptions.len();
+        member.planned = *self.subscriptions.entry(key).or_insert(next);
+        if member.planned < next {
             return (Phase::Resolving(at + 1), 1);
         }
         subscription
@@ -137,6 +152,26 @@ impl Job {
             Some(pattern) => (Phase::Matching(at, pattern, None), work + SLICE_WORK / 2),
             None => (Phase::Resolving(at + 1), work),
         }
+    }
+
+    /// The pattern of a member matches a topic. Returns the work done.
+    fn subscribe_if_visible(
+        &mut self,
+        member: usize,
+        topics: &Topics,
+        name: &str,
+        (id, partitions): (TopicId, u32),
+    ) -> usize {
+        let viewer = self.members[member].viewer.as_ref();
+        let work = viewer.map_or(0, |_| ACCESS_COST);
+        if topics.is_visible(viewer, name) {
+            // The rules can change who sees a topic while the topics of the whole group stay the same.
+            self.topics_hash = self
+                .topics_hash
+                .wrapping_add(viewer.map_or(0, |it| it.hash_with(id)));
+            self.subscribe((id, partitions));
+        }
+        work
     }
 
     /// The last subscription has this topic.
@@ -187,7 +222,7 @@ impl ConsumerGroup {
         {
             self.topics_version = Some(turn.topics.version);
             self.subscriptions.retain(|it| Arc::strong_count(it) > 1);
-            self.job = Some(Box::new(self.new_job()));
+            self.job = Some(Box::new(self.new_job(turn.topics)));
         }
         let mut work = 0;
         while let Some(job) = self
@@ -204,7 +239,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn new_job(&self) -> Job {
+    fn new_job(&self, topics: &Topics) -> Job {
         let (assignor, mut members) = (self.assignor(), Vec::from_iter(&self.members));
         if assignor == Assignor::Range && !self.instances.is_empty() {
             // A static member keeps its range when its member id changes.
@@ -215,12 +250,12 @@ impl ConsumerGroup {
             phase: Phase::Resolving(0),
             members: members
                 .into_iter()
-                .map(|(id, it)| {
-                    (
-                        Arc::clone(id),
-                        Arc::clone(&it.profile.subscription),
-                        Arc::clone(&it.target),
-                    )
+                .map(|(id, it)| Candidate {
+                    id: Arc::clone(id),
+                    subscription: Arc::clone(&it.profile.subscription),
+                    viewer: topics.viewer(&it.profile),
+                    target: Arc::clone(&it.target),
+                    planned: 0,
                 })
                 .collect(),
             subscriptions: BTreeMap::new(),

@@ -103,6 +103,7 @@ impl ConsumerHeartbeat {
             rack: self.rack.as_ref().or(known.rack.as_ref()).cloned(),
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
+            principal: (!subscription.pattern.is_empty()).then(|| self.principal.clone()),
             subscription,
             rebalance_timeout_ms: self
                 .rebalance_timeout_ms

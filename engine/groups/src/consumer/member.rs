@@ -30,6 +30,8 @@ pub(super) struct Profile {
     pub rack: Option<String>,
     pub client_id: String,
     pub client_host: String,
+    /// Only of a member with a pattern. Records of earlier releases lack it until the next heartbeat.
+    pub principal: Option<String>,
     pub subscription: Arc<Subscription>,
     pub rebalance_timeout_ms: i32,
     pub assignor: Option<Assignor>,
@@ -48,6 +50,7 @@ impl Profile {
         .into_iter()
         .chain(&self.instance)
         .chain(&self.rack)
+        .chain(&self.principal)
         .chain(&self.subscription.topics);
         texts
             .map(String::len)

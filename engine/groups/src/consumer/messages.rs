@@ -16,6 +16,7 @@ pub struct ConsumerHeartbeat {
     pub rack: Option<String>,
     pub client_id: String,
     pub client_host: String,
+    pub principal: String,
     pub rebalance_timeout_ms: Option<i32>,
     pub topics: Option<Vec<String>>,
     /// Empty for none.

@@ -22,6 +22,8 @@ pub(crate) const ASSIGNMENT_EPOCH: i16 = 6;
 pub(crate) const TARGET: i16 = 7;
 pub(crate) const CURRENT: i16 = 8;
 pub(super) const OF_MEMBER: [i16; 3] = [MEMBER, TARGET, CURRENT];
+/// The tagged field of a member's record with [`Profile::principal`].
+const PRINCIPAL_TAG: u32 = OWN_TAG + 1;
 
 #[derive(Debug)]
 enum Value {
@@ -98,6 +100,10 @@ impl Profile {
             put_no_tags(classic);
         }
         tags.end();
+        if let Some(principal) = &self.principal {
+            put_text(tags.begin(PRINCIPAL_TAG), principal.as_str());
+            tags.end();
+        }
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Profile, DecodeError> {
@@ -124,6 +130,9 @@ impl Profile {
             let is_classic = tag == 0 && field.fixed::<bool>("presence")?;
             if is_classic || tag == OWN_TAG {
                 profile.session_timeout_ms = field.fixed("session timeout")?;
+            }
+            if tag == PRINCIPAL_TAG {
+                profile.principal = optional(field)?;
             }
             if is_classic {
                 profile.protocols = stored::list(field, |field| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_base::TopicId;
 
-use crate::Coordinator;
+use crate::{Coordinator, TopicAccess};
 
 /// Partitions by topic id, so a topic that is created again is another one.
 pub type Partitions = BTreeSet<(TopicId, i32)>;
@@ -28,6 +28,9 @@ pub(crate) struct Topics {
     /// With the number of partitions.
     pub by_name: BTreeMap<Arc<str>, (TopicId, u32)>,
     pub names: BTreeMap<TopicId, Arc<str>>,
+    /// Who may see which topic, while that is enforced.
+    pub access: Option<Box<dyn TopicAccess>>,
+    pub access_generation: Option<u64>,
     /// Grows with every change. Groups notice it at their next heartbeat.
     pub version: u64,
 }
