@@ -7,7 +7,8 @@
 //! refused where it cannot fit. A node that is ended by the kernel in the night is worse than none.
 //!
 //! Not counted: the page cache, which is the system's, and what grows with the number of topics and
-//! partitions (`idle_partition_bytes` in `docs/internals/benchmarking.md`).
+//! partitions (`idle_partition_bytes` in `docs/internals/benchmarking.md`). Unsent responses have a
+//! limit of their own, half of `receive_buffers_mb`, which fits into what [`fit`] leaves free.
 
 use highwater_base::limits::{
     ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD, DISK_OPERATIONS_MAX, MAILBOX_BYTES, WRITE_COPY_BYTES_MAX,

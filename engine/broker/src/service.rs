@@ -242,7 +242,7 @@ impl Service for Shard {
         if let Message::Console(principal) = message {
             self.on_connection(now, connection, info, out);
             self.core.caller(connection).is_console = true;
-            return self.core.set_subject(connection, principal, u64::MAX);
+            return self.core.log_in(connection, principal, u64::MAX, out);
         }
         let Message::Adopt(travelling) = message else {
             assert_eq!(

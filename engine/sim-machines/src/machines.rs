@@ -537,7 +537,7 @@ impl<S: Service> Machines<S> {
                 let adopted = Input::Adopted(id, self.info(id), unread, message);
                 self.arrive(Place { core, ..place }, adopted);
             }
-            Command::LoggedIn(_) | Command::Offload(_) => {
+            Command::LoggedIn(..) | Command::Offload(_) => {
                 unreachable!("simulated listeners have no login")
             }
             Command::Resolve(name) => self.network.resolve(now_ns, place, name),

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use highwater_base::NodeId;
 
@@ -47,6 +48,14 @@ impl ConnectionInfo {
     }
 }
 
+/// Who has logged in. The connections of one principal have one share of the node's connections and memory.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Principal {
+    pub name: Arc<str>,
+    /// A super user gets a few connections even on a full node.
+    pub is_super: bool,
+}
+
 /// What ends connections; those of clients are counted by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseKind {
@@ -68,11 +77,15 @@ pub enum CloseKind {
     Idle,
     /// A login has failed, has expired, or was not completed in time.
     Login,
+    /// The client sent or read too slowly while its memory was needed.
+    Stalled,
+    /// Its principal or address exceeded its share of connections or memory.
+    Share,
 }
 
 impl CloseKind {
     /// All of them, in the order in which they are counted.
-    pub const ALL: [CloseKind; 9] = [
+    pub const ALL: [CloseKind; 11] = [
         CloseKind::Client,
         CloseKind::Network,
         CloseKind::Tls,
@@ -82,6 +95,8 @@ impl CloseKind {
         CloseKind::Late,
         CloseKind::Idle,
         CloseKind::Login,
+        CloseKind::Stalled,
+        CloseKind::Share,
     ];
 
     /// Its name in metrics.
@@ -97,6 +112,8 @@ impl CloseKind {
             CloseKind::Late => "late",
             CloseKind::Idle => "idle",
             CloseKind::Login => "login",
+            CloseKind::Stalled => "stalled",
+            CloseKind::Share => "share",
         }
     }
 }

@@ -15,6 +15,9 @@ pub struct CoreGauges {
     pub send_queue_bytes: usize,
     pub send_queues: Vec<(ConnectionId, usize)>,
     pub send_queue_bytes_max: usize,
+    /// Memory of responses that sockets have not taken.
+    pub unsent_bytes: usize,
+    pub unsent_bytes_max: usize,
     pub open_files: usize,
     pub open_files_max: usize,
     /// Durable writes under way.
@@ -41,6 +44,8 @@ pub struct CoreCounts {
     pub bounds: BoundCounts,
     pub clients: ClassCounts,
     pub peers: ClassCounts,
+    /// Requests that waited because their party had too many unsent responses.
+    pub unsent_waits: u64,
     /// Connections of clients that ended, in the order of [`CloseKind::ALL`].
     pub closed: [u64; CloseKind::ALL.len()],
     /// Messages to other cores.
@@ -68,7 +73,7 @@ pub struct BoundCounts {
 /// How often the connections of one class came to its bounds on a core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClassCounts {
-    /// Connections refused, or not made, because there were as many as there may be.
+    /// Connections refused, displaced or not made, because there were as many as there may be.
     pub connections_refused: u64,
     /// Times a connection was no longer read because too much was queued on it.
     pub send_queue_full: u64,

@@ -17,7 +17,9 @@ mod outbox;
 mod service;
 
 pub use connect::{ConnectError, ConnectFailure};
-pub use connection::{CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo};
+pub use connection::{
+    CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo, Principal,
+};
 pub use frame::{Frame, FrameVerdict};
 pub use gauges::{BoundCounts, ClassCounts, CoreCounts, CoreGauges};
 pub use machine::{MemoryLimit, VolumeGauge, VolumeSpace};

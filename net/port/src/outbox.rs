@@ -6,7 +6,7 @@ use highwater_base::batch_verifier::{BatchVerifier, ExpectedBatches};
 use highwater_base::disk::{DiskRequest, FileId};
 use highwater_base::{BufferSlice, CoreId, SharedSlice};
 
-use crate::connection::{CloseReason, ConnectionId};
+use crate::connection::{CloseReason, ConnectionId, Principal};
 
 /// Empty byte vectors kept for reuse, at most.
 const SPARE_BYTES_MAX: usize = 1024;
@@ -112,7 +112,7 @@ pub enum Command<M> {
     Send(ConnectionId, SendPiece),
     Close(ConnectionId, CloseReason),
     Resume(ConnectionId),
-    LoggedIn(ConnectionId),
+    LoggedIn(ConnectionId, Option<Principal>),
     Offload(Work<M>),
     Hold(FileId),
     Release(FileId),
@@ -204,14 +204,15 @@ impl<M> Outbox<M> {
     }
 
     /// Closes a connection once what is queued on it has been sent; at once when the reason is
-    /// [`crate::CloseKind::Network`].
+    /// [`crate::CloseKind::Network`]. A client has a few seconds to read it.
     pub fn close(&mut self, connection: ConnectionId, reason: CloseReason) {
         self.commands.push(Command::Close(connection, reason));
     }
 
-    /// Lifts the limits of a connection that had not logged in.
-    pub fn logged_in(&mut self, connection: ConnectionId) {
-        self.commands.push(Command::LoggedIn(connection));
+    /// Lifts the limits of a connection that had not logged in, and counts it for its principal, or for its
+    /// address if it has none. A full node may close it instead.
+    pub fn logged_in(&mut self, connection: ConnectionId, principal: Option<Principal>) {
+        self.commands.push(Command::LoggedIn(connection, principal));
     }
 
     /// Runs `work` on a thread of low priority. The result arrives as a message from this core. The service

@@ -14,15 +14,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use highwater_port::{ClassCounts, ConnectionClass, ConnectionInfo};
 
 use crate::config::ReactorConfig;
-use crate::pending_logins::PendingLogins;
-use crate::receive_budget::ReceiveBudget;
+use crate::places::{PlaceLimits, Places, spare_places};
+use crate::receive_budget::{RESERVE_SHARES, ReceiveBudget};
 
 /// How many connections of each class the process has; clones count together.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenConnections {
     clients: Arc<AtomicUsize>,
     peers: Arc<AtomicUsize>,
-    pending: PendingLogins,
+    client_places: Places,
+    peer_places: Places,
     /// Clients by address. It is locked only to accept and to close a connection.
     by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
@@ -36,7 +37,6 @@ pub(crate) struct Full(pub &'static str, pub usize);
 pub(crate) struct Classes {
     clients: Class,
     peers: Class,
-    pub pending: PendingLogins,
     by_address: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
     per_address_max: usize,
 }
@@ -49,36 +49,59 @@ pub(crate) struct Class {
     connections_max: usize,
     /// See [`ReactorConfig::peer_limit`].
     limit: Option<Arc<AtomicUsize>>,
+    pub places: Places,
+    pub place_limits: PlaceLimits,
     pub receive_budget: ReceiveBudget,
     counts: Cell<ClassCounts>,
 }
 
 impl Classes {
     pub fn new(config: &ReactorConfig, open: OpenConnections) -> Classes {
+        let place_limits = PlaceLimits {
+            connections_max: config.connections_max,
+            per_principal_max: config.connections_per_principal_max,
+            pending_max: config.security.pending_max,
+            pending_per_address_max: config.security.pending_per_address_max,
+        };
         Classes {
             by_address: open.by_address,
-            pending: open.pending,
             per_address_max: config.connections_per_address_max,
-            clients: Class::new(
-                open.clients,
-                config.connections_max,
-                config.receive_bytes_max,
-            ),
+            clients: Class {
+                open: open.clients,
+                connections_max: config.connections_max,
+                limit: None,
+                places: open.client_places,
+                place_limits,
+                receive_budget: ReceiveBudget::new(
+                    config.receive_bytes_max,
+                    config.receive_bytes_max / RESERVE_SHARES,
+                ),
+                counts: Cell::default(),
+            },
             peers: Class {
+                open: open.peers,
+                connections_max: config.peer_connections_max,
                 limit: Some(Arc::clone(&config.peer_limit)),
-                ..Class::new(
-                    open.peers,
-                    config.peer_connections_max,
-                    config.peer_receive_bytes_max,
-                )
+                places: open.peer_places,
+                // Only the handshakes of peers are displaced.
+                place_limits: PlaceLimits {
+                    connections_max: usize::MAX,
+                    ..place_limits
+                },
+                receive_budget: ReceiveBudget::new(config.peer_receive_bytes_max, 0),
+                counts: Cell::default(),
             },
         }
     }
 
-    /// Takes a place for an accepted connection. A rejection is counted.
+    /// Counts an accepted connection, or its rejection. Which clients stay is decided by `places`.
     pub fn admit(&self, info: &ConnectionInfo) -> Result<(), Full> {
         let class = self.of(info.class);
-        if !class.admit() {
+        let spare = match info.class {
+            ConnectionClass::Client => 2 * spare_places(class.connections_max),
+            ConnectionClass::Peer => 0,
+        };
+        if !class.admit_beyond(spare) {
             return Err(Full("connections_max", class.connections_max()));
         }
         if self.count_address(info, 1) > self.per_address_max {
@@ -122,20 +145,14 @@ impl Classes {
 }
 
 impl Class {
-    fn new(open: Arc<AtomicUsize>, connections_max: usize, receive_bytes_max: usize) -> Class {
-        Class {
-            open,
-            connections_max,
-            limit: None,
-            receive_budget: ReceiveBudget::new(receive_bytes_max),
-            counts: Cell::default(),
-        }
-    }
-
     /// Takes a place for one more connection; false, and counted, when there is none.
     pub fn admit(&self) -> bool {
+        self.admit_beyond(0)
+    }
+
+    fn admit_beyond(&self, spare: usize) -> bool {
         let before = self.open.fetch_add(1, Ordering::Relaxed);
-        if before < self.connections_max() {
+        if before < self.connections_max().saturating_add(spare) {
             return true;
         }
         self.leave();

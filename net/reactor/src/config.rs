@@ -95,10 +95,14 @@ pub struct ReactorConfig {
     pub frame_receive_timeout: Duration,
     /// Bytes queued on an accepted connection beyond which its socket is not read.
     pub send_bytes_max: usize,
+    /// Memory of all unsent responses to clients, on one core.
+    pub unsent_bytes_max: usize,
     /// Connections of clients to the whole process.
     pub connections_max: usize,
     /// The same from one IP address.
     pub connections_per_address_max: usize,
+    /// The same of one principal that is no super user.
+    pub connections_per_principal_max: usize,
     /// Disk space that is kept for essential writes, and at most a twentieth of the volume.
     pub reserve_bytes_max: u64,
     /// The largest first frame from a peer, which has not identified itself yet.
@@ -155,8 +159,10 @@ impl Default for ReactorConfig {
             receive_bytes_max: 128 * 1024 * 1024,
             frame_receive_timeout: Duration::from_secs(120),
             send_bytes_max: 64 * 1024 * 1024,
+            unsent_bytes_max: 128 * 1024 * 1024,
             connections_max: 20_000,
             connections_per_address_max: usize::MAX,
+            connections_per_principal_max: usize::MAX,
             reserve_bytes_max: 0,
             peer_greeting_bytes_max: usize::MAX,
             peer_connections_max: 0,

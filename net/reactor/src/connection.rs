@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
-use std::rc::Weak;
+use std::rc::{Rc, Weak};
 
 use highwater_base::CoreId;
 use highwater_base::mutants::mutant;
@@ -12,9 +12,14 @@ use highwater_port::{CloseReason, ConnectionId, ConnectionInfo, SendPiece};
 use highwater_tls::Session;
 use monoio::net::TcpStream;
 
+use crate::accounts::Account;
 use crate::encrypted;
 use crate::pending_logins::{self, PendingLogin};
+use crate::places::Place;
+use crate::receive_budget::Lease;
+use crate::send_budget::Backlog;
 use crate::signal::Signal;
+use crate::stalls::{LargeFrame, Pace};
 
 /// Shared state of a connection.
 #[derive(Debug)]
@@ -38,16 +43,21 @@ pub(crate) struct Connection<M> {
     pub tls: RefCell<Option<Box<Session>>>,
     /// Bytes after `sent` whose ciphertext waits in the session.
     pub encrypted: Cell<usize>,
-    pub pending_login: RefCell<Option<Box<PendingLogin>>>,
+    pub pending_login: Cell<Option<PendingLogin>>,
+    /// `None` if this node has connected.
+    pub place: RefCell<Option<Place>>,
+    pub account: RefCell<Rc<Account>>,
+    pub lease: Lease,
+    pub backlog: Backlog,
+    pub send_pace: Pace,
     /// The writer task holds the front of the queue; nobody else sends.
     pub writer_busy: Cell<bool>,
     pub writer_started: Cell<bool>,
     pub writer: Signal,
-    /// Wakes the reader when it is paused.
-    pub reader: Signal,
+    /// Wakes the reader when it is paused or waits for memory.
+    pub reader: Rc<Signal>,
     pub paused: Cell<bool>,
-    /// When room was taken for the large frame that is arriving.
-    pub large_frame_began_ns: Cell<Option<u64>>,
+    pub large_frame: LargeFrame,
     pub closing: RefCell<Option<CloseReason>>,
     pub moving: RefCell<Option<(CoreId, M)>>,
     /// The reader is gone; the descriptor may not be used any more.
@@ -62,6 +72,7 @@ impl<M> Connection<M> {
         (fd, registration): (RawFd, Weak<TcpStream>),
         frame_bytes_max: usize,
         send_bytes_max: usize,
+        account: Rc<Account>,
     ) -> Connection<M> {
         Connection {
             id,
@@ -81,13 +92,18 @@ impl<M> Connection<M> {
             sent: Cell::new(0),
             tls: RefCell::new(None),
             encrypted: Cell::new(0),
-            pending_login: RefCell::new(None),
+            pending_login: Cell::new(None),
+            place: RefCell::new(None),
+            account: RefCell::new(account),
+            lease: Lease::default(),
+            backlog: Backlog::default(),
+            send_pace: Pace::default(),
             writer_busy: Cell::new(false),
             writer_started: Cell::new(false),
             writer: Signal::default(),
-            reader: Signal::default(),
+            reader: Rc::default(),
             paused: Cell::new(false),
-            large_frame_began_ns: Cell::new(None),
+            large_frame: LargeFrame::default(),
             closing: RefCell::new(None),
             moving: RefCell::new(None),
             ended: Cell::new(false),
@@ -101,7 +117,21 @@ impl<M> Connection<M> {
     }
 
     pub fn awaits_login(&self) -> bool {
-        self.pending_login.borrow().is_some()
+        self.pending_login.get().is_some()
+    }
+
+    pub fn account(&self) -> Rc<Account> {
+        Rc::clone(&self.account.borrow())
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.closing.borrow().is_some()
+    }
+
+    /// Closes without sending what is queued.
+    pub fn abort(&self, reason: CloseReason) {
+        self.close(reason);
+        self.shut_down();
     }
 
     /// The largest frame after the first one.

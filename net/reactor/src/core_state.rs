@@ -9,11 +9,13 @@ use highwater_base::mutants::mutant;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::UdpSocket;
+use std::os::fd::RawFd;
 use std::rc::Rc;
 
 use highwater_base::{CoreId, Now};
 use highwater_port::{ConnectionId, Outbox, Service};
 
+use crate::accounts::Accounts;
 use crate::blocking::BlockingHandle;
 use crate::class::{Classes, OpenConnections};
 use crate::clock::now;
@@ -23,12 +25,13 @@ use crate::disk::DiskQueues;
 use crate::durable_writes::DurableWrites;
 use crate::file_table::FileTable;
 use crate::file_turns::FileTurns;
-use crate::large_frames::LargeFrames;
 use crate::listener::Bound;
 use crate::mailbox::Envelope;
 use crate::offload::{Offload, Pools};
 use crate::rings::Post;
+use crate::send_budget::SendBudget;
 use crate::signal::Signal;
+use crate::stalls::Stalls;
 use crate::watchdog::Pulse;
 
 /// State of one core.
@@ -38,6 +41,8 @@ pub(crate) struct Core<S: Service> {
     service: RefCell<S>,
     outbox: RefCell<Outbox<S::Message>>,
     pub connections: RefCell<BTreeMap<ConnectionId, Rc<Connection<S::Message>>>>,
+    /// The sockets of accepted connections that are in their TLS handshake.
+    pub handshakes: RefCell<BTreeMap<ConnectionId, RawFd>>,
     next_connection: Cell<u64>,
     pub classes: Classes,
     pub connects_under_way: Cell<usize>,
@@ -49,7 +54,9 @@ pub(crate) struct Core<S: Service> {
     pub post: RefCell<Post<Envelope<S::Message>>>,
     pub files: RefCell<FileTable>,
     pub file_turns: FileTurns,
-    pub large_frames: LargeFrames,
+    pub stalls: Stalls,
+    pub accounts: Accounts,
+    pub send_budget: SendBudget,
     pub disk: DiskQueues,
     pub blocking: BlockingHandle,
     pub offload: Offload,
@@ -87,6 +94,7 @@ impl<S: Service> Core<S> {
         let classes = Classes::new(&config, open);
         let file_turns = FileTurns::new(config.cold_reads_in_flight_max);
         let durable_writes = DurableWrites::new(config.cold_read_share_percent);
+        let send_budget = SendBudget::new(config.unsent_bytes_max);
         let pulse = config.pulse.filter(|_| id == CoreId(0));
         Core {
             id,
@@ -94,6 +102,7 @@ impl<S: Service> Core<S> {
             service: RefCell::new(service),
             outbox: RefCell::new(Outbox::default()),
             connections: RefCell::new(BTreeMap::new()),
+            handshakes: RefCell::default(),
             next_connection: Cell::new(0),
             classes,
             connects_under_way: Cell::new(0),
@@ -103,7 +112,9 @@ impl<S: Service> Core<S> {
             post: RefCell::new(post),
             files: RefCell::new(files),
             file_turns,
-            large_frames: LargeFrames::default(),
+            stalls: Stalls::default(),
+            accounts: Accounts::default(),
+            send_budget,
             disk: DiskQueues::default(),
             offload: Offload::new(pools, blocking.doorbell.clone()),
             blocking,

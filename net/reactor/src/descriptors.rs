@@ -3,6 +3,7 @@
 
 use crate::config::ReactorConfig;
 use crate::dial::CONNECTS_MAX;
+use crate::places::spare_places;
 
 /// Descriptors of a core besides its files: ring, doorbells.
 const PER_CORE: usize = 16;
@@ -116,10 +117,13 @@ impl DescriptorBudget {
         let fixed = fixed(cores);
         let free = limit.saturating_sub(fixed);
         let connections = connections_max.min(free / 4 * 3).max(1);
-        let files = free.saturating_sub(connections) / cores.max(1);
+        // A handshake has two descriptors, and a displaced connection keeps its own for a moment.
+        let spare = |connections| 3 * spare_places(connections);
+        let files = free.saturating_sub(connections + spare(connections)) / cores.max(1);
         let for_files = open_files_max.saturating_sub(FILES_PER_CORE_MIN) * cores;
         // A third more than the connections, so that three quarters are enough for them.
-        let for_both = connections_max + for_files.max(connections_max.div_ceil(3) + 4);
+        let for_both = connections_max
+            + (for_files + spare(connections_max)).max(connections_max.div_ceil(3) + 4);
         DescriptorBudget {
             connections_max: connections,
             open_files_max: open_files_max.min(files.saturating_add(FILES_PER_CORE_MIN)),

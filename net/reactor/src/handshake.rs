@@ -20,7 +20,7 @@ use crate::encrypted::send_output;
 use crate::mailbox::Socket;
 use crate::reader::Origin;
 use crate::security::PeerStep;
-use crate::{closings, reader, readiness};
+use crate::{admission, closings, reader, readiness};
 
 /// The first byte of a handshake. A frame that began with it would exceed every limit.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -196,12 +196,23 @@ pub(crate) fn accept<S: Service>(core: &Rc<Core<S>>, mut socket: Socket) {
             .time_left(),
     );
     monoio::spawn(async move {
-        match run(&core, &mut socket, &keys, limit).await {
+        let id = core.new_connection_id();
+        core.handshakes
+            .borrow_mut()
+            .insert(id, socket.fd.as_raw_fd());
+        admission::arrive(&core, id, socket.place.as_ref());
+        let result = run(&core, &mut socket, &keys, limit).await;
+        core.handshakes.borrow_mut().remove(&id);
+        match result {
             Ok(Established {
                 unread,
                 certificate,
             }) if !core.shutting_down.get() => {
-                socket.pending_login.take_if(|_| !needs_login);
+                if !needs_login
+                    && !admission::end_handshake(&core, &mut socket, certificate.is_some())
+                {
+                    return core.classes.leave(&socket.info);
+                }
                 let subject = certificate
                     .filter(|_| socket.info.class == ConnectionClass::Client)
                     .map(|it| it.subject);

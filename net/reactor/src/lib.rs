@@ -15,6 +15,9 @@
 //! Where the kernel refuses a ring, a core runs on epoll (`driver`). Only `readiness`, `file_io` and the
 //! places that take a socket know the difference.
 //!
+//! Clients share a node by principal or address: `places` divides connections, `receive_budget` and
+//! `send_budget` divide memory, and `stalls` takes it back.
+//!
 //! With TLS, `handshake` comes before `reader::start`, and its computations run on the threads of
 //! `offload`. `encrypted` then replaces the three places where bytes pass: the read, the gathered send and
 //! sendfile.
@@ -22,7 +25,9 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads.
 #![allow(clippy::disallowed_methods)] // Clocks and threads are this crate's business.
 
+mod accounts;
 mod addresses;
+mod admission;
 mod allocations;
 mod arena;
 mod blocking;
@@ -48,7 +53,6 @@ mod file_turns;
 mod gauges;
 mod handshake;
 mod idle;
-mod large_frames;
 mod listener;
 mod lock;
 mod mailbox;
@@ -58,6 +62,7 @@ mod outside;
 mod parking;
 mod pending_logins;
 mod pinning;
+mod places;
 mod probe;
 mod process;
 mod read_share;
@@ -71,9 +76,11 @@ mod resolver;
 mod rings;
 mod runtime;
 mod security;
+mod send_budget;
 mod send_file;
 mod signal;
 mod stable_write;
+mod stalls;
 mod stream;
 mod timer;
 mod topology;

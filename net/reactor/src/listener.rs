@@ -9,14 +9,12 @@ use highwater_base::CoreId;
 use highwater_port::{ConnectionClass, ConnectionInfo, Service};
 use monoio::net::{TcpListener, TcpStream};
 
-use crate::class::Full;
-use crate::closings;
+use crate::admission;
 use crate::config::{Deal, ListenerConfig};
 use crate::core_state::Core;
 use crate::driver::is_epoll;
 use crate::handshake;
 use crate::mailbox::{Envelope, Socket};
-use crate::pending_logins::PendingLogin;
 use crate::readiness::suspending;
 
 /// How long accepting pauses when the process is out of descriptors.
@@ -68,25 +66,16 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
                     listener: Some(bound.index),
                     certified_node: None,
                 };
-                let Ok(pending_login) =
-                    admit(&core, &info).map_err(|full| closings::refused(peer, full))
-                else {
+                let mut socket = Socket::new(released(stream), info, bound.config.frame_bytes_max);
+                if !admission::accept(&core, &mut socket) {
                     continue;
-                };
+                }
                 let to = match bound.config.deal {
                     Deal::Own(core) => core,
                     Deal::RoundRobin => CoreId((next_core % core.config.cores) as u16),
                 };
                 next_core = next_core.wrapping_add(1);
-                let frame_bytes_max = bound.config.frame_bytes_max;
-                deal(
-                    &core,
-                    to,
-                    Socket {
-                        pending_login,
-                        ..Socket::new(released(stream), info, frame_bytes_max)
-                    },
-                );
+                deal(&core, to, socket);
             }
             Err(_) if core.shutting_down.get() => return,
             // The watchdog has closed it: this core stood still.
@@ -97,19 +86,6 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>, bound: Bound) {
             }
         }
     }
-}
-
-fn admit<S: Service>(
-    core: &Core<S>,
-    info: &ConnectionInfo,
-) -> Result<Option<Box<PendingLogin>>, Full> {
-    let pending = core.classes.pending.admit(&core.config.security, info);
-    let pending = pending.inspect_err(|_| {
-        core.classes
-            .of(info.class)
-            .count(|it| it.connections_refused += 1)
-    })?;
-    core.classes.admit(info).map(|()| pending)
 }
 
 /// The plain descriptor, which can travel: monoio's stream would be closed by the ring it came

@@ -10,19 +10,24 @@ use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering, fence};
 
 use highwater_base::disk::DiskCompletion;
-use highwater_port::ConnectionInfo;
+use highwater_port::{ConnectionId, ConnectionInfo};
 use highwater_tls::Session;
 use socket2::SockRef;
 
+use crate::accounts::Party;
+use crate::class::Full;
 use crate::connection::Connection;
 use crate::pending_logins::PendingLogin;
+use crate::places::Place;
 
 /// A connected socket on its way to the core that serves it.
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub fd: OwnedFd,
     pub tls: Option<Box<Session>>,
-    pub pending_login: Option<Box<PendingLogin>>,
+    pub pending_login: Option<PendingLogin>,
+    pub place: Option<Place>,
+    pub party: Party,
     pub info: ConnectionInfo,
     pub frame_bytes_max: usize,
 }
@@ -40,6 +45,8 @@ impl Socket {
             fd,
             tls: None,
             pending_login: None,
+            place: None,
+            party: Party::of(&info),
             info,
             frame_bytes_max,
         }
@@ -57,6 +64,8 @@ impl Socket {
             fd: unsafe { OwnedFd::from_raw_fd(copy) },
             tls: connection.tls.take(),
             pending_login: connection.pending_login.take(),
+            place: connection.place.take(),
+            party: connection.account().party.clone(),
             info: connection.info,
             frame_bytes_max: connection.frame_bytes_max,
         })
@@ -74,6 +83,8 @@ pub(crate) enum Envelope<M> {
     /// A connection just accepted.
     Accepted(Box<Socket>),
     Arrival(Box<Arrival<M>>),
+    /// A connection has lost its place at this limit.
+    Displaced(ConnectionId, Box<Full>),
 }
 
 /// A connection that another core has handed over, with the service's state of it.

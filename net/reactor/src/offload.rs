@@ -1,7 +1,7 @@
 //! Threads for handshakes, password hashes and token signatures, which would stall a core.
 //!
-//! The queues need no limit of their own: a pending login has one job at most, and keeps its place until
-//! that has ended. The service bounds its own jobs.
+//! The queues need no limit of their own: a pending login has one job at most, and counts as a connection
+//! until that has ended. The service bounds its own jobs.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

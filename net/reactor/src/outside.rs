@@ -73,7 +73,7 @@ impl<M> OutsidePost<M> {
     }
 
     /// Opens a client connection within this process. The core gets the message in
-    /// [`highwater_port::Service::on_adopted`], and the limits on connections apply.
+    /// [`highwater_port::Service::on_adopted`]. The connection takes a place with `Outbox::logged_in`.
     ///
     /// # Errors
     /// There are no descriptors, or too many messages wait.

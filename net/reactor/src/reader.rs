@@ -13,10 +13,11 @@ use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::encrypted::Decryptor;
 use crate::mailbox::{Arrival, Envelope, Socket};
+use crate::receive_budget::ReceiveBudget;
 use crate::receive_buffer::{Front, ReceiveBuffer};
 use crate::signal::yield_now;
 use crate::stream::Stream;
-use crate::{closings, dial, pending_logins, writer};
+use crate::{admission, closings, dial, pending_logins, writer};
 
 /// Frames of one connection stepped in a row before others get their turn.
 const FRAMES_IN_A_ROW_MAX: usize = 32;
@@ -52,6 +53,8 @@ pub(crate) fn start<S: Service>(
 ) {
     let (info, frame_bytes_max) = (socket.info, socket.frame_bytes_max);
     let (tls, pending_login) = (socket.tls.take(), socket.pending_login.take());
+    let place = socket.place.take();
+    let account = core.accounts.of(socket.party.clone());
     let fd = socket.into_raw_fd();
     // SAFETY: the descriptor is an open socket that nobody else owns.
     let stream = match Stream::new(unsafe { std::net::TcpStream::from_raw_fd(fd) }) {
@@ -65,7 +68,7 @@ pub(crate) fn start<S: Service>(
         ConnectionClass::Peer => core.config.send_bytes_max + frame_bytes_max,
     };
     let socket = (fd, stream.registration());
-    let connection = Connection::new(id, info, socket, frame_bytes_max, send_bytes_max);
+    let connection = Connection::new(id, info, socket, frame_bytes_max, send_bytes_max, account);
     let connection = Rc::new(connection);
     connection.tls.replace(tls);
     if let Some(pending) = pending_login {
@@ -79,6 +82,8 @@ pub(crate) fn start<S: Service>(
     core.connections
         .borrow_mut()
         .insert(id, Rc::clone(&connection));
+    admission::arrive(core, id, place.as_ref());
+    connection.place.replace(place);
     let buffer = ReceiveBuffer::new(core.config.receive_buffer_bytes, unread);
     core.step(|service, now, out| match origin {
         Origin::Accepted { subject } => {
@@ -121,13 +126,10 @@ async fn run<S: Service>(
     mut buffer: ReceiveBuffer,
 ) {
     let budget = &core.classes.of(connection.info.class).receive_budget;
-    // What the buffer has taken of the budget.
-    let (mut large_bytes, mut report_at_ns) = (0, 0);
-    let mut decryptor = connection
-        .tls
-        .borrow()
-        .is_some()
-        .then(Box::<Decryptor>::default);
+    let lease = &connection.lease;
+    let mut report_at_ns = 0;
+    let is_encrypted = connection.tls.borrow().is_some();
+    let mut decryptor = is_encrypted.then(Box::<Decryptor>::default);
     let end = loop {
         if let Some(end) = frames(&core, &connection, &mut buffer).await {
             break end;
@@ -138,15 +140,16 @@ async fn run<S: Service>(
         let needed = buffer.plan(budget.is_scarce());
         // Strangers must not use up the budget; their number and their frames are bounded.
         let needed = if connection.awaits_login() { 0 } else { needed };
-        budget.take(needed.saturating_sub(large_bytes)).await;
+        if needed > lease.bytes() && !grow_lease(budget, &connection, needed).await {
+            break End::Closed(closed_by_other_end(&connection));
+        }
         if !buffer.reserve() {
             budget.await_lent().await;
             budget.with_pool(|pool| buffer.replace(pool));
         }
-        budget.give(large_bytes.saturating_sub(needed));
-        large_bytes = needed;
-        core.large_frames
-            .note(&connection, buffer.awaits_large_frame());
+        budget.trim(lease, needed);
+        core.stalls
+            .note(&connection.large_frame, buffer.large_frame_bytes());
         let result;
         match &mut decryptor {
             None => (result, buffer) = stream.read(buffer).await,
@@ -154,7 +157,10 @@ async fn run<S: Service>(
         }
         match result {
             Ok(0) => break End::Closed(closed_by_other_end(&connection)),
-            Ok(count) => buffer.received(count),
+            Ok(count) => {
+                buffer.received(count);
+                connection.large_frame.received(count);
+            }
             Err(error) => {
                 let own = connection.closing.borrow().clone();
                 let failed = || CloseReason::of(CloseKind::Network, error.to_string());
@@ -162,7 +168,7 @@ async fn run<S: Service>(
             }
         }
     };
-    core.large_frames.note(&connection, false);
+    core.stalls.note(&connection.large_frame, None);
     match end {
         End::Closed(reason) => finish(&core, &connection, &reason),
         End::Moved(to, message) => {
@@ -171,7 +177,7 @@ async fn run<S: Service>(
             hand_over(&core, &connection, unread, to, message);
         }
     }
-    budget.give(large_bytes);
+    budget.trim(lease, 0);
     budget.with_pool(|pool| pool.put(buffer.into_memory()));
     connection.ended.set(true);
     connection.writer.set();
@@ -180,6 +186,42 @@ async fn run<S: Service>(
         connection.reader.wait().await;
     }
     drop(stream);
+}
+
+/// Waits until the connection holds `bytes` of receive memory. False if it closes first.
+async fn grow_lease<M>(budget: &ReceiveBudget, connection: &Connection<M>, bytes: usize) -> bool {
+    let lease = &connection.lease;
+    let is_closed = || connection.is_closing();
+    budget
+        .take(
+            lease,
+            connection.account(),
+            bytes - lease.bytes(),
+            &connection.reader,
+            is_closed,
+        )
+        .await
+}
+
+/// Waits until the connection's party has room for a response. False if the connection closes first.
+async fn await_send_memory<S: Service>(
+    core: &Core<S>,
+    connection: &Connection<S::Message>,
+) -> bool {
+    // A login is not charged to its address, and has one response at a time.
+    if connection.info.class == ConnectionClass::Peer || connection.awaits_login() {
+        return true;
+    }
+    let is_closed = || connection.is_closing();
+    core.send_budget
+        .admit(
+            &connection.backlog,
+            &connection.account(),
+            &connection.reader,
+            is_closed,
+        )
+        .await;
+    !is_closed()
 }
 
 fn report_partial_frame<S: Service>(
@@ -242,6 +284,9 @@ async fn frames<S: Service>(
             }
             Front::Frame(frame) => frame,
         };
+        if core.send_budget.is_tight() && !await_send_memory(core, connection).await {
+            return Some(End::Closed(closed_by_other_end(connection)));
+        }
         connection
             .next_frame_bytes_max
             .set(connection.frame_limit());
@@ -314,6 +359,7 @@ fn finish<S: Service>(
     // A writer that waits for a client that does not read would keep the socket open.
     connection.shut_down();
     forget(core, connection);
+    connection.place.take();
     core.classes.leave(&connection.info);
     closings::closed(&connection.info, reason);
     core.step(|service, now, out| service.on_closed(now, connection.id, reason, out));

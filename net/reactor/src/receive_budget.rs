@@ -2,16 +2,22 @@
 //! a core.
 //!
 //! A frame's room is taken as a whole before it is read, so that nobody holds half of one and waits
-//! for the rest. Whoever finds too little stays unread, first come, first served. A connection
-//! keeps a large buffer for its next large frame only while few are kept.
+//! for the rest. A connection keeps a large buffer for its next large frame only while few are kept.
+//!
+//! One party may use all of the *common* part. When that is full, parties take turns, those that hold
+//! little first, and each party's frames go in order of arrival. A frame that would have to wait takes
+//! from the *reserve* if its party then holds no more of that than stays free. So a party that takes
+//! all it can leaves room in which others do not wait at all. `stalls` takes memory back.
 //!
 //! Buffers that other cores still read count too, so a slow core slows down its producers on every core.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_base::mutants::mutant;
+
+use crate::accounts::{self, Account, Holding, Line};
 use crate::receive_pool::ReceivePool;
 use crate::signal::Signal;
 
@@ -20,60 +26,148 @@ use crate::signal::Signal;
 const KEPT_SHARES: usize = 4;
 /// Spare buffers take at most this of the room that is not in use.
 const SPARE_BYTES_MAX: usize = 32 << 20;
+/// The reserve of clients is the bound divided by this.
+pub(crate) const RESERVE_SHARES: usize = 8;
+/// A party may hold this much of the reserve however little is left: one request of a stock producer.
+const RESERVE_BYTES_MIN: usize = 2 << 20;
+
+/// What one connection holds of the budget.
+#[derive(Debug, Default)]
+pub(crate) struct Lease {
+    held: Holding,
+    /// Who was charged; a login changes the account of the connection.
+    account: RefCell<Option<Rc<Account>>>,
+}
+
+impl Lease {
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.held.bytes()
+    }
+
+    pub fn common_bytes(&self) -> usize {
+        self.held.common.get()
+    }
+}
 
 /// Memory that the connections of one class share on a core.
 #[derive(Debug)]
 pub(crate) struct ReceiveBudget {
     bytes_max: usize,
-    taken: Cell<usize>,
+    /// Part of `bytes_max`.
+    reserve_max: usize,
+    held: Holding,
     /// Frames that had to wait for room so far.
     waits: Cell<u64>,
-    line: RefCell<VecDeque<Rc<Signal>>>,
+    line: Line,
     pool: RefCell<ReceivePool>,
 }
 
 impl ReceiveBudget {
-    pub fn new(bytes_max: usize) -> ReceiveBudget {
+    pub fn new(bytes_max: usize, reserve_max: usize) -> ReceiveBudget {
         ReceiveBudget {
             bytes_max,
-            taken: Cell::new(0),
+            reserve_max,
+            held: Holding::default(),
             waits: Cell::new(0),
-            line: RefCell::new(VecDeque::new()),
+            line: Line::default(),
             pool: RefCell::default(),
         }
     }
 
-    /// Waits until there is room and takes it. A frame that is larger than the whole
-    /// budget is received when no other is.
-    pub async fn take(&self, bytes: usize) {
-        if bytes == 0 {
-            return;
+    /// Waits until there is room, and adds it to the lease. Returns false if the connection closes first. A
+    /// frame that is larger than the common part is received when no other is.
+    pub async fn take(
+        &self,
+        lease: &Lease,
+        account: Rc<Account>,
+        bytes: usize,
+        signal: &Rc<Signal>,
+        is_closed: impl Fn() -> bool,
+    ) -> bool {
+        let account = Rc::clone(lease.account.borrow_mut().get_or_insert(account));
+        let may_pass = self
+            .next()
+            .is_none_or(|next| self.is_heavy(&next) && !self.is_heavy(&account));
+        if may_pass && self.take_common(lease, &account, bytes)
+            || self.take_reserve(lease, &account, bytes)
+        {
+            return true;
         }
-        if self.line.borrow().is_empty() && self.has_room(bytes) {
-            self.taken.set(self.taken.get() + bytes);
-            return;
+        self.waits.update(|it| it + 1);
+        let queue = &account.receive_queue;
+        if queue.is_empty() {
+            account.rounds_waited.set(0);
+            self.line.borrow_mut().push_back(Rc::clone(&account));
         }
-        self.waits.set(self.waits.get() + 1);
-        let own = Rc::new(Signal::default());
-        self.line.borrow_mut().push_back(Rc::clone(&own));
-        loop {
-            own.wait().await;
-            // Only the first in line is woken.
-            if self.has_room(bytes) {
+        let ticket = queue.push(bytes, signal);
+        let mut had_turn = false;
+        while !is_closed() {
+            let is_next =
+                queue.is_first(ticket) && self.next().is_some_and(|it| Rc::ptr_eq(&it, &account));
+            had_turn = is_next && self.take_common(lease, &account, bytes);
+            if had_turn || self.take_reserve(lease, &account, bytes) {
                 break;
             }
+            signal.wait().await;
         }
-        self.line.borrow_mut().pop_front();
-        self.taken.set(self.taken.get() + bytes);
-        self.wake_first();
+        queue.remove(ticket);
+        if had_turn || queue.is_empty() {
+            accounts::leave(&self.line, &account);
+            self.line
+                .borrow_mut()
+                .extend((!queue.is_empty()).then(|| Rc::clone(&account)));
+        }
+        self.wake(&account);
+        !is_closed()
     }
 
-    /// Gives room back.
-    pub fn give(&self, bytes: usize) {
-        if bytes > 0 {
-            self.taken.set(self.taken.get() - bytes);
-            self.wake_first();
+    fn take_common(&self, lease: &Lease, account: &Account, bytes: usize) -> bool {
+        let fits = bytes <= self.common_room() || self.held.bytes() == lease.bytes();
+        if fits {
+            for held in [&self.held, &account.receiving, &lease.held] {
+                held.common.update(|it| it + bytes);
+            }
         }
+        fits
+    }
+
+    fn take_reserve(&self, lease: &Lease, account: &Account, bytes: usize) -> bool {
+        let room = (self.reserve_max - self.held.reserve.get())
+            .min(self.bytes_max.saturating_sub(self.held.bytes()));
+        let own = account.receiving.reserve.get() + bytes;
+        let least = RESERVE_BYTES_MIN.min(self.reserve_max / 2);
+        let fits = room
+            .checked_sub(bytes)
+            .is_some_and(|left| own <= left.max(least) || mutant("A72"));
+        if fits {
+            for held in [&self.held, &account.receiving, &lease.held] {
+                held.reserve.update(|it| it + bytes);
+            }
+        }
+        fits
+    }
+
+    /// Gives back what a lease has beyond `kept` bytes.
+    #[inline]
+    pub fn trim(&self, lease: &Lease, kept: usize) {
+        if lease.bytes() > kept {
+            self.give(lease, lease.bytes() - kept);
+        }
+    }
+
+    fn give(&self, lease: &Lease, bytes: usize) {
+        let mut charged = lease.account.borrow_mut();
+        let account = charged
+            .as_ref()
+            .expect("a lease with memory has an account");
+        let of_reserve = bytes.min(lease.held.reserve.get());
+        for held in [&self.held, &account.receiving, &lease.held] {
+            held.reserve.update(|it| it - of_reserve);
+            held.common.update(|it| it - (bytes - of_reserve));
+        }
+        self.wake(account);
+        charged.take_if(|_| lease.bytes() == 0);
     }
 
     /// Exchanges buffers with the pool, whose spares then shrink to the room that is left.
@@ -104,7 +198,7 @@ impl ReceiveBudget {
 
     /// Bytes in use.
     pub fn taken(&self) -> usize {
-        self.taken.get() + self.pool.borrow().lent_bytes()
+        self.held.bytes() + self.pool.borrow().lent_bytes()
     }
 
     /// Frames that had to wait for room so far.
@@ -113,47 +207,144 @@ impl ReceiveBudget {
     }
 
     /// Whether a buffer that is not needed now has to be given back.
+    #[inline]
     pub fn is_scarce(&self) -> bool {
-        self.taken.get() > self.bytes_max / KEPT_SHARES || !self.line.borrow().is_empty()
+        self.held.common.get() > self.bytes_max / KEPT_SHARES
+            || self.held.reserve.get() > 0
+            || !self.line.borrow().is_empty()
     }
 
-    fn has_room(&self, bytes: usize) -> bool {
-        let taken = self.taken.get();
-        taken == 0 || taken.saturating_add(bytes) <= self.bytes_max
+    pub fn common_room(&self) -> usize {
+        (self.bytes_max - self.reserve_max).saturating_sub(self.held.common.get())
     }
 
-    fn wake_first(&self) {
-        if let Some(first) = self.line.borrow().front() {
-            first.set();
+    /// Whether a party holds more than kept buffers can explain. At most three do.
+    pub fn is_heavy(&self, account: &Account) -> bool {
+        account.receiving.common.get() > self.bytes_max / KEPT_SHARES
+    }
+
+    /// The party whose turn it is.
+    fn next(&self) -> Option<Rc<Account>> {
+        let line = self.line.borrow();
+        line.iter()
+            .find(|it| !self.is_heavy(it))
+            .or(line.front())
+            .cloned()
+    }
+
+    /// Wakes the waiters that a change of this account may have given room.
+    fn wake(&self, changed: &Account) {
+        if let Some(next) = self.next() {
+            next.receive_queue.wake_first();
+            changed.receive_queue.wake_first();
         }
+    }
+
+    /// Counts a round of `stalls` for each waiting party, and lets it try the reserve again. Returns the
+    /// party whose turn it is.
+    pub fn count_round(&self) -> Option<Rc<Account>> {
+        for account in self.line.borrow().iter() {
+            account.rounds_waited.update(|it| it.saturating_add(1));
+            account.receive_queue.wake_first();
+        }
+        self.next()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::Future;
-    use std::pin::pin;
+    use std::pin::Pin;
     use std::task::{Context, Waker};
 
     use super::*;
+    use crate::accounts::{Accounts, Party};
+
+    const MIB: usize = 1 << 20;
+
+    struct Frame<'a> {
+        lease: Rc<Lease>,
+        taking: Pin<Box<dyn Future<Output = bool> + 'a>>,
+    }
+
+    impl Frame<'_> {
+        fn poll(&mut self) -> bool {
+            self.lease.bytes() > 0
+                || self
+                    .taking
+                    .as_mut()
+                    .poll(&mut Context::from_waker(Waker::noop()))
+                    .is_ready()
+        }
+    }
+
+    fn frames<'a>(budget: &'a ReceiveBudget) -> impl Fn(&str, usize) -> Frame<'a> {
+        let accounts = Accounts::default();
+        move |party, bytes| {
+            let account = accounts.of(Party::Principal(party.into()));
+            let lease = Rc::<Lease>::default();
+            let mut frame = Frame {
+                lease: Rc::clone(&lease),
+                taking: Box::pin(async move {
+                    budget
+                        .take(&lease, account, bytes, &Rc::default(), || false)
+                        .await
+                }),
+            };
+            frame.poll();
+            frame
+        }
+    }
 
     #[test]
     fn frames_beyond_the_bound_wait_in_order() {
-        let budget = ReceiveBudget::new(100);
-        let mut context = Context::from_waker(Waker::noop());
-        assert!(pin!(budget.take(60)).poll(&mut context).is_ready());
-        assert!(budget.is_scarce());
-        let mut large = pin!(budget.take(80));
-        let mut small = pin!(budget.take(10));
-        assert!(large.as_mut().poll(&mut context).is_pending());
-        // It would fit, but the large one must not wait for ever behind small ones.
-        assert!(small.as_mut().poll(&mut context).is_pending());
-        budget.give(60);
-        assert!(small.as_mut().poll(&mut context).is_pending());
-        assert!(large.as_mut().poll(&mut context).is_ready());
-        assert!(small.as_mut().poll(&mut context).is_ready());
-        budget.give(90);
+        let budget = ReceiveBudget::new(100, 0);
+        let begin = frames(&budget);
+        let [mut first, mut large, mut small] = [60, 80, 10].map(|bytes| begin("a", bytes));
+        assert!(first.poll() && budget.is_scarce());
+        // The small one would fit, but the large one must not wait for ever behind small ones.
+        assert!(!large.poll() && !small.poll());
+        budget.trim(&first.lease, 0);
+        assert!(!small.poll());
+        assert!(large.poll() && small.poll());
+        budget.trim(&large.lease, 0);
+        budget.trim(&small.lease, 0);
         assert!(!budget.is_scarce());
-        assert!(pin!(budget.take(200)).poll(&mut context).is_ready());
+        assert!(begin("a", 200).poll());
+    }
+
+    #[test]
+    fn a_party_that_takes_all_it_can_makes_no_other_wait() {
+        for mib in [32, 256] {
+            let budget = ReceiveBudget::new(mib * MIB, mib * MIB / RESERVE_SHARES);
+            let begin = frames(&budget);
+            let _held = Vec::from_iter((0..2000).map(|_| begin("greedy", MIB / 4)));
+            assert_eq!(budget.taken(), mib * MIB / 16 * 15);
+            assert!(begin("other", 2 * MIB).poll());
+        }
+    }
+
+    #[test]
+    fn a_usual_frame_passes_huge_ones_of_its_own_party() {
+        let budget = ReceiveBudget::new(256 * MIB, 32 * MIB);
+        let begin = frames(&budget);
+        let mut all = [100, 100, 100, 1].map(|mib| begin("proxy", mib * MIB));
+        assert_eq!(all.each_mut().map(Frame::poll), [true, true, false, true]);
+    }
+
+    #[test]
+    fn light_parties_take_turns_before_a_heavy_one() {
+        let budget = ReceiveBudget::new(100, 0);
+        let begin = frames(&budget);
+        let held = begin("heavy", 100);
+        let mut waiting = ["heavy", "a", "a", "b"].map(|party| begin(party, 10));
+        for (kept, served) in [
+            (90, [false, true, false, false]),
+            (80, [false, true, false, true]),
+            (70, [false, true, true, true]),
+            (60, [true; 4]),
+        ] {
+            budget.trim(&held.lease, kept);
+            assert_eq!(waiting.each_mut().map(Frame::poll), served);
+        }
     }
 }

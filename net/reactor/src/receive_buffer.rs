@@ -102,10 +102,14 @@ impl ReceiveBuffer {
     }
 
     /// Chooses the size for the next read, and returns how much more memory that takes than a busy
-    /// connection has. Where memory `is_scarce`, a large buffer without use shrinks.
+    /// connection has. Where memory `is_scarce`, a large buffer ends with its front frame, so that no
+    /// connection keeps it by sending the beginning of another.
     pub fn plan(&mut self, is_scarce: bool) -> usize {
         let wanted = self.wanted();
-        if wanted > self.size || self.shrinks() || (is_scarce && self.unread().is_empty()) {
+        if wanted > self.size
+            || self.shrinks()
+            || is_scarce && (self.size > self.busy_bytes || self.unread().is_empty())
+        {
             self.size = wanted;
         }
         if self.size > QUIET_BYTES {
@@ -114,9 +118,9 @@ impl ReceiveBuffer {
         capacity_for(self.size).saturating_sub(capacity_for(self.busy_bytes))
     }
 
-    /// Whether the front frame has begun and is larger than the buffer of a busy connection.
-    pub fn awaits_large_frame(&self) -> bool {
-        self.wanted() > self.busy_bytes
+    /// The size of the front frame, if that is larger than the buffer of a busy connection.
+    pub fn large_frame_bytes(&self) -> Option<usize> {
+        Some(self.wanted()).filter(|bytes| *bytes > self.busy_bytes)
     }
 
     /// Room for the front frame, or for some bytes where its length is not known.
@@ -209,8 +213,13 @@ mod tests {
     use super::*;
 
     /// One read. Returns how many of the bytes it took.
-    fn read(buffer: &mut ReceiveBuffer, pool: &mut ReceivePool, bytes: &[u8]) -> usize {
-        buffer.plan(false);
+    fn read(
+        buffer: &mut ReceiveBuffer,
+        pool: &mut ReceivePool,
+        bytes: &[u8],
+        is_scarce: bool,
+    ) -> usize {
+        buffer.plan(is_scarce);
         if !buffer.reserve() {
             pool.reclaim();
             buffer.replace(pool);
@@ -223,7 +232,7 @@ mod tests {
 
     fn push(buffer: &mut ReceiveBuffer, bytes: &[u8]) {
         assert_eq!(
-            read(buffer, &mut ReceivePool::default(), bytes),
+            read(buffer, &mut ReceivePool::default(), bytes, false),
             bytes.len()
         );
     }
@@ -278,6 +287,18 @@ mod tests {
         assert_eq!(next_capacity(&mut buffer), 64);
     }
 
+    #[test]
+    fn the_beginning_of_a_small_frame_does_not_keep_scarce_memory() {
+        let mut buffer = ReceiveBuffer::new(64, &[]);
+        push(&mut buffer, &[0, 0, 3, 0]);
+        push(&mut buffer, &[7; 768]);
+        buffer.consume(768);
+        push(&mut buffer, &[0, 0, 0, 2, 8]);
+        assert_eq!(buffer.plan(true), 0);
+        push(&mut buffer, &[9]);
+        assert_eq!(buffer.frame(2).bytes(), [8, 9]);
+    }
+
     /// Receives frames of these sizes while the last five stay shared, and checks each when it is dropped.
     fn receive_shared(sizes: &[usize], mut read_bytes: impl FnMut() -> usize) {
         let body = |size: usize| vec![size as u8; size];
@@ -291,8 +312,10 @@ mod tests {
         let mut shared = VecDeque::new();
         for &size in sizes {
             while buffer.front(usize::MAX) != Front::Frame(size) {
-                let offered = &rest[..read_bytes().min(rest.len())];
-                rest = &rest[read(&mut buffer, &mut pool, offered)..];
+                let count = read_bytes();
+                let offered = &rest[..count.min(rest.len())];
+                let is_scarce = count.is_multiple_of(4);
+                rest = &rest[read(&mut buffer, &mut pool, offered, is_scarce)..];
             }
             let frame = buffer.frame(size);
             shared.push_back(frame.share(frame.bytes()));

@@ -29,8 +29,8 @@ use crate::reader::{self, Origin};
 use crate::readiness::{self, BellReader};
 use crate::rings::{Inbox, Post, mailboxes};
 use crate::{
-    datagrams, descriptors, disk, driver, gauges, handshake, idle, large_frames, listener, pinning,
-    signal, timer, turn,
+    admission, datagrams, descriptors, disk, driver, gauges, handshake, idle, listener, pinning,
+    signal, stalls, timer, turn,
 };
 
 /// Mail taken before the turn ends and other tasks run: a core that is sent more than it can do
@@ -277,7 +277,7 @@ async fn serve<S: Service>(seed: Seed<S::Message>, service: S, sockets: OpenSock
     monoio::spawn(turn::run(Rc::clone(&core)));
     monoio::spawn(timer::run(Rc::clone(&core)));
     monoio::spawn(idle::run(Rc::clone(&core)));
-    monoio::spawn(large_frames::run(Rc::clone(&core)));
+    monoio::spawn(stalls::run(Rc::clone(&core)));
     core.step(|service, now, out| service.on_start(now, out));
     // What the service wants of them is carried out when its first turn ends, behind this.
     for bound in sockets.listeners {
@@ -350,8 +350,8 @@ async fn read_mail<S: Service>(core: Rc<Core<S>>, letterbox: Letterbox<S::Messag
         }
         if control & CONTROL_OUTSIDE != 0 {
             while let Some((message, socket)) = outside.take() {
-                if let Some(socket) = socket {
-                    if core.classes.admit(&socket.info).is_ok() {
+                if let Some(mut socket) = socket {
+                    if admission::register(&core, &mut socket) {
                         reader::start(&core, socket, &[], Origin::HandedOver { message });
                     }
                     continue;
@@ -384,6 +384,7 @@ fn receive<S: Service>(core: &Rc<Core<S>>, from: CoreId, envelope: Envelope<S::M
             core.step(|service, now, out| service.on_message(now, from, message, out));
         }
         Envelope::Accepted(socket) => handshake::accept(core, *socket),
+        Envelope::Displaced(id, limit) => admission::displace(core, id, *limit),
         Envelope::Arrival(arrival) => {
             let Arrival {
                 socket,

@@ -12,7 +12,7 @@ use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::mailbox::Envelope;
 use crate::security::PeerSecurity;
-use crate::{datagrams, dial, disk, listener, signal, timer, writer};
+use crate::{admission, datagrams, dial, disk, listener, signal, stalls, timer, writer};
 
 /// Runs after all inputs that were ready, as often as there were any.
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
@@ -66,6 +66,7 @@ fn end_turn<S: Service>(
         }
     }
     core.post.borrow_mut().flush();
+    core.send_budget.wake();
     core.classes
         .of(ConnectionClass::Client)
         .receive_budget
@@ -82,6 +83,12 @@ fn carry_out<S: Service>(
         Command::Close(id, reason) => with_connection(core, id, |connection| {
             // Nobody takes what is queued, and the network may need a quarter of an hour to say so.
             let is_lost = reason.kind() == CloseKind::Network;
+            if connection.info.class == ConnectionClass::Client
+                && connection.queued_bytes.get() > 0
+                && !connection.is_closing()
+            {
+                stalls::limit_closing(connection);
+            }
             connection.close(reason);
             match is_lost {
                 true => connection.shut_down(),
@@ -92,11 +99,8 @@ fn carry_out<S: Service>(
             connection.paused.set(false);
             connection.reader.set();
         }),
-        Command::LoggedIn(id) => with_connection(core, id, |connection| {
-            connection.pending_login.take();
-            connection
-                .next_frame_bytes_max
-                .set(connection.frame_bytes_max);
+        Command::LoggedIn(id, principal) => with_connection(core, id, |connection| {
+            admission::log_in(core, connection, principal);
         }),
         Command::Offload(work) => {
             let core = Rc::clone(core);
@@ -145,7 +149,7 @@ fn carry_out<S: Service>(
 fn with_connection<S: Service>(
     core: &Core<S>,
     id: ConnectionId,
-    work: impl FnOnce(&Connection<S::Message>),
+    work: impl FnOnce(&Rc<Connection<S::Message>>),
 ) {
     if let Some(connection) = core.connection(id) {
         work(&connection);

@@ -11,7 +11,7 @@ use std::os::fd::RawFd;
 use std::rc::Rc;
 
 use highwater_base::disk::FileId;
-use highwater_port::{CloseKind, CloseReason, SendPiece, Service};
+use highwater_port::{CloseKind, CloseReason, ConnectionClass, SendPiece, Service};
 use highwater_tls::{KeyWear, Session};
 use monoio::net::TcpStream;
 
@@ -19,6 +19,7 @@ use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::encrypted;
 use crate::readiness;
+use crate::send_budget::Backlog;
 use crate::send_file::{self, Socket};
 use crate::stream::View;
 
@@ -41,14 +42,33 @@ enum Progress {
 
 /// Sends as much as possible without waiting; the rest goes to the writer task.
 pub(crate) fn flush<S: Service>(core: &Rc<Core<S>>, connection: &Rc<Connection<S::Message>>) {
-    if connection.ended.get() || connection.writer_busy.get() {
-        // Nothing can be sent any more, or the writer task comes to it.
+    if connection.ended.get() {
         return;
     }
-    match send_memory(core, connection) {
-        Ok(Progress::Empty) => drained(core, connection),
-        Ok(Progress::Full | Progress::File) => wake_writer(core, connection),
-        Err(error) => fail(core, connection, &error),
+    if !connection.writer_busy.get() {
+        match send_memory(core, connection) {
+            Ok(Progress::Empty) => return drained(core, connection),
+            Ok(Progress::Full | Progress::File) => wake_writer(core, connection),
+            Err(error) => return fail(core, connection, &error),
+        }
+    }
+    if connection.info.class == ConnectionClass::Client {
+        count_backlog(core, connection);
+    }
+}
+
+/// Charges the connection's party for the pieces that have to wait.
+fn count_backlog<S: Service>(core: &Core<S>, connection: &Connection<S::Message>) {
+    let counted = connection.backlog.pieces.get();
+    if counted == 0 {
+        connection.send_pace.reset();
+    }
+    for piece in connection.queue.borrow().range(counted..) {
+        core.send_budget
+            .add(&connection.backlog, &connection.account.borrow(), piece);
+    }
+    if core.send_budget.is_tight() {
+        core.stalls.watch.set();
     }
 }
 
@@ -64,6 +84,7 @@ fn fail<S: Service>(core: &Core<S>, connection: &Connection<S::Message>, error: 
 /// Forgets what is queued; files that were kept for it may be closed.
 pub(crate) fn let_go<S: Service>(core: &Core<S>, connection: &Connection<S::Message>) {
     for piece in connection.queue.borrow_mut().drain(..) {
+        core.send_budget.remove(&connection.backlog, &piece);
         if let SendPiece::File { file, .. } = piece {
             core.files.borrow_mut().release(file);
         }
@@ -130,7 +151,13 @@ fn send_memory<S: Service>(
                 connection
                     .queued_bytes
                     .set(connection.queued_bytes.get() - count);
-                let left = advance(core, &mut queue, connection.sent.get() + count);
+                connection.send_pace.add(count);
+                let left = advance(
+                    core,
+                    &connection.backlog,
+                    &mut queue,
+                    connection.sent.get() + count,
+                );
                 connection.sent.set(left);
             }
         }
@@ -155,12 +182,18 @@ fn send_encrypted<M>(
 }
 
 /// Drops `sent` bytes from the front of the queue; returns how far into the new front they reach.
-fn advance<S: Service>(core: &Core<S>, queue: &mut VecDeque<SendPiece>, mut sent: usize) -> usize {
+fn advance<S: Service>(
+    core: &Core<S>,
+    backlog: &Backlog,
+    queue: &mut VecDeque<SendPiece>,
+    mut sent: usize,
+) -> usize {
     while let Some(front) = queue.front() {
         if sent < front.len() {
             break;
         }
         sent -= front.len();
+        core.send_budget.remove(backlog, front);
         if let Some(SendPiece::Bytes(bytes)) = queue.pop_front() {
             core.outbox(|out| out.recycle(bytes));
         }
@@ -290,9 +323,12 @@ async fn send_all<S: Service>(
                 connection
                     .queued_bytes
                     .set(connection.queued_bytes.get() - count);
+                connection.send_pace.add(count);
                 let sent = done + count;
                 if sent == len {
-                    connection.queue.borrow_mut().pop_front();
+                    if let Some(piece) = connection.queue.borrow_mut().pop_front() {
+                        core.send_budget.remove(&connection.backlog, &piece);
+                    }
                     connection.sent.set(0);
                     core.files.borrow_mut().release(file);
                 } else {

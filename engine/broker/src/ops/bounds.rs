@@ -158,6 +158,14 @@ impl Shard {
         vec![
             met(unacknowledged, self.core.meters.deferrals),
             met(receive, gauges.counted.clients.receive_waits),
+            met(
+                core(
+                    "unsent_response_bytes",
+                    gauges.unsent_bytes_max,
+                    gauges.unsent_bytes,
+                ),
+                gauges.counted.unsent_waits,
+            ),
             core(
                 "tail_cache_bytes",
                 config.tail_cache_mb << 20,

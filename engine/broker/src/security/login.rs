@@ -10,7 +10,7 @@ use std::sync::Arc;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::{
-    CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo, Outbox,
+    CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo, Outbox, Principal,
 };
 use highwater_security::audit::{Entry, Event};
 use highwater_security::authorizer::Subject;
@@ -60,7 +60,23 @@ pub struct Verified {
 }
 
 impl Core {
-    pub(crate) fn set_subject(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
+    /// Gives a connection its principal, and has the host count it for that principal's share of the node.
+    pub(crate) fn log_in(
+        &mut self,
+        id: ConnectionId,
+        principal: String,
+        valid_until_ns: u64,
+        out: &mut Outbox<Message>,
+    ) {
+        let named = (principal != ANONYMOUS).then(|| Principal {
+            name: principal.as_str().into(),
+            is_super: self.node.config.super_users.contains(&principal),
+        });
+        out.logged_in(id, named);
+        self.set_subject(id, principal, valid_until_ns);
+    }
+
+    fn set_subject(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
         let connection = self
             .connections
             .get_mut(id)
@@ -113,7 +129,7 @@ impl Core {
             _ if !self.listener_of(id).mechanisms.is_empty() => {}
             Some(user) => {
                 self.note_login(id, &format!("User:{user}"), "TLS", None);
-                self.set_subject(id, format!("User:{user}"), u64::MAX);
+                self.log_in(id, format!("User:{user}"), u64::MAX, out);
             }
             None => {
                 let why = "no rule of tls_principal_rules gives a name for the certificate";
@@ -430,12 +446,12 @@ impl Core {
                 let configured =
                     Some(self.node.config.connections_max_reauth_ms.into()).filter(|ms| *ms > 0);
                 let lifetime_ms = lifetime_ms.into_iter().chain(configured).min();
-                self.set_subject(
+                self.log_in(
                     id,
                     principal,
                     lifetime_ms.map_or(u64::MAX, |ms| now.plus_ms(ms)),
+                    out,
                 );
-                out.logged_in(id);
                 self.reply(&request, Ok((&message, lifetime_ms.unwrap_or(0))), out);
                 let caller = self.caller(id);
                 (caller.exchange, caller.is_raw) = (Exchange::Idle, false);

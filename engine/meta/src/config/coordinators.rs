@@ -42,7 +42,7 @@ pub(super) const KEYS: [BrokerKey; 5] = [
     ),
     key(
         HEARTBEAT_INTERVAL,
-        "Their heartbeat interval. At most a third of the session timeout is used.",
+        "Heartbeat interval of KIP-848 members. At most a third of the session timeout is used.",
         Setting::Positive(|node| node.group_consumer_heartbeat_interval_ms.to_string()),
     ),
 ];

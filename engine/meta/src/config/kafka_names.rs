@@ -51,7 +51,7 @@ const REJECTED: [(&[&str], &str); 8] = [
             "zookeeper.",
             "inter.broker.",
         ],
-        "every node is broker and controller, and `highwater cluster format --voters` defines the cluster",
+        "every node is broker and controller; set cluster_name and seeds to form a cluster",
     ),
     (
         &[

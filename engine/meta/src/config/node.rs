@@ -101,6 +101,7 @@ pub struct NodeConfig {
     pub tail_cache_mb: usize,
     pub connections_max: usize,
     pub connections_per_address_max: usize,
+    pub connections_per_principal_max: usize,
     pub connections_max_idle_ms: i64,
     pub frame_bytes_max: usize,
     pub send_queue_bytes_max: usize,
@@ -461,17 +462,20 @@ impl NodeConfig {
     /// The bounds that cannot be just any number.
     fn check_bounds(&self) -> Result<(), ConfigError> {
         let frames_mb = (2 * self.frame_bytes_max).div_ceil(1 << 20);
-        let int32 = i32::MAX as usize;
+        let positive = |key, value| (key, value, 1..=i32::MAX as usize);
         let rows = [
             (
                 "receive_buffers_mb",
                 self.receive_buffers_mb,
                 frames_mb..=1 << 20,
             ),
-            (
+            positive(
                 "connections_per_address_max",
                 self.connections_per_address_max,
-                1..=int32,
+            ),
+            positive(
+                "connections_per_principal_max",
+                self.connections_per_principal_max,
             ),
             (
                 "frame_receive_timeout_ms",
@@ -509,15 +513,10 @@ impl NodeConfig {
                 self.compaction_map_bytes,
                 256..=1 << 32,
             ),
-            (
-                "log_cleaner_backoff_ms",
-                self.log_cleaner_backoff_ms,
-                1..=int32,
-            ),
-            (
+            positive("log_cleaner_backoff_ms", self.log_cleaner_backoff_ms),
+            positive(
                 "log_retention_check_interval_ms",
                 self.log_retention_check_interval_ms,
-                1..=int32,
             ),
         ];
         let Some((key, value, range)) = rows.iter().find(|row| !row.2.contains(&row.1)) else {

@@ -204,7 +204,7 @@ fn kafka_broker_keys_are_accepted_or_the_error_names_ours() {
             "3",
             "default_replication_factor",
         ),
-        ("controller.quorum.voters", "1@a:9093", "--voters"),
+        ("controller.quorum.voters", "1@a:9093", "seeds"),
         ("retention.ms", "1", "topic.retention.ms"),
     ] {
         let error = refused(&[], &[pair(name, value)]);
