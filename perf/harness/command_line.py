@@ -10,9 +10,9 @@ from pathlib import Path
 from kit.binary import existing, target_dir
 
 from . import (
-    builds, client, cluster_command, compaction, console, consume, durable, footprint, isolation,
-    many_partitions, omission, page_commands, peers_command, report, security, stock_producer,
-    transactions,
+    builds, client, cluster_command, compaction, console, consume, durable, fairness, footprint,
+    isolation, many_partitions, omission, page_commands, peers_command, report, security,
+    stock_producer, transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -25,6 +25,7 @@ SUITES = {
     "client": (client, "the Rust client, beside librdkafka"),
     "console": (console, "the web console on a large cluster"),
     "security": (security, "TLS, logins and quotas, beside Apache Kafka"),
+    "fairness": (fairness, "a producer beside a user who holds all connections and memory"),
 }
 MEASURES = {
     "durable": durable.measure_durable,
@@ -193,7 +194,7 @@ def make_bench(options):
         idle=options.idle,
         noise=Noise(options.patience),
     )
-    for binary in (bench.floor, bench.broker):
+    for binary in (bench.broker,) if options.command == "fairness" else (bench.floor, bench.broker):
         if not binary.is_file():
             raise CannotMeasure(f"{binary} is missing; leave out --no-build to build it")
     bench.work.mkdir(parents=True, exist_ok=True)
