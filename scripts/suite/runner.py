@@ -12,6 +12,7 @@ from pathlib import Path
 
 from kit.binary import ROOT, target_dir
 from suite import needs
+from suite.progress import Progress
 from suite.steps import Step
 
 # With its tests, so that nothing is built twice: each set of packages has other features.
@@ -34,8 +35,8 @@ class Result:
 class Runner:
     """One run of steps. `binary` is the broker under test; without it the runner builds one."""
 
-    def __init__(self, is_full: bool, binary: Path | None) -> None:
-        self.began = time.monotonic()
+    def __init__(self, is_full: bool, binary: Path | None, progress: Progress) -> None:
+        self.began, self.progress, self.position = time.monotonic(), progress, ""
         self.results: list[Result] = []
         self.own_build = None if binary else DIST_BUILD if is_full else DEBUG_BUILD
         self.binary = binary or target_dir() / ("dist" if is_full else "debug") / "highwater"
@@ -45,7 +46,8 @@ class Runner:
         """A failed step does not keep the others from running; a failed build does."""
         with tempfile.TemporaryDirectory(prefix="highwater-test-") as logs:
             try:
-                for step in steps:
+                for number, step in enumerate(steps, 1):
+                    self.position = f"{number}/{len(steps)}"
                     if not all(self._build(build) for build in self._builds_for(step)):
                         return
                     if step.is_beside:
@@ -82,11 +84,12 @@ class Runner:
             )
 
     def _announce(self, text: str) -> None:
-        print(f"\n== [{time.monotonic() - self.began:4.0f}s] {text}", flush=True)
+        print(f"\n== [{time.monotonic() - self.began:4.0f}s, {self.position}] {text}", flush=True)
 
     def _record(self, step: Step, code: int, began: float) -> bool:
         outcome = "FAILED" if code else "passed"
         self.results.append(Result(step, outcome, time.monotonic() - began))
+        self.progress.record(step, not code, time.monotonic() - began)
         if code:
             print(f"== FAILED with exit code {code}: {step.name}", flush=True)
         return not code

@@ -12,7 +12,13 @@ NEXTEST = "cargo nextest run --workspace"
 # Its programs measure io_uring itself.
 FLOOR = "package(highwater-floor)"
 
-LAST_RELEASE = "1dc8713"
+# The tier of the README. It compiles the workspace once, so the lints are in the middle tier.
+DEFAULT_TIER = (
+    "format", "rust", "floor", "interfaces", "reference", "stored-nodes", "kills", "cluster-kills",
+    "readme",
+)
+
+LAST_RELEASE = "9cabcc31"
 OPENSSL = Package("openssl", "openssl")
 
 
@@ -27,6 +33,10 @@ class Step:
     is_full_only: bool = False
     # It only computes, and runs in the time that the steps after it leave a processor idle.
     is_beside: bool = False
+
+    @property
+    def tier(self) -> str:
+        return "full" if self.is_full_only else "default" if self.name in DEFAULT_TIER else "middle"
 
 
 def _full(name: str, title: str, command: str, *wanted: Need) -> Step:
@@ -234,7 +244,7 @@ def of_applications() -> list[Step]:
 
 
 def everything(is_full: bool) -> list[Step]:
-    """Of both tiers, with the sizes of one."""
+    """Of all tiers, with the sizes of one."""
     return [
         *of_source(is_full), *of_one_node(is_full), *of_clusters(is_full), *of_clients(is_full),
         *of_applications(),

@@ -2,16 +2,20 @@
 
 import contextlib
 import io
+import os
+import subprocess
+import tempfile
 import unittest
 from pathlib import Path
 
 from suite import needs, steps
+from suite.progress import Progress, fingerprint
 from suite.runner import Runner
 from suite.steps import Step
 
 
-def outcomes(*chosen):
-    runner = Runner(is_full=False, binary=Path("/bin/true"))
+def outcomes(*chosen, file=Path(os.devnull)):
+    runner = Runner(is_full=False, binary=Path("/bin/true"), progress=Progress(file, "source"))
     with contextlib.redirect_stdout(io.StringIO()):
         runner.run(list(chosen))
         return runner.sum_up(), [(it.step.name, it.outcome) for it in runner.results]
@@ -38,3 +42,15 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(len({step.name for step in known}), len(known))
         for step in known:
             self.assertTrue(step.is_full_only or needs.ROOT_USER not in step.needs, step.name)
+        self.assertEqual({it.name for it in known if it.tier == "default"}, {*steps.DEFAULT_TIER})
+
+    def test_only_a_pass_with_the_same_source_is_resumed(self):
+        chosen = Step("a", "", "true"), Step("b", "", "false")
+        with tempfile.TemporaryDirectory() as directory:
+            file = Path(directory, "progress")
+            subprocess.run(["git", "init", "-q", directory], check=True)
+            before = fingerprint(file.parent)
+            outcomes(*chosen, file=file)
+            self.assertNotEqual(fingerprint(file.parent), before)
+            for source, passed in (("source", [True, False]), ("changed", [False, False])):
+                self.assertEqual(list(map(Progress(file, source).has_passed, chosen)), passed)
