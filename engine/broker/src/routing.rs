@@ -104,6 +104,13 @@ impl Routing {
     pub fn set_contact(&mut self, cx: &mut Context<'_>, contact: Contact) {
         let core = cx.core.id.0;
         match contact {
+            // Every founding passes through these states.
+            Contact::Detached | Contact::Isolated if cx.core.is_joining() => {
+                tracing::info!(
+                    core,
+                    "this node waits for a majority of the voters and a controller"
+                );
+            }
             Contact::Isolated => tracing::warn!(
                 core,
                 "this node is cut off from its cluster (network partition) and redirects clients"
@@ -113,13 +120,13 @@ impl Routing {
                     core,
                     "this node reaches no controller; leaders that can commit go on"
                 );
-                cx.core.cluster_view().is_isolated = false;
-                return;
             }
             Contact::Attached => tracing::info!(core, "this node is back in its cluster"),
         }
         cx.core.cluster_view().is_isolated = contact == Contact::Isolated;
-        self.stop_expecting();
+        if contact != Contact::Detached {
+            self.stop_expecting();
+        }
     }
 
     /// Keeps a request for leaders until it is known who is there. True when it is kept, and will be

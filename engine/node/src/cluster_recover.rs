@@ -296,9 +296,9 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
         ),
         true => writeln!(
             text,
-            "Node {node_id} is the only voter now. Start it with\n  {}\n\
-             Then add nodes with `highwater cluster join`, each on an empty directory, and restore\n\
-             the replicas with `highwater partition balance --replication-factor 3`.",
+            "Node {node_id} is the only voter now. Start it with its usual configuration, or with\n  {}\n\
+             Then start empty nodes with the same seeds (without seeds: `highwater cluster join`),\n\
+             and restore the replicas with `highwater partition balance --replication-factor 3`.",
             cluster_format::start_command(&args.data_dir, *node_id, cluster_id, &report.address)
         ),
     };

@@ -271,6 +271,11 @@ impl Material {
         Ok(keys.current().verify_client(chain, now_s())?.subject)
     }
 
+    /// `None` without `ops_tls`.
+    pub fn endpoint_keys(&self) -> Option<Arc<Keys>> {
+        self.certificates.get("ops").cloned()
+    }
+
     /// The node that the certificate for peers names.
     pub fn certified_node(&self) -> Option<i32> {
         Some(
@@ -330,7 +335,7 @@ impl Material {
         let audit = Some(audit_log::start(config)?);
         let may_enforce = config.authorization_mode != "off" || !config.listener.is_empty();
         let ops = OpsSecurity {
-            tls: self.certificates.get("ops").cloned(),
+            tls: self.endpoint_keys(),
             needs_login: config.ops_login,
             hosts,
             checks_host: config.ops_login || !config.ops_hosts.is_empty(),

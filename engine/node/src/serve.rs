@@ -160,6 +160,7 @@ fn identify(
         if config.origins.contains_key("node_id") {
             material.check_member(config).map_err(BootError)?;
         }
+        let _probes = start_probes(config, material)?;
         discovered = discovery::run(config, material, supervisor)?;
         if discovered.is_none() {
             return Ok(ControlFlow::Break(()));
@@ -251,6 +252,24 @@ fn start_endpoint(
     let endpoint = endpoint.map_err(BootError::of)?;
     Arc::make_mut(&mut identity.config).ops_listen = endpoint.address().to_string();
     Ok((node, Some(endpoint)))
+}
+
+/// Answers the probes while the node waits for its seeds, so that no supervisor restarts it for that.
+fn start_probes(config: &NodeConfig, material: &Material) -> Result<Option<Endpoint>, BootError> {
+    let security = OpsSecurity {
+        tls: material.endpoint_keys(),
+        is_restricted: Arc::new(config.ops_login.into()),
+        ..OpsSecurity::default()
+    };
+    let facts = NodeFacts {
+        security,
+        ..NodeFacts::default()
+    };
+    let node = Arc::new(Node::new(facts, process_figures, Box::new(Vec::new)));
+    let address = configuration::ops_address(config).map_err(BootError::of)?;
+    address
+        .map(|it| Endpoint::start(it, node).map_err(BootError::of))
+        .transpose()
 }
 
 fn memory_pools(budget: &MemoryBudget) -> Vec<MemoryPool> {

@@ -110,7 +110,7 @@ impl Node {
         }
         let cores = self.cores.get();
         cores.map(|cores| &**cores).ok_or_else(|| {
-            NotReady::because("the node is starting: it recovers its logs and does not serve yet")
+            NotReady::because("the node is starting: it recovers its logs, or waits for its seeds")
         })
     }
 }
