@@ -14,6 +14,7 @@ use crate::partition_table::Owner;
 use crate::request::{Arrived, HeldRequest, Request};
 use crate::security::access::Permit;
 use crate::security::changes::Screening;
+use crate::security::freshness::checks_users;
 use crate::shard::context::Context;
 use crate::shard::core::{Core, Encoder};
 use crate::slab::{Key, Slab};
@@ -25,6 +26,9 @@ const FIRST_USER_RETRY_MS: u64 = 1000;
 enum Pending {
     /// A client's request, and the function that encodes its response.
     Client(HeldRequest, Encoder<ChangeOutcome>, Screening),
+    /// The same before its change is sent. The controller's response to a query arrives only once this
+    /// node knows all earlier decisions, such as the deletion of the client's user.
+    Unconfirmed(HeldRequest, Encoder<ChangeOutcome>, Screening, Change),
     FirstUser,
     ProducerIds,
     /// A block of producer ids for the transaction coordinator.
@@ -45,6 +49,19 @@ pub struct Changes {
     /// When the creation of the first user may be requested again; 0 before the first attempt.
     first_user_at_ns: u64,
     pub(crate) loads: LoadReports,
+}
+
+fn respond(
+    cx: &mut Context<'_>,
+    held: &HeldRequest,
+    encode: Encoder<ChangeOutcome>,
+    screening: Screening,
+    outcome: &ChangeOutcome,
+) {
+    let outcome = &screening.merge(cx.core, held.request.api_key, outcome);
+    cx.core.respond(&held.request, cx.out, |core, bytes| {
+        encode(core, held, outcome, bytes)
+    });
 }
 
 impl Changes {
@@ -69,7 +86,12 @@ impl Changes {
         out: &mut Outbox<Message>,
     ) {
         let screening = Screening::of(core.access(&arrived.request), &mut change);
+        let may_be_outdated = core.cluster.is_some() && checks_users(core) && !mutant("A57");
         match screening.permits_any() {
+            true if may_be_outdated => {
+                let pending = Pending::Unconfirmed(arrived.hold(), encode, screening, change);
+                self.send(pending, Change::DescribeQuorum, out);
+            }
             true => self.send(
                 Pending::Client(arrived.hold(), encode, screening),
                 change,
@@ -180,10 +202,22 @@ impl Changes {
         match pending.expect("a change waits for its outcome") {
             Pending::FirstUser => self.first_user_at_ns = cx.now.plus_ms(FIRST_USER_RETRY_MS),
             Pending::Client(held, encode, screening) => {
-                let outcome = &screening.merge(cx.core, held.request.api_key, outcome);
-                cx.core.respond(&held.request, cx.out, |core, bytes| {
-                    encode(core, &held, outcome, bytes)
-                });
+                respond(cx, &held, encode, screening, outcome)
+            }
+            Pending::Unconfirmed(held, encode, screening, change) => {
+                let reached = outcome.iter().try_for_each(|it| it.clone().map(drop));
+                match reached
+                    .and_then(|()| screening.confirm(cx.core.access(&held.request), &change))
+                {
+                    Ok(()) => self.send(Pending::Client(held, encode, screening), change, cx.out),
+                    Err(error) => respond(
+                        cx,
+                        &held,
+                        encode,
+                        screening,
+                        &vec![Err(error); change.entries()],
+                    ),
+                }
             }
             Pending::Deletions(deletions) => {
                 for (deletion, result) in deletions.iter().zip(outcome) {

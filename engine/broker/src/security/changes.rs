@@ -27,6 +27,12 @@ pub(crate) struct Screening {
     entries: Vec<Result<String, ChangeError>>,
     /// `None` if there is nothing to log.
     author: Option<Author>,
+    generation: u64,
+}
+
+/// Grows with every change of users, ACLs or the mode.
+fn generation(core: &Core) -> u64 {
+    core.image.security.acl_generation + core.image.security.user_generation
 }
 
 type Checked = Result<Permit, ChangeError>;
@@ -159,6 +165,7 @@ impl Sieve<'_> {
         rejections.finish();
         Screening {
             entries: verdicts,
+            generation: generation(self.access.core),
             author,
         }
     }
@@ -176,6 +183,23 @@ impl Screening {
     /// Removes the entries that are denied.
     pub fn of(access: Access<'_>, change: &mut Change) -> Screening {
         let is_logged = !change.only_validates() && access.api != ApiKey::DescribeQuorum;
+        Screening::sift(access, change, is_logged)
+    }
+
+    /// Checks the permitted entries again, if users or ACLs have changed since. They fail together.
+    pub fn confirm(&self, access: Access<'_>, change: &Change) -> Result<(), ChangeError> {
+        if self.generation == generation(access.core) {
+            return Ok(());
+        }
+        // A deleted user's connection has no principal.
+        access
+            .caller()
+            .ok_or(denied(ErrorCode::ClusterAuthorizationFailed))?;
+        let again = Screening::sift(access, &mut change.clone(), false);
+        again.entries.into_iter().try_for_each(|it| it.map(drop))
+    }
+
+    fn sift(access: Access<'_>, change: &mut Change, is_logged: bool) -> Screening {
         let (it, cluster) = (Sieve { access, is_logged }, || {
             access.to_cluster().map_err(denied)
         });

@@ -10,16 +10,21 @@ use highwater_security::authorizer::Mode;
 
 use crate::shard::core::Core;
 
-/// A node that checks nobody is always current.
-pub(crate) fn freshness(core: &Core) -> Freshness {
-    let checks_users = core.image.security.mode == Mode::Enforce
+/// Whether users or ACLs decide what this node allows.
+pub(crate) fn checks_users(core: &Core) -> bool {
+    core.image.security.mode == Mode::Enforce
         || core.node.config.ops_login
         || core
             .node
             .security
             .listeners
             .iter()
-            .any(|it| !it.mechanisms.is_empty());
+            .any(|it| !it.mechanisms.is_empty())
+}
+
+/// A node that checks nobody is always current.
+pub(crate) fn freshness(core: &Core) -> Freshness {
+    let checks_users = checks_users(core);
     // The mode that it has yet to learn can be `enforce` only with `require`.
     let may_check_users = checks_users || core.node.config.peer_tls == "require";
     if may_check_users && core.is_joining() && !mutant("A52") {
