@@ -17,7 +17,7 @@ use highwater_security::audit::{Action, AuditLog, Event, Repeats};
 use highwater_security::authorizer::{Acls, Mode, Subject};
 use highwater_security::sasl::decode_basic;
 use highwater_security::scram::{Credential, WRONG_PASSWORD};
-use highwater_security::token::TokenVerifier;
+use highwater_security::token::{NO_KEYS, TokenVerifier};
 use highwater_security::{ANONYMOUS, Secret};
 use highwater_tls::keys::Keys;
 use serde::Serialize;
@@ -380,6 +380,7 @@ pub async fn verify(
     };
     let subject = match login {
         Ok(principal) => Subject::new(principal, source.address, &security.super_users),
+        Err(NO_KEYS) => return Err((StatusCode::SERVICE_UNAVAILABLE, NO_KEYS.into())),
         Err(reason) => {
             security.record(
                 &format!("User:{user}"),

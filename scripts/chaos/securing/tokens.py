@@ -20,6 +20,7 @@ from kit.secure import SecureNode, Site
 from kit.token_issuer import TokenIssuer, encoded, openssl
 from kit.waiting import until
 
+from .authorization import http
 from .setup import SETTINGS, new_site, serving
 
 CURVES = {"ES256": ("P-256", 32), "ES384": ("P-384", 48), "ES512": ("P-521", 66)}
@@ -103,7 +104,10 @@ def a_node_without_keys_calls_no_token_wrong(args: Namespace, path: Path) -> Non
     site = new_site(args, path)
     with TokenIssuer(path) as issuer:
         keys, issuer.published = issuer.published, []
-        with serving(site, *issuer.sets):
+        with serving(site, *issuer.sets) as node:
+            bearer = f"Bearer {issuer.token()}"
+            status, text = http(site, f"{node.operations}/metrics", Authorization=bearer)
+            assert status == 503 and "oauth_keys" in text, text
             assert outcome(site, issuer.token()) == "closed"
             issuer.published = keys
             until(lambda: outcome(site, issuer.token()) == "accepted", "it has keys", interval_s=1)
