@@ -37,7 +37,7 @@ pub enum StoreEvent {
         lookup: u64,
         result: Result<BufferSlice, DiskError>,
     },
-    /// A read that met [`crate::ReadError::Locating`] in this log may be tried again.
+    /// A read that met [`crate::ReadError::Locating`] or the last stable offset may be tried again.
     Located { log: LogId },
     /// Batches turned out to be damaged: a new hole, or more of one that was known.
     Damaged { log: LogId, hole: Hole },

@@ -364,11 +364,13 @@ impl Store {
 
     /// The batches are on disk.
     fn take_back_in(&mut self, now: Now, repair: &mut Repair) -> Result<Step, DiskError> {
+        let stable = self.stable_end(repair.log);
         let state = &mut self.logs[repair.log];
         if !state.take_back_in(now.wall_ms, repair) {
             // Retention has taken the segment meanwhile.
             return Err(DiskError::NotFound);
         }
+        self.report_stable_end(repair.log, stable);
         Ok(self.finalize_repaired(repair))
     }
 

@@ -206,6 +206,7 @@ impl Store {
     /// An operator accepts that the holes stay. Transactions whose markers they may hide are aborted. The
     /// log takes the markers of the others, so that the last stable offset and compaction pass the holes.
     pub fn abort_transactions_at_holes(&mut self, log: LogId) {
+        let stable = self.stable_end(log);
         let state = &mut self.logs[log];
         if state.holes.accept() {
             // No corrupt file is written to.
@@ -217,5 +218,13 @@ impl Store {
             }
         }
         state.note_committed();
+        self.report_stable_end(log, stable);
+    }
+
+    /// Wakes the log's readers if its last stable offset has moved from `before` without a commit.
+    pub(crate) fn report_stable_end(&mut self, log: LogId, before: Offset) {
+        if self.stable_end(log) != before {
+            self.outbox.event(crate::StoreEvent::Located { log });
+        }
     }
 }
