@@ -29,7 +29,7 @@ BATCHES_PER_S = 50
 
 def p99_us(bench: Bench, site: Site, seconds: float) -> float:
     series = load(
-        bench, "produce", "--topic=live", "--rate", BATCHES_PER_S, "--record-bytes=1000000",
+        bench, "produce", "--topic=live", "--rate", BATCHES_PER_S, "--record-bytes=999000",
         "--seconds", seconds, "--warm-up-seconds=0.5", "--command-config", site.directory / "app")
     say(f"p50 {series['latency']['p50_us']:.0f} us, p99 {series['latency']['p99_us']:.0f} us")
     return float(series["latency"]["p99_us"])
