@@ -25,6 +25,7 @@ use crate::refusals::refusals;
 use crate::text;
 use crate::view::View;
 use crate::visit;
+use crate::{Answer, Question};
 
 /// Topics in one answer, unless the request has a lower limit.
 const TOPICS_LISTED_MAX: usize = 1000;
@@ -271,16 +272,17 @@ async fn group(Extension(view): Extension<View>, Path(name): Path<String>) -> An
     Ok(Json(group).into_response())
 }
 
-async fn config(Extension(view): Extension<View>) -> Answered {
-    let cores = collect::core_figures(view.cores()?).await?;
+/// Does not depend on the cores: an operator needs the settings while the node starts or a core hangs.
+async fn config(Extension(view): Extension<View>) -> Response {
     let mut config = view.node.facts.config.clone();
-    if let Some(known) = cores.first().map(|it| &it.authorization)
+    if let Ok(cores) = view.cores()
+        && let Ok(Answer::Core(core)) = collect::query(cores, 0, Question::Core).await
         && let Some(own) = config["authorization_mode"].as_str()
-        && (own != known.mode || known.conflict.is_some())
+        && (own != core.authorization.mode || core.authorization.conflict.is_some())
     {
-        config["authorization_in_force"] = json!(known);
+        config["authorization_in_force"] = json!(core.authorization);
     }
-    Ok(Json(config).into_response())
+    Json(config).into_response()
 }
 
 async fn openapi() -> Response {
