@@ -14,7 +14,7 @@ use crate::partition_table::Owner;
 use crate::request::{Arrived, HeldRequest, Request};
 use crate::security::access::Permit;
 use crate::security::changes::Screening;
-use crate::security::freshness::checks_users;
+use crate::security::freshness::may_check_users;
 use crate::shard::context::Context;
 use crate::shard::core::{Core, Encoder};
 use crate::slab::{Key, Slab};
@@ -52,14 +52,15 @@ pub struct Changes {
 }
 
 fn respond(
-    cx: &mut Context<'_>,
+    core: &mut Core,
     held: &HeldRequest,
     encode: Encoder<ChangeOutcome>,
     screening: Screening,
     outcome: &ChangeOutcome,
+    out: &mut Outbox<Message>,
 ) {
-    let outcome = &screening.merge(cx.core, held.request.api_key, outcome);
-    cx.core.respond(&held.request, cx.out, |core, bytes| {
+    let outcome = &screening.merge(core, held.request.api_key, outcome);
+    core.respond(&held.request, out, |core, bytes| {
         encode(core, held, outcome, bytes)
     });
 }
@@ -86,23 +87,19 @@ impl Changes {
         out: &mut Outbox<Message>,
     ) {
         let screening = Screening::of(core.access(&arrived.request), &mut change);
-        let may_be_outdated = core.cluster.is_some() && checks_users(core) && !mutant("A57");
-        match screening.permits_any() {
-            true if may_be_outdated => {
-                let pending = Pending::Unconfirmed(arrived.hold(), encode, screening, change);
-                self.send(pending, Change::DescribeQuorum, out);
-            }
-            true => self.send(
-                Pending::Client(arrived.hold(), encode, screening),
-                change,
-                out,
-            ),
-            false => {
-                let outcome = screening.merge(core, arrived.request.api_key, &[]);
-                core.respond(&arrived.request, out, |core, bytes| {
-                    encode(core, &arrived.hold(), &outcome, bytes)
-                });
-            }
+        let held = arrived.hold();
+        let is_query = matches!(
+            change,
+            Change::DescribeQuorum | Change::DescribeBalancer { .. }
+        );
+        let may_be_outdated = core.cluster.is_some() && may_check_users(core) && !mutant("A57");
+        if !screening.permits_any() {
+            respond(core, &held, encode, screening, &Vec::new(), out);
+        } else if may_be_outdated && !is_query {
+            let pending = Pending::Unconfirmed(held, encode, screening, change);
+            self.send(pending, Change::DescribeQuorum, out);
+        } else {
+            self.send(Pending::Client(held, encode, screening), change, out);
         }
     }
 
@@ -202,7 +199,7 @@ impl Changes {
         match pending.expect("a change waits for its outcome") {
             Pending::FirstUser => self.first_user_at_ns = cx.now.plus_ms(FIRST_USER_RETRY_MS),
             Pending::Client(held, encode, screening) => {
-                respond(cx, &held, encode, screening, outcome)
+                respond(cx.core, &held, encode, screening, outcome, cx.out)
             }
             Pending::Unconfirmed(held, encode, screening, change) => {
                 let reached = outcome.iter().try_for_each(|it| it.clone().map(drop));
@@ -210,13 +207,10 @@ impl Changes {
                     .and_then(|()| screening.confirm(cx.core.access(&held.request), &change))
                 {
                     Ok(()) => self.send(Pending::Client(held, encode, screening), change, cx.out),
-                    Err(error) => respond(
-                        cx,
-                        &held,
-                        encode,
-                        screening,
-                        &vec![Err(error); change.entries()],
-                    ),
+                    Err(error) => {
+                        let outcome = &vec![Err(error); change.entries()];
+                        respond(cx.core, &held, encode, screening, outcome, cx.out);
+                    }
                 }
             }
             Pending::Deletions(deletions) => {

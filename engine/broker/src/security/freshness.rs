@@ -11,7 +11,7 @@ use highwater_security::authorizer::Mode;
 use crate::shard::core::Core;
 
 /// Whether users or ACLs decide what this node allows.
-pub(crate) fn checks_users(core: &Core) -> bool {
+fn checks_users(core: &Core) -> bool {
     core.image.security.mode == Mode::Enforce
         || core.node.config.ops_login
         || core
@@ -22,14 +22,16 @@ pub(crate) fn checks_users(core: &Core) -> bool {
             .any(|it| !it.mechanisms.is_empty())
 }
 
+/// The same, counting a mode that the node has yet to learn. That can be `enforce` only with `require`.
+pub(crate) fn may_check_users(core: &Core) -> bool {
+    checks_users(core) || core.node.config.peer_tls == "require"
+}
+
 /// A node that checks nobody is always current.
 pub(crate) fn freshness(core: &Core) -> Freshness {
-    let checks_users = checks_users(core);
-    // The mode that it has yet to learn can be `enforce` only with `require`.
-    let may_check_users = checks_users || core.node.config.peer_tls == "require";
-    if may_check_users && core.is_joining() && !mutant("A52") {
+    if may_check_users(core) && core.is_joining() && !mutant("A52") {
         Freshness::Joining
-    } else if checks_users && core.is_isolated() && !mutant("A53") {
+    } else if checks_users(core) && core.is_isolated() && !mutant("A53") {
         Freshness::CutOff
     } else {
         Freshness::Current
