@@ -40,6 +40,15 @@ impl<T> Permit<T> {
     }
 }
 
+/// Why a request may go on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Allowed {
+    /// By an ACL, or by the mode `off`.
+    Granted,
+    /// Only the mode `audit` lets it through.
+    Tolerated,
+}
+
 /// What a connection remembers for one generation of the ACLs.
 #[derive(Debug, Default)]
 pub(super) struct Verdicts {
@@ -181,8 +190,17 @@ impl<'a> Access<'a> {
         kind: ResourceType,
         name: &str,
     ) -> Result<Permit, ErrorCode> {
+        self.check(operation, kind, name).map(|_| Permit(()))
+    }
+
+    fn check(
+        self,
+        operation: Operation,
+        kind: ResourceType,
+        name: &str,
+    ) -> Result<Allowed, ErrorCode> {
         if self.mode() == Mode::Off {
-            return Ok(Permit(()));
+            return Ok(Allowed::Granted);
         }
         let (caller, subject) = self.caller().ok_or(denial(kind))?;
         let (core, resource) = (self.core, (kind, name));
@@ -203,7 +221,7 @@ impl<'a> Access<'a> {
                 let event: Logged = |it| Event::Access(it);
                 self.log(subject, event, operation, resource);
             }
-            return Ok(Permit(()));
+            return Ok(Allowed::Granted);
         }
         core.security.counts.borrow_mut().denials += 1;
         let is_enforced = self.mode() == Mode::Enforce;
@@ -231,12 +249,16 @@ impl<'a> Access<'a> {
         if is_enforced {
             Err(denial(kind))
         } else {
-            Ok(Permit(()))
+            Ok(Allowed::Tolerated)
         }
     }
 
     /// Checks what the request's API needs on a resource.
     pub fn to(self, kind: ResourceType, name: &str) -> Result<Permit, ErrorCode> {
+        self.check_needs(kind, name).map(|_| Permit(()))
+    }
+
+    fn check_needs(self, kind: ResourceType, name: &str) -> Result<Allowed, ErrorCode> {
         let find = |kind| {
             needs_of(self.api)
                 .iter()
@@ -244,8 +266,8 @@ impl<'a> Access<'a> {
                 .map(|it| it.1)
         };
         match (find(kind), find(ResourceType::Cluster)) {
-            (Some(operation), _) => self.require(operation, kind, name),
-            (None, Some(operation)) => self.require(operation, ResourceType::Cluster, CLUSTER),
+            (Some(operation), _) => self.check(operation, kind, name),
+            (None, Some(operation)) => self.check(operation, ResourceType::Cluster, CLUSTER),
             (None, None) => Err(denial(kind)),
         }
     }
@@ -324,11 +346,9 @@ impl<'a> Access<'a> {
 
     #[cold]
     fn decide_topic(self, caller: &Caller, entry: &TopicEntry) -> Result<(), ErrorCode> {
-        let denials = || self.core.security.counts.borrow().denials;
-        let before = denials();
-        self.to(ResourceType::Topic, &entry.name)?;
+        let allowed = self.check_needs(ResourceType::Topic, &entry.name)?;
         // What only the mode `audit` permits is counted on every request.
-        if denials() > before && !mutant("A55") {
+        if allowed == Allowed::Tolerated && !mutant("A55") {
             return Ok(());
         }
         let (mut verdicts, key) = (caller.verdicts.borrow_mut(), (entry.id, self.api));
