@@ -121,12 +121,12 @@ pub(crate) struct Account {
 }
 
 /// The accounts that have waiters.
-pub(crate) type Line = RefCell<VecDeque<Rc<Account>>>;
+pub(crate) type WaitingAccounts = RefCell<VecDeque<Rc<Account>>>;
 
-pub(crate) fn leave(line: &Line, account: &Rc<Account>) {
-    let mut line = line.borrow_mut();
-    let at = line.iter().position(|it| Rc::ptr_eq(it, account));
-    line.remove(at.expect("an account with waiters is in line"));
+pub(crate) fn leave(waiting: &WaitingAccounts, account: &Rc<Account>) {
+    let mut waiting = waiting.borrow_mut();
+    let at = waiting.iter().position(|it| Rc::ptr_eq(it, account));
+    waiting.remove(at.expect("an account with waiters is listed"));
 }
 
 /// The accounts of one core. Those that have ended are removed whenever the table has doubled.

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use highwater_base::mutants::mutant;
 
-use crate::accounts::{self, Account, Holding, Line};
+use crate::accounts::{self, Account, Holding, WaitingAccounts};
 use crate::receive_pool::ReceivePool;
 use crate::signal::Signal;
 
@@ -59,7 +59,7 @@ pub(crate) struct ReceiveBudget {
     held: Holding,
     /// Frames that had to wait for room so far.
     waits: Cell<u64>,
-    line: Line,
+    waiting: WaitingAccounts,
     pool: RefCell<ReceivePool>,
 }
 
@@ -70,7 +70,7 @@ impl ReceiveBudget {
             reserve_max,
             held: Holding::default(),
             waits: Cell::new(0),
-            line: Line::default(),
+            waiting: WaitingAccounts::default(),
             pool: RefCell::default(),
         }
     }
@@ -98,7 +98,7 @@ impl ReceiveBudget {
         let queue = &account.receive_queue;
         if queue.is_empty() {
             account.rounds_waited.set(0);
-            self.line.borrow_mut().push_back(Rc::clone(&account));
+            self.waiting.borrow_mut().push_back(Rc::clone(&account));
         }
         let ticket = queue.push(bytes, signal);
         let mut had_turn = false;
@@ -113,8 +113,8 @@ impl ReceiveBudget {
         }
         queue.remove(ticket);
         if had_turn || queue.is_empty() {
-            accounts::leave(&self.line, &account);
-            self.line
+            accounts::leave(&self.waiting, &account);
+            self.waiting
                 .borrow_mut()
                 .extend((!queue.is_empty()).then(|| Rc::clone(&account)));
         }
@@ -211,7 +211,7 @@ impl ReceiveBudget {
     pub fn is_scarce(&self) -> bool {
         self.held.common.get() > self.bytes_max / KEPT_SHARES
             || self.held.reserve.get() > 0
-            || !self.line.borrow().is_empty()
+            || !self.waiting.borrow().is_empty()
     }
 
     pub fn common_room(&self) -> usize {
@@ -225,10 +225,11 @@ impl ReceiveBudget {
 
     /// The party whose turn it is.
     fn next(&self) -> Option<Rc<Account>> {
-        let line = self.line.borrow();
-        line.iter()
+        let waiting = self.waiting.borrow();
+        waiting
+            .iter()
             .find(|it| !self.is_heavy(it))
-            .or(line.front())
+            .or(waiting.front())
             .cloned()
     }
 
@@ -243,7 +244,7 @@ impl ReceiveBudget {
     /// Counts a round of `stalls` for each waiting party, and lets it try the reserve again. Returns the
     /// party whose turn it is.
     pub fn count_round(&self) -> Option<Rc<Account>> {
-        for account in self.line.borrow().iter() {
+        for account in self.waiting.borrow().iter() {
             account.rounds_waited.update(|it| it.saturating_add(1));
             account.receive_queue.wake_first();
         }

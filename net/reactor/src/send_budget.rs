@@ -12,7 +12,7 @@ use std::rc::Rc;
 use highwater_base::mutants::mutant;
 use highwater_port::SendPiece;
 
-use crate::accounts::{self, Account, Line};
+use crate::accounts::{self, Account, WaitingAccounts};
 use crate::signal::Signal;
 
 /// Whatever others hold, a party may hold the budget divided by this.
@@ -43,7 +43,7 @@ pub(crate) struct SendBudget {
     pub taken: Cell<usize>,
     /// Requests that had to wait so far.
     pub waits: Cell<u64>,
-    line: Line,
+    waiting: WaitingAccounts,
 }
 
 impl SendBudget {
@@ -52,7 +52,7 @@ impl SendBudget {
             bytes_max,
             taken: Cell::new(0),
             waits: Cell::new(0),
-            line: Line::default(),
+            waiting: WaitingAccounts::default(),
         }
     }
 
@@ -120,7 +120,7 @@ impl SendBudget {
         }
         let queue = &account.send_queue;
         if queue.is_empty() {
-            self.line.borrow_mut().push_back(Rc::clone(account));
+            self.waiting.borrow_mut().push_back(Rc::clone(account));
         }
         let ticket = queue.push(0, signal);
         while self.is_over(account) && !is_closed() {
@@ -128,7 +128,7 @@ impl SendBudget {
         }
         queue.remove(ticket);
         if queue.is_empty() {
-            accounts::leave(&self.line, account);
+            accounts::leave(&self.waiting, account);
         }
     }
 
@@ -136,9 +136,10 @@ impl SendBudget {
     /// waiter are counted before the next one goes on.
     #[inline]
     pub fn wake(&self) {
-        let line = self.line.borrow();
-        if !line.is_empty() {
-            line.iter()
+        let waiting = self.waiting.borrow();
+        if !waiting.is_empty() {
+            waiting
+                .iter()
                 .filter(|it| !self.is_over(it))
                 .for_each(|it| it.send_queue.wake_first());
         }
