@@ -12,7 +12,7 @@ use highwater_membership::version::COMPACTION;
 use highwater_meta::config::{NodeConfig, TopicConfig};
 use highwater_ops::figures::compaction::{CleanerFigures, CompactionFigures};
 use highwater_port::Outbox;
-use highwater_replication::Replicator;
+use highwater_replication::{Effect, Replicator};
 use highwater_store::generation::DraftSpace;
 use highwater_store::{LogId, Store};
 
@@ -130,7 +130,8 @@ impl Core {
             && !self.store.awaits_repair(log)
             && self.compaction.cleaner.settings(log).is_some()
         {
-            self.store.abort_transactions_at_holes(log);
+            let event = self.store.abort_transactions_at_holes(log);
+            self.effects.extend(event.map(Effect::Store));
         }
         // The pass waits for the markers of the transactions that are open at an accepted hole.
         let accepted = self.store.accepted_loss_end(log).unwrap_or_default();

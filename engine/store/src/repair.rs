@@ -370,7 +370,8 @@ impl Store {
             // Retention has taken the segment meanwhile.
             return Err(DiskError::NotFound);
         }
-        self.report_stable_end(repair.log, stable);
+        let event = self.stable_end_event(repair.log, stable);
+        self.outbox.events.extend(event);
         Ok(self.finalize_repaired(repair))
     }
 

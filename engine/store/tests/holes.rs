@@ -3,8 +3,9 @@
 
 mod support;
 
-use highwater_base::Offset;
-use highwater_store::{AppendError, Hole, LogConfig, LogId};
+use highwater_base::record_batch::ATTRIBUTE_TRANSACTIONAL;
+use highwater_base::{BatchHeader, Offset};
+use highwater_store::{AppendError, Hole, LogConfig, LogId, StoreEvent};
 use support::disk::Keep;
 use support::{Batch, World, directory, spec, test_config};
 
@@ -16,9 +17,18 @@ const BATCH_BYTES: usize = 61 + BYTES;
 /// A log of many batches of one record, of which numbers 10 and 11 are damaged; the marks ledger
 /// knows that all of them were durable.
 fn damaged() -> (World, LogId) {
+    damaged_after(&Batch::of(1, BYTES).bytes())
+}
+
+/// The same with a given first batch.
+fn damaged_after(first: &[u8]) -> (World, LogId) {
     let mut world = World::new(test_config());
     let log = world.create(spec(0, LogConfig::default()));
-    for _ in 0..BATCHES {
+    let header = BatchHeader::parse(first).expect("a batch");
+    let appended = world.store.append(log, world.now, &header, first, None);
+    appended.expect("room");
+    world.settle();
+    for _ in 1..BATCHES {
         world.append(log, &Batch::of(1, BYTES)).expect("room");
         world.settle();
     }
@@ -126,4 +136,21 @@ fn appends_behind_a_hole_survive_and_the_hole_stays_declared() {
     world
         .append(log, &Batch::of(1, BYTES))
         .expect("it is whole");
+}
+
+#[test]
+fn an_accepted_loss_wakes_the_readers_at_the_last_stable_offset() {
+    let mut opening = Batch::of(1, BYTES).by_producer(7, 0, 0).bytes();
+    let mut header = BatchHeader::parse(&opening).expect("a batch");
+    header.attributes |= ATTRIBUTE_TRANSACTIONAL;
+    let _ = header.seal(&mut opening);
+    let (mut world, log) = damaged_after(&opening);
+    world.settle();
+    assert_eq!(world.store.stable_end(log), Offset::ZERO);
+
+    let event = world.store.abort_transactions_at_holes(log);
+    assert!(matches!(event, Some(StoreEvent::Located { .. })));
+    world.settle();
+    assert_eq!(world.store.stable_end(log), Offset(BATCHES));
+    assert!(world.store.abort_transactions_at_holes(log).is_none());
 }

@@ -6,6 +6,7 @@ use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{Offset, Timestamp};
 
 use super::{AbortedRange, Event, OpenTransaction, Transactions};
+use crate::StoreEvent;
 use crate::log::{Log, LogId};
 use crate::store::Store;
 
@@ -205,7 +206,9 @@ impl Store {
 
     /// An operator accepts that the holes stay. Transactions whose markers they may hide are aborted. The
     /// log takes the markers of the others, so that the last stable offset and compaction pass the holes.
-    pub fn abort_transactions_at_holes(&mut self, log: LogId) {
+    /// The host handles the returned event like any other.
+    #[must_use]
+    pub fn abort_transactions_at_holes(&mut self, log: LogId) -> Option<StoreEvent> {
         let stable = self.stable_end(log);
         let state = &mut self.logs[log];
         if state.holes.accept() {
@@ -218,13 +221,11 @@ impl Store {
             }
         }
         state.note_committed();
-        self.report_stable_end(log, stable);
+        self.stable_end_event(log, stable)
     }
 
-    /// Wakes the log's readers if its last stable offset has moved from `before` without a commit.
-    pub(crate) fn report_stable_end(&mut self, log: LogId, before: Offset) {
-        if self.stable_end(log) != before {
-            self.outbox.event(crate::StoreEvent::Located { log });
-        }
+    /// The event that wakes the log's readers, if its last stable offset has moved from `before`.
+    pub(crate) fn stable_end_event(&self, log: LogId, before: Offset) -> Option<StoreEvent> {
+        (self.stable_end(log) != before).then_some(StoreEvent::Located { log })
     }
 }
