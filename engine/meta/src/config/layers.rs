@@ -21,6 +21,9 @@ const CLIENT_VARIABLES: [&str; 3] = [
     "HIGHWATER_PROFILE",
 ];
 
+/// The container image's default for `HIGHWATER_LISTEN`. It has no effect beside a secure listener.
+const IMAGE_LISTEN: &str = "HIGHWATER_IMAGE_LISTEN";
+
 /// Names less alike than this are not offered as what was meant.
 const LIKENESS_MIN: f64 = 0.8;
 
@@ -190,6 +193,8 @@ pub(super) struct Layers {
     /// `HIGHWATER_*` variables that name no key.
     unknown_variables: Vec<String>,
     warnings: Vec<String>,
+    /// The value of [`IMAGE_LISTEN`].
+    image_listen: Option<String>,
 }
 
 impl Layers {
@@ -200,6 +205,7 @@ impl Layers {
             origins: Origins::new(),
             unknown_variables: Vec::new(),
             warnings: Vec::new(),
+            image_listen: None,
         }
     }
 
@@ -234,6 +240,7 @@ impl Layers {
                     origin: Origin::Variable(name),
                     line: None,
                 }),
+                VariableKey::Unknown if name == IMAGE_LISTEN => self.image_listen = Some(value),
                 VariableKey::Unknown => {
                     self.warnings.extend(kafka_variable_warning(&name));
                     self.unknown_variables.push(name);
@@ -305,8 +312,24 @@ impl Layers {
         Ok(())
     }
 
+    /// Whether a named listener has TLS or SASL.
+    fn has_secure_listener(&self) -> bool {
+        let is_plaintext = |listener: &Value| {
+            text_of(&listener["protocol"]).eq_ignore_ascii_case(listeners::PLAINTEXT)
+        };
+        let named = self.values.get("listener").and_then(Value::as_object);
+        named.is_some_and(|named| !named.values().all(is_plaintext))
+    }
+
     /// The configuration; its ranges are not checked.
     pub fn finish(mut self) -> Result<NodeConfig, ConfigError> {
+        if let Some(address) = self.image_listen.take()
+            && matches!(self.origins.get("listen"), None | Some(Origin::File(_)))
+            && !self.has_secure_listener()
+        {
+            let origin = Origin::Variable(IMAGE_LISTEN.to_owned());
+            self.put("listen", Value::String(address), &origin)?;
+        }
         // Named listeners replace the default one, which is open.
         if self.values.contains_key("listener") && !self.origins.contains_key("listen") {
             self.values["listen"] = "".into();
