@@ -41,30 +41,54 @@ class Build:
         return re.search(r"Build ID: (\w+)", run(["readelf", "--notes", self.program]))[1]
 
 
+def static_obstacle() -> str | None:
+    """Installs the Rust target of the static binary; returns the reason if that fails."""
+    if not shutil.which("rustup"):
+        return "rustup is missing"
+    installed = commands.run("rustup", "target", "list", "--installed", cwd=ROOT).stdout.split()
+    if STATIC_TARGET in installed:
+        return None
+    added = commands.run("rustup", "target", "add", STATIC_TARGET, cwd=ROOT, limit_s=None)
+    if added.returncode == 0:
+        return None
+    cause = added.stderr.strip().rpartition("\n")[2]
+    return f"`rustup target add {STATIC_TARGET}` failed: {cause}"
+
+
 def compile_binary(libc):
     """Cargo shows its progress."""
     command = ["cargo", "build", "--locked", "--profile=dist", "--package", "highwater-node"]
     environment, directory = dict(os.environ), target_dir()
     if libc == "musl":
         require(**{"musl-gcc": "musl-tools"})
-        run(["rustup", "target", "add", STATIC_TARGET], cwd=ROOT)
         environment[f"CC_{STATIC_TARGET.replace('-', '_')}"] = "musl-gcc"
         command, directory = [*command, "--target", STATIC_TARGET], directory / STATIC_TARGET
     subprocess.run(command, cwd=ROOT, env=environment, check=True)
     return directory / "dist" / "highwater"
 
 
-def build(libc, work):
+def stage(compiled: Path, libc: str, work: Path) -> Build:
     """`libc` is gnu for the dynamic binary, musl for the static one."""
     require(objcopy="binutils", xz="xz-utils")
-    name, compiled = f"highwater-{VERSION}-{MACHINE}-linux-{libc}", compile_binary(libc)
+    version = commands.output(compiled, "--version")
+    if "MUTANTS" in version:
+        raise RuntimeError("this build can lack rules; unset HIGHWATER_MUTANTS")
+    if version.split()[:2] != ["highwater", VERSION]:
+        raise RuntimeError(f"{compiled} is {version.strip()}, but this checkout packages {VERSION}")
+    if ("INTERP" in run(["readelf", "--program-headers", compiled])) != (libc == "gnu"):
+        raise RuntimeError(f"{compiled} is not linked as a {libc} build is")
+    name = f"highwater-{VERSION}-{MACHINE}-linux-{libc}"
     built = Build(name, work / name, work / f"{name}.debug")
     built.program.parent.mkdir(parents=True)
     run(["objcopy", "--only-keep-debug", "--compress-debug-sections", compiled, built.debug])
     run(["objcopy", "--strip-all", f"--add-gnu-debuglink={built.debug}", compiled, built.program])
-    if "MUTANTS" in commands.output(built.program, "--version"):
-        raise RuntimeError("this build can lack rules; unset HIGHWATER_MUTANTS")
     add_documents(built.program, built.tree / "share")
+    return built
+
+
+def build(compiled: Path, libc: str, work: Path) -> Build:
+    """Like `stage`, with the licence notices, for which cargo may download crates."""
+    built = stage(compiled, libc, work)
     notices.write(built.tree / "share" / "doc" / "highwater" / notices.NAME, libc)
     return built
 
@@ -98,7 +122,11 @@ def a_record_comes_back(*client, **options):
     assert commands.output(*client, "consume", "t", "--tail", "1", **options) == "kept\n"
 
 
-def try_out(archive, debug):
+def has_line_tables(program: Path) -> bool:
+    return ".debug_line" in run(["readelf", "--wide", "--sections", program])
+
+
+def try_out(archive, debug, has_lines):
     """Unpacks and starts it; the seconds until it served."""
     with machine.directory("archive") as directory:
         run(["tar", "--extract", "--strip-components=1", "--file", archive, "-C", directory])
@@ -106,10 +134,11 @@ def try_out(archive, debug):
         headers = run(["readelf", "--wide", "--program-headers", "--sections", program])
         assert ("INTERP" not in headers) == ("musl" in archive.name), "it is linked the other way"
         assert ".symtab" not in headers and ".debug_line" not in headers, "it is not stripped"
-        # Tools find the debug information beside the binary.
-        shutil.copy(debug, program.parent)
-        main = re.search(r"(\w+) [tT] \S*9highwater4main", run(["nm", debug]))[1]
-        assert "main.rs:" in run(["addr2line", "--exe", program, main])
+        if has_lines:
+            # Tools find the debug information beside the binary.
+            shutil.copy(debug, program.parent)
+            main = re.search(r"(\w+) [tT] \S*9highwater4main", run(["nm", debug]))[1]
+            assert "main.rs:" in run(["addr2line", "--exe", program, main])
         began = time.monotonic()
         with Highwater(program, directory / "data") as broker:
             seconds = time.monotonic() - began

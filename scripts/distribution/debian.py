@@ -7,10 +7,11 @@ import os
 import re
 import shutil
 import subprocess
+from pathlib import Path
 
 from distribution import ARCHITECTURE, FILES, VERSION
 from kit import machine
-from kit.packages import require, run
+from kit.packages import CACHE, digest_of, require, run, stamped
 
 SUITE = "bookworm"
 TRIAL_S = 300
@@ -69,30 +70,47 @@ def pack(built, work, output):
     place(built.debug, debug_root / f"usr/lib/debug/.build-id/{build_id[:2]}/{build_id[2:]}.debug")
     return (
         write_package(root, output, "highwater", Section="net", Description=DESCRIPTION,
-                      Depends=f"adduser, {libraries_of(built.program, work)}"),
+                      Depends=f"adduser, {libraries_of(built.program, work)}",
+                      Recommends="ca-certificates"),
         write_package(debug_root, output, "highwater-dbgsym", Section="debug",
                       Description="debug information of highwater",
                       Depends=f"highwater (= {VERSION})"),
     )
 
 
+def bare_system(suite: str) -> Path:
+    """A tar file of a minimal Debian with systemd, which is downloaded once."""
+    require(mmdebstrap="mmdebstrap", **{"systemd-nspawn": "systemd-container"})
+    archive = CACHE / f"debian-{suite}.tar"
+    command = ["mmdebstrap", "--variant=essential", "--include=systemd-sysv,dbus,adduser", suite]
+    CACHE.mkdir(parents=True, exist_ok=True)
+    stamped(archive.stem, digest_of(*command), lambda: run([*command, archive]))
+    return archive
+
+
+def unpack_system(suite: str, root: Path) -> None:
+    root.mkdir()
+    run(["tar", "--extract", "--numeric-owner", "--file", bare_system(suite), "-C", root])
+
+
+def boot_command(root: Path, *options: str) -> list[str]:
+    """It needs no systemd on this machine. Its filter refuses a call that real machines allow."""
+    return ["env", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1", "systemd-nspawn", "--boot",
+            "--register=no", "--keep-unit", "--system-call-filter=pidfd_getfd", "--console=pipe",
+            f"--directory={root}", *options]
+
+
 def try_out(packages, suite):
     """Boots a bare Debian in a container and runs `under-systemd`; the seconds of the start."""
-    require(mmdebstrap="mmdebstrap", **{"systemd-nspawn": "systemd-container"})
     with machine.directory("debian") as directory:
         root = directory / "root"
-        wanted = "--include=systemd-sysv,dbus,adduser"
-        run(["mmdebstrap", "--variant=essential", wanted, suite, root])
+        unpack_system(suite, root)
         for file in (*packages, FILES / "under-systemd"):
             place(file, root / "trial" / file.name)
         (root / "etc/systemd/system/trial.service").write_text(TRIAL_UNIT)
-        # It needs no systemd on this machine. Its filter refuses a call that real machines allow.
         booted = subprocess.run(
-            ["systemd-nspawn", "--boot", "--register=no", "--keep-unit", "--private-network",
-             "--system-call-filter=pidfd_getfd", "--console=pipe", "--directory", root,
-             "--", "systemd.wants=trial.service"],
-            env=os.environ | {"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"}, timeout=TRIAL_S, text=True,
-            stdin=subprocess.DEVNULL, capture_output=True, check=False,
+            boot_command(root, "--private-network", "--", "systemd.wants=trial.service"),
+            timeout=TRIAL_S, text=True, stdin=subprocess.DEVNULL, capture_output=True, check=False,
         )
         output = root / "trial" / "output"
         told = output.read_text() if output.exists() else booted.stdout + booted.stderr

@@ -1,4 +1,4 @@
-"""The OCI image: the static binary and its licence notices, built by umoci without a daemon.
+"""The OCI image: the glibc build, its libraries and CA certificates, built by umoci.
 
 Its trial runs it with runc as the example for Kubernetes says: that user, no capability, a root
 that cannot be written, that memory, those probes. No Kubernetes runs here; the example is held to
@@ -9,10 +9,11 @@ import json
 import os
 import shutil
 import urllib.request
+from pathlib import Path
 
 import yaml
 
-from distribution import ARCHITECTURE, FILES, VERSION
+from distribution import ARCHITECTURE, FILES, VERSION, system_files
 from distribution.archives import a_record_comes_back
 from kit import commands, environments, machine, operations
 from kit.packages import require, run
@@ -23,7 +24,8 @@ DATA_DIR = "/var/lib/highwater"
 ENVIRONMENT = {
     "PATH": "/usr/bin",
     "HIGHWATER_DATA_DIR": DATA_DIR,
-    "HIGHWATER_LISTEN": "0.0.0.0:9092",
+    # Unlike HIGHWATER_LISTEN, it opens no plaintext listener beside a secure one.
+    "HIGHWATER_IMAGE_LISTEN": "0.0.0.0:9092",
     "HIGHWATER_OPS_LISTEN": "0.0.0.0:9644",
     "HIGHWATER_ADVERTISED": "127.0.0.1:9092",
 }
@@ -42,6 +44,7 @@ def pack(built, work, output):
         run(["install", "-d", "-o", owner, "-g", owner, f"{root}{directory}"])
     shutil.copy(built.program, root / "usr" / "bin")
     shutil.copytree(built.tree / "share" / "doc", root / "usr" / "share" / "doc")
+    system_files.add(built.program, root)
     run(["umoci", "repack", "--image", image, bundle])
     settings = [
         ("user", f"{USER}:{USER}"), ("entrypoint", "/usr/bin/highwater"), ("cmd", "serve"),
@@ -57,6 +60,13 @@ def pack(built, work, output):
     archive = output / f"highwater-{VERSION}-{ARCHITECTURE}.oci.tar"
     run(["tar", "--create", "--sort=name", "--file", archive, "-C", layout, *os.listdir(layout)])
     return archive
+
+
+def unpack(archive: Path, directory: Path) -> Path:
+    """Returns a runtime bundle of the image."""
+    run(["tar", "--extract", "--file", archive, "--one-top-level=layout", "-C", directory])
+    run(["umoci", "unpack", "--image", f"{directory / 'layout'}:{VERSION}", directory / "bundle"])
+    return directory / "bundle"
 
 
 def example_container():
@@ -103,9 +113,7 @@ def try_out(archive):
     container, ports = example_container(), (machine.free_port(), machine.free_port())
     name = f"highwater-trial-{os.getpid()}"
     with machine.directory("image") as directory:
-        bundle, volume = directory / "bundle", directory / "volume"
-        run(["tar", "--extract", "--file", archive, "--one-top-level=layout", "-C", directory])
-        run(["umoci", "unpack", "--image", f"{directory / 'layout'}:{VERSION}", bundle])
+        bundle, volume = unpack(archive, directory), directory / "volume"
         run(["install", "-d", "-o", USER, "-g", USER, volume])
         memory_bytes = configure(bundle, container, volume, ports)
         try:
