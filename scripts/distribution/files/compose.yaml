@@ -28,6 +28,8 @@ services:
   highwater-1:
     <<: *node
     volumes: ["data-1:/var/lib/highwater"]
+    # For the console at http://localhost:9644/:
+    # ports: ["127.0.0.1:9644:9644"]
   highwater-2:
     <<: *node
     volumes: ["data-2:/var/lib/highwater"]
