@@ -20,6 +20,11 @@ DEFAULT_TIER = (
 
 LAST_RELEASE = "9cabcc31"
 OPENSSL = Package("openssl", "openssl")
+PACKAGING = (
+    Package("runc", "runc"), Package("umoci", "umoci"), Package("dpkg-shlibdeps", "dpkg-dev"),
+    Package("mmdebstrap", "mmdebstrap"), Package("systemd-nspawn", "systemd-container"),
+    Downloads("a minimal Debian", "debian-bookworm"), needs.VENV,
+)
 
 
 @dataclass(frozen=True)
@@ -179,8 +184,11 @@ def of_clusters(is_full: bool) -> list[Step]:
         _full("growing", "the cluster guide on hosts whose addresses change",
               _chaos("growing_cluster", "--mebibytes 400 --quiet-seconds 2 --rest-seconds 40"),
               needs.ROOT_USER, *needs.CONFLUENT, *needs.JAVA),
-        _full("containers", "the Compose file and the Kubernetes cluster",
-              "scripts/containers --binary $HIGHWATER", needs.ROOT_USER, Package("runc", "runc")),
+        _full("containers", "open and secure clusters from the image and the Debian package",
+              "scripts/containers --binary $HIGHWATER", needs.ROOT_USER, *PACKAGING),
+        _full("packages", "the archive, the Debian package and the image install and start",
+              'env "PATH=$PATH" "HOME=$HOME" CARGO_TARGET_DIR=$TARGET/packaging '
+              "scripts/package --binary $HIGHWATER", needs.ROOT_USER, *PACKAGING),
         Step("console", "the web console in Chromium, and its guards",
              f"TEST_ALL_LOOKS={int(is_full)} {_chaos('console')}", (*needs.BROWSER, OPENSSL)),
         Step("allocations", "a replicated produce allocates nothing", _chaos("allocations")),
