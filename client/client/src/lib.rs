@@ -9,17 +9,23 @@
 
 #![forbid(unsafe_code)]
 
+pub mod address;
 pub mod calls;
+#[cfg(feature = "driver")]
+pub mod config;
 pub mod connection;
 pub mod consumer;
 mod deprecated;
 #[cfg(feature = "driver")]
 pub mod driver;
 pub mod error;
+#[doc(hidden)]
+pub mod file;
 pub mod group;
 pub mod metadata;
 pub mod partitioner;
 pub mod producer;
+mod properties;
 pub mod record;
 pub mod security;
 mod spares;

@@ -1,5 +1,6 @@
 //! TLS and SASL settings, for `Client::connect_secure`.
 
+mod keys;
 mod login;
 mod properties;
 
@@ -9,8 +10,12 @@ pub use highwater_security::scram::Hash;
 pub use highwater_security::{Secret, acl, quota};
 pub use highwater_tls::ClientTls;
 pub use highwater_tls::pem::Pem;
+pub use keys::{KEYS, SECRET_KEYS};
+#[cfg(feature = "driver")]
+pub(crate) use keys::{known_keys, overlay, verification_warning};
 pub use login::Login;
-pub use properties::{KEYS, SECRET_KEYS, parse_properties};
+
+pub use crate::properties::parse_properties;
 
 /// Returns a current token. It is called for every login, on the client's thread.
 pub type TokenSource = Arc<dyn Fn() -> Result<Secret, String> + Send + Sync>;

@@ -12,6 +12,7 @@ use super::clock::Clock;
 use super::link::Link;
 use super::runtime::Runtime;
 use super::signal::Signal;
+use crate::address::{Address, check_schemes};
 use crate::calls::{AfterFailure, AnswerError, Attempts, Call, FetchMetadata, Target};
 use crate::connection::RequestHead;
 use crate::error::{ClientError, ErrorKind};
@@ -79,27 +80,13 @@ pub(super) enum Source {
     Broker(i32),
 }
 
-/// The addresses of a comma-separated list, each `HOST:PORT`.
+/// The addresses of a comma-separated list, each as `HOST:PORT`. The default port is 9092.
 ///
 /// # Errors
-/// There is none, or one has no port.
+/// There is none, or one is invalid.
 pub fn addresses_of(list: &str) -> Result<Vec<String>, ClientError> {
-    let addresses = list.split(',').map(str::trim);
-    let addresses: Vec<String> = addresses
-        .filter(|address| !address.is_empty())
-        .map(String::from)
-        .collect();
-    let has_port = |address: &String| {
-        let parts = address.rsplit_once(':');
-        parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
-    };
-    match addresses.iter().find(|address| !has_port(address)) {
-        None if !addresses.is_empty() => Ok(addresses),
-        wrong => Err(ClientError::Usage(format!(
-            "{:?} names no broker; name it as HOST:PORT, for example 127.0.0.1:9092",
-            wrong.map_or(list, String::as_str)
-        ))),
-    }
+    let addresses = Address::parse_brokers(list).map_err(ClientError::Usage)?;
+    Ok(addresses.iter().map(Address::to_string).collect())
 }
 
 /// Two tasks may have connected at the same time: the link that was there first stays.
@@ -133,12 +120,14 @@ impl<R: Runtime> Client<R> {
     /// The same with TLS, SASL or both.
     ///
     /// # Errors
-    /// As [`Client::connect`], or the handshake or the login fails.
+    /// As [`Client::connect`], or the handshake or the login fails, or an address has a scheme such as
+    /// `SSL://` that `security` does not provide.
     pub async fn connect_secure(
         bootstrap: &str,
         settings: ClientSettings,
         security: Security,
     ) -> Result<Self, ClientError> {
+        check_schemes(bootstrap, &security).map_err(ClientError::Usage)?;
         Client::start(addresses_of(bootstrap)?, settings, security, None).await
     }
 
@@ -548,10 +537,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_without_a_port_is_wrong_usage() {
-        let listed = addresses_of("a:1, [::1]:9092,,b.c:65535").expect("addresses");
-        assert_eq!(listed, ["a:1", "[::1]:9092", "b.c:65535"]);
-        for wrong in ["", ",", "a", "a:1,b", "a:", ":1", "a:65536", "a:port"] {
+    fn an_invalid_address_is_wrong_usage() {
+        let listed = addresses_of("a:1, [::1]:9092,,b.c:65535,d").expect("addresses");
+        assert_eq!(listed, ["a:1", "[::1]:9092", "b.c:65535", "d:9092"]);
+        for wrong in ["", ",", "a:1,b:", "a:", ":1", "a:65536", "a:port"] {
             let error = addresses_of(wrong).expect_err(wrong);
             assert!(error.to_string().contains("HOST:PORT"), "{error}");
             assert!(matches!(error, ClientError::Usage(_)));

@@ -1,59 +1,18 @@
 //! Security settings under the names of Java's clients and of librdkafka.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use highwater_security::sasl::{Mechanism, Protocol};
-use java_properties::{LineContent, PropertiesIter};
 
+use super::keys::{
+    AUTHORITY_KEYS, HARMLESS, MECHANISM_KEYS, Settings, TLS_VERSIONS, TOKEN_URL, UNSUPPORTED,
+};
 use crate::ClientError;
+use crate::file::{self, SETTINGS_BYTES_MAX};
+use crate::properties::{Document, Role, is_listed};
 use crate::security::{ClientTls, Pem, Sasl, Secret, Security};
-
-/// The keys whose values must not be arguments of a process.
-pub const SECRET_KEYS: [&str; 4] = [
-    "sasl.password",
-    "sasl.jaas.config",
-    "ssl.key.pem",
-    "ssl.keystore.key",
-];
-/// The other keys.
-pub const KEYS: [&str; 17] = [
-    "security.protocol",
-    "sasl.mechanism",
-    "sasl.mechanisms",
-    "sasl.username",
-    TOKEN_URL,
-    "sasl.login.callback.handler.class",
-    "ssl.ca.location",
-    "ssl.ca.pem",
-    "ssl.certificate.location",
-    "ssl.certificate.pem",
-    "ssl.key.location",
-    "ssl.truststore.type",
-    "ssl.truststore.location",
-    "ssl.truststore.certificates",
-    "ssl.keystore.type",
-    "ssl.keystore.location",
-    "ssl.keystore.certificate.chain",
-];
-const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
-
-type Settings = BTreeMap<String, String>;
-
-/// The line number, key and value of each setting in a text with the syntax of Java properties.
-///
-/// # Errors
-/// An escape is invalid.
-pub fn parse_properties(text: &str) -> Result<Vec<(usize, String, String)>, String> {
-    let mut found = Vec::new();
-    for line in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
-        let line = line.map_err(|error| error.to_string())?;
-        if let LineContent::KVPair(key, value) = line.content() {
-            found.push((line.line_number(), key.clone(), value.trim().to_owned()));
-        }
-    }
-    Ok(found)
-}
 
 /// The value of an option in `sasl.jaas.config`.
 fn jaas_option(config: &str, name: &str) -> Option<String> {
@@ -84,25 +43,40 @@ fn jaas_option(config: &str, name: &str) -> Option<String> {
     }
 }
 
+/// This client offers TLS 1.3 and 1.2, so it cannot honour a list without the older one.
+fn check_tls_versions(settings: &Settings) -> Result<(), String> {
+    let has_tls_1_2 = |list: &str| {
+        list.split(',')
+            .any(|it| it.trim().eq_ignore_ascii_case("TLSv1.2"))
+    };
+    match settings.get(TLS_VERSIONS) {
+        Some(list) if !list.is_empty() && !has_tls_1_2(list) => Err(format!(
+            "{TLS_VERSIONS} is {list:?}; add TLSv1.2, which this client offers beside TLSv1.3"
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
 fn tls_of(settings: &Settings) -> Result<ClientTls, String> {
     let pem = |keys: [&str; 4]| {
-        let found = keys.into_iter().find_map(|key| settings.get_key_value(key));
+        // To librdkafka, `probe` means the CAs of the operating system.
+        let is_set = |(_, value): &(&String, &String)| !matches!(&value[..], "" | "probe");
+        let found = keys
+            .into_iter()
+            .find_map(|key| settings.get_key_value(key).filter(is_set));
         found
             .map(|(key, value)| {
                 if key.ends_with(".location") {
-                    Pem::read(value).map_err(|why| format!("{key}: {why}"))
+                    file::expand_home(Path::new(value))
+                        .and_then(Pem::read)
+                        .map_err(|why| format!("{key}: {why}"))
                 } else {
                     Ok(Pem::new(key, value))
                 }
             })
             .transpose()
     };
-    let authorities = pem([
-        "ssl.ca.location",
-        "ssl.ca.pem",
-        "ssl.truststore.location",
-        "ssl.truststore.certificates",
-    ])?;
+    let authorities = pem(AUTHORITY_KEYS)?;
     let chain = pem([
         "ssl.certificate.location",
         "ssl.certificate.pem",
@@ -120,13 +94,14 @@ fn tls_of(settings: &Settings) -> Result<ClientTls, String> {
             "a client certificate needs both ssl.certificate.location and ssl.key.location".into(),
         );
     }
+    check_tls_versions(settings)?;
     ClientTls::new(authorities.as_ref(), chain.as_ref().zip(key.as_ref()))
 }
 
 fn sasl_of(settings: &Settings) -> Result<Sasl, String> {
-    let name = settings
-        .get("sasl.mechanism")
-        .or(settings.get("sasl.mechanisms"))
+    let name = MECHANISM_KEYS
+        .iter()
+        .find_map(|key| settings.get(*key))
         .map_or("", |it| it);
     let mechanism = Mechanism::named(name).ok_or_else(|| {
         format!(
@@ -161,35 +136,34 @@ fn sasl_of(settings: &Settings) -> Result<Sasl, String> {
             let path = settings
                 .get(TOKEN_URL)
                 .and_then(|it| it.strip_prefix("file:"));
-            let path = path
-                .ok_or(format!(
-                    "OAUTHBEARER needs {TOKEN_URL}=file:PATH, a file with a token"
-                ))?
-                .to_owned();
-            Sasl::OauthBearer(Arc::new(move || match std::fs::read(&path) {
-                Ok(bytes) => Ok(Secret::new(bytes.trim_ascii())),
-                Err(error) => Err(format!("cannot read the token in {path}: {error}")),
+            let path = PathBuf::from(path.ok_or(format!(
+                "OAUTHBEARER needs {TOKEN_URL}=file:PATH, a file with a token"
+            ))?);
+            Sasl::OauthBearer(Arc::new(move || {
+                match file::read_bytes(&path, SETTINGS_BYTES_MAX) {
+                    Ok(bytes) => Ok(Secret::new(bytes.trim_ascii())),
+                    Err(why) => Err(format!(
+                        "cannot read the token in {}: {why}",
+                        path.display()
+                    )),
+                }
             }))
         }
     })
 }
 
 impl Security {
-    /// Whether a key of Kafka's clients is about security.
-    #[must_use]
-    pub fn owns(key: &str) -> bool {
-        ["security.", "sasl.", "ssl."]
-            .iter()
-            .any(|it| key.starts_with(it))
-    }
-
-    /// From the text of a properties file for Java or kcat. Keys of other kinds are ignored.
+    /// From the text of a properties file for Java, librdkafka or Spring. Keys of other kinds are ignored.
     ///
     /// # Errors
     /// See [`Security::from_settings`].
     pub fn from_properties(text: &str) -> Result<Security, ClientError> {
-        let lines = parse_properties(text).map_err(ClientError::Usage)?;
-        Security::from_settings(&lines.into_iter().map(|it| (it.1, it.2)).collect())
+        let document = Document::parse(text, Role::Admin).map_err(ClientError::Usage)?;
+        let foreign = document.foreign.into_iter().flatten();
+        let entries = foreign
+            .filter(|it| Security::knows(&it.key))
+            .chain(document.entries);
+        Security::from_settings(&entries.map(|it| (it.key, it.value)).collect())
     }
 
     /// From keys and values. It reads the certificates that they name.
@@ -201,11 +175,9 @@ impl Security {
     }
 
     fn of(settings: &Settings) -> Result<Security, String> {
-        // A pasted file may have invisible characters before a key. Ignoring those keys would mean
-        // plaintext.
-        let mut ours = settings.iter().filter(|it| {
-            Security::owns(it.0.trim_start_matches(|it: char| !it.is_ascii_alphabetic()))
-        });
+        let mut ours = settings
+            .iter()
+            .filter(|(key, _)| Security::resembles(key) && !is_listed(HARMLESS, key));
         let name = match settings.get("security.protocol") {
             Some(name) => name,
             None if ours.clone().next().is_none() => "PLAINTEXT",
@@ -222,20 +194,21 @@ impl Security {
                 Protocol::ALLOWED
             )
         })?;
-        let tls = protocol.has_tls.then(|| tls_of(settings)).transpose()?;
-        let is_known = |key: &str, value: &str| {
-            KEYS.contains(&key)
-                || SECRET_KEYS.contains(&key)
-                || key == "ssl.endpoint.identification.algorithm"
-                    && value.eq_ignore_ascii_case("https")
+        let is_rejected = |key: &str, value: &str| {
+            let is_in_use = if key.starts_with("ssl.") {
+                protocol.has_tls
+            } else {
+                protocol.has_sasl
+            };
+            !Security::knows(key) || is_in_use && !value.is_empty() && is_listed(UNSUPPORTED, key)
         };
-        if let Some((key, _)) = ours.find(|it| !is_known(it.0, it.1)) {
+        if let Some((key, _)) = ours.find(|(key, value)| is_rejected(key, value)) {
             return Err(format!(
                 "{key:?} is not supported; docs/security.md lists the settings of clients"
             ));
         }
         Ok(Security {
-            tls,
+            tls: protocol.has_tls.then(|| tls_of(settings)).transpose()?,
             sasl: protocol.has_sasl.then(|| sasl_of(settings)).transpose()?,
         })
     }

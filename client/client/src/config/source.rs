@@ -1,0 +1,170 @@
+//! One file or list of settings, before it is applied.
+
+use std::path::Path;
+
+use super::keys::{self, Key, Scope};
+use crate::ClientError;
+use crate::file::{self, SETTINGS_BYTES_MAX};
+use crate::properties::{Document, Entry, Role};
+use crate::security::Security;
+
+/// Settings from one place. Its methods take a key under any of its names.
+#[derive(Clone)]
+pub struct Source {
+    /// Names the file in messages; empty for a list.
+    name: String,
+    pub(super) entries: Vec<Entry>,
+    is_spring: bool,
+    warns_of_unknown_keys: bool,
+}
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "Source({:?})", self.name)
+    }
+}
+
+/// Java's own encoding for properties is ISO 8859-1, which is hardly ever valid UTF-8.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    if encoding_rs::Encoding::for_bom(bytes).is_none() && str::from_utf8(bytes).is_err() {
+        return file::decode(encoding_rs::mem::decode_latin1(bytes).as_bytes());
+    }
+    file::decode(bytes)
+}
+
+impl Source {
+    /// Reads a properties file or a pipe of up to 1 MiB. `role` selects the section of a Spring file.
+    ///
+    /// # Errors
+    /// The file cannot be read, or see [`Source::parse`].
+    pub fn file(path: &Path, role: Role) -> Result<Source, ClientError> {
+        let name = path.display().to_string();
+        let bytes = file::read_bytes(path, SETTINGS_BYTES_MAX)
+            .map_err(|why| ClientError::Usage(format!("cannot read {name}: {why}")))?;
+        Source::parse(&name, &bytes, role)
+    }
+
+    /// From the contents of a file, in UTF-8, ISO 8859-1, or UTF-16 with a byte order mark.
+    ///
+    /// # Errors
+    /// The bytes are not text, or an escape or a placeholder cannot be resolved.
+    pub fn parse(name: &str, bytes: &[u8], role: Role) -> Result<Source, ClientError> {
+        let document = decode(bytes)
+            .and_then(|text| Document::parse(&text, role))
+            .map_err(|why| ClientError::Usage(format!("{name}: {why}")))?;
+        let is_kafkas = |it: &Entry| {
+            !matches!(keys::find(&it.key), Key::Unknown)
+                || keys::suggest(&it.key) == Some("security.protocol")
+        };
+        let is_spring = document.foreign.is_some();
+        let entries = document.foreign.into_iter().flatten().filter(is_kafkas);
+        let source = Source {
+            name: name.to_owned(),
+            entries: entries.chain(document.entries).collect(),
+            is_spring,
+            warns_of_unknown_keys: false,
+        };
+        let is_provided = |it: &&Entry| it.value.contains("${") && keys::is_applied(&it.key);
+        if let (Some(_), Some(entry)) = (
+            source.get("config.providers"),
+            source.entries.iter().find(is_provided),
+        ) {
+            let message = format!(
+                "{} needs Java's config.providers; write its value",
+                entry.key
+            );
+            return Err(ClientError::Usage(source.locate(entry, &message)));
+        }
+        Ok(source)
+    }
+
+    /// From keys and values without escapes, such as arguments. They are checked whatever the role is.
+    pub fn pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Source {
+        let entry = |(key, value): (String, String)| Entry {
+            line: None,
+            key,
+            value: value.trim().to_owned(),
+        };
+        Source {
+            name: String::new(),
+            entries: pairs.into_iter().map(entry).collect(),
+            is_spring: false,
+            warns_of_unknown_keys: false,
+        }
+    }
+
+    /// Makes an unknown key a warning instead of an error, unless it resembles a security setting.
+    #[must_use]
+    pub fn warning_of_unknown_keys(self) -> Source {
+        Source {
+            warns_of_unknown_keys: true,
+            ..self
+        }
+    }
+
+    /// The path of the file.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The last value of a key.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&str> {
+        let key = keys::first_name(key);
+        let entry = self
+            .entries
+            .iter()
+            .rfind(|it| keys::first_name(&it.key) == key)?;
+        Some(&entry.value)
+    }
+
+    /// Removes every value of a key.
+    pub fn remove(&mut self, key: &str) {
+        let key = keys::first_name(key);
+        self.entries.retain(|it| keys::first_name(&it.key) != key);
+    }
+
+    /// Whether this has settings for Spring, or others that only mean something to another client.
+    #[must_use]
+    pub fn is_for_another_client(&self) -> bool {
+        self.is_spring || self.entries.iter().any(|it| !keys::is_applied(&it.key))
+    }
+
+    /// The keys here that are applied to producers or consumers alone.
+    pub fn producer_and_consumer_keys(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().map(|it| &it.key[..]).filter(|key| {
+            keys::is_applied(key)
+                && matches!(keys::find(key), Key::General(row) if row.scope != Scope::All)
+        })
+    }
+
+    pub(super) fn locate(&self, entry: &Entry, message: &str) -> String {
+        match &self.name[..] {
+            "" => entry.locate(message),
+            name => format!("{name}: {}", entry.locate(message)),
+        }
+    }
+
+    /// Returns the warning about an unknown key, or the error.
+    pub(super) fn tolerate(&self, entry: &Entry) -> Result<String, ClientError> {
+        let (key, suggestion) = (entry.key.escape_debug(), keys::suggest(&entry.key));
+        let is_of_a_key = |it: char| it.is_ascii_lowercase() || matches!(it, '.' | '-' | '_');
+        let message = match suggestion {
+            Some(known) => format!("there is no setting {key}; did you mean {known}?"),
+            // A stray line may be a part of a password or of a private key.
+            None if entry.line.is_some()
+                && (entry.value.is_empty() || !entry.key.chars().all(is_of_a_key)) =>
+            {
+                "this is not a known setting; write KEY=VALUE, or begin a comment with #".to_owned()
+            }
+            None => format!("there is no setting {key}; remove it"),
+        };
+        let message = self.locate(entry, &message);
+        let is_security = Security::resembles(&entry.key) || suggestion.is_some_and(Security::owns);
+        if self.warns_of_unknown_keys && !is_security {
+            return Ok(message);
+        }
+        Err(ClientError::Usage(message))
+    }
+}
