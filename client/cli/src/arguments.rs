@@ -1,19 +1,18 @@
 //! Arguments that every command takes.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use highwater_client::ClientError;
-use highwater_client::driver::ClientSettings;
+use highwater_client::config::{Config, Role, Source};
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::producer::Acks;
 use highwater_client::security::Security;
 use highwater_wire::compression::Codec;
 
+use crate::output::warn;
 use crate::profile::Profiles;
-use crate::text_file;
 
 /// Where commands go when nothing names a broker.
 const DEFAULT_ADDRESS: &str = "127.0.0.1:9092";
@@ -30,7 +29,7 @@ pub struct Connect {
     /// The profile to connect with; `highwater profile list` shows them.
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
-    /// A properties file for Java or kcat with the TLS and SASL settings. Default:
+    /// A properties file for Java, librdkafka, kcat or Spring, with TLS, SASL and other settings. Default:
     /// $HIGHWATER_COMMAND_CONFIG, or that of the profile.
     #[arg(long, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
@@ -39,18 +38,14 @@ pub struct Connect {
 impl Connect {
     /// The address, and the settings of the file. A profile that is only the default gives its credentials
     /// to its own address alone.
-    pub(crate) fn resolve(&self) -> Result<(String, BTreeMap<String, String>), ClientError> {
+    pub(crate) fn resolve(&self, role: Role) -> Result<(String, Option<Source>), ClientError> {
         let variable = |name| {
             std::env::var(name)
                 .ok()
                 .filter(|value| !value.is_empty() && self.profile.is_none())
         };
-        let read = |path: &PathBuf| {
-            let lines = text_file::read_properties(path).map_err(ClientError::Usage)?;
-            Ok::<_, ClientError>(BTreeMap::from_iter(
-                lines.into_iter().map(|it| (it.1, it.2)),
-            ))
-        };
+        // Other programs share this file, and may have keys of their own in it.
+        let read = |path: &PathBuf| Source::file(path, role).map(Source::warning_of_unknown_keys);
         let file = self
             .command_config
             .clone()
@@ -59,7 +54,7 @@ impl Connect {
         let of_file = settings
             .as_ref()
             .filter(|_| self.profile.is_none())
-            .and_then(|it| it.get("bootstrap.servers").cloned());
+            .and_then(|it| it.get("bootstrap.servers").map(String::from));
         let address = self
             .bootstrap_server
             .clone()
@@ -72,14 +67,15 @@ impl Connect {
         };
         let profile = match (&address, self.profile.clone()) {
             (None, named) => find(named.or_else(|| variable("HIGHWATER_PROFILE")))?,
-            (Some(_), named) => named.and_then(|name| find(Some(name)).ok()?),
+            (Some(_), None) => None,
+            (Some(_), named) => find(named)?,
         };
         let settings = match (
             settings,
             profile.as_ref().and_then(|it| it.command_config.as_ref()),
         ) {
-            (None, Some(path)) => read(path)?,
-            (settings, _) => settings.unwrap_or_default(),
+            (None, Some(path)) if !path.as_os_str().is_empty() => Some(read(path)?),
+            (settings, _) => settings,
         };
         Ok((
             address
@@ -89,29 +85,46 @@ impl Connect {
         ))
     }
 
-    /// The address, and the TLS and SASL settings. It reads the file once, so that may be a pipe.
+    /// The address, and the TLS and SASL settings. It warns of the settings of producers and consumers,
+    /// for which the caller has flags. It reads the file once, so that may be a pipe.
     ///
     /// # Errors
     /// The profile does not exist, or the settings are invalid.
     pub fn target(&self) -> Result<(String, Security), ClientError> {
-        let (address, settings) = self.resolve()?;
-        Ok((address, Security::from_settings(&settings)?))
+        let (address, file) = self.resolve(Role::Admin)?;
+        let config = configure(Role::Admin, address, file.as_slice())?;
+        if let Some(file) = file {
+            let skipped = Vec::from_iter(file.producer_and_consumer_keys()).join(", ");
+            if !skipped.is_empty() {
+                warn(&format!(
+                    "{}: this command skips {skipped}; use its flags instead",
+                    file.name()
+                ));
+            }
+        }
+        Ok((config.bootstrap_servers, config.security))
     }
 
     /// # Errors
     /// No broker answers.
     pub async fn connect(&self) -> Result<Client, ClientError> {
-        let (address, security) = self.target()?;
-        connect(&address, client_settings(), security).await
+        let (address, file) = self.resolve(Role::Admin)?;
+        connect(&configure(Role::Admin, address, file.as_slice())?).await
     }
 }
 
-/// How commands behave as a client, unless they are told otherwise.
-pub(crate) fn client_settings() -> ClientSettings {
-    ClientSettings {
-        client_id: "highwater-cli".to_string(),
-        ..Default::default()
-    }
+/// Applies the sources to the defaults of commands, and prints the warnings.
+pub(crate) fn configure(
+    role: Role,
+    address: String,
+    sources: &[Source],
+) -> Result<Config, ClientError> {
+    let mut config = Config::new(role);
+    config.client.client_id = "highwater-cli".to_string();
+    let mut config = config.apply(sources)?;
+    config.bootstrap_servers = address;
+    config.warnings.iter().for_each(|it| warn(it));
+    Ok(config)
 }
 
 /// How to reach the cluster and how to print.
@@ -195,18 +208,16 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// A listener with SASL closes the connection of a client without it, which would look like a restart.
-pub(crate) async fn connect(
-    address: &str,
-    settings: ClientSettings,
-    security: Security,
-) -> Result<Client, ClientError> {
-    let has_login = security.sasl.is_some();
-    let mut connected = Client::connect_secure(address, settings, security).await;
+pub(crate) async fn connect(config: &Config) -> Result<Client, ClientError> {
+    let has_login = config.security.sasl.is_some();
+    let (settings, security) = (config.client.clone(), config.security.clone());
+    let mut connected = Client::connect_secure(&config.bootstrap_servers, settings, security).await;
     if let (Err(ClientError::Disconnected { reason, .. }), false) = (&mut connected, has_login) {
         reason.push_str(" (if it requires a login, pass --command-config)");
     }
     connected
 }
+
 #[cfg(test)]
 mod tests {
     use super::key_value;

@@ -35,7 +35,7 @@ pub enum ProfileCommand {
         /// Bootstrap brokers, separated by commas.
         #[arg(short, long, value_name = "HOST:PORT")]
         bootstrap_server: String,
-        /// A properties file with the TLS and SASL settings. The profile keeps its path.
+        /// A properties file with TLS, SASL and other settings. The profile keeps its path.
         #[arg(long, value_name = "FILE")]
         command_config: Option<PathBuf>,
         /// Use it from now on.
@@ -147,9 +147,19 @@ impl Profiles {
         };
         match self.profiles.get(&name) {
             Some(profile) => Ok(Some(profile.clone())),
-            None => Err(format!(
-                "there is no profile {name:?}; `highwater profile list` shows what exists"
-            )),
+            None => {
+                let distance = |known: &&String| strsim::damerau_levenshtein(known, &name);
+                let nearest = self
+                    .profiles
+                    .keys()
+                    .min_by_key(distance)
+                    .filter(|it| distance(it) <= 2);
+                let advice = nearest.map_or(
+                    "`highwater profile list` shows what exists".into(),
+                    |known| format!("did you mean {known:?}?"),
+                );
+                Err(format!("there is no profile {name:?}; {advice}"))
+            }
         }
     }
 

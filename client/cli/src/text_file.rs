@@ -1,27 +1,9 @@
 //! Small files that people write, as editors, shells and spreadsheets save them.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
-/// The largest file of settings.
-pub const SETTINGS_BYTES_MAX: u64 = 1 << 20;
-
-/// Reads a file or a pipe, but no more than `bytes_max`.
-///
-/// # Errors
-/// It cannot be read or is larger, as the end of a sentence about the file.
-pub fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes));
-    match read.map_err(|error| error.to_string())? as u64 > bytes_max {
-        true => Err(format!(
-            "it is larger than {} MiB; is it the right file?",
-            bytes_max >> 20
-        )),
-        false => Ok(bytes),
-    }
-}
+use highwater_client::file::decode;
+pub use highwater_client::file::{SETTINGS_BYTES_MAX, read_bytes};
 
 /// Reads a text in UTF-8, or in UTF-16 with a byte order mark. Its lines end with a line feed.
 ///
@@ -30,28 +12,6 @@ pub fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
 pub fn read(path: &Path, bytes_max: u64) -> Result<String, String> {
     let text = read_bytes(path, bytes_max).and_then(|bytes| decode(&bytes));
     text.map_err(|why| format!("cannot read {}: {why}", path.display()))
-}
-
-/// The line number, key and value of each setting in a file of Java properties.
-pub(crate) fn read_properties(path: &Path) -> Result<Vec<(usize, String, String)>, String> {
-    highwater_client::security::parse_properties(&read(path, SETTINGS_BYTES_MAX)?)
-        .map_err(|why| format!("{}: {why}", path.display()))
-}
-
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    // A byte order mark overrides the encoding.
-    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    match text
-        .lines()
-        .position(|line| line.contains(['\0', char::REPLACEMENT_CHARACTER]))
-    {
-        Some(at) => Err(format!(
-            "line {} is not valid text; save the file as UTF-8",
-            at + 1
-        )),
-        None => Ok(text),
-    }
 }
 
 #[cfg(test)]
