@@ -18,8 +18,6 @@ use crate::interrupt::LOOK_EVERY;
 use crate::names::Names;
 use crate::settings::Settings;
 
-const COMMIT_INTERVAL_MS: u64 = 1_000;
-
 pub(super) struct Member {
     consumer: GroupConsumer,
     exit_at_end: bool,
@@ -52,7 +50,6 @@ impl Member {
             }
         };
         let (membership, mut group) = (&arguments.membership, settings.group);
-        group.instance_id = membership.instance_id.clone().or(group.instance_id);
         if !membership.assignor.is_empty() {
             group.assignors = membership.assignor.iter().map(assignor_of).collect();
         }
@@ -73,7 +70,7 @@ impl Member {
             group,
             consumer: settings.consumer,
             start,
-            commit_interval_ms: Some(COMMIT_INTERVAL_MS),
+            commit_interval_ms: settings.commit_interval_ms,
         };
         let topics = Names::parse(&arguments.topics, arguments.syntax)?
             .topics(client)

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr, stdout};
 
 use highwater_client::calls::OffsetSpec;
+use highwater_client::config::Role;
 use highwater_client::consumer::Fetched;
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
@@ -69,7 +70,11 @@ pub(crate) async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError
     if arguments.topics.is_empty() {
         return Err(CommandError::Usage("name a topic to read".to_string()));
     }
-    let mut settings = arguments.settings.read()?;
+    let flags = [
+        ("group.id", &arguments.membership.group),
+        ("group.instance.id", &arguments.membership.instance_id),
+    ];
+    let mut settings = arguments.settings.read(Role::Consumer, &flags)?;
     let span = arguments.range.span();
     let from = span.from.unwrap_or(match settings.start {
         OffsetSpec::Beginning => Position::AfterFirst(0),
@@ -93,11 +98,8 @@ pub(crate) async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError
     if arguments.range.exit_at_end {
         consumer.max_wait_ms = WAIT_AT_END_MS;
     }
-    if let Some(group) = &arguments.membership.group {
-        settings.group.group.clone_from(group);
-    }
     let printer = Printer::new(&arguments.output, arguments.range.max_records)?;
-    let client = settings.connect().await?;
+    let client = crate::arguments::connect(&settings).await?;
     if settings.group.group.is_empty() {
         let mut assigned = Assigned::start(&client, arguments, settings, (from, span.to)).await?;
         if arguments.range.latest_per_key {

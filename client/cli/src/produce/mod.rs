@@ -14,6 +14,7 @@ use std::cell::RefCell;
 use std::io::{IsTerminal, Write, stderr, stdin};
 use std::rc::Rc;
 
+use highwater_client::config::Role;
 use highwater_client::driver::on_tokio::Client;
 
 pub use self::arguments::ProduceArguments;
@@ -38,17 +39,15 @@ pub(crate) async fn run(mut arguments: ProduceArguments) -> Result<(), CommandEr
     }
     let unnamed = || CommandError::Usage("name a topic to write to".to_string());
     let topic = arguments.topic.as_deref().ok_or_else(unnamed)?;
-    let mut settings = arguments.settings.read()?;
+    let flags = [("transactional.id", &arguments.delivery.transactional_id)];
+    let mut settings = arguments.settings.read(Role::Producer, &flags)?;
     arguments.delivery.apply(&mut settings.producer);
-    if let Some(id) = &arguments.delivery.transactional_id {
-        settings.transaction.id.clone_from(id);
-    }
     if arguments.input.keep_offsets && !settings.transaction.id.is_empty() {
         return Err(CommandError::Usage(
             "--keep-offsets cannot be used in a transaction".to_owned(),
         ));
     }
-    let client = settings.connect().await?;
+    let client = crate::arguments::connect(&settings).await?;
     client.topic_partitions(topic).await?;
 
     let deliveries = Rc::new(RefCell::new(Deliveries::new(reports_of(arguments))));
