@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use highwater_client::address::Address;
 use highwater_client::security::{Sasl, Security};
 use highwater_tls::pem::{Pem, authorities};
 use ureq::Agent;
@@ -11,6 +12,18 @@ use ureq::http::StatusCode;
 use ureq::tls::{Certificate, TlsConfig};
 
 const OPS_TIMEOUT: Duration = Duration::from_secs(2);
+const OPS_PORT: u16 = 9644;
+
+/// An operations endpoint as an argument. It keeps `http://` or `https://`, and gets the default port.
+pub(crate) fn ops_address(text: &str) -> Result<String, String> {
+    let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+    let address = Address::parse(rest.trim_end_matches('/'), OPS_PORT)?;
+    match &*scheme.to_ascii_lowercase() {
+        "" => Ok(address.to_string()),
+        scheme @ ("http" | "https") => Ok(format!("{scheme}://{address}")),
+        _ => Err("an operations endpoint has the scheme http:// or https://, or none".into()),
+    }
+}
 
 /// Trusts these CAs, or else those of the operating system, and follows no redirect.
 ///
@@ -80,8 +93,13 @@ impl OpsClient {
             .map_err(|error| error.to_string())
     }
 
-    /// The endpoint may lack TLS although the listener has it. It gets no credentials then.
+    /// The endpoint may lack TLS although the listener has it. It gets no credentials then. An address with
+    /// a scheme is tried with that scheme alone.
     pub fn get(&self, address: &str, path: &str) -> Result<(StatusCode, Vec<u8>), String> {
+        if let Some((scheme, _)) = address.split_once("://") {
+            let sasl = self.security.sasl.as_ref().filter(|_| scheme == "https");
+            return self.call(&format!("{address}{path}"), sasl);
+        }
         let open = || self.call(&format!("http://{address}{path}"), None);
         match self.security.tls {
             Some(_) => self
@@ -91,6 +109,20 @@ impl OpsClient {
                 )
                 .or_else(|why| open().or(Err(why))),
             None => open(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_gets_the_default_port_and_keeps_its_scheme() {
+        assert_eq!(ops_address("a").as_deref(), Ok("a:9644"));
+        assert_eq!(ops_address("HTTPS://a:1/").as_deref(), Ok("https://a:1"));
+        for wrong in ["SSL://a:1", "http://a:1/metrics", "9644"] {
+            assert!(ops_address(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -5,6 +5,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 
 use highwater_cli::text_file::{self, SETTINGS_BYTES_MAX};
+use highwater_client::address::{Address, BROKER_PORT};
+use highwater_client::file::expand_home;
+use highwater_meta::config::cluster::PEER_PORT;
 use highwater_meta::config::node::{LISTEN_ALLOWED, OPS_LISTEN_ALLOWED};
 use highwater_meta::config::{ConfigError, ConfigFile, NodeConfig};
 
@@ -14,7 +17,69 @@ use highwater_meta::config::{ConfigError, ConfigFile, NodeConfig};
 /// A file that cannot be read, or what [`NodeConfig::load`] refuses.
 pub fn load(file: Option<&Path>, sets: &[(String, String)]) -> Result<NodeConfig, ConfigError> {
     let file = file.map(read).transpose()?;
-    NodeConfig::load(file.as_ref(), variables(), sets)
+    of_layers(file.as_ref(), variables(), sets)
+}
+
+/// [`NodeConfig::load`], with the default port in a flag's `listen`, and with `~` in paths expanded.
+pub(crate) fn of_layers(
+    file: Option<&ConfigFile>,
+    environment: impl IntoIterator<Item = (String, String)>,
+    sets: &[(String, String)],
+) -> Result<NodeConfig, ConfigError> {
+    let sets = Vec::from_iter(sets.iter().map(|(key, value)| {
+        // An invalid address stays as it is, so that the check of its key rejects it.
+        let address = plain_address(value, BROKER_PORT)
+            .ok()
+            .filter(|_| key == "listen");
+        (key.clone(), address.unwrap_or_else(|| value.clone()))
+    }));
+    let mut config = NodeConfig::load(file, environment, &sets)?;
+    expand_paths(&mut config).map_err(ConfigError::new)?;
+    Ok(config)
+}
+
+fn expand_paths(config: &mut NodeConfig) -> Result<(), String> {
+    let expand = |path: &Path| expand_home(path).map_err(|why| format!("the path {path:?}: {why}"));
+    config.data_dir = expand(&config.data_dir)?;
+    let of_node = [
+        &mut config.tls_cert_file,
+        &mut config.tls_key_file,
+        &mut config.tls_ca_file,
+        &mut config.peer_cert_file,
+        &mut config.peer_key_file,
+        &mut config.peer_ca_file,
+        &mut config.peer_secret_file,
+        &mut config.oauth_keys,
+        &mut config.oauth_ca_file,
+        &mut config.first_user_file,
+        &mut config.audit_log_file,
+    ];
+    let listeners = config.listener.values_mut();
+    let of_listeners = listeners.flat_map(|it| {
+        [
+            &mut it.tls_cert_file,
+            &mut it.tls_key_file,
+            &mut it.tls_ca_file,
+        ]
+    });
+    for path in of_node.into_iter().chain(of_listeners) {
+        *path = expand(Path::new(path))?.to_string_lossy().into_owned();
+    }
+    Ok(())
+}
+
+/// An address in a flag, as `HOST:PORT`. No flag can turn on TLS or SASL, so their schemes are rejected.
+fn plain_address(text: &str, default_port: u16) -> Result<String, String> {
+    let address = Address::parse(text, default_port)?;
+    if address.protocol.is_some_and(|it| it.has_tls || it.has_sasl) {
+        return Err("security is set in the node's configuration; write HOST or HOST:PORT".into());
+    }
+    Ok(address.to_string())
+}
+
+/// Parses a flag with the address at which a node listens for other nodes.
+pub(crate) fn peer_address(text: &str) -> Result<String, String> {
+    plain_address(text, PEER_PORT)
 }
 
 fn read(path: &Path) -> Result<ConfigFile, ConfigError> {
@@ -30,7 +95,10 @@ fn read(path: &Path) -> Result<ConfigFile, ConfigError> {
             "configuration file {shown} cannot be read: {error}"
         ))
     })?;
-    ConfigFile::decode(path.to_owned(), bytes)
+    let mut file = ConfigFile::decode(path.to_owned(), bytes)?;
+    // TOML has no line that ends in CR alone.
+    file.text = file.text.replace("\r\n", "\n").replace('\r', "\n");
+    Ok(file)
 }
 
 /// The environment, without what is no text.
@@ -82,4 +150,17 @@ pub(crate) fn nearest_existing(data_dir: &Path) -> &Path {
         .ancestors()
         .find(|it| it.exists())
         .unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flag_for_the_listener_gets_the_default_port() {
+        for text in ["localhost", "PLAINTEXT://localhost"] {
+            let config = of_layers(None, [], &[("listen".into(), text.into())]).expect(text);
+            assert_eq!(config.listen, "localhost:9092");
+        }
+    }
 }
