@@ -28,6 +28,7 @@ pub mod node_actions;
 mod offsets;
 mod output;
 mod partition;
+mod paths;
 pub mod printable;
 mod produce;
 mod profile;
@@ -53,6 +54,7 @@ use highwater_client::driver::on_tokio;
 
 pub use cluster::{ClusterCommand, HELP_CLUSTER, RunningCluster};
 pub use output::{has_color, set_color};
+pub use paths::parse_arguments;
 pub use profile::add_profile;
 pub use scrub::ScrubArguments;
 pub use user::random_password;

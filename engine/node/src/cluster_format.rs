@@ -31,7 +31,7 @@ pub struct FormatArgs {
     #[arg(long, value_name = "ID")]
     node_id: i32,
     /// Where this node listens for other nodes, if it is not a voter.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::configuration::peer_address)]
     address: Option<String>,
     /// The same for all nodes of the cluster; `highwater cluster random-id` makes one.
     #[arg(long, value_name = "ID", value_parser = cluster_id, allow_hyphen_values = true)]
@@ -59,7 +59,7 @@ pub struct JoinArgs {
         value_parser = clap::value_parser!(i32).range(0..i64::from(NodeId::LIMIT)))]
     node_id: i32,
     /// Where this node listens for the others.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::configuration::peer_address)]
     address: String,
 }
 
@@ -68,15 +68,13 @@ fn voter(text: &str) -> Result<Voter, String> {
         || format!("{text:?} is not a voter; allowed is ID@HOST:PORT, as in 1@10.0.0.1:9093");
     let (id, address) = text.split_once('@').ok_or_else(wrong)?;
     let node_id: i32 = id.trim().parse().map_err(|_| wrong())?;
-    let port = address
-        .rsplit_once(':')
-        .and_then(|(_, port)| port.parse::<u16>().ok());
-    if !(0..NodeId::LIMIT).contains(&node_id) || port.is_none() {
+    let address = crate::configuration::peer_address(address).map_err(|_| wrong())?;
+    if !(0..NodeId::LIMIT).contains(&node_id) {
         return Err(wrong());
     }
     Ok(Voter {
         node_id,
-        address: address.trim().to_owned(),
+        address,
         disk: None,
     })
 }
@@ -103,9 +101,8 @@ fn check(voters: &[Voter], node_id: i32, address: Option<&str>) -> Result<(), St
     }
     let of_joiner = address.filter(|_| !ids.contains(&node_id));
     check_addresses(voters.iter().map(|it| &it.address[..]).chain(of_joiner))?;
-    let port = address.map(|it| it.rsplit_once(':').map(|(_, port)| port.parse::<u16>()));
-    match (ids.contains(&node_id), port) {
-        (true, None) | (false, Some(Some(Ok(_)))) => Ok(()),
+    match (ids.contains(&node_id), address) {
+        (true, None) | (false, Some(_)) => Ok(()),
         (true, Some(_)) => Err(format!(
             "--address is only for a node that is not a voter; node {node_id} listens at its \
              address in --voters"
@@ -114,7 +111,6 @@ fn check(voters: &[Voter], node_id: i32, address: Option<&str>) -> Result<(), St
             "node {node_id} is not one of the voters, {ids:?}; to join them, give --address \
              HOST:PORT, where it listens for other nodes"
         )),
-        (false, Some(_)) => Err("--address is not an address; allowed is HOST:PORT".to_owned()),
     }
 }
 
@@ -133,7 +129,7 @@ fn check_addresses<'a>(addresses: impl Iterator<Item = &'a str>) -> Result<(), S
             ip.map_or_else(|| host.to_ascii_lowercase(), |it| it.to_string()),
             port,
         );
-        if host.is_empty() || host == "*" || ip.is_some_and(|it| it.is_unspecified()) {
+        if ip.is_some_and(|it| it.is_unspecified()) {
             return Err(format!(
                 "{address:?} names no host; give the address at which other nodes reach the node"
             ));
@@ -329,7 +325,9 @@ mod tests {
         for wrong in [
             "",
             "1",
-            "1@host",
+            "1@SSL://host:1",
+            "1@:1",
+            "1@*:1",
             "1@host:port",
             "-1@host:1",
             "x@host:1",
@@ -343,14 +341,13 @@ mod tests {
         assert_eq!(check(&three, 4, Some("d:1")), Ok(()));
         let refused = |voters, node, address| check(voters, node, address).expect_err("refused");
         assert!(refused(&three, 4, None).contains("--address HOST:PORT"));
-        assert!(refused(&three, 4, Some("d")).contains("allowed is HOST:PORT"));
+        assert_eq!(voters("1@a")[0].address, "a:9093");
         assert!(refused(&three, 2, Some("b:1")).contains("its address in --voters"));
         for (text, why) in [
             ("1@a:1,2@A:1,3@b:1", "two nodes have"),
             ("1@[::1]:1,2@[0::1]:1,3@b:1", "two nodes have"),
             ("1@0.0.0.0:1", "names no host"),
             ("1@[::]:1", "names no host"),
-            ("1@:1", "names no host"),
             ("1@a:0", "port 0"),
         ] {
             assert!(

@@ -38,7 +38,7 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Where this node listens for other nodes from now on; by default where it did before.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::configuration::peer_address)]
     address: Option<String>,
     /// Do it, and accept the loss of acknowledged records. Without it nothing changes.
     #[arg(long, conflicts_with = "dry_run")]

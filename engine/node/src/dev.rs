@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use highwater_cli::arguments::key_value;
-use highwater_meta::config::NodeConfig;
 
 use crate::{logging, output, serve};
 
@@ -164,7 +163,7 @@ fn greeting(address: impl std::fmt::Display, data_dir: &Path) -> String {
 /// A start that failed, in a sentence with the remedy.
 pub fn run(args: &DevArgs) -> Result<(), String> {
     let throw_away = ThrowAway::within(&parent_of(args)?);
-    let config = NodeConfig::load(None, [], &args.pairs(&throw_away.0))
+    let config = crate::configuration::of_layers(None, [], &args.pairs(&throw_away.0))
         .map_err(|error| error.to_string())?;
     if config.data_dir != throw_away.0 {
         return Err(

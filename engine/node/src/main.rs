@@ -253,7 +253,7 @@ fn main() -> ExitCode {
     CompleteEnv::with_factory(completed)
         .var(COMPLETE_VARIABLE)
         .complete();
-    let cli = Cli::parse();
+    let cli: Cli = highwater_cli::parse_arguments();
     highwater_cli::set_color(cli.color);
     match cli.command {
         Command::Serve(args) => report(run_serve(&args)),

@@ -55,7 +55,7 @@ pub struct TopArguments {
     #[arg(long)]
     once: bool,
     /// The operations endpoint of a node, if its advertised address is unreachable; may be repeated.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::http::ops_address)]
     ops_address: Vec<String>,
     #[command(flatten)]
     common: Common,
