@@ -4,7 +4,9 @@
 //! endian) and the mark of this run, by which a consumer knows its own records. The rest is taken in
 //! turn from a few values made before the load starts.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 
 use highwater_base::prng::Prng;
 
@@ -59,6 +61,15 @@ impl std::fmt::Display for Payload {
     }
 }
 
+/// The first bytes of a file, which may have no end.
+fn read_start(path: &Path, bytes_max: usize) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    File::open(highwater_client::file::expand_home(path)?)
+        .and_then(|file| file.take(bytes_max.max(1) as u64).read_to_end(&mut bytes))
+        .map_err(|error| error.to_string())?;
+    Ok(bytes)
+}
+
 /// Makes values of one size.
 #[derive(Clone, Debug)]
 pub struct Values {
@@ -74,7 +85,7 @@ impl Values {
         let mut random = Prng::new(mark);
         let source = match payload {
             Payload::File(path) => {
-                let read = std::fs::read(path).map_err(|error| error.to_string());
+                let read = read_start(path, VALUES * bytes);
                 let whole = read.and_then(|whole| match whole.is_empty() {
                     true => Err("it is empty".to_string()),
                     false => Ok(whole),

@@ -112,6 +112,8 @@ fn bench(command: &BenchCommand) -> Result<Report, String> {
     Ok(report)
 }
 
+const BASELINE_BYTES_MAX: u64 = 256 << 20;
+
 fn read_baseline(path: &std::path::Path, plan: &Plan) -> Result<Box<Report>, String> {
     let file = if path.is_dir() {
         path.join("report.json")
@@ -121,7 +123,8 @@ fn read_baseline(path: &std::path::Path, plan: &Plan) -> Result<Box<Report>, Str
     let invalid = |why: &dyn std::fmt::Display| {
         format!("--baseline {file:?}: {why}; pass a report of the same workload")
     };
-    let text = std::fs::read_to_string(&file).map_err(|it| invalid(&it))?;
+    let text =
+        highwater_cli::text_file::read(&file, BASELINE_BYTES_MAX).map_err(|it| invalid(&it))?;
     let report: Report = serde_json::from_str(&text).map_err(|it| invalid(&it))?;
     let mut series = report.runs.iter().flat_map(|it| &it.series);
     match series.any(|it| plan.series().iter().any(|kind| kind.name() == it.name)) {
