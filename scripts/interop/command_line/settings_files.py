@@ -24,7 +24,8 @@ def a_setting_counts_in_every_place_and_the_nearest_wins(args: Namespace) -> Non
         shell.run("highwater topic create t && highwater produce t -m first")
         records = """printf '{"value":"aborted"}\\n{\\n'"""
         shell.run(f"! {records} | highwater produce t --json --transactional-id x")
-        (shell.directory / "c").write_bytes(b"# f\xfcr\risolation.level=READ_COMMITTED\rcheck.crcs=true\r")
+        latin_1 = b"# f\xfcr\risolation.level=READ_COMMITTED\rcheck.crcs=true\r"
+        (shell.directory / "c").write_bytes(latin_1)
         (shell.directory / "u").write_text("isolation.level=read_uncommitted\n")
         shell.run("highwater profile create p -b $HIGHWATER_BOOTSTRAP_SERVER --command-config=~/c")
         for flags in ("-F c", "--command-config c", "--profile p", "--command-config u -F c"):
@@ -38,7 +39,8 @@ def an_unknown_key_gets_a_suggestion(args: Namespace) -> None:
     with on_a_node(args) as (shell, _):
         shell.run("highwater topic create t && echo akcs=all > f")
         for flags, code in (("-F f", 2), ("-X akcs=all", 2), ("--command-config f", 0)):
-            assert "did you mean acks?" in shell.run(f"highwater produce t -m a {flags}", code)[1], flags
+            said = shell.run(f"highwater produce t -m a {flags}", code)[1]
+            assert "did you mean acks?" in said, (flags, said)
         for key in ("sasl.password", "ssl.key.password"):
             said = shell.run(f"highwater produce t -m a -X {key}=hunter", 2)[1]
             assert key in said and "hunter" not in said, said
@@ -48,10 +50,12 @@ def an_unknown_key_gets_a_suggestion(args: Namespace) -> None:
 def a_command_does_not_act_as_the_application_of_a_file(args: Namespace) -> None:
     with on_a_node(args) as (shell, _):
         shell.run("highwater topic create t")
-        for name, text in (("java", APPLICATION), ("spring", SPRING), ("plain", "group.id=billing\n")):
+        files = {"java": APPLICATION, "spring": SPRING, "plain": "group.id=billing\n"}
+        for name, text in files.items():
             (shell.directory / name).write_text(text)
         for flags in ("-F java", "-F spring", "--command-config java"):
-            assert "pass --transactional-id" in shell.run(f"highwater produce t -m a {flags}")[1], flags
+            said = shell.run(f"highwater produce t -m a {flags}")[1]
+            assert "pass --transactional-id" in said, (flags, said)
         for flags in ("-F java", "-F spring", "--command-config plain"):
             out, said = shell.run(f"highwater consume t -o :1 {flags}")
             assert out == "a\n" and "pass --group" in said, (flags, out, said)
@@ -69,9 +73,12 @@ def a_command_does_not_act_as_the_application_of_a_file(args: Namespace) -> None
 def a_scheme_is_understood_or_rejected(args: Namespace) -> None:
     with on_a_node(args) as (shell, broker):
         shell.run(f"highwater topic list -b PLAINTEXT://{broker.address}")
-        for scheme, words in (("SSL", "for TLS"), ("SASL_PLAINTEXT", "for SASL"), ("http", "scheme")):
-            assert words in shell.run(f"highwater topic list -b {scheme}://{broker.address}", 2)[1], scheme
-        shell.run("highwater serve --data-dir d --listen SSL://127.0.0.1:0", 1)
+        reasons = {"SSL": "asks for TLS", "SASL_PLAINTEXT": "asks for SASL", "http": "scheme"}
+        for scheme, words in reasons.items():
+            said = shell.run(f"highwater topic list -b {scheme}://{broker.address}", 2)[1]
+            assert words in said, said
+        said = shell.run("highwater serve --data-dir d --listen SSL://127.0.0.1:0", 1)[1]
+        assert "allowed is HOST:PORT" in said, said
 
 
 @check
