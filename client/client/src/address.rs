@@ -20,8 +20,8 @@ pub struct Address {
 }
 
 fn is_ipv6(host: &str) -> bool {
-    let without_zone = host.split_once('%').map_or(host, |(address, _)| address);
-    without_zone.parse::<Ipv6Addr>().is_ok()
+    let (address, zone) = host.split_once('%').unwrap_or((host, "0"));
+    address.parse::<Ipv6Addr>().is_ok() && is_name(zone)
 }
 
 fn is_name(host: &str) -> bool {
