@@ -58,9 +58,9 @@ pub struct ConsumeArguments {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Start and end")]
 pub(super) struct RangeArguments {
-    /// Where to start in each partition: beginning, end, an offset, -N (the last N), +N (after the first
-    /// N), or @WHEN. FROM:TO also stops before TO; either may be omitted. kcat's s@MS and e@MS are
-    /// accepted too.
+    /// Where to start in each partition: beginning, end, an offset, -N (N offsets before the end), +N (N
+    /// after the beginning), or @WHEN. FROM:TO also stops before TO; either may be omitted. kcat's s@MS and
+    /// e@MS are accepted too.
     #[arg(
         short,
         long,
@@ -72,8 +72,8 @@ pub(super) struct RangeArguments {
     /// Start at the oldest record instead of the end.
     #[arg(long, group = "start")]
     pub from_beginning: bool,
-    /// Start at the first record of this time or later: milliseconds since 1970, a date and time in UTC
-    /// like 2026-01-01T12:30:00Z, or how long ago like 15m (s, m, h, d).
+    /// Start at the first record of this time or later: a Unix time in seconds or milliseconds, a date and
+    /// time like 2026-01-01T12:30:00Z, or how long ago like 15m (s, m, h, d).
     #[arg(
         long,
         visible_alias = "timestamp",
@@ -81,7 +81,8 @@ pub(super) struct RangeArguments {
         value_name = "WHEN"
     )]
     pub from_timestamp: Option<Moment>,
-    /// The last N records of each partition; then it ends, unless --follow is given.
+    /// The last N records of each partition; then it ends, unless --follow is given. Transaction markers
+    /// and compacted records do not count, nor do aborted records with read_committed.
     #[arg(long, group = "start", value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     pub tail: Option<i64>,
     /// Stop before this position. Without a start it reads from the beginning.
@@ -187,7 +188,10 @@ impl RangeArguments {
         let from = from
             .or(self.from_beginning.then_some(Position::AfterFirst(0)))
             .or(self.from_timestamp.map(Position::Time))
-            .or(self.tail.map(Position::Last));
+            .or(self.tail.map(|count| match count {
+                0 => Position::Last(0),
+                _ => Position::Tail(count),
+            }));
         let to = self.offset.iter().rev().find_map(|span| span.to);
         let tail_ends = self.tail.is_some() && !self.follow || self.latest_per_key;
         let to = self.until.or(to).or(tail_ends.then_some(Position::Last(0)));

@@ -15,6 +15,7 @@ use highwater_client::group::TopicPartition;
 
 use super::arguments::ConsumeArguments;
 use super::position::Position;
+use super::tail::Tails;
 use super::{Polled, Reader};
 use crate::CommandError;
 use crate::interrupt::LOOK_EVERY;
@@ -32,6 +33,7 @@ pub(super) struct Assigned<'a> {
     consumer: ConsumerHandle,
     arguments: &'a ConsumeArguments,
     names: Names,
+    tails: Tails,
     /// The partitions that are read, each with its end offset where that is known.
     reading: BTreeMap<TopicPartition, Option<i64>>,
     /// The partitions that were read up to their end offset.
@@ -42,7 +44,7 @@ pub(super) struct Assigned<'a> {
     discover_at_ns: u64,
 }
 
-/// The offset of a position in each partition of a topic; `None` for a time, which is no matter of offsets.
+/// The offset of a position in each partition of a topic; `None` if records have to be read for it.
 async fn offsets_of(
     client: &Client,
     topic: &str,
@@ -50,7 +52,7 @@ async fn offsets_of(
     position: Position,
 ) -> Result<Option<Vec<i64>>, ClientError> {
     let (count, from_end) = match position {
-        Position::Time(_) => return Ok(None),
+        Position::Time(_) | Position::Tail(_) => return Ok(None),
         Position::Offset(offset) => return Ok(Some(vec![offset; partitions.len()])),
         Position::AfterFirst(count) => (count, false),
         Position::Last(count) => (count, true),
@@ -72,6 +74,11 @@ impl<'a> Assigned<'a> {
     ) -> Result<Assigned<'a>, CommandError> {
         let mut assigned = Assigned {
             client,
+            tails: Tails {
+                settings: settings.consumer.clone(),
+                isolation: settings.isolation,
+                timeout: arguments.range.timeout,
+            },
             consumer: ConsumerHandle::idle(client, settings.consumer)
                 .with_isolation(settings.isolation),
             arguments,
@@ -105,7 +112,13 @@ impl<'a> Assigned<'a> {
         let client = self.client;
         let mut partitions = chosen_partitions(client, topic, &self.arguments.partitions).await?;
         partitions.retain(|it| !self.reading.contains_key(&TopicPartition::new(topic, *it)));
+        let mut tail_ends = None;
         let starts: Vec<Start> = match from {
+            Position::Tail(count) => {
+                let tails = self.tails.find(client, topic, &partitions, count).await?;
+                tail_ends = Some(tails.iter().map(|tail| tail.end).collect());
+                tails.iter().map(|tail| Start::Offset(tail.start)).collect()
+            }
             Position::AfterFirst(0) => vec![Start::At(OffsetSpec::Beginning); partitions.len()],
             Position::Last(0) => vec![Start::At(OffsetSpec::End); partitions.len()],
             Position::Time(moment) => {
@@ -118,6 +131,8 @@ impl<'a> Assigned<'a> {
             }
         };
         let ends = match to {
+            // Records that have come since the tail was counted are not part of it.
+            Some(Position::Last(0)) if tail_ends.is_some() => tail_ends,
             Some(to) => offsets_of(client, topic, &partitions, to).await?,
             None => None,
         };

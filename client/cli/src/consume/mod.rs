@@ -10,6 +10,7 @@ mod latest;
 mod member;
 mod position;
 mod printer;
+mod tail;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr, stdout};

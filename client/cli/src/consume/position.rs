@@ -13,8 +13,10 @@ pub(super) enum Position {
     Offset(i64),
     /// Behind so many of the oldest records: 0 is the beginning.
     AfterFirst(i64),
-    /// In front of so many of the newest records: 0 is the end, as it is when the command starts.
+    /// So many offsets before the end, as that is when the command starts.
     Last(i64),
+    /// Before so many of the newest records, at least one. Offsets without a record do not count.
+    Tail(i64),
     /// In front of the first record of this time or a later one.
     Time(Moment),
 }
