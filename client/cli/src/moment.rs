@@ -52,16 +52,22 @@ pub(crate) fn ago(text: &str) -> Result<Moment, String> {
     }
 }
 
+/// Digits, perhaps with a fraction.
 fn is_number(text: &str) -> bool {
-    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+    let are_digits =
+        |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    text.splitn(2, '.').all(are_digits)
 }
 
 /// From 2001 to 2286, a Unix time has ten digits in seconds, and three more for each finer unit. Any other
-/// number is in milliseconds, Kafka's unit.
-fn unix_time_ms(digits: &str) -> Option<i64> {
-    let number: i64 = digits.parse().ok()?;
+/// number is in milliseconds, Kafka's unit. Only seconds and milliseconds of those years have a fraction.
+fn unix_time_ms(text: &str) -> Option<i64> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let number: i64 = whole.parse().ok()?;
     Some(match number.checked_ilog10().map(|log| log + 1) {
-        Some(10) => number * 1_000,
+        Some(10) => number * 1_000 + format!("{fraction:0<3.3}").parse::<i64>().ok()?,
+        Some(13) => number,
+        _ if !fraction.is_empty() => return None,
         Some(16) => number / 1_000,
         Some(19) => number / 1_000_000,
         _ => number,
@@ -108,6 +114,9 @@ mod tests {
             ("2024-02-29T12:30", 1_709_209_800_000),
             ("2000-03-01", 951_868_800_000),
             ("1767225601", 1_767_225_601_000),
+            ("1767225601.5", 1_767_225_601_500),
+            ("1767225601.007123", 1_767_225_601_007),
+            ("1767225601007.0", 1_767_225_601_007),
             ("1767225601007000", 1_767_225_601_007),
             ("1767225601007000000", 1_767_225_601_007),
             ("2026-01-01T01:00:01+01:00", 1_767_225_601_000),
@@ -137,6 +146,8 @@ mod tests {
             "",
             "m",
             "-5m",
+            "1.5",
+            "1767225601.",
             "15",
             "yesterday",
             "1mo",

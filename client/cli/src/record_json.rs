@@ -1,28 +1,39 @@
-//! Records as JSON, one object per line: what `consume --json` prints and `produce --json` takes.
+//! Records as JSON objects: what `consume --json` prints and `produce --json` takes.
 //!
 //! Text stands as `NAME`, bytes that are no text as `NAME_base64`, so that nothing is lost. A key or value
-//! that is an object, a list, a number or a boolean is stored as it was written.
+//! that is an object, a list, a number or a boolean is stored as it was written. The objects that
+//! `kcat -J` and `rpk topic consume` print are read too.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use highwater_client::FetchedRecord;
 use highwater_client::consumer::Fetched;
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
+use crate::moment::Moment;
+
 /// The members of an object, each as it was written.
 type Members<'a> = BTreeMap<String, &'a RawValue>;
+type Header = (String, Option<Vec<u8>>);
+
+/// The members of an object in their order, with those that have the same name.
+struct Pairs<'a>(Vec<(String, &'a RawValue)>);
 
 /// A record read from JSON, to be produced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct JsonRecord {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
-    pub headers: Vec<(String, Option<Vec<u8>>)>,
-    pub timestamp: Option<i64>,
+    pub headers: Vec<Header>,
+    pub timestamp: Option<Moment>,
     pub partition: Option<i32>,
+    /// The object is rpk's and has no value, so the record was a tombstone or its value was empty.
+    pub is_value_omitted: bool,
 }
 
 /// The object of a fetched record.
@@ -55,45 +66,176 @@ fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) 
     };
 }
 
-/// Reads a line. Topic and offset are where a record was, not where it goes.
-pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, String> {
+/// The error for bytes that are no JSON object. Its position counts from the start of the object.
+pub(crate) fn no_object(error: &serde_json::Error) -> String {
+    format!("no JSON object ({error} of the record); write {{\"key\": \"k\", \"value\": \"v\"}}")
+}
+
+/// Reads one object.
+pub(crate) fn parse(bytes: &[u8]) -> Result<JsonRecord, String> {
     // Editors on Windows begin a file with a byte order mark (RFC 8259, section 8.1).
-    let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
-    let mut object: Members<'_> = serde_json::from_slice(line).map_err(|error| {
-        format!(
-            "no JSON object ({error}); each line is one, like {{\"key\": \"k\", \"value\": \"v\"}}"
-        )
-    })?;
-    for place in ["topic", "offset"] {
-        object.remove(place);
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    match std::str::from_utf8(bytes) {
+        Ok(text) => record_of(serde_json::from_str(text).map_err(|it| no_object(&it))?),
+        Err(_) => parse_binary(bytes).ok_or_else(|| {
+            "invalid UTF-8; save the input as UTF-8, and put binary data into value_base64"
+                .to_owned()
+        }),
     }
+}
+
+/// kcat copies any bytes into its strings. Each is read as the character of that number, and turned back.
+fn parse_binary(bytes: &[u8]) -> Option<JsonRecord> {
+    let text = String::from_iter(bytes.iter().copied().map(char::from));
+    let object: Members<'_> = serde_json::from_str(&text).ok()?;
+    let mut record = record_of(Some(object).filter(|it| it.contains_key("payload"))?).ok()?;
+    let narrow = |text: &str| {
+        text.chars()
+            .map(|it| u8::try_from(it).ok())
+            .collect::<Option<Vec<u8>>>()
+    };
+    let mut values = vec![&mut record.key, &mut record.value];
+    for (name, value) in &mut record.headers {
+        *name = String::from_utf8(narrow(name)?).ok()?;
+        values.push(value);
+    }
+    for value in values.into_iter().flatten() {
+        *value = narrow(std::str::from_utf8(value).ok()?)?;
+    }
+    Some(record)
+}
+
+fn record_of(mut object: Members<'_>) -> Result<JsonRecord, String> {
+    // These say where a consumer has found the record, not where it goes.
+    let [topic, offset, broker, _] =
+        ["topic", "offset", "broker", "tstype"].map(|it| object.remove(it));
+    let is_printed = topic.is_some() && offset.is_some();
+    rename(&mut object, "payload", "value")?;
+    rename(&mut object, "ts", "timestamp")?;
+    if object.contains_key("value_size") {
+        return Err(
+            "rpk has printed only the size of the value; run it without meta-only".to_owned(),
+        );
+    }
+    // A value that was filtered out of the output of `consume` or kcat must not become a tombstone.
+    let are_ours = |headers: &str| headers == "[]" || headers.contains("\"name\":");
+    let may_be_of_rpk = is_printed
+        && broker.is_none()
+        && !object.get("headers").is_some_and(|it| are_ours(it.get()));
     let key = take_bytes(&mut object, "key")?.flatten();
     let value = take_bytes(&mut object, "value")?;
-    let timestamp: Option<i64> = take(&mut object, "timestamp", "whole number")?;
+    let timestamp = object
+        .remove("timestamp")
+        .map_or(Ok(None), |it| moment_of(it, is_printed))?;
     let partition = take(&mut object, "partition", "whole number")?;
-    let headers: Option<Vec<Members<'_>>> = take(&mut object, "headers", "list of objects")?;
-    let headers = headers.into_iter().flatten().map(parse_header);
-    let headers = headers.collect::<Result<_, String>>()?;
+    let headers = object
+        .remove("headers")
+        .map_or(Ok(Vec::new()), headers_of)?;
     nothing_left(&object)?;
+    if value.is_none() && !may_be_of_rpk {
+        return Err("no \"value\"; a record without one has \"value\": null".to_owned());
+    }
     Ok(JsonRecord {
         key,
-        value: value.ok_or("no \"value\"; a record without one has \"value\": null")?,
+        is_value_omitted: value.is_none(),
+        value: value.flatten(),
         headers,
-        // -1 is how a record without a time is printed.
-        timestamp: timestamp.filter(|timestamp| *timestamp >= 0),
+        timestamp,
         partition,
     })
 }
 
-fn parse_header(mut object: Members<'_>) -> Result<(String, Option<Vec<u8>>), String> {
+/// Gives a member of another tool our name.
+fn rename(object: &mut Members<'_>, theirs: &str, ours: &str) -> Result<(), String> {
+    match object
+        .remove(theirs)
+        .and_then(|it| object.insert(ours.to_owned(), it))
+    {
+        Some(_) => Err(format!("both {ours:?} and {theirs:?}")),
+        None => Ok(()),
+    }
+}
+
+/// A time as in a flag. But a number that a consumer has printed is in milliseconds, whatever its size.
+fn moment_of(written: &RawValue, is_printed: bool) -> Result<Option<Moment>, String> {
+    let text = written.get();
+    let moment = match text.parse::<i64>() {
+        // -1 is how a record without a time is printed.
+        Ok(..0) => return Ok(None),
+        Ok(wall_ms) if is_printed => Ok(Moment::Absolute { wall_ms }),
+        _ if text == "null" => return Ok(None),
+        _ => serde_json::from_str::<String>(text)
+            .as_deref()
+            .unwrap_or(text)
+            .parse(),
+    };
+    moment
+        .map(Some)
+        .map_err(|why| format!("\"timestamp\" is {text:.40}: {why}"))
+}
+
+/// A list of objects. kcat prints names and values in turn, or an object with the values of each name.
+fn headers_of(written: &RawValue) -> Result<Vec<Header>, String> {
+    let (text, mut headers) = (written.get(), Vec::new());
+    if text.starts_with('{') {
+        let Pairs(pairs) = serde_json::from_str(text).map_err(|it| no_object(&it))?;
+        for (name, values) in pairs {
+            for value in serde_json::from_str(values.get()).unwrap_or_else(|_| vec![values]) {
+                headers.push((name.clone(), bytes_of(&name, value)?));
+            }
+        }
+        return Ok(headers);
+    }
+    let wrong =
+        |_| "\"headers\" is not a list like [{\"name\": \"n\", \"value\": \"v\"}]".to_owned();
+    let list: Option<Vec<&RawValue>> = serde_json::from_str(text).map_err(wrong)?;
+    let mut items = list.into_iter().flatten();
+    while let Some(item) = items.next() {
+        if item.get().starts_with('{') {
+            headers.push(header_of(serde_json::from_str(item.get()).map_err(wrong)?)?);
+            continue;
+        }
+        let name: String = serde_json::from_str(item.get()).map_err(wrong)?;
+        let value = items
+            .next()
+            .ok_or_else(|| format!("the header {name:?} has no value"))?;
+        let value = bytes_of(&name, value)?;
+        headers.push((name, value));
+    }
+    Ok(headers)
+}
+
+fn header_of(mut object: Members<'_>) -> Result<Header, String> {
+    rename(&mut object, "key", "name")?;
     let name = take(&mut object, "name", "string")?.ok_or("a header without a \"name\"")?;
     let value = take_bytes(&mut object, "value")?.flatten();
     nothing_left(&object)?;
     Ok((name, value))
 }
 
+impl<'a> Deserialize<'a> for Pairs<'a> {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Pairs(Vec::new()))
+    }
+}
+
+impl<'a> Visitor<'a> for Pairs<'a> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'a>>(mut self, mut map: M) -> Result<Self, M::Error> {
+        while let Some(pair) = map.next_entry()? {
+            self.0.push(pair);
+        }
+        Ok(self)
+    }
+}
+
 /// A member that has to be a `kind`; `None` when it is absent or null.
-fn take<'a, T: serde::Deserialize<'a>>(
+fn take<'a, T: Deserialize<'a>>(
     object: &mut Members<'a>,
     name: &str,
     kind: &str,
@@ -106,22 +248,27 @@ fn take<'a, T: serde::Deserialize<'a>>(
 fn take_bytes(object: &mut Members<'_>, name: &str) -> Result<Option<Option<Vec<u8>>>, String> {
     let encoded_name = format!("{name}_base64");
     let encoded: Option<String> = take(object, &encoded_name, "text")?;
-    let bytes = match (object.remove(name).map(RawValue::get), encoded) {
-        (None, None) => return Ok(None),
-        (Some("null"), None) => return Ok(Some(None)),
-        (Some(_), Some(_)) => return Err(format!("both {name:?} and {encoded_name:?}")),
-        (None, Some(text)) => {
-            let decoded = STANDARD.decode(text);
-            decoded.map_err(|_| format!("{encoded_name:?} is not padded base64"))?
-        }
-        (Some(quoted), None) if quoted.starts_with('"') => {
-            let text = serde_json::from_str::<String>(quoted);
-            text.map_err(|error| format!("{name:?} is not a string: {error}"))?
-                .into_bytes()
-        }
-        (Some(written), None) => written.as_bytes().to_vec(),
-    };
-    Ok(Some(Some(bytes)))
+    match (object.remove(name), encoded) {
+        (None, None) => Ok(None),
+        (Some(_), Some(_)) => Err(format!("both {name:?} and {encoded_name:?}")),
+        (Some(written), None) => bytes_of(name, written).map(Some),
+        (None, Some(text)) => match STANDARD.decode(text) {
+            Ok(bytes) => Ok(Some(Some(bytes))),
+            Err(_) => Err(format!("{encoded_name:?} is not padded base64")),
+        },
+    }
+}
+
+/// `None` for null.
+fn bytes_of(name: &str, written: &RawValue) -> Result<Option<Vec<u8>>, String> {
+    match written.get() {
+        "null" => Ok(None),
+        quoted if quoted.starts_with('"') => match serde_json::from_str::<String>(quoted) {
+            Ok(text) => Ok(Some(text.into_bytes())),
+            Err(error) => Err(format!("{name:?} is not a string: {error}")),
+        },
+        other => Ok(Some(other.as_bytes().to_vec())),
+    }
 }
 
 /// A misspelt name must not lose what it stands for.
@@ -175,10 +322,110 @@ mod tests {
             key: record.key,
             value: record.value,
             headers: record.headers,
-            timestamp: Some(9),
+            timestamp: Some(Moment::Absolute { wall_ms: 9 }),
             partition: Some(1),
+            is_value_omitted: false,
         };
         assert_eq!(parsed, expected);
+    }
+
+    fn printed_record(value: Option<&[u8]>, headers: &[(&str, Option<&str>)]) -> JsonRecord {
+        let header =
+            |&(name, value): &(&str, Option<&str>)| (name.to_owned(), value.map(Vec::from));
+        JsonRecord {
+            key: Some(b"k".to_vec()),
+            value: value.map(Vec::from),
+            headers: headers.iter().map(header).collect(),
+            timestamp: Some(Moment::Absolute {
+                wall_ms: 1_767_225_601_007,
+            }),
+            partition: Some(2),
+            is_value_omitted: false,
+        }
+    }
+
+    #[test]
+    fn the_objects_of_kcat_are_read_with_their_binary_data() {
+        let kcat = |headers: &str, payload: &[u8]| {
+            let start =
+                r#"{"topic":"t","partition":2,"offset":7,"tstype":"create","ts":1767225601007"#;
+            let middle = format!(r#","broker":1,{headers}"key":"k","payload":"#);
+            parse(&[start.as_bytes(), middle.as_bytes(), payload, b"}"].concat())
+        };
+        let headers = [("z", Some("ä")), ("z", None), ("a", Some(""))];
+        for written in [
+            r#""headers":["z","ä","z",null,"a",""],"#,
+            r#""headers":{"z":["ä",null],"a":[""]},"#,
+            r#""headers":{"z":"ä","z":null,"a":""},"#,
+        ] {
+            let text = printed_record(Some(b"v"), &headers);
+            assert_eq!(kcat(written, b"\"v\""), Ok(text), "{written}");
+            let binary = printed_record(Some(b"\0\xff\xc3\xa4"), &headers);
+            assert_eq!(
+                kcat(written, b"\"\\u0000\xff\xc3\xa4\""),
+                Ok(binary),
+                "{written}"
+            );
+        }
+        assert_eq!(kcat("", b"null"), Ok(printed_record(None, &[])));
+        let error = parse(b"{\"value\": \"\xe4\"}").expect_err("it is not kcat's");
+        assert!(error.contains("UTF-8"), "{error}");
+    }
+
+    #[test]
+    fn the_objects_of_rpk_are_read_with_their_tombstones() {
+        let rpk = |middle: &str| {
+            let end = r#""timestamp":1767225601007,"partition":2,"offset":7}"#;
+            parse(format!(r#"{{"topic":"t","key":"k",{middle}{end}"#).as_bytes())
+        };
+        let whole = rpk(r#""value":"v","headers":[{"key":"h","value":"x"}],"#);
+        assert_eq!(whole, Ok(printed_record(Some(b"v"), &[("h", Some("x"))])));
+        let tombstone = JsonRecord {
+            is_value_omitted: true,
+            ..printed_record(None, &[])
+        };
+        assert_eq!(rpk(""), Ok(tombstone));
+    }
+
+    #[test]
+    fn a_timestamp_means_the_same_as_in_a_flag() {
+        let timestamp = |members: &str| {
+            let parsed = parse(format!(r#"{{"value": "v", {members}}}"#).as_bytes());
+            parsed.expect(members).timestamp
+        };
+        for text in [
+            "1767225601",
+            "1767225601.25",
+            "1767225601007",
+            "1767225601007000",
+            "5",
+        ] {
+            assert_eq!(
+                timestamp(&format!(r#""timestamp": {text}"#)),
+                text.parse().ok()
+            );
+            assert_eq!(
+                timestamp(&format!(r#""timestamp": "{text}""#)),
+                text.parse().ok()
+            );
+        }
+        let new_year = Some(Moment::Absolute {
+            wall_ms: 1_767_225_600_000,
+        });
+        assert_eq!(timestamp(r#""timestamp": 1767225600"#), new_year);
+        assert_eq!(
+            timestamp(r#""timestamp": "2026-01-01T01:00:00+01:00""#),
+            new_year
+        );
+        assert_eq!(timestamp(r#""timestamp": -1"#), None);
+        let copied = timestamp(r#""topic": "t", "offset": 0, "timestamp": 1767225600"#);
+        assert_eq!(
+            copied,
+            Some(Moment::Absolute {
+                wall_ms: 1_767_225_600
+            }),
+            "a copy is exact"
+        );
     }
 
     #[test]
@@ -197,9 +444,35 @@ mod tests {
             (r#"{"valu": "v"}"#, "unknown name \"valu\""),
             (r#"{"value": "v", "value_base64": "Zg=="}"#, "both"),
             (r#"{"value_base64": "Zg"}"#, "not padded base64"),
-            (r#"{"value": "v", "headers": {"a": "b"}}"#, "not a list"),
+            (r#"{"value": "v", "headers": "a=b"}"#, "not a list"),
+            (
+                r#"{"value": "v", "headers": ["a", "b", "c"]}"#,
+                "\"c\" has no value",
+            ),
+            (r#"{"value": "v", "payload": "p"}"#, "both"),
+            (
+                r#"{"topic": "t", "offset": 0, "broker": 1}"#,
+                "no \"value\"",
+            ),
+            (
+                r#"{"topic": "t", "offset": 0, "headers": [{"name": "h"}]}"#,
+                "no \"value\"",
+            ),
+            (r#"{"value": "v", "ts": 1, "timestamp": 2}"#, "both"),
+            (
+                r#"{"payload": {}, "value_schema_id": 7}"#,
+                "value_schema_id",
+            ),
+            (
+                r#"{"topic": "t", "value_size": 3, "timestamp": 1, "offset": 0}"#,
+                "only the size",
+            ),
+            (
+                r#"{"topic": "t", "headers": [], "timestamp": 1, "offset": 0}"#,
+                "\"value\": null",
+            ),
             (r#"{"value": "v", "headers": [{"value": "b"}]}"#, "\"name\""),
-            (r#"{"value": "v", "timestamp": "now"}"#, "whole number"),
+            (r#"{"value": "v", "timestamp": "now"}"#, "invalid time"),
         ] {
             let error = parse(line.as_bytes()).expect_err(line);
             assert!(error.contains(why), "{line}: {error}");

@@ -19,10 +19,11 @@ use crate::settings::SettingArguments;
   highwater produce pictures a.png b.png --header kind=png    each file is one record
   zcat big.gz | highwater produce archive --compression zstd
 
-With --json a line is an object as `highwater consume --json` prints it:
+With --json each record is an object, as `highwater consume --json` or --pretty prints it:
   {"key": "customer7", "value": {"paid": true}, "headers": [{"name": "source", "value": "shop"}]}
 Only value is required; null is a tombstone. key_base64 and value_base64 hold binary data;
 timestamp and partition are honored. If the topic lacks that partition, the key selects one.
+The output of `kcat -J` and of `rpk topic consume` is read too.
 
 The command exits when every record is acknowledged. Without a terminal it prints only warnings and
 errors. After Ctrl-C it delivers what it has read and exits with 130."#)]
@@ -71,7 +72,8 @@ pub(super) struct InputArguments {
     /// client may use it meanwhile.
     #[arg(long, requires = "raw")]
     pub keep_offsets: bool,
-    /// Each line is a JSON object with key, value, headers, timestamp and partition; reports are JSON too.
+    /// Each record is a JSON object with key, value, headers, timestamp and partition; reports are JSON
+    /// too.
     #[arg(short = 'J', long, conflicts_with = "key_separator")]
     pub json: bool,
     /// With --json: ignore each object's partition and partition by key.
@@ -101,8 +103,8 @@ pub(super) struct RecordArguments {
     /// Send everything to this partition instead of choosing by key.
     #[arg(short, long, value_name = "P", value_parser = clap::value_parser!(i32).range(0..))]
     pub partition: Option<i32>,
-    /// Time of every record that has none of its own: milliseconds since 1970, 2026-01-01T12:30:00Z, or how
-    /// long ago like 15m.
+    /// Time of every record that has none of its own: a Unix time in seconds or milliseconds,
+    /// 2026-01-01T12:30:00Z, or how long ago like 15m.
     #[arg(long, value_name = "WHEN")]
     pub timestamp: Option<Moment>,
     /// An empty value is sent as null, a tombstone.

@@ -6,6 +6,7 @@
 mod arguments;
 mod deliveries;
 mod input;
+mod json_stream;
 mod kept_offsets;
 mod sender;
 mod writer;

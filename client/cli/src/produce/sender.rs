@@ -12,6 +12,7 @@ use memchr::memmem;
 
 use super::arguments::ProduceArguments;
 use super::input::Input;
+use super::json_stream::{JsonStream, Part};
 use super::kept_offsets::KeptOffsets;
 use super::writer::Writer;
 use crate::output::warn;
@@ -27,6 +28,7 @@ enum Division<'a> {
     Delimiter(&'a [u8]),
     Whole,
     Batches,
+    Objects,
 }
 
 pub(super) struct Sender<'a> {
@@ -35,13 +37,17 @@ pub(super) struct Sender<'a> {
     producer: &'a Writer,
     /// Whether to send no more.
     is_stopped: &'a dyn Fn() -> bool,
-    timestamp: Option<i64>,
+    /// Times like "15m" count back from this one.
+    started_ms: i64,
     /// So that input without a delimiter does not fill the memory.
     part_bytes_max: usize,
     /// Records so far, or batches.
     parts: u64,
-    /// Lines between JSON objects that had nothing; an error counts them for its line number.
-    blank_lines: u64,
+    /// Parts between JSON objects that had nothing; an error counts them for its number.
+    blank_parts: u64,
+    /// The line on which the current JSON object begins, if the input is divided into objects.
+    object_line: Option<u64>,
+    has_reported_omitted_value: bool,
     /// The topic's last partition, once a JSON record has named one that does not exist.
     last_partition: Option<i32>,
     pub kept_offsets: Option<KeptOffsets<'a>>,
@@ -54,16 +60,17 @@ impl<'a> Sender<'a> {
         (producer, record_bytes_max): (&'a Writer, usize),
         is_stopped: &'a dyn Fn() -> bool,
     ) -> Self {
-        let now_ms = client.now().wall_ms;
         Sender {
             arguments,
             topic,
             producer,
             is_stopped,
-            timestamp: arguments.record.timestamp.map(|it| it.wall_ms(now_ms)),
+            started_ms: client.now().wall_ms,
             part_bytes_max: record_bytes_max.saturating_mul(PART_TO_RECORD_MAX),
             parts: 0,
-            blank_lines: 0,
+            blank_parts: 0,
+            object_line: None,
+            has_reported_omitted_value: false,
             last_partition: None,
             kept_offsets: arguments
                 .input
@@ -80,6 +87,7 @@ impl<'a> Sender<'a> {
             None if input.null => Division::Delimiter(b"\0"),
             None if input.raw => Division::Batches,
             None if input.whole || are_files_whole => Division::Whole,
+            None if input.json => Division::Objects,
             None => Division::Delimiter(b"\n"),
         }
     }
@@ -94,11 +102,13 @@ impl<'a> Sender<'a> {
     /// An error in the part that is sent next.
     fn failure(&self, reason: impl std::fmt::Display) -> CommandError {
         let kind = match self.division() {
-            Division::Delimiter(b"\n") => "line",
+            Division::Delimiter(b"\n") | Division::Objects => "line",
             Division::Delimiter(_) | Division::Whole => "record",
             Division::Batches => "batch",
         };
-        let number = self.parts + self.blank_lines + 1;
+        let number = self
+            .object_line
+            .unwrap_or(self.parts + self.blank_parts + 1);
         CommandError::Failed(format!("{kind} {number}: {reason}"))
     }
 
@@ -132,6 +142,21 @@ impl<'a> Sender<'a> {
     ) -> Result<(), CommandError> {
         let unreadable = |error| CommandError::Failed(format!("cannot read {name}: {error}"));
         let mut input = source.and_then(Input::read_from).map_err(unreadable)?;
+        if let Division::Objects = self.division() {
+            let mut stream = JsonStream::new();
+            while !self.has_enough() && !(self.is_stopped)() {
+                let piece = input.next().await.map_err(unreadable)?;
+                stream.push(piece.as_deref());
+                // Ctrl-C also ends the writer of our pipe, perhaps in the middle of an object.
+                if piece.is_some() || !(self.is_stopped)() {
+                    self.send_objects(&mut stream).await?;
+                }
+                if piece.is_none() {
+                    break;
+                }
+            }
+            return Ok(());
+        }
         let (mut rest, mut is_first) = (Vec::new(), true);
         // Going on after a failure would leave a hole in the middle of the input.
         while !self.has_enough() && !(self.is_stopped)() {
@@ -144,12 +169,32 @@ impl<'a> Sender<'a> {
             rest.extend_from_slice(&piece);
             let sent = self.send_whole_parts(&rest).await?;
             rest.drain(..sent);
-            if rest.len() > self.part_bytes_max {
-                return Err(self.failure(format!(
-                    "it has more than {} bytes; raise --max-message-bytes or send less",
-                    self.part_bytes_max
-                )));
-            }
+            self.check_size(rest.len())?;
+        }
+        Ok(())
+    }
+
+    /// Of a part whose end has not come yet.
+    fn check_size(&self, bytes: usize) -> Result<(), CommandError> {
+        if bytes > self.part_bytes_max {
+            return Err(self.failure(format!(
+                "it has more than {} bytes; raise --max-message-bytes or send less",
+                self.part_bytes_max
+            )));
+        }
+        Ok(())
+    }
+
+    /// Sends the objects that are complete.
+    async fn send_objects(&mut self, stream: &mut JsonStream) -> Result<(), CommandError> {
+        while !self.has_enough() {
+            let Some(Part { line, object }) = stream.next_object() else {
+                self.object_line = Some(stream.line());
+                return self.check_size(stream.pending_bytes());
+            };
+            self.object_line = Some(line);
+            let object = object.map_err(|why| self.failure(why))?;
+            self.send_record(object).await?;
         }
         Ok(())
     }
@@ -167,11 +212,16 @@ impl<'a> Sender<'a> {
                  as UTF-8 without one"
             ));
         }
-        if memchr::memchr(b'\n', start).is_some_and(|at| start[..at].ends_with(b"\r")) {
-            warn(&format!(
+        match memchr::memchr(b'\n', start) {
+            Some(at) if start[..at].ends_with(b"\r") => warn(&format!(
                 "the lines of {name} end with CR, which becomes part of each record; to drop it, pass \
                  --delimiter '\\r\\n'"
-            ));
+            )),
+            None if start.trim_ascii_end().contains(&b'\r') => warn(&format!(
+                "the lines of {name} seem to end with CR alone, so they become one record; to divide them, \
+                 pass --delimiter '\\r'"
+            )),
+            _ => {}
         }
     }
 
@@ -179,7 +229,7 @@ impl<'a> Sender<'a> {
     async fn send_whole_parts(&mut self, bytes: &[u8]) -> Result<usize, CommandError> {
         let mut sent = 0;
         match self.division() {
-            Division::Whole => {}
+            Division::Whole | Division::Objects => {}
             Division::Delimiter(delimiter) => {
                 for end in memmem::find_iter(bytes, delimiter) {
                     self.send_record(&bytes[sent..end]).await?;
@@ -204,7 +254,9 @@ impl<'a> Sender<'a> {
             // Ctrl-C also ends whoever writes into our pipe, perhaps in the middle of a record.
             _ if (self.is_stopped)() => Ok(()),
             Division::Delimiter(_) | Division::Batches if rest.is_empty() => Ok(()),
-            Division::Delimiter(_) | Division::Whole => self.send_record(rest).await,
+            Division::Delimiter(_) | Division::Whole | Division::Objects => {
+                self.send_record(rest).await
+            }
             Division::Batches => Err(self.failure("the input ends in the middle of it")),
         }
     }
@@ -231,13 +283,19 @@ impl<'a> Sender<'a> {
         }
         let (input, given) = (&self.arguments.input, &self.arguments.record);
         if input.json && part.trim_ascii().is_empty() {
-            self.blank_lines += 1;
+            self.blank_parts += 1;
             return Ok(());
         }
         let parsed = match input.json {
             true => record_json::parse(part).map_err(|reason| self.failure(reason))?,
             false => JsonRecord::default(),
         };
+        if parsed.is_value_omitted && !std::mem::replace(&mut self.has_reported_omitted_value, true)
+        {
+            let reason = "an object without \"value\" is sent as a tombstone, which rpk prints that way; \
+                          old releases of rpk also omit an empty value";
+            warn(&self.failure(reason).to_string());
+        }
         let (key, value) = match input.json {
             true => (parsed.key.as_deref(), parsed.value.as_deref()),
             false => split_key(part, given.key_separator.as_ref().map(|it| &it.0[..])),
@@ -257,7 +315,10 @@ impl<'a> Sender<'a> {
             key: key.or(given.key.as_deref().map(str::as_bytes)),
             value: value.filter(|value| !(given.tombstones && value.is_empty())),
             headers: &own.chain(common).collect::<Vec<_>>(),
-            timestamp: parsed.timestamp.or(self.timestamp),
+            timestamp: parsed
+                .timestamp
+                .or(given.timestamp)
+                .map(|it| it.wall_ms(self.started_ms)),
             partition: given.partition.or(named),
         };
         let mut sent = self.producer.send(self.topic, &record).await;

@@ -1,0 +1,277 @@
+//! Divides the input of `produce --json` into objects, wherever its lines end.
+//!
+//! Objects may be indented, and may be the elements of a list. The input is UTF-8, or UTF-16 with a byte
+//! order mark, as Windows PowerShell redirects it.
+
+use encoding_rs::{Decoder, DecoderResult, Encoding};
+use serde::de::IgnoredAny;
+
+use crate::record_json::no_object;
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+enum Decoding {
+    /// Fewer than two bytes have come.
+    Undecided,
+    /// The bytes pass unchecked, because kcat prints binary data as it is.
+    Utf8,
+    Utf16(Box<Decoder>),
+    /// The input is invalid after the text that was decoded.
+    Failed,
+}
+
+/// One input. `push` adds its pieces, and `next_object` takes the objects that are complete.
+pub(super) struct JsonStream {
+    decoding: Decoding,
+    text: Vec<u8>,
+    /// The bytes of `text` that are taken.
+    taken: usize,
+    /// Line ends in everything that is taken.
+    line_ends: u64,
+    is_after_cr: bool,
+    is_in_list: bool,
+    has_ended: bool,
+}
+
+/// An object as it was written, or why there is none.
+pub(super) struct Part<'a> {
+    /// The line on which it begins, from 1.
+    pub line: u64,
+    pub object: Result<&'a [u8], String>,
+}
+
+impl JsonStream {
+    pub fn new() -> JsonStream {
+        JsonStream {
+            decoding: Decoding::Undecided,
+            text: Vec::new(),
+            taken: 0,
+            line_ends: 0,
+            is_after_cr: false,
+            is_in_list: false,
+            has_ended: false,
+        }
+    }
+
+    /// Adds the next piece of the input; `None` is its end.
+    pub fn push(&mut self, piece: Option<&[u8]>) {
+        self.text.drain(..std::mem::take(&mut self.taken));
+        self.has_ended = piece.is_none();
+        let piece = piece.unwrap_or_default();
+        match &mut self.decoding {
+            Decoding::Undecided => {
+                self.text.extend_from_slice(piece);
+                if let Some(first) = self.text.get(..2) {
+                    self.decoding =
+                        Encoding::for_bom(first).map_or(Decoding::Utf8, |(utf16, _)| {
+                            Decoding::Utf16(Box::new(utf16.new_decoder_with_bom_removal()))
+                        });
+                    let start = std::mem::take(&mut self.text);
+                    self.push(Some(&start));
+                }
+            }
+            Decoding::Utf8 => self.text.extend_from_slice(piece),
+            Decoding::Utf16(decoder) => {
+                let bytes_max = decoder.max_utf8_buffer_length_without_replacement(piece.len());
+                let mut text = String::with_capacity(bytes_max.expect("a piece is small"));
+                let (result, _) =
+                    decoder.decode_to_string_without_replacement(piece, &mut text, self.has_ended);
+                self.text.extend_from_slice(text.as_bytes());
+                if result != DecoderResult::InputEmpty {
+                    self.decoding = Decoding::Failed;
+                }
+            }
+            Decoding::Failed => {}
+        }
+    }
+
+    /// The bytes that wait for the end of their object.
+    pub fn pending_bytes(&self) -> usize {
+        self.text.len() - self.taken
+    }
+
+    /// The line on which the next object begins.
+    pub fn line(&self) -> u64 {
+        self.line_ends + 1
+    }
+
+    /// `None` if more input is needed, or all is taken. Nothing can be read after an error.
+    pub fn next_object(&mut self) -> Option<Part<'_>> {
+        if matches!(self.decoding, Decoding::Undecided) && !self.has_ended {
+            return None;
+        }
+        self.skip_separators();
+        let (line, start) = (self.line(), self.taken);
+        let rest = &self.text[start..];
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
+        let (value, length) = (values.next(), values.byte_offset());
+        // The parser calls a number invalid that is cut off after one of these.
+        let is_incomplete = rest.last().is_some_and(|it| b"-+.eE".contains(it))
+            || BYTE_ORDER_MARK.starts_with(rest)
+            || value
+                .as_ref()
+                .is_some_and(|it| it.as_ref().is_err_and(serde_json::Error::is_eof));
+        let why = match value {
+            Some(Ok(IgnoredAny)) => {
+                self.take(length);
+                let object = Ok(&self.text[start..start + length]);
+                return Some(Part { line, object });
+            }
+            _ if is_incomplete && matches!(self.decoding, Decoding::Failed) => {
+                "invalid UTF-16; save the input as UTF-8".to_owned()
+            }
+            _ if is_incomplete && !self.has_ended => return None,
+            Some(Err(error)) => no_object(&error),
+            None if self.is_in_list => "the input ends before the ] of its list".to_owned(),
+            None => return None,
+        };
+        Some(Part {
+            line,
+            object: Err(why),
+        })
+    }
+
+    /// Joined files have a byte order mark each.
+    fn skip_separators(&mut self) {
+        loop {
+            let rest = &self.text[self.taken..];
+            let length = match (rest.first(), self.is_in_list) {
+                (Some(b'['), false) | (Some(b']'), true) => {
+                    self.is_in_list = !self.is_in_list;
+                    1
+                }
+                (Some(b','), true) => 1,
+                (Some(byte), _) if byte.is_ascii_whitespace() => 1,
+                _ if rest.starts_with(BYTE_ORDER_MARK) => BYTE_ORDER_MARK.len(),
+                _ => return,
+            };
+            self.take(length);
+        }
+    }
+
+    fn take(&mut self, length: usize) {
+        let bytes = &self.text[self.taken..self.taken + length];
+        for at in memchr::memchr2_iter(b'\n', b'\r', bytes) {
+            let is_after_cr = at
+                .checked_sub(1)
+                .map_or(self.is_after_cr, |it| bytes[it] == b'\r');
+            self.line_ends += u64::from(bytes[at] == b'\r' || !is_after_cr);
+        }
+        self.is_after_cr = bytes.ends_with(b"\r");
+        self.taken += length;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_base::prng::Prng;
+
+    use super::*;
+    use crate::record_json;
+
+    /// The line and value of each record, up to the first error.
+    fn read(input: &[u8], piece_bytes: usize) -> Vec<(u64, Result<String, String>)> {
+        let (mut stream, mut found) = (JsonStream::new(), Vec::new());
+        for piece in input.chunks(piece_bytes).map(Some).chain([None]) {
+            stream.push(piece);
+            while let Some(Part { line, object }) = stream.next_object() {
+                let value = object
+                    .and_then(record_json::parse)
+                    .map(|it| it.value.unwrap_or_default());
+                found.push((
+                    line,
+                    value.map(|it| String::from_utf8_lossy(&it).into_owned()),
+                ));
+                if found.last().is_some_and(|(_, value)| value.is_err()) {
+                    return found;
+                }
+            }
+        }
+        found
+    }
+
+    fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        format!("\u{feff}{text}")
+            .encode_utf16()
+            .flat_map(order)
+            .collect()
+    }
+
+    const SAMPLE: &str = "{\"value\": \"a}\\\"\"}\n\n{\n  \"value\": \"🌊\"\n}\n\
+                          [{\"value\": -1.5e+3},\n {\"value\": [2, true, null, \"\\u00e4\"]}]";
+
+    #[test]
+    fn every_encoding_line_ending_and_division_gives_the_same_records() {
+        let expected = [
+            (1, "a}\""),
+            (3, "🌊"),
+            (6, "-1.5e+3"),
+            (7, r#"[2, true, null, "\u00e4"]"#),
+        ];
+        let expected = expected.map(|(line, value)| (line, Ok(value.to_owned())));
+        for ending in ["\n", "\r\n", "\r"] {
+            let text = SAMPLE.replace('\n', ending);
+            for input in [
+                format!("\u{feff}{text}{ending}").into_bytes(),
+                utf16(&text, u16::to_le_bytes),
+                utf16(&text, u16::to_be_bytes),
+                text.into_bytes(),
+            ] {
+                for piece_bytes in 1..=input.len() {
+                    assert_eq!(
+                        read(&input, piece_bytes),
+                        expected,
+                        "{input:?} by {piece_bytes}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_line_of_its_object_and_comes_after_the_records_before_it() {
+        let first = "{\"value\": 1}\n";
+        let mut odd = utf16(first, u16::to_le_bytes);
+        odd.push(b'{');
+        let after = |rest: &str| format!("{first}{rest}").into_bytes();
+        for (input, why) in [
+            (after("{\"value\": 2\n{\"value\": 3}\n"), "no JSON object"),
+            (after("{\"value\":\n"), "no JSON object"),
+            (after("7"), "no JSON object"),
+            (after("]"), "no JSON object"),
+            (after("["), "the ] of its list"),
+            (odd, "invalid UTF-16"),
+        ] {
+            let found = read(&input, 5);
+            assert_eq!(found[0], (1, Ok("1".to_owned())));
+            assert!(
+                matches!(&found[1..], [(2, Err(it))] if it.contains(why)),
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn corrupt_input_gives_the_same_records_however_it_is_divided() {
+        let mut prng = Prng::new(1);
+        let records = |found: Vec<(u64, Result<String, String>)>| {
+            Vec::from_iter(found.into_iter().map(|(line, value)| (line, value.ok())))
+        };
+        for _ in 0..2_000 {
+            let mut input = match prng.below(2) {
+                0 => SAMPLE.as_bytes().to_vec(),
+                _ => utf16(SAMPLE, u16::to_le_bytes),
+            };
+            for _ in 0..=prng.below(3) {
+                let at = prng.below(input.len() as u64) as usize;
+                input[at] = b"{}[],:\"\\\r\n0\xd8\xef\xff"[prng.below(14) as usize];
+            }
+            let divided = read(&input, 1 + prng.below(9) as usize);
+            assert_eq!(
+                records(divided),
+                records(read(&input, input.len())),
+                "{input:?}"
+            );
+        }
+    }
+}
