@@ -52,8 +52,9 @@ TIME-LAG is the age of the oldest record that a group has not read."
   highwater group reset-offsets billing --topic orders --shift-by -100 --execute
   highwater group reset-offsets billing --from-file offsets.csv --execute
 
-Each line of a file is TOPIC,PARTITION,OFFSET. Offsets that are out of range are clamped to the
-start or end of the log, each with a warning.")]
+Each line of a file is TOPIC,PARTITION,OFFSET, or GROUP,TOPIC,PARTITION,OFFSET as in Kafka's export
+of several groups; then only the lines of the named group apply. Offsets that are out of range are
+clamped to the start or end of the log, each with a warning.")]
     ResetOffsets(reset::ResetArguments),
     /// After data loss in `__consumer_offsets`, resume groups from their last surviving commits.
     /// Consumers may reread records. A dry run unless --execute is given.

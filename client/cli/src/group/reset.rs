@@ -70,7 +70,7 @@ struct TargetArguments {
     /// To the first record that is at most this old, like 15m, 2d or PT1H.
     #[arg(long, value_name = "DURATION", value_parser = moment::ago)]
     by_duration: Option<Moment>,
-    /// To the offsets in a file, with lines of TOPIC,PARTITION,OFFSET.
+    /// To the offsets in a file, with lines of [GROUP,]TOPIC,PARTITION,OFFSET.
     #[arg(long, value_name = "CSV")]
     from_file: Option<PathBuf>,
 }
@@ -83,7 +83,14 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
             let text =
                 text_file::read(path, offsets_file::BYTES_MAX).map_err(CommandError::Usage)?;
             let named = |why| CommandError::Usage(format!("{}: {why}", path.display()));
-            Some(offsets_file::parse(&text).map_err(named)?)
+            let listed = offsets_file::parse(&text, &arguments.group).map_err(named)?;
+            if let Some(other) = &listed.other_group {
+                let group = &arguments.group;
+                warn(&format!(
+                    "the file has the offsets of group {other:?}; using them for {group:?}"
+                ));
+            }
+            Some(listed.offsets)
         }
         None => None,
     };
