@@ -1,10 +1,13 @@
 //! `highwater partition`: where partitions are, and moving them to other brokers while they are used.
 
 pub(crate) mod layout;
+mod moves_file;
 pub(crate) mod moving;
 mod plan;
 mod recover;
 mod throttle;
+
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use highwater_client::calls::{ElectPreferredLeaders, ListReassignments, Reassignment, Target};
@@ -27,22 +30,9 @@ pub enum PartitionCommand {
     /// change. The balancer then leaves the partition alone, until `unpin`.
     #[command(after_help = "Examples:
   highwater partition move orders 0 --to 4,2,3     the first is the preferred leader
-  highwater partition move orders 0 --to 1         reduce it to one replica")]
-    Move {
-        #[command(flatten)]
-        common: Common,
-        #[arg(value_name = "TOPIC")]
-        topic: String,
-        partition: i32,
-        /// The new replicas, the preferred leader first.
-        #[arg(long, value_name = "ID", value_delimiter = ',', required = true)]
-        to: Vec<i32>,
-        #[command(flatten)]
-        patience: Patience,
-        /// Only print the planned reassignments.
-        #[arg(long)]
-        dry_run: bool,
-    },
+  highwater partition move orders 0 --to 1         reduce it to one replica
+  highwater partition move --from-file plan.json   a plan for kafka-reassign-partitions")]
+    Move(MoveArguments),
     /// Cancel a reassignment: the partition keeps its original replicas.
     #[command(after_help = "Example:\n  highwater partition cancel orders 0")]
     Cancel {
@@ -103,6 +93,34 @@ pub enum PartitionCommand {
     },
 }
 
+/// Of `partition move`.
+#[derive(Debug, Args)]
+pub struct MoveArguments {
+    #[command(flatten)]
+    common: Common,
+    #[arg(value_name = "TOPIC", required_unless_present = "from_file")]
+    topic: Option<String>,
+    #[arg(required_unless_present = "from_file")]
+    partition: Option<i32>,
+    /// The new replicas, the preferred leader first.
+    #[arg(
+        long,
+        value_name = "ID",
+        value_delimiter = ',',
+        required_unless_present = "from_file"
+    )]
+    to: Vec<i32>,
+    /// Move the partitions of a file with Kafka's reassignment JSON. All are checked before any moves.
+    #[arg(long, visible_alias = "reassignment-json-file", value_name = "JSON",
+        conflicts_with_all = ["topic", "partition", "to"])]
+    from_file: Option<PathBuf>,
+    #[command(flatten)]
+    patience: Patience,
+    /// Only print the planned reassignments.
+    #[arg(long)]
+    dry_run: bool,
+}
+
 /// Whether a command waits until all has moved, and how fast that may go.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Patience {
@@ -125,30 +143,7 @@ fn rate(text: &str) -> Result<u64, &'static str> {
 
 pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
     match command {
-        PartitionCommand::Move {
-            common,
-            topic,
-            partition,
-            to,
-            patience,
-            dry_run,
-        } => {
-            let client = common.connect.connect().await?;
-            let place = Place {
-                topic,
-                partition,
-                brokers: to,
-            };
-            Layout::fetch(&client).await?.require_place(&place)?;
-            carry_out(
-                &client,
-                &common,
-                (vec![place], Purpose::Place),
-                patience,
-                dry_run,
-            )
-            .await
-        }
+        PartitionCommand::Move(arguments) => place(arguments).await,
         PartitionCommand::Cancel {
             common,
             topic,
@@ -188,6 +183,31 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             .await
         }
     }
+}
+
+async fn place(arguments: MoveArguments) -> Result<(), CommandError> {
+    let places = match &arguments.from_file {
+        Some(path) => moves_file::read(path).map_err(CommandError::Usage)?,
+        None => vec![Place {
+            topic: arguments.topic.expect("clap requires a topic or a file"),
+            partition: arguments
+                .partition
+                .expect("clap requires a partition or a file"),
+            brokers: arguments.to,
+        }],
+    };
+    let client = arguments.common.connect.connect().await?;
+    let layout = Layout::fetch(&client).await?;
+    places.iter().try_for_each(|it| layout.require_place(it))?;
+    let moves = (places, Purpose::Place);
+    carry_out(
+        &client,
+        &arguments.common,
+        moves,
+        arguments.patience,
+        arguments.dry_run,
+    )
+    .await
 }
 
 /// Moves all replicas off a node.

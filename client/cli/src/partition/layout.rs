@@ -179,13 +179,13 @@ impl Layout {
         let Place {
             topic, partition, ..
         } = place;
+        if self.replicas(place).is_some() {
+            return place
+                .brokers
+                .iter()
+                .try_for_each(|it| self.require_node(*it));
+        }
         let why = match self.partitions.keys().filter(|it| it.0 == *topic).count() {
-            _ if self.replicas(place).is_some() => {
-                return place
-                    .brokers
-                    .iter()
-                    .try_for_each(|it| self.require_node(*it));
-            }
             0 => format!("there is no topic {topic:?}; `highwater topic list` shows what exists"),
             count => format!(
                 "topic {topic:?} has no partition {partition}; the last is {}",
