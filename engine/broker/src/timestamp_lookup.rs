@@ -78,7 +78,8 @@ impl TimeSearch {
         }
     }
 
-    /// A search for the record at an offset, or the first one behind it, whatever its timestamp is.
+    /// A search for the record at an offset, or the first one behind it, whatever its timestamp is. It
+    /// skips transaction markers, which no consumer reads.
     #[must_use]
     pub fn at_offset(offset: Offset) -> TimeSearch {
         TimeSearch {
@@ -132,7 +133,9 @@ impl TimeSearch {
             if header.base_offset >= high_watermark.0 || header.last_offset() < log_start {
                 continue;
             }
-            if header.max_timestamp < self.timestamp() {
+            if header.max_timestamp < self.timestamp()
+                || (header.is_control() && self.is_by_offset())
+            {
                 continue;
             }
             let mut within = self.within(batch, log_start, unpacker)?;

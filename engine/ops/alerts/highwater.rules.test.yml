@@ -76,6 +76,13 @@ tests:
         values: 0x60
       - series: highwater_group_committed_offset{instance="a", group="done", topic="t", partition="0"}
         values: 7x60
+      # Only a transaction marker follows its offset.
+      - series: highwater_group_lag_records{instance="a", group="marker", topic="t", partition="0"}
+        values: 1x60
+      - series: highwater_group_lag_seconds{instance="a", group="marker", topic="t", partition="0"}
+        values: 0x60
+      - series: highwater_group_committed_offset{instance="a", group="marker", topic="t", partition="0"}
+        values: 7x60
     alert_rule_test:
       - eval_time: 40m
         alertname: HighwaterGroupStuck

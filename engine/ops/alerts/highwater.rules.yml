@@ -212,7 +212,9 @@ groups:
           description: "Its consumers are too slow or hang."
       - alert: HighwaterGroupStuck
         expr: |
-          sum by (instance, group, topic) (highwater_group_lag_records) > 0
+          sum by (instance, group, topic) (
+            highwater_group_lag_records unless highwater_group_lag_seconds == 0
+          ) > 0
           unless sum by (instance, group, topic) (changes(highwater_group_committed_offset[15m])) > 0
         for: 15m
         labels: {severity: warning}

@@ -132,7 +132,7 @@ pub enum Answer {
 pub enum NextRecord {
     /// Another core owns the partition, or the record is lost or has no timestamp.
     Unknown,
-    /// There is none yet: all that were behind the offset are deleted.
+    /// There is none yet: the later offsets are deleted, or are transaction markers.
     Absent,
     /// Its timestamp, in milliseconds since 1970.
     At(i64),

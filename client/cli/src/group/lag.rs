@@ -3,13 +3,13 @@
 //! The lag in time is the age of the first record that the group has not read: the time of day here minus
 //! that record's timestamp, and 0 where all is read. The record is fetched, so nothing is estimated, and
 //! any Kafka broker can be asked. Where the committed offset was deleted, the oldest record that is left
-//! counts.
+//! counts. Transaction markers are not records: they add to the lag in offsets, but not to that in time.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use highwater_client::ClientError;
-use highwater_client::calls::{FetchStanding, OffsetSpec, Standing};
+use highwater_client::calls::{FetchRecordTime, FetchStanding, OffsetSpec, RecordTime, Standing};
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
 
@@ -23,6 +23,36 @@ pub(crate) struct Lag {
     pub ms: Option<i64>,
     /// Of the first record that is not read, in milliseconds since 1970.
     pub next_timestamp: Option<i64>,
+    /// Whether a record is left to read. `records` also counts markers and deleted records.
+    pub has_unread: bool,
+}
+
+/// The first record that a group has not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unread {
+    At {
+        timestamp: i64,
+    },
+    Nothing,
+    /// It cannot be fetched, or has no timestamp.
+    Unknown,
+}
+
+/// Fetches the first record within these offsets.
+async fn first_record(client: &Client, at: &TopicPartition, offsets: Range<i64>) -> Unread {
+    let mut call = FetchRecordTime {
+        topic: at.topic.clone(),
+        partition: at.partition,
+        offset: offsets.start,
+    };
+    while call.offset < offsets.end {
+        match client.call_leader(&at.topic, at.partition, &call).await {
+            Ok(RecordTime::At(timestamp)) => return Unread::At { timestamp },
+            Ok(RecordTime::Behind(next)) => call.offset = next,
+            Ok(RecordTime::Unknown) | Err(_) => return Unread::Unknown,
+        }
+    }
+    Unread::Nothing
 }
 
 /// What was asked of brokers, for as many groups as read the same partitions.
@@ -31,16 +61,16 @@ pub(crate) struct Lags {
     topics: BTreeSet<String>,
     starts: BTreeMap<TopicPartition, i64>,
     ends: BTreeMap<TopicPartition, i64>,
-    timestamps: BTreeMap<(TopicPartition, i64), Option<i64>>,
+    unread: BTreeMap<(TopicPartition, i64), Unread>,
     /// Those of the look before; a group that stands still costs no more fetches.
-    earlier: BTreeMap<(TopicPartition, i64), Option<i64>>,
+    earlier: BTreeMap<(TopicPartition, i64), Unread>,
 }
 
 impl Lags {
     /// For the next look: ends are asked for again.
     pub fn renew(&mut self) {
-        let mut earlier = std::mem::take(&mut self.timestamps);
-        earlier.retain(|_, timestamp| timestamp.is_some());
+        let mut earlier = std::mem::take(&mut self.unread);
+        earlier.retain(|_, unread| matches!(unread, Unread::At { .. }));
         *self = Lags {
             earlier,
             ..Lags::default()
@@ -75,31 +105,25 @@ impl Lags {
         };
         let records = Some(end.saturating_sub(committed).max(0));
         let next = committed.max(self.starts.get(at).copied().unwrap_or(0));
-        if next >= end {
-            return Ok(Lag {
-                records,
-                ms: Some(0),
-                next_timestamp: None,
-            });
-        }
-        let next_timestamp = match self.timestamps.entry((at.clone(), next)) {
-            Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(place) => {
-                let timestamp = match self.earlier.remove(place.key()) {
-                    Some(timestamp) => timestamp,
-                    None => client
-                        .record_timestamp(&at.topic, at.partition, next)
-                        .await
-                        .unwrap_or(None),
-                };
-                *place.insert(timestamp)
-            }
+        let key = (at.clone(), next);
+        let unread = match self.unread.get(&key).or(self.earlier.get(&key)) {
+            Some(known) => *known,
+            None => first_record(client, at, next..end).await,
         };
-        let ms = next_timestamp.map(|timestamp| (client.now().wall_ms - timestamp).max(0));
+        self.unread.insert(key, unread);
+        let (ms, next_timestamp) = match unread {
+            Unread::At { timestamp } => (
+                Some((client.now().wall_ms - timestamp).max(0)),
+                Some(timestamp),
+            ),
+            Unread::Nothing => (Some(0), None),
+            Unread::Unknown => (None, None),
+        };
         Ok(Lag {
             records,
             ms,
             next_timestamp,
+            has_unread: unread != Unread::Nothing,
         })
     }
 
@@ -124,6 +148,7 @@ impl Lags {
                     .chain(lag.records)
                     .reduce(i64::saturating_add);
                 all.ms = all.ms.max(lag.ms);
+                all.has_unread |= lag.has_unread;
             }
         }
         Ok(all)

@@ -49,6 +49,8 @@ pub(crate) struct Summary {
     members: Option<usize>,
     pub lag: Option<i64>,
     pub lag_ms: Option<i64>,
+    #[serde(skip)]
+    has_unread: bool,
 }
 
 impl Summary {
@@ -61,6 +63,7 @@ impl Summary {
             members: None,
             lag: None,
             lag_ms: None,
+            has_unread: false,
         }
     }
 
@@ -75,6 +78,7 @@ impl Summary {
             members: described.ok().map(|group| group.members.len()),
             lag: lag.records,
             lag_ms: lag.ms,
+            has_unread: lag.has_unread,
             ..Summary::brief(listed)
         })
     }
@@ -123,7 +127,7 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
             false => Summary::of(client, &mut lags, listed).await?,
         });
     }
-    groups.retain(|group| !arguments.lagging || group.lag > Some(0));
+    groups.retain(|group| !arguments.lagging || group.has_unread);
     let mut report = Report::new(json!(groups), Summary::table(&groups).render());
     if !silent.is_empty() {
         report.failure = Some(CommandError::Failed(silent.join("; ")));

@@ -77,12 +77,13 @@ impl Queries {
 
     /// One look-up has ended.
     pub(super) fn timestamp_found(&mut self, to: ReplyTo, reply: &QueryResult) {
-        let next = if let QueryResult::Offset { timestamp, .. } = *reply
-            && timestamp >= 0
-        {
-            NextRecord::At(timestamp)
-        } else {
-            NextRecord::Unknown
+        let next = match *reply {
+            QueryResult::Offset { offset: ..0, .. } => NextRecord::Absent,
+            QueryResult::Offset {
+                timestamp: timestamp @ 0..,
+                ..
+            } => NextRecord::At(timestamp),
+            _ => NextRecord::Unknown,
         };
         self.note_next_record(to, next);
     }
