@@ -17,6 +17,7 @@ use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, deleted};
 use crate::output::{Lean, Table, counted, line, print_either};
+use crate::watch::{Report, Watch};
 
 pub(crate) const HELP: &str = "Examples:
   highwater acl create --user shop --operation write --topic orders
@@ -32,7 +33,12 @@ pub enum AclCommand {
     /// List ACLs: all, or those that apply to the named resources.
     #[command(after_help = "Examples:
   highwater acl list --topic orders")]
-    List(Selection),
+    List {
+        #[command(flatten)]
+        selection: Selection,
+        #[command(flatten)]
+        watch: Watch,
+    },
     /// Create an ACL for each combination of user, operation and resource.
     #[command(after_help = "Examples:
   highwater acl create --user shop --operation write,create --topic shop. --prefixed
@@ -334,28 +340,25 @@ async fn check(selection: &Selection) -> Result<(), CommandError> {
 }
 
 pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
-    let (acls, common) = match &command {
-        AclCommand::Check(selection) => return check(selection).await,
+    let report = |acls: &[Acl]| Report::new(json!(acls), table(acls));
+    match &command {
+        AclCommand::Check(selection) => check(selection).await,
         AclCommand::Delete {
             selection,
             confirmation,
-        } => return delete(selection, *confirmation).await,
-        AclCommand::List(it) => (
-            it.find(&it.common.connect.connect().await?, false).await?,
-            &it.common,
-        ),
-        AclCommand::Create(it) => {
-            let call = CreateAcls(it.combinations()?);
-            it.common
-                .connect
-                .connect()
-                .await?
-                .call(Target::Any, &call)
-                .await?;
-            (call.0, &it.common)
+        } => delete(selection, *confirmation).await,
+        AclCommand::List { selection, watch } => {
+            let client = selection.common.connect.connect().await?;
+            let look = async || Ok(report(&selection.find(&client, false).await?));
+            watch.show(selection.common.json, look).await
         }
-    };
-    Ok(print_either(common.json, &json!(acls), &table(&acls))?)
+        AclCommand::Create(selection) => {
+            let call = CreateAcls(selection.combinations()?);
+            let client = selection.common.connect.connect().await?;
+            client.call(Target::Any, &call).await?;
+            report(&call.0).print(selection.common.json)
+        }
+    }
 }
 
 /// All ACLs, and the settings of one broker.

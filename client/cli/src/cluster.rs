@@ -11,15 +11,15 @@ mod upgrade;
 
 use clap::Subcommand;
 use highwater_client::calls::{DescribeCluster, DescribeVoters, Target, UnregisterBroker};
-use highwater_client::driver::on_tokio;
+use highwater_client::driver::on_tokio::{self, Client};
 use serde_json::json;
 
 use crate::CommandError;
 use crate::arguments::{Common, Connect};
-use crate::confirmation::Confirmation;
+use crate::confirmation::{Confirmation, Preview};
 use crate::output::{Lean, Table, line, print_either};
 use crate::partition::{self, Patience};
-use crate::watch::Watched;
+use crate::watch::{Report, Watched};
 
 /// Closes the help of all commands about clusters.
 pub const HELP_CLUSTER: &str = "Examples:
@@ -35,10 +35,7 @@ pub const HELP_CLUSTER: &str = "Examples:
 pub enum ClusterCommand {
     /// Show the cluster's id, its brokers and the active controller.
     #[command(after_help = "Example:\n  highwater cluster describe -b broker1:9092")]
-    Describe {
-        #[command(flatten)]
-        common: Common,
-    },
+    Describe(Watched),
     /// Show cluster health: nodes that are down, leaders per node, under-replicated and unavailable
     /// partitions, and what to do. Exit code 1 when the cluster is unhealthy.
     #[command(after_help = "Example:\n  highwater cluster status -b broker1:9092 --json")]
@@ -65,9 +62,8 @@ pub enum ClusterCommand {
         fewer_replicas: bool,
         #[command(flatten)]
         patience: Patience,
-        /// Only print the planned reassignments.
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        preview: Preview,
     },
     /// Show what the automatic balancer does and how even the nodes are, or turn it on or off.
     #[command(after_help = "Examples:
@@ -99,9 +95,8 @@ pub enum ClusterCommand {
     Upgrade {
         #[command(flatten)]
         common: Common,
-        /// Only check whether the upgrade is possible.
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        preview: Preview,
     },
     /// Remove a drained and stopped node from the cluster permanently.
     ///
@@ -121,8 +116,8 @@ pub enum ClusterCommand {
 
 pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
     match command {
-        ClusterCommand::Describe { common } => describe(common).await,
-        ClusterCommand::Upgrade { common, dry_run } => upgrade::run(common, dry_run).await,
+        ClusterCommand::Describe(watched) => watched.show(describe).await,
+        ClusterCommand::Upgrade { common, preview } => upgrade::run(common, preview.dry_run).await,
         ClusterCommand::Balancer(arguments) => balancer::run(arguments).await,
         ClusterCommand::CanStop(arguments) => maintenance::can_stop(arguments).await,
         ClusterCommand::Maintain(arguments) => maintenance::maintain(arguments).await,
@@ -140,8 +135,8 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
             node,
             fewer_replicas,
             patience,
-            dry_run,
-        } => partition::drain(&common, (node, fewer_replicas), patience, dry_run).await,
+            preview,
+        } => partition::drain(&common, (node, fewer_replicas), patience, preview.dry_run).await,
     }
 }
 
@@ -193,8 +188,7 @@ impl RunningCluster {
     }
 }
 
-async fn describe(common: Common) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
+async fn describe(client: &Client) -> Result<Report, CommandError> {
     let cluster = client.call(Target::Any, &DescribeCluster).await?;
     let mut table = Table::new(&[
         ("BROKER", Lean::Right),
@@ -229,5 +223,5 @@ async fn describe(common: Common) -> Result<(), CommandError> {
         "brokers": brokers,
     });
     let text = format!("Cluster {}\n{}", line(&cluster.cluster_id), table.render());
-    Ok(print_either(common.json, &document, &text)?)
+    Ok(Report::new(document, text))
 }

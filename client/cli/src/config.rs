@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::{Common, key_value};
+use crate::confirmation::Unprompted;
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, print_either};
 use crate::watch::{Report, Watched};
@@ -75,6 +76,8 @@ pub struct Change {
     /// Only validate the change; do not apply it.
     #[arg(long, visible_alias = "dry-run")]
     validate_only: bool,
+    #[command(flatten)]
+    _unprompted: Unprompted,
     #[command(flatten)]
     syntax: Syntax,
 }

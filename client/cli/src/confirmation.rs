@@ -19,12 +19,66 @@ pub struct Confirmation {
     dry_run: bool,
 }
 
+/// For commands that are dry runs unless they are told otherwise. They never prompt.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Execution {
+    /// Apply the change; without it, the command only shows what would be done.
+    #[arg(long, conflicts_with = "dry_run")]
+    execute: bool,
+    /// The same as --execute, unless --dry-run is given.
+    #[arg(short, long)]
+    yes: bool,
+    /// Only show what would be done (the default).
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Execution {
+    /// Whether to apply the change.
+    #[must_use]
+    pub fn is_wanted(self) -> bool {
+        (self.execute || self.yes) && !self.dry_run
+    }
+}
+
+/// For commands that delete no last copy of a record, and therefore do not prompt.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Preview {
+    /// Only show what would be done.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    _unprompted: Unprompted,
+}
+
+/// Lets a script pass the same flags to every destructive command.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Unprompted {
+    /// Accepted as by every destructive command; this one never prompts.
+    #[arg(id = "yes", short = 'y', long = "yes")]
+    _yes: bool,
+}
+
 impl Confirmation {
+    /// [`Self::allows`] for the commands about files, which prompt only on a terminal.
+    ///
+    /// # Errors
+    /// The answer is no.
+    pub fn allows_on_terminal(self, action: &str) -> Result<bool, String> {
+        let allowed = self.implied_in_scripts(true).allows(action);
+        allowed.map_err(|error| error.to_string())
+    }
+
     /// Skips the confirmation if there is no terminal and every target was named literally. This is for
-    /// the commands that scripts could run without the flag in the first release.
+    /// the commands that scripts could run without the flag in an earlier release.
     pub(crate) fn implied_in_scripts(self, is_literal: bool) -> Confirmation {
+        self.implied_if(is_literal && !io::stdin().is_terminal())
+    }
+
+    /// Skips the confirmation under a condition.
+    pub(crate) fn implied_if(self, is_implied: bool) -> Confirmation {
         Confirmation {
-            yes: self.yes || (is_literal && !io::stdin().is_terminal()),
+            yes: self.yes || is_implied,
             ..self
         }
     }
@@ -54,7 +108,8 @@ impl Confirmation {
 }
 
 /// The first of some names, and how many more there are.
-pub(crate) fn some_of(names: &[String]) -> String {
+#[must_use]
+pub fn some_of(names: &[String]) -> String {
     let shown = names[..names.len().min(NAMED_MAX)].join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => shown,

@@ -53,11 +53,13 @@ use highwater_client::ClientError;
 use highwater_client::driver::on_tokio;
 
 pub use cluster::{ClusterCommand, HELP_CLUSTER, RunningCluster};
+pub use confirmation::{Confirmation, Execution, some_of};
 pub use output::{has_color, set_color};
 pub use paths::parse_arguments;
 pub use profile::add_profile;
 pub use scrub::ScrubArguments;
 pub use user::random_password;
+pub use watch::Watch;
 
 /// Closes the help of the whole program: the first steps, and what holds for every command.
 pub const HELP_EXAMPLES: &str = "First steps:

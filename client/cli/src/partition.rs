@@ -20,6 +20,7 @@ use self::plan::Place;
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::cluster::balancer::set_mode;
+use crate::confirmation::Preview;
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, listed, print_either};
 use crate::watch::{Report, Watched};
@@ -41,6 +42,8 @@ pub enum PartitionCommand {
         #[arg(value_name = "TOPIC")]
         topic: String,
         partition: i32,
+        #[command(flatten)]
+        preview: Preview,
     },
     /// Let the balancer move partitions again that were placed by hand.
     #[command(after_help = "Example:\n  highwater partition unpin orders")]
@@ -87,9 +90,8 @@ pub enum PartitionCommand {
         replication_factor: Option<usize>,
         #[command(flatten)]
         patience: Patience,
-        /// Only print the planned reassignments.
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        preview: Preview,
     },
 }
 
@@ -116,9 +118,8 @@ pub struct MoveArguments {
     from_file: Option<PathBuf>,
     #[command(flatten)]
     patience: Patience,
-    /// Only print the planned reassignments.
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    preview: Preview,
 }
 
 /// Whether a command waits until all has moved, and how fast that may go.
@@ -148,7 +149,8 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             common,
             topic,
             partition,
-        } => cancel(common, topic, partition).await,
+            preview,
+        } => cancel(common, topic, partition, preview).await,
         PartitionCommand::Unpin {
             common,
             topic,
@@ -163,7 +165,7 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             syntax,
             replication_factor,
             patience,
-            dry_run,
+            preview: Preview { dry_run, .. },
         } => {
             let client = common.connect.connect().await?;
             let topics = match topics.is_empty() {
@@ -205,7 +207,7 @@ async fn place(arguments: MoveArguments) -> Result<(), CommandError> {
         &arguments.common,
         moves,
         arguments.patience,
-        arguments.dry_run,
+        arguments.preview.dry_run,
     )
     .await
 }
@@ -268,16 +270,35 @@ async fn unpin(common: Common, topic: String, partition: Option<i32>) -> Result<
     )?)
 }
 
-async fn cancel(common: Common, topic: String, partition: i32) -> Result<(), CommandError> {
+async fn cancel(
+    common: Common,
+    topic: String,
+    partition: i32,
+    Preview { dry_run, .. }: Preview,
+) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
-    let text = format!("Cancelled the reassignment of {topic}-{partition}\n");
-    let document = json!({ "topic": topic, "partition": partition, "cancelled": true });
-    let wanted = Reassignment {
-        topic,
-        partition,
-        brokers: None,
+    let name = format!("{topic}-{partition}");
+    let document = json!({ "topic": topic, "partition": partition, "cancelled": !dry_run });
+    let text = if dry_run {
+        let moving = client.call(Target::Any, &ListReassignments).await?;
+        if !moving
+            .iter()
+            .any(|it| it.topic == topic && it.partition == partition)
+        {
+            return Err(CommandError::Failed(format!(
+                "{name} is not being reassigned; `highwater partition moves` lists those that are"
+            )));
+        }
+        format!("Would cancel the reassignment of {name}\n")
+    } else {
+        let wanted = Reassignment {
+            topic,
+            partition,
+            brokers: None,
+        };
+        reassign(&client, vec![wanted], Purpose::Place).await?;
+        format!("Cancelled the reassignment of {name}\n")
     };
-    reassign(&client, vec![wanted], Purpose::Place).await?;
     Ok(print_either(common.json, &document, &text)?)
 }
 

@@ -2,12 +2,15 @@
 
 use clap::{Args, Subcommand};
 use highwater_client::calls::{AlterQuotas, ListQuotas, Target};
+use highwater_client::driver::on_tokio::Client;
 use highwater_security::quota::{CLIENT_ID, Entity, IP, Kind, USER};
 use serde_json::json;
 
 use crate::CommandError;
 use crate::arguments::Common;
+use crate::confirmation::Preview;
 use crate::output::{Lean, Table, or_dash, print_either};
+use crate::watch::{Report, Watched};
 
 pub(crate) const HELP: &str = "Examples:
   highwater quota set --user billing producer_byte_rate=10MB
@@ -25,7 +28,7 @@ pub enum QuotaCommand {
     /// List all quotas.
     #[command(after_help = "Examples:
   highwater quota list")]
-    List(Common),
+    List(Watched),
     /// Set quotas.
     #[command(after_help = "Examples:
   highwater quota set --user billing producer_byte_rate=10MB
@@ -50,6 +53,8 @@ pub enum QuotaCommand {
         /// The quotas.
         #[arg(value_name = "QUOTA", required = true, value_parser = Kind::KEYS)]
         keys: Vec<String>,
+        #[command(flatten)]
+        preview: Preview,
     },
 }
 
@@ -84,48 +89,92 @@ fn quota(text: &str) -> Result<(String, Option<f64>), String> {
         .map(|()| (key.into(), Some(number)))
 }
 
-/// Every command ends with a list: of all quotas, or of the entity that it has changed.
+impl EntityArguments {
+    fn entity(self) -> Result<Entity, CommandError> {
+        let parts = [
+            (USER, self.user),
+            (CLIENT_ID, self.client_id),
+            (IP, self.ip),
+        ]
+        .into_iter()
+        .filter_map(|(kind, name)| Some((kind.to_owned(), Some(name?).filter(|it| it != DEFAULT))));
+        highwater_security::quota::entity_of(&Vec::from_iter(parts)).map_err(CommandError::Usage)
+    }
+}
+
 pub(crate) async fn run(command: QuotaCommand) -> Result<(), CommandError> {
-    let (common, change) = match command {
-        QuotaCommand::List(common) => (common, None),
+    match command {
+        QuotaCommand::List(watched) => {
+            watched
+                .show(async |client| list(client, None, &[]).await)
+                .await
+        }
         QuotaCommand::Set {
             common,
             entity,
             values,
-        } => (common, Some((entity, values))),
+        } => change(&common, entity, values).await,
         QuotaCommand::Unset {
             common,
             entity,
             keys,
-        } => (
+            preview,
+        } if preview.dry_run => {
+            let client = common.connect.connect().await?;
+            let report = list(&client, Some(&entity.entity()?), &keys).await?;
+            let text = format!(
+                "{}\nNothing was changed; these quotas would remain\n",
+                report.text
+            );
+            Ok(print_either(common.json, &report.documents[0], &text)?)
+        }
+        QuotaCommand::Unset {
             common,
-            Some((entity, keys.into_iter().map(|key| (key, None)).collect())),
-        ),
-    };
-    let (client, mut changed) = (common.connect.connect().await?, None);
-    if let Some((it, values)) = change {
-        let parts = [(USER, it.user), (CLIENT_ID, it.client_id), (IP, it.ip)]
-            .into_iter()
-            .filter_map(|(kind, name)| {
-                Some((kind.to_owned(), Some(name?).filter(|it| it != DEFAULT)))
-            });
-        let entity = changed
-            .insert(
-                highwater_security::quota::entity_of(&Vec::from_iter(parts))
-                    .map_err(CommandError::Usage)?,
+            entity,
+            keys,
+            ..
+        } => {
+            change(
+                &common,
+                entity,
+                keys.into_iter().map(|key| (key, None)).collect(),
             )
-            .clone();
-        client
-            .call(Target::Any, &AlterQuotas { entity, values })
-            .await?;
+            .await
+        }
     }
+}
+
+/// Ends with the quotas that the entity has then.
+async fn change(
+    common: &Common,
+    entity: EntityArguments,
+    values: Vec<(String, Option<f64>)>,
+) -> Result<(), CommandError> {
+    let client = common.connect.connect().await?;
+    let call = AlterQuotas {
+        entity: entity.entity()?,
+        values,
+    };
+    client.call(Target::Any, &call).await?;
+    list(&client, Some(&call.entity), &[])
+        .await?
+        .print(common.json)
+}
+
+/// The quotas of one entity or of all, without some keys.
+async fn list(
+    client: &Client,
+    only: Option<&Entity>,
+    without: &[String],
+) -> Result<Report, CommandError> {
     let mut table =
         Table::new(&["USER", "CLIENT ID", "IP", "QUOTA", "VALUE"].map(|it| (it, Lean::Left)));
-    let (mut rows, all) = (Vec::new(), client.call(Target::Any, &ListQuotas).await?);
-    for (entity, values) in all
-        .iter()
-        .filter(|it| changed.as_ref().is_none_or(|changed| changed == it.0))
-    {
+    let mut rows = Vec::new();
+    for (entity, mut values) in client.call(Target::Any, &ListQuotas).await? {
+        values.retain(|key, _| !without.contains(key));
+        if values.is_empty() || only.is_some_and(|only| *only != entity) {
+            continue;
+        }
         rows.push(json!({"entity": entity, "quotas": values}));
         let names = [USER, CLIENT_ID, IP]
             .map(|kind| or_dash(entity.get(kind).map(|it| it.as_deref().unwrap_or(DEFAULT))));
@@ -133,5 +182,5 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), CommandError> {
             table.row([&names[..], &[key.clone(), value.to_string()]].concat())
         });
     }
-    Ok(print_either(common.json, &rows.into(), &table.render())?)
+    Ok(Report::new(rows.into(), table.render()))
 }

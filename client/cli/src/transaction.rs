@@ -14,9 +14,10 @@ use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::confirmation::Confirmation;
+use crate::confirmation::{Confirmation, Execution};
 use crate::loss::{Loss, accept};
 use crate::output::{Lean, Table, age, or_dash, print_either, warn};
+use crate::watch::{Report, Watched};
 
 pub(crate) const HELP: &str = "Examples:
   highwater transaction list --state Ongoing
@@ -42,7 +43,7 @@ pub enum TransactionCommand {
   highwater transaction list --topic orders")]
     List {
         #[command(flatten)]
-        common: Common,
+        watched: Watched,
         /// Only ids in this state.
         #[arg(long, value_name = "STATE", ignore_case = true, value_parser = STATES)]
         state: Vec<String>,
@@ -55,7 +56,7 @@ pub enum TransactionCommand {
   highwater transaction describe billing-1")]
     Describe {
         #[command(flatten)]
-        common: Common,
+        watched: Watched,
         /// The transactional id.
         id: String,
     },
@@ -64,15 +65,15 @@ pub enum TransactionCommand {
   highwater transaction abort billing-1
   highwater transaction abort --topic orders --partition 0 --start-offset 4711")]
     Abort(AbortArguments),
-    /// Resume transactions after data loss in __transaction_state. Those that were open may be torn.
+    /// Resume transactions after data loss in __transaction_state. Those that were open may be torn. A dry
+    /// run unless --execute is given.
     #[command(after_help = "Examples:
   highwater transaction accept-loss --execute")]
     AcceptLoss {
         #[command(flatten)]
         common: Common,
-        /// Accept the loss; without this, only describe the consequences.
-        #[arg(long)]
-        execute: bool,
+        #[command(flatten)]
+        execution: Execution,
     },
 }
 
@@ -100,17 +101,26 @@ pub struct AbortArguments {
 pub(crate) async fn run(command: TransactionCommand) -> Result<(), CommandError> {
     match command {
         TransactionCommand::List {
-            common,
+            watched,
             topic: Some(topic),
             ..
-        } => list_open(&common, &topic).await,
-        TransactionCommand::List { common, state, .. } => list(&common, &state).await,
-        TransactionCommand::Describe { common, id } => describe(&common, &id).await,
-        TransactionCommand::Abort(arguments) => abort(arguments).await,
-        TransactionCommand::AcceptLoss {
-            common,
-            execute: true,
         } => {
+            watched
+                .show(async |client| list_open(client, &topic).await)
+                .await
+        }
+        TransactionCommand::List { watched, state, .. } => {
+            watched
+                .show(async |client| list(client, &state).await)
+                .await
+        }
+        TransactionCommand::Describe { watched, id } => {
+            watched
+                .show(async |client| describe(client, &id).await)
+                .await
+        }
+        TransactionCommand::Abort(arguments) => abort(arguments).await,
+        TransactionCommand::AcceptLoss { common, execution } if execution.is_wanted() => {
             let loss = Loss {
                 topic: "__transaction_state",
                 partitions: &[],
@@ -178,7 +188,7 @@ fn open_states() -> Vec<String> {
     STATES[1..4].iter().map(ToString::to_string).collect()
 }
 
-async fn list(common: &Common, states: &[String]) -> Result<(), CommandError> {
+async fn list(client: &Client, states: &[String]) -> Result<Report, CommandError> {
     let states = STATES
         .iter()
         .filter(|name| states.iter().any(|it| it.eq_ignore_ascii_case(name)))
@@ -192,24 +202,16 @@ async fn list(common: &Common, states: &[String]) -> Result<(), CommandError> {
         ]),
         Vec::new(),
     );
-    for it in listed(&common.connect.connect().await?, states)
-        .await?
-        .into_values()
-    {
+    for it in listed(client, states).await?.into_values() {
         rows.push(
             json!({"transactional_id": it.id, "producer_id": it.producer_id, "state": it.state}),
         );
         table.row(vec![it.id, it.producer_id.to_string(), it.state]);
     }
-    Ok(print_either(
-        common.json,
-        &Value::Array(rows),
-        &table.render(),
-    )?)
+    Ok(Report::new(Value::Array(rows), table.render()))
 }
 
-async fn list_open(common: &Common, topic: &str) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
+async fn list_open(client: &Client, topic: &str) -> Result<Report, CommandError> {
     let mut table = Table::new(&[
         ("PARTITION", Lean::Right),
         ("START OFFSET", Lean::Right),
@@ -217,7 +219,7 @@ async fn list_open(common: &Common, topic: &str) -> Result<(), CommandError> {
         ("LAST RECORD", Lean::Right),
         ("TRANSACTIONAL ID", Lean::Left),
     ]);
-    let (open, mut rows) = (listed(&client, open_states()).await?, Vec::new());
+    let (open, mut rows) = (listed(client, open_states()).await?, Vec::new());
     for partition in 0..client.topic_partitions(topic).await? {
         let call = DescribeProducers {
             partition: TopicPartition::new(topic, partition),
@@ -228,7 +230,7 @@ async fn list_open(common: &Common, topic: &str) -> Result<(), CommandError> {
             .into_iter()
             .filter(|it| it.open_from.is_some())
         {
-            let id = owner(&client, &open, (it.producer.id, &call.partition)).await?;
+            let id = owner(client, &open, (it.producer.id, &call.partition)).await?;
             rows.push(json!({
                 "partition": partition,
                 "start_offset": it.open_from,
@@ -245,16 +247,11 @@ async fn list_open(common: &Common, topic: &str) -> Result<(), CommandError> {
             ]);
         }
     }
-    Ok(print_either(
-        common.json,
-        &Value::Array(rows),
-        &table.render(),
-    )?)
+    Ok(Report::new(Value::Array(rows), table.render()))
 }
 
-async fn describe(common: &Common, id: &str) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
-    let it = described(&client, id).await?;
+async fn describe(client: &Client, id: &str) -> Result<Report, CommandError> {
+    let it = described(client, id).await?;
     let partitions = Vec::from_iter(
         it.partitions
             .iter()
@@ -288,7 +285,7 @@ async fn describe(common: &Common, id: &str) -> Result<(), CommandError> {
         age(it.timeout_ms.into()),
         Vec::from_iter(it.partitions.iter().map(ToString::to_string)).join(", "),
     ]);
-    Ok(print_either(common.json, &document, &table.render())?)
+    Ok(Report::new(document, table.render()))
 }
 
 async fn abort(arguments: AbortArguments) -> Result<(), CommandError> {

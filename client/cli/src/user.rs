@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use highwater_client::calls::{DeleteCredential, ListUsers, SetCredential, Target};
+use highwater_client::driver::on_tokio::Client;
 use highwater_client::security::Sasl;
 use highwater_security::Secret;
 use highwater_security::sasl::Mechanism;
@@ -14,6 +15,7 @@ use serde_json::json;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, deleted};
 use crate::output::{Lean, Table, line, print_either};
+use crate::watch::{Report, Watched};
 use crate::{CommandError, text_file};
 
 pub(crate) const HELP: &str = "Examples:
@@ -29,7 +31,7 @@ pub enum UserCommand {
     /// List the users and their mechanisms.
     #[command(after_help = "Examples:
   highwater user list")]
-    List(Common),
+    List(Watched),
     /// Create a user, for SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN.
     #[command(after_help = "Examples:
   highwater user create billing --generate
@@ -202,28 +204,22 @@ async fn delete(
     )?)
 }
 
-async fn list(common: &Common) -> Result<(), CommandError> {
+async fn list(client: &Client) -> Result<Report, CommandError> {
     let (mut table, mut rows) = (
         Table::new(&[("USER", Lean::Left), ("MECHANISMS", Lean::Left)]),
         Vec::new(),
     );
-    for (user, credentials) in common
-        .connect
-        .connect()
-        .await?
-        .call(Target::Any, &ListUsers)
-        .await?
-    {
+    for (user, credentials) in client.call(Target::Any, &ListUsers).await? {
         let names = Vec::from_iter(credentials.iter().map(|it| Mechanism::Scram(it.0).name()));
         rows.push(json!({"user": user, "mechanisms": names}));
         table.row(vec![user, names.join(", ")]);
     }
-    Ok(print_either(common.json, &rows.into(), &table.render())?)
+    Ok(Report::new(rows.into(), table.render()))
 }
 
 pub(crate) async fn run(command: UserCommand) -> Result<(), CommandError> {
     match command {
-        UserCommand::List(common) => list(&common).await,
+        UserCommand::List(watched) => watched.show(list).await,
         UserCommand::Create(arguments) => set_password(&arguments, true).await,
         UserCommand::Password(arguments) => set_password(&arguments, false).await,
         UserCommand::Delete {

@@ -33,13 +33,33 @@ impl Report {
             failure: None,
         }
     }
+
+    /// Prints it once, and returns its failure.
+    pub fn print(self, json: bool) -> Result<(), CommandError> {
+        match json {
+            true => self.documents.iter().try_for_each(print_json)?,
+            false => print(&self.text)?,
+        }
+        self.failure.map_or(Ok(()), Err)
+    }
+
+    /// The same with each JSON document on one line.
+    fn print_once_more(self, json: bool) -> Result<(), CommandError> {
+        let lines = self
+            .documents
+            .iter()
+            .map(|it| format!("{}\n", printable::json(&it.to_string())));
+        match json {
+            true => print(&lines.collect::<String>())?,
+            false => print(&self.text)?,
+        }
+        self.failure.map_or(Ok(()), Err)
+    }
 }
 
-/// The arguments of a command that only looks.
-#[derive(Clone, Debug, Args)]
-pub struct Watched {
-    #[command(flatten)]
-    common: Common,
+/// The flag of every listing.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Watch {
     /// Repeat every two seconds, or as in --watch=500ms, until Ctrl-C. JSON is printed one line each
     /// time.
     #[arg(short, long, value_name = "EVERY", value_parser = duration,
@@ -47,47 +67,67 @@ pub struct Watched {
     watch: Option<Duration>,
 }
 
-impl Watched {
-    /// Connects and prints what `look` finds. A broker that goes away does not end the watching.
+impl Watch {
+    /// The pause between two listings; `None` without the flag.
+    #[must_use]
+    pub fn interval(self) -> Option<Duration> {
+        self.watch.map(|every| every.max(INTERVAL_MIN))
+    }
+
+    /// What comes before each listing that is not JSON: the time, on a cleared screen.
+    #[must_use]
+    pub fn heading() -> String {
+        let begin = if stdout().is_terminal() { CLEAR } else { "\n" };
+        format!(
+            "{begin}{}\n",
+            time_of_day(jiff::Timestamp::now().as_millisecond())
+        )
+    }
+
+    /// Prints what `look` finds. A broker that goes away does not end the watching.
     pub(crate) async fn show(
-        &self,
-        look: impl AsyncFn(&Client) -> Result<Report, CommandError>,
+        self,
+        json: bool,
+        look: impl AsyncFn() -> Result<Report, CommandError>,
     ) -> Result<(), CommandError> {
-        let client = self.common.connect.connect().await?;
-        let Some(every) = self.watch else {
-            let report = look(&client).await?;
-            match self.common.json {
-                true => report.documents.iter().try_for_each(print_json)?,
-                false => print(&report.text)?,
-            }
-            return report.failure.map_or(Ok(()), Err);
+        let Some(interval) = self.interval() else {
+            return look().await?.print(json);
         };
         loop {
-            let looked = look(&client).await;
-            if !self.common.json {
-                let begin = if stdout().is_terminal() { CLEAR } else { "\n" };
-                writeln!(stdout(), "{begin}{}", time_of_day(client.now().wall_ms))?;
+            let looked = look().await;
+            if !json {
+                stdout().write_all(Watch::heading().as_bytes())?;
             }
-            match looked.and_then(|report| self.print_once_more(report)) {
+            match looked.and_then(|report| report.print_once_more(json)) {
                 Ok(()) | Err(CommandError::Shown) => {}
                 Err(error @ (CommandError::Output(_) | CommandError::Usage(_))) => {
                     return Err(error);
                 }
                 Err(error) => complain(&error),
             }
-            tokio::time::sleep(every.max(INTERVAL_MIN)).await;
+            tokio::time::sleep(interval).await;
         }
     }
+}
 
-    fn print_once_more(&self, report: Report) -> Result<(), CommandError> {
-        let lines = report
-            .documents
-            .iter()
-            .map(|it| format!("{}\n", printable::json(&it.to_string())));
-        match self.common.json {
-            true => print(&lines.collect::<String>())?,
-            false => print(&report.text)?,
-        }
-        report.failure.map_or(Ok(()), Err)
+/// The arguments of a command that only looks at a cluster.
+#[derive(Clone, Debug, Args)]
+pub struct Watched {
+    #[command(flatten)]
+    common: Common,
+    #[command(flatten)]
+    watch: Watch,
+}
+
+impl Watched {
+    /// Connects and prints what `look` finds.
+    pub(crate) async fn show(
+        &self,
+        look: impl AsyncFn(&Client) -> Result<Report, CommandError>,
+    ) -> Result<(), CommandError> {
+        let client = self.common.connect.connect().await?;
+        self.watch
+            .show(self.common.json, async || look(&client).await)
+            .await
     }
 }

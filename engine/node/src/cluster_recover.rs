@@ -40,12 +40,8 @@ pub struct RecoverArgs {
     /// Where this node listens for other nodes from now on; by default where it did before.
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::configuration::peer_address)]
     address: Option<String>,
-    /// Do it, and accept the loss of acknowledged records. Without it nothing changes.
-    #[arg(long, conflicts_with = "dry_run")]
-    execute: bool,
-    /// Only report what would be kept and lost. This is the default.
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    execution: highwater_cli::Execution,
     /// Print the report as one JSON object.
     #[arg(long)]
     json: bool,
@@ -185,7 +181,7 @@ pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
             "{shown} cannot be recovered: {why}; use another node's directory or a backup"
         ))
     })?;
-    if args.execute {
+    if args.execution.is_wanted() {
         spares::restore(&mut disk)?;
         let survivor = Survivor {
             address: resolved,

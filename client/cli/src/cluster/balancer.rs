@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::output::{Lean, Table, line, or_dash, print_either, size};
+use crate::output::{Lean, Table, line, or_dash, size};
 use crate::progress::Waiting;
+use crate::watch::{self, Watch};
 
 #[derive(Debug, Args)]
 pub struct BalancerArguments {
@@ -25,6 +26,8 @@ pub struct BalancerArguments {
     /// Wait until the cluster is balanced; if the balancer is off, until its moves have ended.
     #[arg(long)]
     wait: bool,
+    #[command(flatten)]
+    watch: Watch,
 }
 
 async fn page(client: &Client, page: Option<Cursor>) -> Result<Option<Report>, CommandError> {
@@ -151,14 +154,16 @@ pub(super) async fn run(arguments: BalancerArguments) -> Result<(), CommandError
         waiting.on(client.now(), &summary(&busy).0).await;
     }
     drop(waiting);
-    let report = required(whole_report(&client).await?)?;
-    let ((text, mut document), (table, nodes)) = (summary(&report), shares(&report));
-    document["nodes"] = nodes.into();
-    Ok(print_either(
-        arguments.common.json,
-        &document,
-        &format!("{}\n{}", table.render(), line(&text)),
-    )?)
+    let look = async || {
+        let report = required(whole_report(&client).await?)?;
+        let ((text, mut document), (table, nodes)) = (summary(&report), shares(&report));
+        document["nodes"] = nodes.into();
+        Ok(watch::Report::new(
+            document,
+            format!("{}\n{}", table.render(), line(&text)),
+        ))
+    };
+    arguments.watch.show(arguments.common.json, look).await
 }
 
 /// What each node has once the moves in progress have ended.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::Common;
+use crate::confirmation::Execution;
 use crate::loss::{Loss, accept};
 use crate::output::{Lean, Table, print_either};
 
@@ -21,17 +22,13 @@ pub struct AcceptLossArguments {
     /// Only these partitions of __consumer_offsets; by default all corrupt ones.
     #[arg(long = "partition", value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
-    /// Resume from the surviving commits; without it they are only shown.
-    #[arg(long, conflicts_with = "dry_run")]
-    execute: bool,
-    /// Only show the surviving commits (the default).
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    execution: Execution,
 }
 
 pub(crate) async fn run(arguments: AcceptLossArguments) -> Result<(), CommandError> {
     let client = arguments.common.connect.connect().await?;
-    match arguments.execute {
+    match arguments.execution.is_wanted() {
         true => {
             let loss = Loss {
                 topic: OFFSETS_TOPIC,

@@ -16,6 +16,7 @@ use serde_json::json;
 use super::describe::ends_of;
 use super::{TopicPart, offsets_file, partitions_of, topic_part};
 use crate::arguments::Common;
+use crate::confirmation::Execution;
 use crate::moment::{self, Moment};
 use crate::output::{Lean, Table, print_either, warn};
 use crate::{CommandError, text_file};
@@ -41,12 +42,8 @@ pub struct ResetArguments {
     all_topics: bool,
     #[command(flatten)]
     target: TargetArguments,
-    /// Commit the new offsets; without it they are only shown.
-    #[arg(long, conflicts_with = "dry_run")]
-    execute: bool,
-    /// Only show the new offsets (the default).
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    execution: Execution,
 }
 
 #[derive(Debug, Args)]
@@ -103,7 +100,7 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
         None => partitions_of(&client, &arguments.topics).await?,
     };
     let wanted = wanted(&client, &arguments.target, &partitions, &before, listed).await?;
-    if arguments.execute {
+    if arguments.execution.is_wanted() {
         commit(&client, &arguments.group, &wanted).await?;
     }
     show(&arguments, &before, &wanted)
@@ -257,10 +254,10 @@ fn show(
     }
     let document = json!({
         "group": arguments.group,
-        "executed": arguments.execute,
+        "executed": arguments.execution.is_wanted(),
         "partitions": rows,
     });
-    let note = match arguments.execute {
+    let note = match arguments.execution.is_wanted() {
         true => "",
         false => "\nNothing was changed; --execute commits these offsets\n",
     };

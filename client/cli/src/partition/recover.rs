@@ -8,6 +8,7 @@ use serde_json::json;
 use super::moving::LOOK_AGAIN;
 use crate::CommandError;
 use crate::arguments::Common;
+use crate::confirmation::Execution;
 use crate::output::{Lean, Table, listed, print_either};
 
 /// An election takes a second; it is given half a minute.
@@ -29,13 +30,13 @@ pub struct RecoverArguments {
     topic: Option<String>,
     /// Only this partition.
     partition: Option<i32>,
-    /// Run the election, and accept the loss of acknowledged records. Without it nothing changes.
-    #[arg(long)]
-    execute: bool,
+    #[command(flatten)]
+    execution: Execution,
 }
 
 pub(super) async fn run(arguments: RecoverArguments) -> Result<(), CommandError> {
     let client = arguments.common.connect.connect().await?;
+    let executes = arguments.execution.is_wanted();
     let mut topics = client
         .call(Target::Any, &FetchMetadata { topics: None })
         .await?
@@ -83,13 +84,13 @@ pub(super) async fn run(arguments: RecoverArguments) -> Result<(), CommandError>
             )));
         }
         None if rows.is_empty() => "Every partition has a leader.\n".to_owned(),
-        _ if arguments.execute => {
+        _ if executes => {
             elect(&client, &elections).await?;
             format!("{}\nThey have leaders.\n", table.render())
         }
         _ => format!("{}\n{WHAT_IS_DECIDED}", table.render()),
     };
-    let document = json!({ "partitions": rows, "executed": arguments.execute });
+    let document = json!({ "partitions": rows, "executed": executes });
     Ok(print_either(arguments.common.json, &document, &text)?)
 }
 

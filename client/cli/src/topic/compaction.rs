@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use highwater_client::calls::{
-    Compact, CompactionState, DescribeCompaction, DescribeLogDirs, Target,
+    Compact, CompactionState, DescribeCompaction, DescribeLogDirs, OffsetSpec, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::{ClientError, ErrorCode, ErrorKind};
@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 use super::Topics;
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::offsets::chosen_partitions;
+use crate::confirmation::{Confirmation, some_of};
+use crate::offsets::{all_offsets, chosen_partitions};
 use crate::output::{age, line, print_either, size};
 use crate::progress::Progress;
 
@@ -34,12 +35,14 @@ pub struct CompactArguments {
           value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
     /// Drop records that are corrupt on all replicas, so that the partition accepts records again. Their
-    /// keys are lost, or return to an earlier value.
+    /// keys are lost, or return to an earlier value. On a terminal it prompts.
     #[arg(long)]
     accept_loss: bool,
     /// Request the passes and return at once.
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     common: Common,
 }
@@ -129,7 +132,15 @@ pub(super) fn text(states: &BTreeMap<i32, CompactionState>, now_ms: i64) -> Stri
 pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError> {
     let client = arguments.common.connect.connect().await?;
     let mut blocked = Vec::new();
-    for topic in arguments.topics.names()?.topics(&client).await? {
+    let topics = arguments.topics.names()?.topics(&client).await?;
+    let confirmation = arguments
+        .confirmation
+        .implied_in_scripts(true)
+        .implied_if(!arguments.accept_loss);
+    if !confirmation.allows(&format!("drop the corrupt records of {}", some_of(&topics)))? {
+        return preview(&client, arguments, &topics).await;
+    }
+    for topic in topics {
         let mut passes = BTreeMap::new();
         for partition in chosen_partitions(&client, &topic, &arguments.partitions).await? {
             let upto = request(&client, arguments, &topic, partition).await?;
@@ -162,7 +173,7 @@ pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError
         }
         print_either(
             arguments.common.json,
-            &json!({"topic": topic, "partitions": rows}),
+            &json!({"topic": topic, "partitions": rows, "executed": true}),
             &text,
         )?;
     }
@@ -173,6 +184,50 @@ pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError
             blocked.join(", ")
         ))),
     }
+}
+
+/// The dry run: what each pass would find.
+async fn preview(
+    client: &Client,
+    arguments: &CompactArguments,
+    topics: &[String],
+) -> Result<(), CommandError> {
+    for topic in topics {
+        let partitions = chosen_partitions(client, topic, &arguments.partitions).await?;
+        let states = states(client, topic).await;
+        let ends = all_offsets(client, topic, &partitions, OffsetSpec::End).await?;
+        let (mut text, mut rows) = (String::new(), Vec::new());
+        for (partition, end) in partitions.into_iter().zip(ends) {
+            let state = states.get(&partition).ok_or_else(|| not_compacted(topic))?;
+            let obstacle = match (&state.blocked, arguments.accept_loss) {
+                (None, _) => String::new(),
+                (Some(reason), false) => format!("; blocked: {reason}"),
+                (Some(reason), true) => {
+                    format!(", and drop corrupt records; blocked now: {reason}")
+                }
+            };
+            let dirty = size(state.dirty_bytes);
+            text += &line(&format!(
+                "{topic}-{partition}: would compact {dirty} of dirty records below offset {end}{obstacle}"
+            ));
+            let state = document(state);
+            rows.push(json!({"partition": partition, "requested_below": end, "compaction": state}));
+        }
+        let document = json!({"topic": topic, "partitions": rows, "executed": false});
+        print_either(arguments.common.json, &document, &text)?;
+    }
+    Ok(())
+}
+
+fn not_compacted(topic: &str) -> CommandError {
+    CommandError::Failed(if topic.starts_with("__") {
+        format!("topic {topic} is not compacted on request")
+    } else {
+        format!(
+            "topic {topic} is not compacted; `highwater config set {topic} cleanup.policy=compact` \
+             changes that"
+        )
+    })
 }
 
 async fn request(
@@ -197,13 +252,7 @@ async fn request(
         result = client.call_leader(topic, partition, &call).await;
     }
     result.map_err(|error: ClientError| match error.code() {
-        Some(ErrorCode::PolicyViolation) if topic.starts_with("__") => {
-            CommandError::Failed(format!("topic {topic} is not compacted on request"))
-        }
-        Some(ErrorCode::PolicyViolation) => CommandError::Failed(format!(
-            "topic {topic} is not compacted; `highwater config set {topic} cleanup.policy=compact` \
-             changes that"
-        )),
+        Some(ErrorCode::PolicyViolation) => not_compacted(topic),
         Some(ErrorCode::OffsetOutOfRange) => CommandError::Failed(format!(
             "the leader of {topic}-{partition} cannot compact on request"
         )),

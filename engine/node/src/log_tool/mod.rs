@@ -147,6 +147,9 @@ impl Format {
 enum LogToolError {
     #[error("{0}")]
     Usage(String),
+    /// The answer to a prompt was no.
+    #[error("{0}")]
+    Declined(String),
     #[error("{path}: {error}")]
     Disk {
         path: String,
@@ -189,7 +192,9 @@ fn print(
             output::complain(&error.to_string());
             match error {
                 LogToolError::Usage(_) => ExitCode::from(EXIT_USAGE),
-                LogToolError::Disk { .. } | LogToolError::Output(_) => ExitCode::FAILURE,
+                LogToolError::Declined(_) | LogToolError::Disk { .. } | LogToolError::Output(_) => {
+                    ExitCode::FAILURE
+                }
             }
         }
     }

@@ -6,6 +6,7 @@
 
 use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use highwater_base::TopicId;
@@ -13,6 +14,7 @@ use highwater_base::disk::{BootDisk, DiskError};
 use highwater_broker::boot::restored::{PutBackError, put_back, read_note};
 use highwater_broker::boot::set_aside::{directories, entries};
 use highwater_broker::quarantine::{Entry, Note, Reason};
+use highwater_cli::{Confirmation, Watch, some_of};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_reactor::{OsBootDisk, lock_data_dir};
 use serde_json::json;
@@ -54,11 +56,13 @@ pub enum QuarantineCommand {
         /// One JSON object per line.
         #[arg(long)]
         json: bool,
+        #[command(flatten)]
+        watch: Watch,
     },
     /// Restore a topic on a stopped node.
     #[command(after_help = HELP_RESTORE)]
     Restore(RestoreArgs),
-    /// Remove data in quarantine permanently.
+    /// Remove data in quarantine permanently. On a terminal it prompts.
     Purge(PurgeArgs),
 }
 
@@ -91,6 +95,8 @@ pub struct PurgeArgs {
     /// Everything, data of topics that nobody deleted included.
     #[arg(long)]
     all: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 /// An entry and what is in it.
@@ -105,7 +111,13 @@ struct Held {
 
 pub(super) fn run(command: &QuarantineCommand, out: &mut dyn Write) -> Result<(), LogToolError> {
     match command {
-        QuarantineCommand::List { path, json } => list(&open(path)?, Format::of(*json), out),
+        QuarantineCommand::List { path, json, watch } => {
+            let (disk, format) = (open(path)?, Format::of(*json));
+            match watch.interval() {
+                Some(interval) => keep_listing(&disk, format, interval, out),
+                None => list(&disk, format, out),
+            }
+        }
         QuarantineCommand::Restore(args) => restore(args, out),
         QuarantineCommand::Purge(args) => purge(args, out),
     }
@@ -175,6 +187,27 @@ fn list(disk: &OsBootDisk, format: Format, out: &mut dyn Write) -> Result<(), Lo
             .write(format, out)?;
     }
     Ok(())
+}
+
+/// Lists until Ctrl-C. A running node may remove an entry while it is read.
+fn keep_listing(
+    disk: &OsBootDisk,
+    format: Format,
+    interval: Duration,
+    out: &mut dyn Write,
+) -> Result<(), LogToolError> {
+    loop {
+        if format == Format::Text {
+            out.write_all(Watch::heading().as_bytes())?;
+        }
+        match list(disk, format, out) {
+            Err(error @ LogToolError::Disk { .. }) => crate::output::complain(&error.to_string()),
+            listed => listed?,
+        }
+        out.flush()?;
+        #[allow(clippy::disallowed_methods)] // The user has asked for this pause.
+        std::thread::sleep(interval);
+    }
 }
 
 fn named(disk: &OsBootDisk, name: &str) -> Result<Entry, LogToolError> {
@@ -277,16 +310,23 @@ fn purge(args: &PurgeArgs, out: &mut dyn Write) -> Result<(), LogToolError> {
             gone.push(entry);
         }
     }
+    if gone.is_empty() {
+        return Ok(());
+    }
+    let names = some_of(&Vec::from_iter(gone.iter().map(ToString::to_string)));
+    let allowed = args
+        .confirmation
+        .allows_on_terminal(&format!("remove {names} permanently"));
+    let executes = allowed.map_err(LogToolError::Declined)?;
+    let verb = if executes { "removed" } else { "would remove" };
     for entry in gone {
         let held = look_into(&disk, entry)?;
         let path = entry.path();
-        disk.remove(&path).map_err(at(&path))?;
+        if executes {
+            disk.remove(&path).map_err(at(&path))?;
+        }
         let removed = json!(held.topic);
-        writeln!(
-            out,
-            "removed {entry}: topic {removed}, {} bytes",
-            held.bytes
-        )?;
+        writeln!(out, "{verb} {entry}: topic {removed}, {} bytes", held.bytes)?;
     }
     Ok(())
 }

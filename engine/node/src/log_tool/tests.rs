@@ -747,7 +747,9 @@ fn truncated_bytes_are_listed_and_purged_but_not_restored() {
     assert_eq!(objects(&text)[0]["reason"], "truncated");
     let (_, restored) = run(&["quarantine", "restore", &node.at(""), &entry]);
     assert!(restored.is_err_and(|error| error.to_string().contains("log dump")));
-    let (_, purged) = run(&["quarantine", "purge", &node.at(""), "--deleted"]);
+    let (shown, _) = run(&["quarantine", "purge", &node.at(""), "--all", "--dry-run"]);
+    assert!(shown.starts_with("would remove ") && std::path::Path::new(&node.at(&copy)).exists());
+    let (_, purged) = run(&["quarantine", "purge", &node.at(""), "--deleted", "--yes"]);
     assert!(purged.is_ok() && !std::path::Path::new(&node.at(&copy)).exists());
 }
 
@@ -757,11 +759,11 @@ fn only_what_is_meant_is_removed_from_quarantine() {
     let (_, deleted) = quarantined(&mut node, "deleted", None);
     let (_, unknown) = quarantined(&mut node, "unknown", None);
     let is_there = |path: &str| std::path::Path::new(&node.at(path)).exists();
-    run(&["quarantine", "purge", &node.at(""), "--deleted"])
+    run(&["quarantine", "purge", &node.at(""), "--deleted", "--yes"])
         .1
         .expect("purges");
     assert_eq!((is_there(&deleted), is_there(&unknown)), (false, true));
-    run(&["quarantine", "purge", &node.at(""), "--all"])
+    run(&["quarantine", "purge", &node.at(""), "--all", "--yes"])
         .1
         .expect("purges");
     assert!(!is_there(&unknown));
