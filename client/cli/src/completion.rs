@@ -12,6 +12,7 @@ use highwater_client::driver::on_tokio::{self, Client};
 
 use crate::CommandError;
 use crate::arguments::Connect;
+use crate::group::Listing;
 use crate::names::{Names, Syntax};
 use crate::printable;
 use crate::profile::Profiles;
@@ -59,7 +60,13 @@ fn topics() -> Vec<String> {
 }
 
 fn groups() -> Vec<String> {
-    ask(async |client| Ok(client.list_known_groups(&[]).await?.0.into_keys().collect()))
+    ask(async |client| {
+        Ok(Listing::fetch_once(client, &[])
+            .await?
+            .groups
+            .into_keys()
+            .collect())
+    })
 }
 
 fn ask(names: impl AsyncFn(&Client) -> Result<Vec<String>, CommandError>) -> Vec<String> {

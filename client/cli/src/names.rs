@@ -13,6 +13,7 @@ use highwater_client::driver::on_tokio::Client;
 use regex::Regex;
 
 use crate::CommandError;
+use crate::group::Listing;
 
 /// How the words of a command are meant.
 #[derive(Clone, Copy, Debug, Default, Args)]
@@ -97,16 +98,13 @@ impl Names {
     }
 
     /// Resolves the patterns against the existing groups, and returns the groups that they select.
-    pub async fn resolve_groups(&mut self, client: &Client) -> Result<Vec<String>, CommandError> {
-        if self.is_literal() {
-            return Ok(Vec::new());
-        }
-        let known = client.list_known_groups(&[]).await?.0;
-        self.prefer_exact(|name| known.contains_key(name));
-        Ok(known
-            .into_keys()
-            .filter(|name| self.selects(name, false))
-            .collect())
+    pub fn resolve_groups(&mut self, listing: &Listing) -> Vec<String> {
+        self.prefer_exact(|name| listing.groups.contains_key(name));
+        let selected = listing
+            .groups
+            .keys()
+            .filter(|name| self.selects(name, false));
+        selected.cloned().collect()
     }
 
     /// Whether a topic or group is selected; without any word all are.
@@ -144,14 +142,27 @@ impl Names {
         Ok(names)
     }
 
-    /// The groups that match and those that are named, in name order; at least one.
-    pub async fn groups(&mut self, client: &Client) -> Result<Vec<String>, CommandError> {
-        let mut names = self.exact.clone();
-        names.extend(self.resolve_groups(client).await?);
-        match names.is_empty() {
-            true => Err(self.nothing("group")),
-            false => Ok(names.into_iter().collect()),
+    /// The groups that match and those that are named, in name order, and why others may be missing.
+    pub async fn reachable_groups(
+        &mut self,
+        client: &Client,
+    ) -> Result<(Vec<String>, Option<CommandError>), CommandError> {
+        let (mut names, mut failure) = (self.exact.clone(), None);
+        if !self.is_literal() || self.words.is_empty() {
+            let listing = Listing::fetch(client, &[]).await?;
+            names.extend(self.resolve_groups(&listing));
+            failure = listing.failure();
         }
+        if names.is_empty() && !self.words.is_empty() {
+            return Err(failure.unwrap_or_else(|| self.nothing("group")));
+        }
+        Ok((names.into_iter().collect(), failure))
+    }
+
+    /// The same where none may be missing.
+    pub async fn groups(&mut self, client: &Client) -> Result<Vec<String>, CommandError> {
+        let (names, failure) = self.reachable_groups(client).await?;
+        failure.map_or(Ok(names), Err)
     }
 
     /// The end of a command whose words select no `kind`.

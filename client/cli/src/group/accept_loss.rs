@@ -7,13 +7,12 @@ use highwater_client::calls::{FetchStanding, Standing};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::{Value, json};
 
+use super::{Listing, OFFSETS_TOPIC};
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::Execution;
 use crate::loss::{Loss, accept};
-use crate::output::{Lean, Table, print_either};
-
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
+use crate::output::{Lean, Table, print_either, warn};
 
 #[derive(Debug, Args)]
 pub struct AcceptLossArguments {
@@ -51,15 +50,19 @@ async fn show(client: &Client, arguments: &AcceptLossArguments) -> Result<(), Co
         let document = json!({"executed": false, "is_damaged": null, "offsets": []});
         return Ok(print_either(arguments.common.json, &document, text)?);
     }
-    let (groups, is_complete) = client.list_known_groups(&[]).await?;
+    let listing = Listing::fetch(client, &[]).await?;
+    if let Some(failure) = listing.failure().filter(|_| !listing.is_damaged) {
+        return Err(failure);
+    }
+    listing.gaps.iter().for_each(|gap| warn(gap));
     let mut table = Table::new(&[
         ("GROUP", Lean::Left),
         ("TOPIC", Lean::Left),
         ("PARTITION", Lean::Right),
         ("COMMITTED", Lean::Left),
     ]);
-    let (mut rows, mut is_whole): (Vec<Value>, bool) = (Vec::new(), is_complete);
-    for name in groups.keys() {
+    let (mut rows, mut is_whole): (Vec<Value>, bool) = (Vec::new(), !listing.is_damaged);
+    for name in listing.groups.keys() {
         let group = name.clone();
         let call = FetchStanding { group };
         let standing = client.call_coordinator(name, &call).await?;

@@ -80,14 +80,9 @@ pub(super) async fn run(arguments: &DescribeArguments) -> Result<(), CommandErro
 }
 
 async fn describe(client: &Client, arguments: &DescribeArguments) -> Result<Report, CommandError> {
-    let names = match arguments.all {
-        true => client.list_known_groups(&[]).await?.0.into_keys().collect(),
-        false => {
-            Names::parse(&arguments.groups, arguments.syntax)?
-                .groups(client)
-                .await?
-        }
-    };
+    let mut selection = Names::parse(&arguments.groups, arguments.syntax)?;
+    let (names, missing) = selection.reachable_groups(client).await?;
+    let mut lags = Lags::default();
     let mut damaged = Vec::new();
     let mut table = match (arguments.members, arguments.state) {
         (true, _) => Table::new(&MEMBER_COLUMNS),
@@ -96,31 +91,40 @@ async fn describe(client: &Client, arguments: &DescribeArguments) -> Result<Repo
     };
     let mut rows = Vec::new();
     for name in &names {
-        let group = described(client, name).await?;
+        let group = client.describe_group(name).await?;
+        if group.is_dead() && arguments.all {
+            // It was deleted after the listing.
+            continue;
+        } else if group.is_dead() {
+            return Err(no_group(name));
+        }
         match (arguments.members, arguments.state) {
             (true, _) => member_rows(name, &group, &mut table, &mut rows),
             (false, true) => state_row(name, &group, &mut table, &mut rows),
             (false, false) => {
-                if offset_rows(client, name, &group, &mut table, &mut rows).await? {
+                if offset_rows(client, (name, &group), &mut lags, &mut table, &mut rows).await? {
                     damaged.push(name.as_str());
                 }
             }
         }
     }
+    lags.warn_of_unavailable();
     let text = match (rows.is_empty(), arguments.members) {
         (false, _) => table.render(),
+        (true, _) if missing.is_some() => String::new(),
         (true, _) if names.is_empty() => NO_GROUPS.to_string(),
         (true, true) => "There are no members\n".to_string(),
         (true, false) => "There are no members and no committed offsets\n".to_string(),
     };
     let mut report = Report::new(json!(rows), text);
-    report.failure = (!damaged.is_empty()).then(|| {
+    let loss = (!damaged.is_empty()).then(|| {
         CommandError::Failed(format!(
             "part of __consumer_offsets is lost, possibly with the last commits of {}; `highwater \
              group accept-loss` shows the surviving commits and resumes from them",
             damaged.join(", ")
         ))
     });
+    report.failure = loss.or(missing);
     Ok(report)
 }
 
@@ -129,10 +133,14 @@ pub(crate) async fn described(client: &Client, name: &str) -> Result<DescribedGr
     let group = client.describe_group(name).await?;
     match group.is_dead() {
         false => Ok(group),
-        true => Err(CommandError::Failed(format!(
-            "there is no group {name:?}; `highwater group list` shows what exists"
-        ))),
+        true => Err(no_group(name)),
     }
+}
+
+fn no_group(name: &str) -> CommandError {
+    CommandError::Failed(format!(
+        "there is no group {name:?}; `highwater group list` shows what exists"
+    ))
 }
 
 fn state_row(name: &str, group: &DescribedGroup, table: &mut Table, rows: &mut Vec<Value>) {
@@ -214,8 +222,8 @@ pub(crate) async fn ends_of(
 /// Adds the rows of a group. True when part of the log of its offsets is lost.
 async fn offset_rows(
     client: &Client,
-    name: &str,
-    group: &DescribedGroup,
+    (name, group): (&str, &DescribedGroup),
+    lags: &mut Lags,
     table: &mut Table,
     rows: &mut Vec<Value>,
 ) -> Result<bool, CommandError> {
@@ -231,7 +239,7 @@ async fn offset_rows(
     let mut shown: BTreeSet<&TopicPartition> = committed.keys().collect();
     shown.extend(readers.keys());
     // Ends are asked for behind the commits, so that none is older than those.
-    let mut lags = Lags::default();
+    lags.renew();
     for at in shown {
         let known = committed.get(at);
         let current = match known {

@@ -8,13 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use highwater_client::ClientError;
 use highwater_client::calls::{FetchRecordTime, FetchStanding, OffsetSpec, RecordTime, Standing};
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
+use highwater_client::{ClientError, ErrorKind};
 
 use super::describe::ends_of;
 use crate::CommandError;
+use crate::confirmation::some_of;
+use crate::output::warn;
 
 /// The lag in one partition, or in all of a group. What is not known is `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +66,8 @@ pub(crate) struct Lags {
     unread: BTreeMap<(TopicPartition, i64), Unread>,
     /// Those of the look before; a group that stands still costs no more fetches.
     earlier: BTreeMap<(TopicPartition, i64), Unread>,
+    /// Partitions whose leader has not reported their end.
+    unavailable: BTreeSet<TopicPartition>,
 }
 
 impl Lags {
@@ -73,24 +77,50 @@ impl Lags {
         earlier.retain(|_, unread| matches!(unread, Unread::At { .. }));
         *self = Lags {
             earlier,
+            unavailable: std::mem::take(&mut self.unavailable),
             ..Lags::default()
         };
     }
 
-    /// The end of a partition; one that is gone has none.
+    /// The end of a partition; one that is deleted or has no leader has none.
     pub async fn end(
         &mut self,
         client: &Client,
         at: &TopicPartition,
     ) -> Result<Option<i64>, CommandError> {
         if self.topics.insert(at.topic.clone()) {
-            let topic = BTreeSet::from([at.topic.clone()]);
-            self.starts
-                .extend(ends_of(client, &topic, OffsetSpec::Beginning).await?);
-            self.ends
-                .extend(ends_of(client, &topic, OffsetSpec::End).await?);
+            match self.fetch_ends(client, &at.topic).await {
+                Err(CommandError::Client(error)) if error.kind() == ErrorKind::Retriable => {}
+                fetched => fetched?,
+            }
         }
-        Ok(self.ends.get(at).copied())
+        let end = self.ends.get(at).copied();
+        let count =
+            client.with_metadata(|it| it.topic(&at.topic).map_or(0, |it| it.partitions.len()));
+        if end.is_none() && (at.partition as usize) < count {
+            self.unavailable.insert(at.clone());
+        }
+        Ok(end)
+    }
+
+    async fn fetch_ends(&mut self, client: &Client, topic: &str) -> Result<(), CommandError> {
+        let topic = BTreeSet::from([topic.to_owned()]);
+        self.starts
+            .extend(ends_of(client, &topic, OffsetSpec::Beginning).await?);
+        self.ends
+            .extend(ends_of(client, &topic, OffsetSpec::End).await?);
+        Ok(())
+    }
+
+    /// Names the partitions that the lags leave out.
+    pub fn warn_of_unavailable(&self) {
+        if !self.unavailable.is_empty() {
+            let names = Vec::from_iter(self.unavailable.iter().map(ToString::to_string));
+            warn(&format!(
+                "the lag in {} is left out, because no leader responds; see `highwater cluster status`",
+                some_of(&names)
+            ));
+        }
     }
 
     /// The lag of a group that has committed this offset.

@@ -6,8 +6,8 @@ use highwater_client::driver::on_tokio::Client;
 use serde::Serialize;
 use serde_json::json;
 
-use super::NO_GROUPS;
 use super::lag::Lags;
+use super::{Listing, NO_GROUPS};
 use crate::CommandError;
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, age, grouped, or_dash};
@@ -113,15 +113,14 @@ pub(super) async fn run(arguments: &ListArguments) -> Result<(), CommandError> {
 
 async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, CommandError> {
     let mut names = Names::parse(&arguments.groups, arguments.syntax)?;
-    names.resolve_groups(client).await?;
-    let mut silent = Vec::new();
-    let note = |node, error| silent.push(format!("the groups of node {node} are missing: {error}"));
-    let (known, is_complete) = client.list_reachable_groups(&arguments.state, note).await?;
+    let listing = Listing::fetch(client, &arguments.state).await?;
+    if !arguments.state.is_empty() && !names.is_literal() {
+        // An exact name wins over a pattern, whatever the state of its group is.
+        names.resolve_groups(&Listing::fetch_once(client, &[]).await?);
+    }
     let (mut lags, mut groups) = (Lags::default(), Vec::new());
-    for listed in known
-        .into_values()
-        .filter(|it| names.selects(&it.group, false))
-    {
+    for name in names.resolve_groups(&listing) {
+        let listed = listing.groups[&name].clone();
         groups.push(match arguments.brief {
             true => Summary::brief(listed),
             false => Summary::of(client, &mut lags, listed).await?,
@@ -129,9 +128,9 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
     }
     groups.retain(|group| !arguments.lagging || group.has_unread);
     let mut report = Report::new(json!(groups), Summary::table(&groups).render());
-    if !silent.is_empty() {
-        report.failure = Some(CommandError::Failed(silent.join("; ")));
-    } else if groups.is_empty() {
+    lags.warn_of_unavailable();
+    report.failure = listing.failure();
+    if report.failure.is_none() && groups.is_empty() {
         report.text.clear();
         match (arguments.lagging, arguments.groups.is_empty()) {
             (true, _) => report.failure = Some(CommandError::Nothing("no group lags".to_string())),
@@ -140,7 +139,7 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
             (false, true) => report.text += "No group is in that state\n",
         }
     }
-    if !is_complete {
+    if listing.is_damaged {
         report.failure = Some(CommandError::Failed(LACKS_GROUPS.to_string()));
     }
     Ok(report)

@@ -17,7 +17,7 @@ use super::breakdown::{self, ReplicasView};
 use super::endpoint::{self, Sample};
 use super::view::{History, NodeView, View};
 use crate::CommandError;
-use crate::group::{Lags, Summary};
+use crate::group::{Lags, Listing, Summary};
 use crate::http::OpsClient;
 
 /// For each kind of question to brokers.
@@ -181,7 +181,9 @@ impl Sampler {
     }
 
     async fn groups(&mut self, view: &mut View) -> Result<(), CommandError> {
-        let (known, _) = self.client.list_known_groups(&[]).await?;
+        let listing = Listing::fetch_once(&self.client, &[]).await?;
+        view.problems.extend(listing.gaps);
+        let known = listing.groups;
         if known.len() > GROUPS_MAX {
             let all = known.len();
             view.problems.push(format!(
