@@ -29,7 +29,7 @@ static ALLOCATOR: highwater_reactor::CountingAllocator = highwater_reactor::Coun
 ///
 /// Producers append records to partitioned topics, and consumers read them back by offset. A record
 /// acknowledged with acks=all is on disk, in a cluster on a majority of its replicas. Kafka clients
-/// work unchanged unless they need transactions, TLS or SASL.
+/// work unchanged, also with transactions, TLS and SASL.
 #[derive(Debug, Parser)]
 #[command(
     name = "highwater",
@@ -294,6 +294,9 @@ fn main() -> ExitCode {
         Command::Bench(command) => highwater_bench::run(command),
     }
 }
+
+#[cfg(test)]
+mod help_tests;
 
 #[cfg(test)]
 mod tests {
