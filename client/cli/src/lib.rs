@@ -172,7 +172,7 @@ pub fn run(command: ClientCommand) -> ExitCode {
             ClientCommand::Consume(arguments) => consume::run(&arguments).await,
             ClientCommand::Top(arguments) => top::run(arguments).await,
             ClientCommand::Debug(command) => debug::run(command).await,
-            ClientCommand::Profile(command) => profile::run(command),
+            ClientCommand::Profile(command) => profile::run(command).await,
         }
     }))
 }

@@ -14,8 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::CommandError;
-use crate::output::{Lean, Table, print_either};
+use crate::confirmation::Preview;
+use crate::output::{Lean, Table};
 use crate::text_file::{self, SETTINGS_BYTES_MAX};
+use crate::watch::{Report, Watch};
 
 pub(crate) const HELP: &str = "Examples:
   highwater profile create staging -b 10.0.0.1:9092,10.0.0.2:9092
@@ -60,7 +62,12 @@ pub enum ProfileCommand {
     },
     /// List the profiles; the one in use has a star.
     #[command(after_help = "Example:\n  highwater profile list")]
-    List(Shown),
+    List {
+        #[command(flatten)]
+        shown: Shown,
+        #[command(flatten)]
+        watch: Watch,
+    },
     /// Delete a profile.
     #[command(after_help = "Example:\n  highwater profile delete staging")]
     Delete {
@@ -69,6 +76,8 @@ pub enum ProfileCommand {
         name: String,
         #[command(flatten)]
         shown: Shown,
+        #[command(flatten)]
+        preview: Preview,
     },
 }
 
@@ -163,7 +172,7 @@ impl Profiles {
         }
     }
 
-    fn print(&self, shown: &Shown) -> io::Result<()> {
+    fn report(&self) -> Report {
         let mut table = Table::new(&[("PROFILE", Lean::Left), ("BOOTSTRAP SERVER", Lean::Left)]);
         let mut rows = Vec::new();
         for (
@@ -184,12 +193,12 @@ impl Profiles {
             true => "No profiles; `highwater profile create NAME -b HOST:PORT` makes one\n".into(),
             false => table.render(),
         };
-        print_either(shown.json, &json!(rows), &text)
+        Report::new(json!(rows), text)
     }
 }
 
 /// Every command ends with the list as it is then.
-pub(crate) fn run(command: ProfileCommand) -> Result<(), CommandError> {
+pub(crate) async fn run(command: ProfileCommand) -> Result<(), CommandError> {
     let mut file = Profiles::read().map_err(CommandError::Failed)?;
     let require = |file: &Profiles, name: &String| {
         file.find(Some(name.clone()))
@@ -197,7 +206,10 @@ pub(crate) fn run(command: ProfileCommand) -> Result<(), CommandError> {
             .map_err(CommandError::Usage)
     };
     let shown = match command {
-        ProfileCommand::List(shown) => return Ok(file.print(&shown)?),
+        ProfileCommand::List { shown, watch } => {
+            let look = async || Ok(Profiles::read().map_err(CommandError::Failed)?.report());
+            return watch.show(shown.json, look).await;
+        }
         ProfileCommand::Create {
             name,
             bootstrap_server,
@@ -229,15 +241,24 @@ pub(crate) fn run(command: ProfileCommand) -> Result<(), CommandError> {
             file.current = name;
             shown
         }
-        ProfileCommand::Delete { name, shown } => {
+        ProfileCommand::Delete {
+            name,
+            shown,
+            preview,
+        } => {
             require(&file, &name)?;
             file.profiles.remove(&name);
             file.current.take_if(|current| *current == name);
+            if preview.dry_run {
+                let mut report = file.report();
+                report.text += "\nNothing was changed; these profiles would remain\n";
+                return report.print(shown.json);
+            }
             shown
         }
     };
     file.write().map_err(CommandError::Failed)?;
-    Ok(file.print(&shown)?)
+    file.report().print(shown.json)
 }
 
 /// Adds a profile, and returns false instead if one has this name.
