@@ -223,6 +223,8 @@ def of_clients(is_full: bool) -> list[Step]:
         Step("group-commands", "group commands beside confluent-kafka", _interop("highwater-cli"),
              needs.CONFLUENT),
         Step("copies", "raw copies of transactional and emptied topics", _interop("raw-copies")),
+        Step("commands", "other tools' files, tails, lags and dry runs",
+             _interop("everyday-commands")),
         _full("command-line", "the command line in pipes and terminals", _interop("command-line"),
               *tools, Package("groff", "groff-base"), needs.VENV),
         _full("embedded", "a broker inside tests in Python, Java and Go", _interop("embedded"),
