@@ -141,6 +141,10 @@ pub(crate) async fn run_here(caller: &Caller, task: &str, it: &Arguments) -> Out
     match task {
         "status" => cluster::status_here(&caller.console).await,
         "history" => Ok(caller.console.history.borrow().after(it.get("after")?)),
+        "history-copies" => {
+            let history = caller.console.history.borrow();
+            Ok(history.copies_after(it.get("after")?, &it.0["known_from"]))
+        }
         "shares" => topics::shares_here(caller, it).await,
         "replicas" => topics::replicas_here(caller, it).await,
         "offsets" => records::offsets_here(caller, it).await,

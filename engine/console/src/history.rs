@@ -1,17 +1,23 @@
 //! The last hour of this node's throughput and produce latency, in memory.
+//!
+//! Each sample is also sent to the next two nodes that are up, so that the charts still show what led up to
+//! a node's failure or restart.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use highwater_ops::inspection::{Found, Inspect, Latencies, Readings, STAGES};
 use serde_json::{Value, json};
 
+use crate::caller::rows;
 use crate::failure::Outcome;
-use crate::{Console, MATCHING, wall_ms};
+use crate::{Console, MATCHING, relay, wall_ms};
 
 /// All nodes sample at multiples of this, so that their samples line up.
 pub(crate) const INTERVAL_MS: i64 = 2000;
 const SAMPLES_MAX: usize = 3_600_000 / INTERVAL_MS as usize;
+/// Other nodes that keep each sample.
+const COPIES: usize = 2;
 
 /// The time, [`Readings::traffic`] per second, and p50, p99 and p99.9 of each stage in microseconds.
 type Sample = (i64, [u64; 4], [[Option<u32>; 3]; STAGES.len()]);
@@ -19,9 +25,23 @@ type Sample = (i64, [u64; 4], [[Option<u32>; 3]; STAGES.len()]);
 #[derive(Default)]
 pub(crate) struct History {
     samples: VecDeque<Sample>,
+    /// The samples that other nodes have sent, by their id.
+    copies: BTreeMap<i32, VecDeque<Sample>>,
     last: Option<(Instant, Vec<Readings>)>,
     /// Each core in the last interval.
     pub cores: Vec<Value>,
+}
+
+/// Keeps the samples in order, and at most an hour of them.
+fn push(samples: &mut VecDeque<Sample>, sample: Sample) {
+    // The clock may have been set back.
+    while samples.back().is_some_and(|it| it.0 >= sample.0) {
+        samples.pop_back();
+    }
+    if samples.len() == SAMPLES_MAX {
+        samples.pop_front();
+    }
+    samples.push_back(sample);
 }
 
 impl History {
@@ -45,18 +65,12 @@ impl History {
                 let times = Latencies(std::array::from_fn(grown));
                 [500, 990, 999].map(|it| times.quantile_us(it))
             };
-            // The clock may have been set back.
-            while self.samples.back().is_some_and(|it| it.0 >= wall_ms) {
-                self.samples.pop_back();
-            }
-            if self.samples.len() == SAMPLES_MAX {
-                self.samples.pop_front();
-            }
-            self.samples.push_back((
+            let sample = (
                 wall_ms,
                 std::array::from_fn(|at| (0..cores.len()).map(|core| rate(core, at)).sum()),
                 std::array::from_fn(quantiles),
-            ));
+            );
+            push(&mut self.samples, sample);
             self.cores = cores
                 .iter()
                 .enumerate()
@@ -69,6 +83,28 @@ impl History {
                 .collect();
         }
         self.last = Some((now, cores));
+        let oldest_ms = wall_ms - SAMPLES_MAX as i64 * INTERVAL_MS;
+        self.copies
+            .retain(|_, samples| samples.back().is_some_and(|it| it.0 > oldest_ms));
+    }
+
+    /// Keeps a sample of another node. One in the format of a later release is dropped.
+    pub fn add_copy(&mut self, node: i32, text: &[u8]) {
+        if let Ok(sample) = serde_json::from_slice(text) {
+            push(self.copies.entry(node).or_default(), sample);
+        }
+    }
+
+    /// Pairs of a node and one of its samples after `wall_ms`. `known_from` has the time from which a node
+    /// has its samples itself, by id; those are left out.
+    pub fn copies_after(&self, wall_ms: i64, known_from: &Value) -> Value {
+        let mut found = Vec::new();
+        for (node, samples) in &self.copies {
+            let end_ms = known_from[node.to_string()].as_i64().unwrap_or(i64::MAX);
+            let wanted = samples.iter().filter(|it| wall_ms < it.0 && it.0 < end_ms);
+            found.extend(wanted.map(|sample| json!([node, sample])));
+        }
+        found.into()
     }
 
     pub fn after(&self, wall_ms: i64) -> Value {
@@ -95,12 +131,83 @@ pub(crate) async fn take_next_sample(console: &Console) -> Outcome<()> {
         .history
         .borrow_mut()
         .add(due_ms, Instant::now(), cores);
+    send_copies(console).await
+}
+
+/// Sends the newest sample to the nodes with the next higher ids, wrapping around.
+async fn send_copies(console: &Console) -> Outcome<()> {
+    let Some(text) = console
+        .history
+        .borrow()
+        .samples
+        .back()
+        .map(|it| json!(it).to_string())
+    else {
+        return Ok(());
+    };
+    let own = console.node.facts.node_id;
+    let nodes = console.nodes().await?.all;
+    let mut others = Vec::from_iter(
+        nodes
+            .iter()
+            .filter(|it| it.up && it.id != own)
+            .map(|it| it.id),
+    );
+    others.sort_by_key(|id| (*id < own, *id));
+    for node in others.into_iter().take(COPIES) {
+        relay::send_sample(console, node, text.as_bytes()).await?;
+    }
     Ok(())
+}
+
+/// Adds the rows of [`History::copies_after`] to the nodes' own samples.
+pub(crate) fn with_copies<'a>(
+    own: Vec<(i32, Value)>,
+    copies: impl Iterator<Item = &'a Value>,
+) -> Vec<(i32, Value)> {
+    let mut earlier: BTreeMap<i32, BTreeMap<Option<i64>, &Value>> = BTreeMap::new();
+    for row in copies {
+        if let Some(node) = row[0].as_i64() {
+            earlier
+                .entry(node as i32)
+                .or_default()
+                .insert(row[1][0].as_i64(), &row[1]);
+        }
+    }
+    let mut all = BTreeMap::from_iter(own);
+    for (node, samples) in earlier {
+        let later = all.remove(&node).unwrap_or_default();
+        all.insert(
+            node,
+            samples.into_values().chain(rows(&later)).cloned().collect(),
+        );
+    }
+    all.into_iter().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copies_fill_in_for_a_node_that_is_down_or_has_restarted() {
+        let sample = |wall_ms: i64| json!((wall_ms, [7_u64; 4], [[Some(1_u32); 3]; STAGES.len()]));
+        let samples = |times: &[i64]| Value::from_iter(times.iter().copied().map(sample));
+        let mut history = History::default();
+        for (node, wall_ms) in [(2, 10), (2, 20), (2, 30), (3, 10), (3, 20), (3, 30)] {
+            history.add_copy(node, sample(wall_ms).to_string().as_bytes());
+        }
+        history.add_copy(4, b"[1]");
+        let own = vec![(1, samples(&[20, 30])), (2, samples(&[30]))];
+        let copies = history.copies_after(10, &json!({"1": 20, "2": 30}));
+        let twice = rows(&copies).iter().chain(rows(&copies));
+        assert_eq!(
+            with_copies(own, twice),
+            [1, 2, 3].map(|node| (node, samples(&[20, 30])))
+        );
+        history.add(30 + 3_600_000, Instant::now(), Vec::new());
+        assert!(history.copies.is_empty(), "they expire after an hour");
+    }
 
     #[test]
     fn it_keeps_an_hour_of_intervals_in_order() {

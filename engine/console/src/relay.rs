@@ -31,6 +31,9 @@ const SILENCE: Duration = Duration::from_secs(10);
 const FROM_CALLER: u8 = 1;
 const FIRST: u8 = 2;
 const LAST: u8 = 4;
+/// The message is a sample of the sender's history, and has no reply. Earlier releases find no exchange for
+/// it, and drop it.
+const SAMPLE: u8 = 8;
 
 /// The other node, whether it is the caller, and the caller's number for the exchange.
 type Key = (i32, bool, u64);
@@ -173,6 +176,15 @@ pub(crate) async fn ask(caller: &Caller, node: i32, task: &str, arguments: Value
     }
 }
 
+/// Sends a sample of the history to another node, if its link is up.
+pub(crate) async fn send_sample(console: &Console, node: i32, sample: &[u8]) -> Outcome<()> {
+    let message = [&[SAMPLE], &[0; HEADER_BYTES - 1][..], sample].concat();
+    console
+        .inspect(0, Inspect::Relay(node, message))
+        .await
+        .map(drop)
+}
+
 /// Takes the messages that arrive on one core, until the node stops.
 pub(crate) async fn listen(console: Rc<Console>, core: u16) {
     while let Ok(cores) = console.node.cores() {
@@ -185,6 +197,10 @@ pub(crate) async fn listen(console: Rc<Console>, core: u16) {
         let Some(([flags, number @ ..], part)) = message.split_first_chunk::<HEADER_BYTES>() else {
             continue;
         };
+        if flags & SAMPLE != 0 {
+            console.history.borrow_mut().add_copy(node, part);
+            continue;
+        }
         let (key, open) = (
             (node, flags & FROM_CALLER != 0, u64::from_le_bytes(*number)),
             &console.relay.0,

@@ -1,4 +1,4 @@
-"""Tails and lags beside offsets that have no record, and groups while a node is down."""
+"""Tails and lags beside offsets that have no record, and reports while a node is down."""
 
 import json
 import signal
@@ -105,3 +105,20 @@ def groups_without_a_coordinator_are_reported_as_missing(args: Namespace) -> Non
             assert "missing" in error, error
             assert set() < {it["group"] for it in json.loads(out)} <= set(GROUPS), out
         assert "missing" in shell.run("highwater group delete 'g*' --yes", code=1)[1]
+
+
+@check
+def the_history_keeps_the_traffic_of_a_node_that_died(args: Namespace) -> None:
+    with on_a_cluster(args) as (shell, cluster):
+        shell.run("highwater topic create t -p 1 -r 1; highwater partition move t 0 --to 3")
+
+        def rates(asked: int) -> list[int]:
+            nodes = operations.get_json(cluster[asked], "/v1/cluster/history")["nodes"]
+            return [sample[1][0] for sample in dict(nodes).get(3, [])]
+
+        until(lambda: shell.run("highwater produce t -m x") and any(rates(3)), "node 3 has traffic")
+        until(lambda: not any(rates(3)[-2:]), "two later samples follow")
+        peak = max(rates(3))
+        cluster[3].kill()
+        for asked in (1, 2):
+            assert max(rates(asked), default=0) == peak, rates(asked)

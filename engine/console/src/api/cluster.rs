@@ -167,9 +167,17 @@ pub(super) async fn history(caller: &Caller, it: &Arguments) -> Outcome {
     let found = caller
         .on_all("history", &|_| json!({"after": after}))
         .await?;
+    let firsts = found
+        .results
+        .iter()
+        .map(|(node, samples)| (node.to_string(), samples[0][0].clone()));
+    let wanted = json!({"after": after, "known_from": Value::from_iter(firsts)});
+    // Nodes of earlier releases have no copies, which is worth no warning.
+    let copies = caller.on_all("history-copies", &|_| wanted.clone()).await?;
+    let nodes = crate::history::with_copies(found.results, copies.rows().map(|(_, row)| row));
     Ok(json!({
         "now_ms": wall_ms(), "interval_ms": crate::history::INTERVAL_MS,
-        "nodes": found.results, "warnings": found.warnings,
+        "nodes": nodes, "warnings": found.warnings,
     }))
 }
 
