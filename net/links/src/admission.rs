@@ -17,10 +17,12 @@
 use std::collections::BTreeMap;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{DiskId, NodeId};
+use highwater_base::{DiskId, NodeId, Now};
 use highwater_consensus::VoterSet;
 use highwater_peer::{Hello, History};
 
+/// A founder that is starting accepts connections before it responds, which is worth no warning.
+const SILENT_MS: u64 = 5_000;
 const LOST_DISK: &str = "see \"A lost disk\" in docs/operations.md";
 
 /// Why two nodes are not linked, as one of them logs it.
@@ -104,8 +106,8 @@ impl std::fmt::Display for Rejection {
 /// What a founder knows of another founder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Contact {
-    /// It has accepted this many connections, and has not responded or has objected.
-    Pending(u8),
+    /// It has not responded or has objected. The time is that of the first connection that it has accepted.
+    Pending(Option<Now>),
     Unreachable,
     Agreed,
 }
@@ -154,7 +156,9 @@ impl Admission {
             // `cluster join` has written the voters of that moment, which need not be the founders.
             founders.clear();
         }
-        let pending = founders.into_iter().map(|node| (node, Contact::Pending(0)));
+        let pending = founders
+            .into_iter()
+            .map(|node| (node, Contact::Pending(None)));
         self.origin = Some(Origin {
             founders: pending.collect(),
             registered,
@@ -188,20 +192,20 @@ impl Admission {
         self.origin.as_mut()?.founders.get_mut(&node)
     }
 
-    /// A node has accepted a connection. Returns true if it holds up the founding, and has left earlier
-    /// connections without a response.
-    pub fn reached(&mut self, node: NodeId) -> bool {
+    /// A node has accepted a connection. Returns true if it holds up the founding, and has accepted
+    /// connections for [`SILENT_MS`] without a response.
+    pub fn reached(&mut self, now: Now, node: NodeId) -> bool {
         let is_new = !self.knows_history();
         let Some(contact) = self.contact(node) else {
             return false;
         };
-        let earlier = match *contact {
+        let since = match *contact {
             Contact::Agreed => return false,
-            Contact::Pending(connections) => connections,
-            Contact::Unreachable => 0,
+            Contact::Pending(since) => since.unwrap_or(now),
+            Contact::Unreachable => now,
         };
-        *contact = Contact::Pending(earlier.saturating_add(1));
-        is_new && earlier > 0
+        *contact = Contact::Pending(Some(since));
+        is_new && now.reached(since.plus_ms(SILENT_MS))
     }
 
     /// A connection to a node was refused or has timed out.
@@ -290,7 +294,7 @@ impl Admission {
         );
         if let Some(contact) = self.contact(theirs.node).filter(|_| is_conclusive) {
             *contact = match is_foreign {
-                true => Contact::Pending(0),
+                true => Contact::Pending(None),
                 false => Contact::Agreed,
             };
         }

@@ -490,7 +490,7 @@ impl Links {
         let peer = target.peer;
         match connected {
             Ok(connection) => {
-                if self.admission.reached(peer.node)
+                if self.admission.reached(now, peer.node)
                     && self.reported.iter().all(|it| it.0 != peer.node)
                 {
                     self.report(peer.node, Rejection::Silent(peer.node).to_string(), events);

@@ -68,11 +68,15 @@ fn connection(one: i32, other: i32) -> ConnectionId {
 
 impl Node {
     fn dial(&mut self, to: i32, result: Result<ConnectionId, ConnectError>) {
+        self.dial_at(NOW, to, result);
+    }
+
+    fn dial_at(&mut self, now: Now, to: i32, result: Result<ConnectionId, ConnectError>) {
         let address = SocketAddr::from(([10, 0, 0, to as u8], 9093));
         self.links.know(NOW, NodeId(to), address, 1);
         let ticket = (to as u64) << 16;
         self.links
-            .connected(NOW, ticket, result, &mut self.out, &mut self.events);
+            .connected(now, ticket, result, &mut self.out, &mut self.events);
     }
 
     fn finds_stopped(&mut self, to: i32) {
@@ -150,15 +154,18 @@ fn founders_wait_for_a_founder_that_accepts_connections_and_is_silent() {
     let (mut two, mut three) = (formatted((2, 22), FOUNDERS), formatted((3, 23), FOUNDERS));
     three.finds_stopped(1);
     two.finds_stopped(1);
-    for _ in 0..3 {
-        two.dial(1, Ok(connection(1, 2)));
+    // A node that is only starting may leave several connections without a response.
+    for (seconds, warnings) in [(0, 0), (0, 0), (4, 0), (5, 1), (6, 1)] {
+        let now = Now {
+            monotonic_ns: NOW.plus_ms(seconds * 1_000),
+            ..NOW
+        };
+        two.dial_at(now, 1, Ok(connection(1, 2)));
         two.links.closed(NOW, connection(1, 2), &mut two.events);
         assert!(!meet(&mut two, &mut three));
+        let logged = two.logged("node 1 accepts connections but does not respond");
+        assert_eq!(logged, warnings, "after {seconds} s");
     }
-    assert_eq!(
-        two.logged("node 1 accepts connections but does not respond"),
-        1
-    );
 }
 
 #[test]
