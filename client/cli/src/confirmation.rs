@@ -41,12 +41,12 @@ impl Execution {
     }
 }
 
-/// For commands that delete no last copy of a record, and therefore do not prompt.
+/// For commands that do not prompt: they delete no last copy of a record, or scripts already run them.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Preview {
     /// Only show what would be done.
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     #[command(flatten)]
     _unprompted: Unprompted,
 }
@@ -60,25 +60,11 @@ pub struct Unprompted {
 }
 
 impl Confirmation {
-    /// [`Self::allows`] for the commands about files, which prompt only on a terminal.
-    ///
-    /// # Errors
-    /// The answer is no.
-    pub fn allows_on_terminal(self, action: &str) -> Result<bool, String> {
-        let allowed = self.implied_in_scripts(true).allows(action);
-        allowed.map_err(|error| error.to_string())
-    }
-
     /// Skips the confirmation if there is no terminal and every target was named literally. This is for
     /// the commands that scripts could run without the flag in an earlier release.
     pub(crate) fn implied_in_scripts(self, is_literal: bool) -> Confirmation {
-        self.implied_if(is_literal && !io::stdin().is_terminal())
-    }
-
-    /// Skips the confirmation under a condition.
-    pub(crate) fn implied_if(self, is_implied: bool) -> Confirmation {
         Confirmation {
-            yes: self.yes || is_implied,
+            yes: self.yes || (is_literal && !io::stdin().is_terminal()),
             ..self
         }
     }
@@ -108,8 +94,7 @@ impl Confirmation {
 }
 
 /// The first of some names, and how many more there are.
-#[must_use]
-pub fn some_of(names: &[String]) -> String {
+pub(crate) fn some_of(names: &[String]) -> String {
     let shown = names[..names.len().min(NAMED_MAX)].join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => shown,

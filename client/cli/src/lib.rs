@@ -53,7 +53,7 @@ use highwater_client::ClientError;
 use highwater_client::driver::on_tokio;
 
 pub use cluster::{ClusterCommand, HELP_CLUSTER, RunningCluster};
-pub use confirmation::{Confirmation, Execution, some_of};
+pub use confirmation::{Execution, Preview};
 pub use output::{has_color, set_color};
 pub use paths::parse_arguments;
 pub use profile::add_profile;

@@ -51,7 +51,7 @@ def a_dry_run_changes_nothing_and_yes_goes_ahead(args: Namespace) -> None:
 
 
 @check
-def commands_that_lose_records_prompt_only_on_a_terminal(args: Namespace) -> None:
+def commands_of_existing_scripts_do_not_prompt_on_a_terminal(args: Namespace) -> None:
     with on_a_node(args, SMALL) as (shell, broker):
         shell.run("highwater topic create c gone -p 1 -c cleanup.policy=compact")
         shell.run("highwater produce gone -m k:v -K:; highwater topic delete gone --yes")
@@ -59,11 +59,8 @@ def commands_that_lose_records_prompt_only_on_a_terminal(args: Namespace) -> Non
         until(lambda: "gone" in shell.output(quarantine), "it is in quarantine")
         purge = f"highwater log quarantine purge {broker.data_dir} --all"
         for line in ("highwater topic compact c --accept-loss", purge):
-            assert "nothing was changed" in answer(shell, line, "n", code=1)
-            assert "gone" in shell.output(quarantine)
-            shell.run(line)
+            assert "Really" not in answer(shell, line, "n", code=0)
         assert "gone" not in shell.output(quarantine)
-        assert "Really" not in answer(shell, "highwater topic compact c", "n", code=0)
 
 
 @check

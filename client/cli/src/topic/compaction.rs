@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::Topics;
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::confirmation::{Confirmation, some_of};
+use crate::confirmation::Preview;
 use crate::offsets::{all_offsets, chosen_partitions};
 use crate::output::{age, line, print_either, size};
 use crate::progress::Progress;
@@ -35,14 +35,14 @@ pub struct CompactArguments {
           value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
     /// Drop records that are corrupt on all replicas, so that the partition accepts records again. Their
-    /// keys are lost, or return to an earlier value. On a terminal it prompts.
+    /// keys are lost, or return to an earlier value.
     #[arg(long)]
     accept_loss: bool,
     /// Request the passes and return at once.
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
-    confirmation: Confirmation,
+    preview: Preview,
     #[command(flatten)]
     common: Common,
 }
@@ -133,11 +133,7 @@ pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError
     let client = arguments.common.connect.connect().await?;
     let mut blocked = Vec::new();
     let topics = arguments.topics.names()?.topics(&client).await?;
-    let confirmation = arguments
-        .confirmation
-        .implied_in_scripts(true)
-        .implied_if(!arguments.accept_loss);
-    if !confirmation.allows(&format!("drop the corrupt records of {}", some_of(&topics)))? {
+    if arguments.preview.dry_run {
         return preview(&client, arguments, &topics).await;
     }
     for topic in topics {

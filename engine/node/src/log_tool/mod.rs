@@ -147,9 +147,6 @@ impl Format {
 enum LogToolError {
     #[error("{0}")]
     Usage(String),
-    /// The answer to a prompt was no.
-    #[error("{0}")]
-    Declined(String),
     #[error("{path}: {error}")]
     Disk {
         path: String,
@@ -192,9 +189,7 @@ fn print(
             output::complain(&error.to_string());
             match error {
                 LogToolError::Usage(_) => ExitCode::from(EXIT_USAGE),
-                LogToolError::Declined(_) | LogToolError::Disk { .. } | LogToolError::Output(_) => {
-                    ExitCode::FAILURE
-                }
+                LogToolError::Disk { .. } | LogToolError::Output(_) => ExitCode::FAILURE,
             }
         }
     }

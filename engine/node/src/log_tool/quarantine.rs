@@ -14,7 +14,7 @@ use highwater_base::disk::{BootDisk, DiskError};
 use highwater_broker::boot::restored::{PutBackError, put_back, read_note};
 use highwater_broker::boot::set_aside::{directories, entries};
 use highwater_broker::quarantine::{Entry, Note, Reason};
-use highwater_cli::{Confirmation, Watch, some_of};
+use highwater_cli::{Preview, Watch};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_reactor::{OsBootDisk, lock_data_dir};
 use serde_json::json;
@@ -62,7 +62,7 @@ pub enum QuarantineCommand {
     /// Restore a topic on a stopped node.
     #[command(after_help = HELP_RESTORE)]
     Restore(RestoreArgs),
-    /// Remove data in quarantine permanently. On a terminal it prompts.
+    /// Remove data in quarantine permanently.
     Purge(PurgeArgs),
 }
 
@@ -96,7 +96,7 @@ pub struct PurgeArgs {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    confirmation: Confirmation,
+    preview: Preview,
 }
 
 /// An entry and what is in it.
@@ -310,14 +310,7 @@ fn purge(args: &PurgeArgs, out: &mut dyn Write) -> Result<(), LogToolError> {
             gone.push(entry);
         }
     }
-    if gone.is_empty() {
-        return Ok(());
-    }
-    let names = some_of(&Vec::from_iter(gone.iter().map(ToString::to_string)));
-    let allowed = args
-        .confirmation
-        .allows_on_terminal(&format!("remove {names} permanently"));
-    let executes = allowed.map_err(LogToolError::Declined)?;
+    let executes = !args.preview.dry_run;
     let verb = if executes { "removed" } else { "would remove" };
     for entry in gone {
         let held = look_into(&disk, entry)?;

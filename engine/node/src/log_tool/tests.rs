@@ -759,11 +759,11 @@ fn only_what_is_meant_is_removed_from_quarantine() {
     let (_, deleted) = quarantined(&mut node, "deleted", None);
     let (_, unknown) = quarantined(&mut node, "unknown", None);
     let is_there = |path: &str| std::path::Path::new(&node.at(path)).exists();
-    run(&["quarantine", "purge", &node.at(""), "--deleted", "--yes"])
+    run(&["quarantine", "purge", &node.at(""), "--deleted"])
         .1
         .expect("purges");
     assert_eq!((is_there(&deleted), is_there(&unknown)), (false, true));
-    run(&["quarantine", "purge", &node.at(""), "--all", "--yes"])
+    run(&["quarantine", "purge", &node.at(""), "--all"])
         .1
         .expect("purges");
     assert!(!is_there(&unknown));
