@@ -1,4 +1,4 @@
-//! Holds the table of mutants, `docs/internals/mutants.md`, against the source: the same ids, where the
+//! Holds the table of mutants, `scripts/mutants.tsv`, against the source: the same ids, where the
 //! table says they are, in its order, and each killer a test or a script that is there.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,11 +8,13 @@ use std::path::Path;
 use crate::Finding;
 
 /// The table, from the repository's root.
-pub const TABLE: &str = "docs/internals/mutants.md";
+pub const TABLE: &str = "scripts/mutants.tsv";
 /// How a cell begins that names no killer because none can be.
 const SECOND_LINE: &str = "second line of defence";
 /// The cell of a mutant that survives: a test is missing.
 const NOTHING_YET: &str = "nothing yet";
+/// What stands between the files, or the killers, of one cell.
+const SEPARATOR: &str = "; ";
 
 /// One row of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,25 +25,18 @@ pub struct Row {
     pub killed_by: String,
 }
 
-/// The rows of the table in their order.
-#[must_use]
-pub fn rows(table: &str) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for (at, line) in table.lines().enumerate() {
-        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
-        let [_, id, _, places, killed_by, _] = cells[..] else {
-            continue;
-        };
-        if is_id(id) {
-            rows.push(Row {
-                line: at + 1,
-                id: id.to_string(),
-                places: code_spans(places),
-                killed_by: killed_by.to_string(),
-            });
-        }
-    }
-    rows
+/// The row in line number `line`, unless the text lacks an id or has not four columns.
+fn row(line: usize, text: &str) -> Option<Row> {
+    let cells: Vec<&str> = text.split('\t').collect();
+    let [id, _, places, killed_by] = cells[..] else {
+        return None;
+    };
+    is_id(id).then(|| Row {
+        line,
+        id: id.to_string(),
+        places: places.split(SEPARATOR).map(str::to_string).collect(),
+        killed_by: killed_by.to_string(),
+    })
 }
 
 fn is_id(word: &str) -> bool {
@@ -49,14 +44,6 @@ fn is_id(word: &str) -> bool {
     digits.len() + 1 == word.len()
         && !digits.is_empty()
         && digits.bytes().all(|it| it.is_ascii_digit())
-}
-
-fn code_spans(text: &str) -> Vec<String> {
-    text.split('`')
-        .skip(1)
-        .step_by(2)
-        .map(str::to_string)
-        .collect()
 }
 
 /// The ids that a source file takes rules out by.
@@ -82,7 +69,14 @@ pub fn check(
             what,
         });
     };
-    let rows = rows(table);
+    let mut rows = Vec::new();
+    for (line, text) in (1..).zip(table.lines()) {
+        match row(line, text) {
+            Some(row) => rows.push(row),
+            None if text.starts_with('#') => {}
+            None => find(line, "not an id and three more columns".to_string()),
+        }
+    }
     for pair in rows.windows(2) {
         if pair[0].id >= pair[1].id {
             find(pair[1].line, format!("{} is out of order", pair[1].id));
@@ -115,13 +109,8 @@ fn killer_problems(root: &Path, cell: &str) -> Vec<String> {
     if cell.starts_with(SECOND_LINE) || cell == NOTHING_YET {
         return Vec::new();
     }
-    let killers = code_spans(cell);
-    if killers.is_empty() {
-        return vec!["nothing kills it".to_string()];
-    }
-    let missing = |killer: &&String| !exists(root, killer);
-    let missing = killers.iter().filter(missing);
-    missing
+    cell.split(SEPARATOR)
+        .filter(|killer| !exists(root, killer))
         .map(|killer| format!("there is no `{killer}`"))
         .collect()
 }
@@ -188,18 +177,19 @@ mod tests {
         };
         let sources = BTreeMap::from([source("a.rs", &["S01", "S02"]), source("b.rs", &["S01"])]);
         let table = |rows: &[&str]| rows.join("\n");
-        let second = "| S02 | rule | `a.rs` | second line of defence: x |";
-        let fits = table(&[
-            "| S01 | rule | `a.rs` `b.rs` | `scripts/mutants S01` |",
-            second,
-        ]);
+        let second = "S02\trule\ta.rs\tsecond line of defence: x";
+        let first = "S01\trule\ta.rs; b.rs\tscripts/mutants S01; scripts/model";
+        let fits = table(&["# a comment", first, second]);
         assert_eq!(check(&crate::root(), &fits, &sources), []);
+        let with_spaces = table(&[first, second, "S03 rule a.rs scripts/mutants"]);
+        assert_eq!(check(&crate::root(), &with_spaces, &sources).len(), 1);
         let wrong = [
-            "| S01 | rule | `a.rs` | `scripts/mutants` |",
-            "| S01 | rule | `a.rs` `b.rs` | `scripts/no-such-thing` |",
-            "| S01 | rule | `a.rs` `b.rs` | `highwater-tidy lib::no_such_test` |",
-            "| S01 | rule | `a.rs` `b.rs` | nothing |",
-            "| S03 | rule | `a.rs` `b.rs` | `scripts/mutants` |",
+            "S01\trule\ta.rs\tscripts/mutants",
+            "S01\trule\ta.rs; b.rs\tscripts/mutants; scripts/no-such-thing",
+            "S01\trule\ta.rs; b.rs\thighwater-tidy lib::no_such_test",
+            "S01\trule\ta.rs; b.rs\tnothing",
+            "S01\trule\ta.rs; b.rs\t",
+            "S03\trule\ta.rs; b.rs\tscripts/mutants",
         ];
         for row in wrong {
             let found = check(&crate::root(), &table(&[row, second]), &sources);
