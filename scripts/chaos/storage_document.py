@@ -76,8 +76,8 @@ def code(cell):
 
 
 def tables(text):
-    """(line above it, names of its columns, rows) of each table."""
-    above, rows = "", []
+    """(paragraph above it, names of its columns, rows) of each table."""
+    above, previous, rows = "", "", []
     for line in [*text.splitlines(), ""]:
         if line.startswith("|"):
             rows.append(cells(line))
@@ -85,24 +85,26 @@ def tables(text):
             yield above, rows[0], rows[2:]
             above, rows = line, []
         elif line:
-            above = line
+            above = f"{above} {line}" if above and previous else line
+        previous = line
 
 
 def read_document(path=DOCUMENT):
     layouts, paths, parts, versions = {}, [], {}, {}
     for above, columns, rows in tables(path.read_text()):
-        if columns[-3:] == ["type", "field", "meaning"]:
-            layout = read_layout(above, rows)
+        for layout in read_layouts(above, columns, rows):
             assert layout.name not in layouts, f"{path.name} has two tables {layout.name!r}"
             layouts[layout.name] = layout
-        elif columns[0] == "path":
-            paths = [(code(row[0])[0], re.search(r"\[(.+?)\]", row[1])[1]) for row in rows]
+        if columns[0] == "path":
+            short, full = code(above)
+            paths = [(code(row[0])[0].replace(short, full), re.search(r"\[(.+?)\]", row[1])[1])
+                     for row in rows]
         elif columns[0] == "part":
             parts = {code(row[0])[0].strip("{}"): "|".join(code(row[1])) for row in rows}
         elif columns[:2] == ["what", "marker"]:
             versions = {row[0]: re.search(r"\*\*(.+?)\*\*", row[2])[1] for row in rows}
     for layout in layouts.values():
-        check_positions(layout, layouts)
+        add_padding(layout, layouts)
     paths = [(path_pattern(path, parts), kind) for path, kind in paths]
     return Document(layouts, paths, versions)
 
@@ -131,27 +133,50 @@ def covered(kind, start, end):
     return start + int(first), end if last == "end" else start + int(last)
 
 
-def read_layout(above, rows):
-    caption = re.match(r"\*\*(.+?)\*\*(?:, (\d+) bytes?)?", above)
-    assert caption, f"a layout without a name: {above!r}"
-    layout = Layout(caption[1], int(caption[2]) if caption[2] else None)
-    if magic := re.search(r"magic `(\w+)`", above):
+def read_layouts(above, columns, rows):
+    """The layouts of a table, which has a row for each field, each unit or each metadata record."""
+    if columns == ["at", "type", "field", "meaning"]:
+        yield read_layout(above, [Field(int(row[0]), code(row[1])[0], row[2]) for row in rows])
+    elif columns == ["unit", "fields"]:
+        yield from (read_layout(caption, read_fields(cell)) for caption, cell in rows)
+    elif columns == ["kind", "change", "fields"]:
+        size = int(re.search(r"has (\d+) bytes", above)[1])
+        for kind, _, cell in rows:
+            fields = [Field(0, f"u8 = {kind}", "kind"), *read_fields(cell)]
+            yield Layout(f"metadata record {kind}", size, fields=fields)
+
+
+def read_fields(cell):
+    """Each line of the cell begins with `position name: type`; the position is optional."""
+    fields = []
+    for line in filter(None, cell.split("<br>")):
+        found = re.match(r"`(?:(\d+) )?(\w+): ([^`]+)`", line)
+        assert found, f"no field: {line!r}"
+        fields.append(Field(int(found[1]) if found[1] else None, found[3], found[2]))
+    return fields
+
+
+def read_layout(text, fields):
+    caption = re.match(r"\*\*(.+?)\*\*(?:, (\d+) bytes?)?", text)
+    assert caption, f"a layout without a name: {text!r}"
+    layout = Layout(caption[1], int(caption[2]) if caption[2] else None, fields=fields)
+    if magic := re.search(r"magic `(\w+)`", text):
         layout.magic = magic[1].encode()
-    for row in rows:
-        position = int(row[0]) if len(row) == 4 else None
-        layout.fields.append(Field(position, code(row[-3])[0], row[-2]))
     return layout
 
 
-def check_positions(layout, layouts):
-    """Fields with fixed positions follow each other without a gap, up to the layout's size."""
-    at = 0
-    for one in layout.fields:
-        if one.at is None:
-            return
-        assert one.at == at, f"{layout.name}: {one.name} is at {one.at}, {at} is next"
-        at += size_of(one.type, layouts)
-    assert layout.size == at, f"{layout.name}: its fields have {at} bytes, not {layout.size}"
+def add_padding(layout, layouts):
+    """Fields with fixed positions do not overlap, and the rest of the layout must be zeros."""
+    if layout.fields[0].at is None:
+        return
+    at, fields = 0, []
+    for one in [*layout.fields, Field(layout.size, "zeros 0", "its end")]:
+        assert one.at >= at, f"{layout.name}: {one.name} is at {one.at}, {at} is next"
+        if one.at > at:
+            fields.append(Field(at, f"zeros {one.at - at}", "padding"))
+        fields.append(one)
+        at = one.at + size_of(one.type, layouts)
+    layout.fields = fields[:-1]
 
 
 def path_pattern(path, parts):
