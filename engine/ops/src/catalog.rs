@@ -298,7 +298,9 @@ mod tests {
     fn every_metric_is_documented_and_nothing_else() {
         let documented: BTreeSet<&str> = DOCUMENT
             .lines()
-            .filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`'))
+            .filter(|line| line.starts_with("| `highwater_"))
+            .filter_map(|row| row.split('|').nth(1))
+            .flat_map(|names| names.split('`').skip(1).step_by(2))
             .collect();
         let exported: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
         assert_eq!(exported.len(), ALL.len(), "a name is used twice");
