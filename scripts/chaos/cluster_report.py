@@ -1,15 +1,14 @@
-"""The results of `cluster` for people: a line for each run, a table, and parts of two pages."""
+"""The results of `cluster` for people: a line for each run, a table, and a part of docs/guarantees.md."""
 
 import textwrap
 from collections import Counter
 
-from cluster_scenarios import SCENARIOS, Result
+from cluster_scenarios import Result
 from histories.totals import TOTALS
 from kit import pages, tables
 from kit.binary import ROOT
 
 RESULTS_PAGE = ROOT / "docs" / "guarantees.md"
-SCENARIOS_PAGE = ROOT / "docs" / "internals" / "testing.md"
 LIBRARIES = {
     "librdkafka": "librdkafka (confluent-kafka)", "java": "Apache Kafka's Java client",
     "highwater": "Highwater's own client",
@@ -94,15 +93,7 @@ def replace_part(page, name, text):
 
 
 def write(results, command, clients):
-    scenarios = tables.table(
-        ("scenario", "nodes", "replicas", "short-lived producers", "faults"),
-        [
-            (name, one.nodes, one.replication_factor, "yes" * one.is_short_lived, one.about)
-            for name, one in SCENARIOS.items()
-        ],
-    )
     libraries = ", ".join(LIBRARIES[name] for name in clients)
-    replace_part(SCENARIOS_PAGE, "chaos scenarios", scenarios)
     replace_part(RESULTS_PAGE, "chaos results", RESULTS.format(
         command=" \\\n    ".join(textwrap.wrap(command, 100, break_on_hyphens=False)),
         table=table(results), summary=f"{summary(results)}.",

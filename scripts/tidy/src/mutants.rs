@@ -25,10 +25,10 @@ pub struct Row {
     pub killed_by: String,
 }
 
-/// The row in line number `line`, unless the text lacks an id or has not four columns.
+/// The row in line number `line`, unless the text lacks an id or has not five columns.
 fn row(line: usize, text: &str) -> Option<Row> {
     let cells: Vec<&str> = text.split('\t').collect();
-    let [id, _, places, killed_by] = cells[..] else {
+    let [id, _, places, killed_by, _] = cells[..] else {
         return None;
     };
     is_id(id).then(|| Row {
@@ -74,7 +74,7 @@ pub fn check(
         match row(line, text) {
             Some(row) => rows.push(row),
             None if text.starts_with('#') => {}
-            None => find(line, "not an id and three more columns".to_string()),
+            None => find(line, "not an id and four more columns".to_string()),
         }
     }
     for pair in rows.windows(2) {
@@ -177,19 +177,19 @@ mod tests {
         };
         let sources = BTreeMap::from([source("a.rs", &["S01", "S02"]), source("b.rs", &["S01"])]);
         let table = |rows: &[&str]| rows.join("\n");
-        let second = "S02\trule\ta.rs\tsecond line of defence: x";
-        let first = "S01\trule\ta.rs; b.rs\tscripts/mutants S01; scripts/model";
+        let second = "S02\trule\ta.rs\tsecond line of defence: x\t-";
+        let first = "S01\trule\ta.rs; b.rs\tscripts/mutants S01; scripts/model\t-";
         let fits = table(&["# a comment", first, second]);
         assert_eq!(check(&crate::root(), &fits, &sources), []);
         let with_spaces = table(&[first, second, "S03 rule a.rs scripts/mutants"]);
         assert_eq!(check(&crate::root(), &with_spaces, &sources).len(), 1);
         let wrong = [
-            "S01\trule\ta.rs\tscripts/mutants",
-            "S01\trule\ta.rs; b.rs\tscripts/mutants; scripts/no-such-thing",
-            "S01\trule\ta.rs; b.rs\thighwater-tidy lib::no_such_test",
-            "S01\trule\ta.rs; b.rs\tnothing",
-            "S01\trule\ta.rs; b.rs\t",
-            "S03\trule\ta.rs; b.rs\tscripts/mutants",
+            "S01\trule\ta.rs\tscripts/mutants\t-",
+            "S01\trule\ta.rs; b.rs\tscripts/mutants; scripts/no-such-thing\t-",
+            "S01\trule\ta.rs; b.rs\thighwater-tidy lib::no_such_test\t-",
+            "S01\trule\ta.rs; b.rs\tnothing\t-",
+            "S01\trule\ta.rs; b.rs\t\t-",
+            "S03\trule\ta.rs; b.rs\tscripts/mutants\t-",
         ];
         for row in wrong {
             let found = check(&crate::root(), &table(&[row, second]), &sources);
