@@ -1,36 +1,36 @@
-"""Runs each line of the tables in docs/cli.md, and holds it to its last column."""
+"""Runs each line of habits.tsv, and holds it to its last two columns."""
 
-import re
 from collections import namedtuple
+from pathlib import Path
 
 from command_line.shell import Shell, on_a_cluster
 from kit import machine
-from kit.binary import ROOT
 from kit.checks import FAILURES, check
 from kit.highwater import Dev
 
 Habit = namedtuple("Habit", "line verb wanted")
-CELL_BORDER = re.compile(r"(?<!\\)\|")
-OUTCOME = re.compile(r"(prints|shows|stores) `(.*)`|(exits) with (\d+)")
+TABLE = Path(__file__).with_suffix(".tsv")
+FILLING = r"""
+highwater topic create t out --partitions 1 --config retention.ms=-1
+highwater topic create wide --partitions 3
+for record in a:one b:two c:three d:four e:five; do
+    highwater produce t -K: -m $record -H h=x --timestamp $((ms += 1000))
+done
+for p in 0 1 2; do highwater produce wide -p $p -m w$p; done
+highwater group reset-offsets g --topic t --to-offset 2 --execute
+printf 'x\ny\n' > file
+broker=$HIGHWATER_BOOTSTRAP_SERVER
+"""
 STORED = "highwater consume out -o :end -Z -f '%k=%s '"
 
 
-def part(heading):
-    """The text below a heading, up to the next one."""
-    text = (ROOT / "docs" / "cli.md").read_text(encoding="utf-8")
-    return text.split(f"# {heading}\n", 1)[1].split("\n#", 1)[0]
-
-
-def habits(heading):
-    """The rows that have a line of ours; the others have to say that there is none."""
-    rows = [row for row in part(heading).splitlines() if row.startswith("|")][2:]
-    assert rows, f"{heading} has no table"
-    for row in rows:
-        here, outcome = (cell.strip() for cell in CELL_BORDER.split(row)[2:4])
-        if not here.startswith("Not there"):
-            found = OUTCOME.fullmatch(outcome)
-            assert found, f"no outcome in {row}"
-            yield Habit(here.strip("`").replace("\\|", "|"), *filter(None, found.groups()))
+def habits(tool):
+    lines = TABLE.read_text(encoding="utf-8").splitlines()
+    rows = [line.split("\t") for line in lines if not line.startswith("#")]
+    found = [Habit(*row[2:]) for row in rows if row[0] == tool]
+    assert found, f"{TABLE.name} has no row for {tool}"
+    assert {it.verb for it in found} <= {"prints", "shows", "stores", "exits"}, tool
+    return found
 
 
 def follow(shell, habit, before=""):
@@ -44,27 +44,25 @@ def follow(shell, habit, before=""):
     assert is_right, f"{habit.verb} {words!r}, not {habit.wanted!r}"
 
 
-def follow_all(heading, do):
+def follow_all(tool, do):
     """All failures at once."""
-    failures, rows = [], list(habits(heading))
+    failures, rows = [], habits(tool)
     for habit in rows:
         try:
             do(habit)
         except FAILURES as failure:
             failures.append(f"{habit.line}\n      {failure}")
-    print(f"    {heading}: {len(rows)} lines")
+    print(f"    {tool}: {len(rows)} lines")
     assert not failures, "\n    ".join(failures)
 
 
-def on_new_brokers(args, heading):
-    filling = re.search(r"```sh\n(.*?)```", part("Equivalents of other tools"), re.DOTALL)[1]
-
+def on_new_brokers(args, tool):
     def do(habit):
         with machine.directory("habit") as home, Dev(args.binary, "--memory") as broker:
             shell = Shell(args.binary, home, broker.address)
-            follow(shell, habit, before=f"set -e; {{ {filling} }} > /dev/null\n")
+            follow(shell, habit, before=f"set -e; {{ {FILLING} }} > /dev/null\n")
 
-    follow_all(heading, do)
+    follow_all(tool, do)
 
 
 @check
@@ -79,7 +77,7 @@ def habits_of_rpk(args):
 
 @check
 def habits_of_kafkas_scripts(args):
-    on_new_brokers(args, "Kafka's scripts")
+    on_new_brokers(args, "kafka")
 
 
 @check
@@ -90,4 +88,4 @@ def habits_of_nats(args):
 @check
 def habits_on_a_cluster(args):
     with on_a_cluster(args) as (shell, _):
-        follow_all("On a cluster", lambda habit: follow(shell, habit))
+        follow_all("cluster", lambda habit: follow(shell, habit))
