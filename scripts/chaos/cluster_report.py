@@ -1,4 +1,4 @@
-"""The results of `cluster` for people: a line for each run, a table, and a part of docs/guarantees.md."""
+"""The results of `cluster`: a line for each run, a table, and a part of docs/guarantees.md."""
 
 import textwrap
 from collections import Counter
