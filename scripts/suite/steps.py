@@ -193,6 +193,7 @@ def of_clusters(is_full: bool) -> list[Step]:
              f"TEST_ALL_LOOKS={int(is_full)} {_chaos('console')}", (*needs.BROWSER, OPENSSL)),
         Step("allocations", "a replicated produce allocates nothing", _chaos("allocations")),
         Step("recovery", "lost disks, recovery and backups", _chaos("cluster_recover")),
+        Step("procedures", "the procedures and tours of the manual", _chaos("procedures")),
     ]
 
 
