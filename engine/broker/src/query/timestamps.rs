@@ -83,7 +83,13 @@ impl Queries {
                 timestamp: timestamp @ 0..,
                 ..
             } => NextRecord::At(timestamp),
-            _ => NextRecord::Unknown,
+            QueryResult::Offset { .. }
+            | QueryResult::EpochEnd { .. }
+            | QueryResult::LogStart(_)
+            | QueryResult::Producers(_)
+            | QueryResult::LogSize { .. }
+            | QueryResult::Offline(_)
+            | QueryResult::Error(_) => NextRecord::Unknown,
         };
         self.note_next_record(to, next);
     }
