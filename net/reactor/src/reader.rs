@@ -13,7 +13,7 @@ use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::encrypted::Decryptor;
 use crate::mailbox::{Arrival, Envelope, Socket};
-use crate::receive_budget::ReceiveBudget;
+use crate::receive_budget::{ReceiveBudget, pages_for};
 use crate::receive_buffer::{Front, ReceiveBuffer};
 use crate::signal::yield_now;
 use crate::stream::Stream;
@@ -145,7 +145,8 @@ async fn run<S: Service>(
         }
         if !buffer.reserve() {
             budget.await_lent().await;
-            budget.with_pool(|pool| buffer.replace(pool));
+            let pages = pages_for(&connection.account());
+            budget.with_pool(|pool| buffer.replace(pool, pages));
         }
         budget.trim(lease, needed);
         core.stalls

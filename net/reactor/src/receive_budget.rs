@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use highwater_base::mutants::mutant;
 
-use crate::accounts::{self, Account, Holding, WaitingAccounts};
-use crate::receive_pool::ReceivePool;
+use crate::accounts::{self, Account, Holding, Party, WaitingAccounts};
+use crate::receive_pool::{Pages, ReceivePool};
 use crate::signal::Signal;
 
 /// Buffers are kept for a next frame while no more than the bound divided by this is taken. What is
@@ -30,6 +30,19 @@ const SPARE_BYTES_MAX: usize = 32 << 20;
 pub(crate) const RESERVE_SHARES: usize = 8;
 /// A party may hold this much of the reserve however little is left: one request of a stock producer.
 const RESERVE_BYTES_MIN: usize = 2 << 20;
+/// A party that holds more gets no new buffers from the arena.
+const AHEAD_BYTES_MAX: usize = 16 << 20;
+
+/// The pages of a party's next new buffer. Four bytes announce a frame, so a client could otherwise outrun
+/// the arena's helper, and make the core zero its whole budget while other requests wait.
+pub(crate) fn pages_for(account: &Account) -> Pages {
+    let holds_much = account.receiving.bytes() > AHEAD_BYTES_MAX && !mutant("A78");
+    if holds_much && account.party != Party::Peers {
+        Pages::OnDemand
+    } else {
+        Pages::Ahead
+    }
+}
 
 /// What one connection holds of the budget.
 #[derive(Debug, Default)]
@@ -258,7 +271,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     use super::*;
-    use crate::accounts::{Accounts, Party};
+    use crate::accounts::Accounts;
 
     const MIB: usize = 1 << 20;
 

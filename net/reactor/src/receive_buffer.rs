@@ -5,7 +5,7 @@ use highwater_base::SharedBuffer;
 use highwater_port::Frame;
 use monoio::buf::IoBufMut;
 
-use crate::receive_pool::{ReceivePool, capacity_for};
+use crate::receive_pool::{Pages, ReceivePool, capacity_for};
 
 /// Small frames in a row after which a buffer that grew for a large one shrinks again.
 const SHRINK_AFTER_FRAMES: u32 = 64;
@@ -160,13 +160,13 @@ impl ReceiveBuffer {
     }
 
     /// Continues in memory of the planned size.
-    pub fn replace(&mut self, pool: &mut ReceivePool) {
+    pub fn replace(&mut self, pool: &mut ReceivePool, pages: Pages) {
         if self.memory.is_lent() {
             // Smaller buffers are not pooled.
             self.base_bytes = self.busy_bytes;
             self.size = self.size.max(self.busy_bytes);
         }
-        let mut memory = pool.take(self.size);
+        let mut memory = pool.take(self.size, pages);
         memory.append(self.unread());
         self.start = 0;
         pool.put(std::mem::replace(&mut self.memory, memory));
@@ -222,7 +222,7 @@ mod tests {
         buffer.plan(is_scarce);
         if !buffer.reserve() {
             pool.reclaim();
-            buffer.replace(pool);
+            buffer.replace(pool, Pages::Ahead);
         }
         let count = bytes.len().min(buffer.room().len());
         buffer.room()[..count].copy_from_slice(&bytes[..count]);

@@ -17,6 +17,15 @@ pub(crate) fn capacity_for(bytes: usize) -> usize {
     }
 }
 
+/// When the memory of a new buffer becomes resident.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Pages {
+    /// At once, in the arena's huge pages.
+    Ahead,
+    /// As its bytes arrive.
+    OnDemand,
+}
+
 /// The pool of one class of connections on a core.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivePool {
@@ -29,14 +38,17 @@ pub(crate) struct ReceivePool {
 
 impl ReceivePool {
     /// An empty buffer for so many bytes.
-    pub fn take(&mut self, bytes: usize) -> SharedBuffer {
+    pub fn take(&mut self, bytes: usize, pages: Pages) -> SharedBuffer {
         let capacity = capacity_for(bytes);
         if capacity < POOL_CLASS_BYTES_MIN {
             return SharedBuffer::small(capacity);
         }
         let found = self.spares.iter().rposition(|it| it.capacity() == capacity);
         let Some(spare) = found.and_then(|at| self.spares.remove(at)) else {
-            return SharedBuffer::pooled(capacity);
+            return match pages {
+                Pages::Ahead => SharedBuffer::pooled(capacity),
+                Pages::OnDemand => SharedBuffer::on_demand(capacity),
+            };
         };
         self.spare_bytes -= capacity;
         spare

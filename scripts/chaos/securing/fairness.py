@@ -61,6 +61,23 @@ def others_are_served_beside_a_user_who_holds_everything(args: Namespace, path: 
 
 
 @in_directory
+def announced_requests_do_not_make_a_core_zero_its_budget(args: Namespace, path: Path) -> None:
+    site, requests = new_site(args, path), 200
+    with serving(site, *site.listener("SASL_PLAINTEXT")) as node, contextlib.ExitStack() as stack:
+        site.create_user(greedy_user.USER)
+        held = [stack.enter_context(until(lambda: greedy_user.log_in(site), "a login"))
+                for _ in range(requests)]
+        before = node.resident_bytes()
+        for connection in held:
+            greedy_user.stall(connection)
+        until(lambda: metric(site, node, "bound_used", "receive_buffer_bytes") > requests * 10**6,
+              "every request has its buffer")
+        grown = node.resident_bytes() - before
+        # On each of two cores 16 MiB, and what its arena keeps ahead.
+        assert grown < 80 << 20, f"{requests} requests of 4 kB made {grown >> 20} MiB resident"
+
+
+@in_directory
 def silent_connections_do_not_keep_a_super_user_out(args: Namespace, path: Path) -> None:
     site = new_site(args, path)
     with serving(site, "logins_pending_max=4"):

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use memmap2::MmapMut;
+use memmap2::{Advice, MmapMut};
 
 use super::costs::count_zeroed;
 use crate::limits::BLOCK_BYTES;
@@ -47,7 +47,7 @@ pub struct Memory {
 
 enum Origin {
     Allocated,
-    Mapped { _mapping: MmapMut },
+    Mapped(MmapMut),
     Vector { _bytes: Vec<u8> },
     Region(Arc<dyn Region>),
 }
@@ -78,6 +78,19 @@ impl Memory {
         taken.unwrap_or_else(|| Memory::zeroed(len))
     }
 
+    /// Like [`Memory::pooled`], but large memory becomes resident only as it is written, in small pages.
+    pub(super) fn on_demand(len: usize) -> Memory {
+        if len < MAPPED_BYTES_MIN {
+            return Memory::pooled(len);
+        }
+        let memory = Memory::zeroed(len);
+        if let Origin::Mapped(mapping) = &memory.origin {
+            // It fails only on kernels without huge pages.
+            let _ = mapping.advise(Advice::NoHugePage);
+        }
+        memory
+    }
+
     /// Whole, aligned blocks for at least `len` bytes. Aborts when memory is exhausted.
     pub(super) fn zeroed(len: usize) -> Memory {
         let len = len.max(1).next_multiple_of(BLOCK_BYTES);
@@ -85,7 +98,7 @@ impl Memory {
         let (start, origin) = if len >= MAPPED_BYTES_MIN
             && let Ok(mut mapping) = MmapMut::map_anon(len)
         {
-            (mapping.as_mut_ptr(), Origin::Mapped { _mapping: mapping })
+            (mapping.as_mut_ptr(), Origin::Mapped(mapping))
         } else {
             // SAFETY: the layout has a non-zero size.
             (unsafe { alloc_zeroed(layout(len)) }, Origin::Allocated)
@@ -113,7 +126,7 @@ impl Drop for Memory {
             Origin::Allocated => unsafe { dealloc(self.start.as_ptr(), layout(self.len)) },
             // SAFETY: the range came with this region, and its last user is gone.
             Origin::Region(region) => unsafe { region.release(self.start, self.len) },
-            Origin::Mapped { .. } | Origin::Vector { .. } => {}
+            Origin::Mapped(_) | Origin::Vector { .. } => {}
         }
     }
 }

@@ -98,6 +98,15 @@ impl SharedBuffer {
         }
     }
 
+    /// The same for bytes that may never arrive: the unused part of a large buffer costs no page.
+    #[must_use]
+    pub fn on_demand(capacity: usize) -> SharedBuffer {
+        SharedBuffer {
+            memory: Arc::new(Memory::on_demand(capacity)),
+            filled: 0,
+        }
+    }
+
     #[inline]
     #[must_use]
     pub fn capacity(&self) -> usize {
