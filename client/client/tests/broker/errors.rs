@@ -63,7 +63,7 @@ pub async fn a_broker_that_cannot_be_reached_is_named<R: Runtime>(suite: Suite<R
     let both = format!("{unused},{}", suite.bootstrap);
     let connected = Client::<R>::connect(&both, settings.clone()).await;
     assert!(connected.is_ok());
-    let wrong = Client::<R>::connect("no-port", settings).await;
+    let wrong = Client::<R>::connect("localhost:no-port", settings).await;
     assert!(matches!(wrong.err(), Some(ClientError::Usage(_))));
 }
 
