@@ -92,9 +92,12 @@ def the_mode_audit_repeats_itself_and_covers_listings(args: Namespace, path: Pat
     site = new_site(args, path)
     with serving(site, "authorization_mode=audit") as node:
         populate(site, "hidden")
-        site.admin("topic", "create", "idle")
+        site.admin("topic", "create", "idle", "own")
         site.create_user("app")
+        site.allow("app", "write", "--topic=own")
         app = site.log_in("app")
+        # A connection begins to remember verdicts with its first granted right.
+        assert kafka.produce(app, "own", record_batch())[0] == 0
 
         def denials() -> float:
             metrics, _ = operations.samples(
