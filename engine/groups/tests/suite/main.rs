@@ -1,0 +1,11 @@
+//! The integration tests are one program, so that `harness` is compiled and linked once.
+
+#[path = "../harness/mod.rs"]
+mod harness;
+
+mod consumer_protocol;
+mod damage;
+mod durability;
+mod scenarios;
+mod simulation;
+mod transactions;

@@ -1,0 +1,79 @@
+//! Offsets that are committed in a transaction.
+
+use std::sync::Arc;
+
+use highwater_base::transaction::{Claim, Marker, Outcome, ProducerEpoch, Protocol};
+use highwater_groups::GroupRequest;
+
+use crate::harness::{World, commit_of, commit_request, config, identity};
+
+const PRODUCER: ProducerEpoch = ProducerEpoch::new(1, 0);
+/// The offset in a response with UNSTABLE_OFFSET_COMMIT.
+const UNSTABLE: i64 = -1;
+
+/// Offset 1 is committed, and 2 is pending.
+fn pending() -> World {
+    let mut world = World::new(config());
+    world.commit("", -1, 1);
+    let GroupRequest::Commit(commit) = commit_request("", -1, 2) else {
+        unreachable!()
+    };
+    let claim = Claim {
+        transactional_id: Arc::from("a"),
+        producer: PRODUCER,
+        protocol: Protocol::V1,
+    };
+    world.answer_to(GroupRequest::CommitInTransaction(claim, commit));
+    world
+}
+
+fn ends_with(world: &mut World, outcome: Outcome, offset: i64) {
+    let marker = Marker {
+        producer: PRODUCER,
+        outcome,
+        coordinator_epoch: 0,
+    };
+    let write = world
+        .coordinator
+        .marker_appended(0, marker)
+        .expect("it succeeds");
+    world
+        .in_flight
+        .push_back((write, marker.encode(0).1.to_vec()));
+    world.flush();
+    world.pass_ms(1000);
+    assert_eq!(world.fetch(), offset);
+    world.restart();
+    assert_eq!(world.fetch(), offset);
+}
+
+#[test]
+fn an_offset_is_unstable_until_its_marker() {
+    for (outcome, offset) in [(Outcome::Commit, 2), (Outcome::Abort, 1)] {
+        let mut world = pending();
+        assert_eq!(world.fetch(), UNSTABLE);
+        world.restart();
+        assert_eq!(world.fetch(), UNSTABLE);
+        ends_with(&mut world, outcome, offset);
+    }
+}
+
+#[test]
+fn the_later_record_wins() {
+    let mut world = pending();
+    world.commit("", -1, 3);
+    ends_with(&mut world, Outcome::Commit, 3);
+}
+
+#[test]
+fn a_rewrite_keeps_pending_offsets() {
+    for (outcome, offset) in [(Outcome::Commit, 2), (Outcome::Abort, 1)] {
+        let mut world = pending();
+        for other in 0..12_000 {
+            world.answer_to(commit_of("other", 0, identity("", -1), other));
+        }
+        world.pass_ms(1000);
+        ends_with(&mut world, outcome, offset);
+        assert!(world.truncations > 0);
+    }
+}

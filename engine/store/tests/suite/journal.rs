@@ -1,0 +1,390 @@
+//! The journal: what it takes, what a crash leaves of that, and what a replay must not bring back.
+
+use highwater_base::disk::{BootDisk, DiskOperation, DiskRequest};
+use highwater_base::{BatchHeader, DiskId, Epoch, NodeId, Offset};
+use highwater_store::inspect::FindingKind;
+use highwater_store::{
+    Hole, LogConfig, LogId, Lookup, PartitionSpec, Quorum, ReadError, RecoveryReport, StoreConfig,
+    Superblock,
+};
+
+use crate::support::disk::Keep;
+use crate::support::verification::verify;
+use crate::support::{Batch, CLUSTER, World, directory, spec, test_config};
+
+const JOURNAL: &str = "journal/core-0";
+const LOGS: i32 = 4;
+const BATCH_BYTES: usize = 61 + 100;
+
+fn spec_of(partition: i32, quorum: Quorum) -> PartitionSpec {
+    PartitionSpec {
+        quorum,
+        ..spec(partition, LogConfig::default())
+    }
+}
+
+fn append_to_all(world: &mut World, logs: &[LogId]) {
+    for log in logs {
+        world.append(*log, &Batch::of(1, 100)).expect("room");
+    }
+    world.end_turn();
+}
+
+fn rounds(world: &mut World, logs: &[LogId], count: usize) {
+    for _ in 0..count {
+        append_to_all(world, logs);
+        world.settle();
+    }
+}
+
+/// Logs with two records in their segments, and a journal that is ready and empty.
+fn prepared(config: StoreConfig, quorum: Quorum) -> (World, Vec<LogId>) {
+    let mut world = World::new(config);
+    let logs: Vec<LogId> = (0..LOGS)
+        .map(|it| world.create(spec_of(it, quorum)))
+        .collect();
+    rounds(&mut world, &logs, 2);
+    (world, logs)
+}
+
+/// The same with three more, a block of the journal each, of which the marks know.
+fn journalled(quorum: Quorum) -> (World, Vec<LogId>) {
+    let (mut world, logs) = prepared(test_config(), quorum);
+    rounds(&mut world, &logs, 3);
+    for _ in 0..2 {
+        world.pass_ms(20);
+        world.settle();
+    }
+    assert_eq!(world.store.settled_end(logs[0]), Offset(2));
+    (world, logs)
+}
+
+fn truncate(world: &mut World, log: LogId, to: Offset) {
+    world.store.truncate(log, to, Epoch(0));
+    // A turn for each of its steps.
+    (0..4).for_each(|_| world.settle());
+    assert_eq!(world.store.log_end(log), to);
+}
+
+fn after_power_loss(world: &mut World, quorum: Quorum) -> (LogId, RecoveryReport) {
+    let image = world.restart(test_config(), Keep::Nothing);
+    world
+        .recover(&image, spec_of(0, quorum))
+        .expect("it recovers")
+}
+
+#[test]
+fn one_write_makes_the_appends_of_many_logs_durable() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    append_to_all(&mut world, &logs);
+    assert_eq!(world.pending.len(), 1);
+    world.execute(0);
+    for log in logs {
+        assert_eq!(world.consume(log, 0, 1000).len(), 3);
+    }
+    let (log, _) = after_power_loss(&mut world, Quorum::OfOne);
+    assert_eq!(world.consume(log, 0, 1000).len(), 3);
+    assert!(!world.disk.exists(JOURNAL));
+}
+
+#[test]
+fn two_logs_and_large_appends_go_straight_into_their_segments() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    rounds(&mut world, &logs[..2], 1);
+    for log in logs {
+        world.append(log, &Batch::of(1, 40_000)).expect("room");
+    }
+    world.settle();
+    assert_eq!(world.store.journal_figures().journalled_bytes, 0);
+}
+
+#[test]
+fn zeros_follow_several_writes_and_end_once_the_journal_takes_the_appends() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    let is_zero = |it: &DiskRequest| matches!(it.operation, DiskOperation::Zero { .. });
+    let execute_all_but_zeros = |world: &mut World| {
+        while let Some(at) = world.pending.iter().position(|it| !is_zero(it)) {
+            world.execute(at);
+        }
+    };
+    // One by one, so that each is written into its segment and gets in line. Each has had two writes.
+    for round in 2..4 {
+        assert!(world.pending.is_empty(), "no zeros for {round} writes");
+        for log in &logs {
+            world.append(*log, &Batch::of(1, 5000)).expect("room");
+            world.end_turn();
+            execute_all_but_zeros(&mut world);
+        }
+    }
+    assert_eq!(world.pending.len(), 2, "two are zeroed, two wait");
+    append_to_all(&mut world, &logs);
+    execute_all_but_zeros(&mut world);
+    assert!(world.store.journal_figures().unsettled_bytes > 0);
+    (0..2).for_each(|_| world.execute(0));
+    world.end_turn();
+    assert!(!world.pending.iter().any(is_zero));
+}
+
+#[test]
+fn a_write_of_the_journal_counts_when_those_before_it_do() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    append_to_all(&mut world, &logs);
+    append_to_all(&mut world, &logs);
+    world.execute(1);
+    assert_eq!(world.store.durable_end(logs[0]), Offset(2));
+    world.execute(0);
+    assert_eq!(world.store.durable_end(logs[0]), Offset(4));
+}
+
+#[test]
+fn blocks_stay_while_their_segments_are_not_written() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    let of_journal = |world: &World| {
+        world
+            .pending
+            .iter()
+            .position(|request| match request.operation {
+                DiskOperation::Write { file, .. } => world
+                    .store
+                    .file_name(file)
+                    .is_some_and(|name| name.path == JOURNAL),
+                _ => false,
+            })
+    };
+    for _ in 0..90 {
+        append_to_all(&mut world, &logs);
+        while let Some(at) = of_journal(&world) {
+            world.execute(at);
+        }
+    }
+    let acknowledged = world.store.committed_end(logs[0]);
+    assert_eq!(
+        after_power_loss(&mut world, Quorum::OfOne).1.end,
+        acknowledged
+    );
+    assert_eq!(acknowledged, Offset(2 + 64), "a round for each block");
+}
+
+#[test]
+fn what_is_written_is_not_settled_before_its_barrier() {
+    // The first block is of one log alone.
+    let config = StoreConfig {
+        journal_logs_min: 1,
+        ..test_config()
+    };
+    let (mut world, logs) = prepared(config, Quorum::OfOne);
+    rounds(&mut world, &logs[..1], 1);
+    rounds(&mut world, &logs, 2);
+    for _ in 0..2 {
+        world.pass_ms(20);
+        world.settle();
+    }
+    world.pass_ms(test_config().journal_settle_ms);
+    world.pending.reverse();
+    world.write_without_flush();
+    let image = world.restart(test_config(), Keep::Marks);
+    let (_, report) = world
+        .recover(&image, spec_of(0, Quorum::OfOne))
+        .expect("it recovers");
+    assert_eq!((report.end, report.holes), (Offset(5), vec![]));
+}
+
+#[test]
+fn it_is_settled_by_age_and_gone_after_a_clean_stop() {
+    let (mut world, logs) = journalled(Quorum::OfOne);
+    let figures = world.store.journal_figures();
+    assert_eq!(
+        figures.unsettled_bytes as usize,
+        3 * logs.len() * BATCH_BYTES
+    );
+    world.pass_ms(test_config().journal_settle_ms);
+    world.settle();
+    let figures = world.store.journal_figures();
+    assert_eq!(
+        (
+            figures.unsettled_bytes,
+            figures.used_bytes,
+            figures.pinned_bytes
+        ),
+        (0, 0, 0)
+    );
+    rounds(&mut world, &logs, 1);
+    world.shutdown();
+    assert!(!world.disk.exists(JOURNAL));
+    let (_, report) = after_power_loss(&mut world, Quorum::OfOne);
+    assert_eq!((report.end, report.from_checkpoint), (Offset(6), true));
+}
+
+#[test]
+fn logs_beyond_its_share_of_memory_go_without_it() {
+    let mut world = World::new(test_config());
+    let logs: Vec<LogId> = (0..50)
+        .map(|it| world.create(spec_of(it, Quorum::OfOne)))
+        .collect();
+    rounds(&mut world, &logs, 5);
+    let figures = world.store.journal_figures();
+    assert_eq!(figures.pinned_bytes, figures.pinned_bytes_max);
+    assert!(
+        logs.iter()
+            .all(|log| world.store.durable_end(*log) == Offset(5))
+    );
+}
+
+#[test]
+fn a_full_disk_stops_neither_settling_nor_logs_that_get_no_journal() {
+    let (mut world, logs) = journalled(Quorum::OfOne);
+    world.disk.full = true;
+    rounds(&mut world, &logs, 200);
+    assert_eq!(
+        after_power_loss(&mut world, Quorum::OfOne).1.end,
+        Offset(205)
+    );
+
+    let mut world = World::new(test_config());
+    let logs: Vec<LogId> = (0..LOGS)
+        .map(|it| world.create(spec_of(it, Quorum::OfOne)))
+        .collect();
+    rounds(&mut world, &logs, 1);
+    world.disk.full = true;
+    rounds(&mut world, &logs, 3);
+    assert_eq!(world.store.settled_end(logs[0]), Offset(4));
+}
+
+#[test]
+fn rot_in_the_journal_is_a_hole() {
+    for block in 0..3 {
+        let (mut world, _) = journalled(Quorum::OfOne);
+        world.disk.flip(JOURNAL, block, 999);
+        let (found, verdicts) = verify(&world.disk);
+        let (_, report) = after_power_loss(&mut world, Quorum::OfOne);
+        let from = 2 + block as i64;
+        assert_eq!((report.holes[0].from, report.end), (from, Offset(5)));
+        assert_eq!(verdicts[0].holes, report.holes);
+        assert_eq!(found.kinds().contains(&"journal-block"), block < 2);
+    }
+    let (mut world, _) = journalled(Quorum::OfOne);
+    world.disk.remove(JOURNAL).expect("removed");
+    assert_eq!(
+        after_power_loss(&mut world, Quorum::OfOne).1.holes,
+        [Hole { from: 2, to: 5 }]
+    );
+}
+
+#[test]
+fn damage_in_front_of_the_last_mark_took_the_records_behind_it_along() {
+    let (mut world, logs) = journalled(Quorum::OfOne);
+    rounds(&mut world, &logs, 2);
+    world.disk.flip(JOURNAL, 2, 999);
+    let (_, report) = after_power_loss(&mut world, Quorum::OfOne);
+    assert_eq!(report.holes, [Hole { from: 4, to: 5 }]);
+    assert_eq!(report.end, Offset(7));
+}
+
+#[test]
+fn verification_sees_what_a_start_will() {
+    let (world, _) = journalled(Quorum::OfOne);
+    let (found, verdicts) = verify(&world.disk);
+    found.of(FindingKind::JournalUnsettled);
+    assert!(
+        verdicts
+            .iter()
+            .all(|it| it.records == 5 && it.holes.is_empty())
+    );
+}
+
+#[test]
+fn a_replay_does_not_undo_a_truncation() {
+    let (mut world, logs) = journalled(Quorum::OfSeveral);
+    // The other logs still hold the blocks.
+    world.store.quiesce(logs[0]);
+    world.tick();
+    truncate(&mut world, logs[0], Offset(3));
+    assert_eq!(
+        after_power_loss(&mut world, Quorum::OfSeveral).1.end,
+        Offset(3)
+    );
+}
+
+#[test]
+fn a_journal_of_an_earlier_run_is_not_believed() {
+    let (mut world, _) = journalled(Quorum::OfSeveral);
+    let old = world.disk.image().remove(JOURNAL).expect("it is there");
+    let (log, _) = after_power_loss(&mut world, Quorum::OfSeveral);
+    truncate(&mut world, log, Offset(3));
+    world.disk.write_whole(JOURNAL, &old).expect("written");
+    assert_eq!(
+        after_power_loss(&mut world, Quorum::OfSeveral).1.end,
+        Offset(3)
+    );
+}
+
+#[test]
+fn a_partition_that_is_put_aside_has_all_its_records() {
+    let (mut world, logs) = journalled(Quorum::OfOne);
+    append_to_all(&mut world, &logs);
+    world.events.clear();
+    world.move_partition_away(logs[0]);
+    assert!(world.store.key(logs[0]).is_none() && world.store.is_clearing(&directory(0)));
+    world.settle();
+    assert!(
+        world
+            .events
+            .iter()
+            .all(|event| event.log() != Some(logs[0]))
+    );
+    world.shutdown();
+    world
+        .disk
+        .rename("aside", &directory(0))
+        .expect("it is there");
+    assert_eq!(after_power_loss(&mut world, Quorum::OfOne).1.end, Offset(6));
+}
+
+#[test]
+fn a_reader_that_needs_the_file_has_it_settled() {
+    let (mut world, logs) = journalled(Quorum::OfOne);
+    let read = |world: &mut World| {
+        let outcome = world
+            .store
+            .read_files(logs[0], Offset(2), 1000, true, &mut Vec::new());
+        outcome.map(|it| it.bytes)
+    };
+    assert_eq!(read(&mut world), Err(ReadError::Locating));
+    world.settle();
+    world.pass_ms(1);
+    assert_eq!(
+        (world.located(), read(&mut world)),
+        (1, Ok(3 * BATCH_BYTES))
+    );
+}
+
+#[test]
+fn lookups_find_in_memory_what_no_file_has() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    for offset in 2..300 {
+        rounds(&mut world, &logs, 1);
+        if world.store.settled_end(logs[0]) > Offset(offset) {
+            continue;
+        }
+        let found = world
+            .store
+            .read_batches(logs[0], Offset(offset), 1, &mut Vec::new());
+        let Lookup::Ready(batches) = found else {
+            panic!("{found:?} at {offset}");
+        };
+        let last = BatchHeader::parse(&batches.bytes()[batches.len() - BATCH_BYTES..]);
+        assert_eq!(last.expect("a batch").base_offset, offset);
+    }
+}
+
+#[test]
+fn only_a_directory_at_rest_has_the_format_of_versions_without_a_journal() {
+    let disk = &mut World::new(test_config()).disk;
+    let mut superblock =
+        Superblock::format(disk, CLUSTER, NodeId(1), DiskId([5; 16])).expect("written");
+    superblock.mark_serving(disk, 2, 1).expect("written");
+    superblock.mark_running(disk, 2).expect("written");
+    assert_eq!(Superblock::open(disk).map(|it| it.format_version), Ok(2));
+    superblock.mark_clean(disk).expect("written");
+    assert_eq!(Superblock::open(disk).map(|it| it.format_version), Ok(1));
+}

@@ -1,0 +1,252 @@
+//! Producer state stays within its memory, and snapshots do not repeat aborted ranges.
+
+use highwater_base::allowance::{Allowance, NodeLimit};
+use highwater_base::crc::crc32c;
+use highwater_base::disk::BootDisk;
+use highwater_base::record_batch::patch_offset_and_epoch;
+use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
+use highwater_base::{BatchHeader, Epoch, Offset};
+use highwater_store::{
+    AppendError, LogConfig, LogId, PartitionSpec, Quorum, StoreConfig, StoreEvent,
+};
+
+use crate::support::disk::Keep;
+use crate::support::{Batch, World, directory, spec, test_config};
+
+const LIMIT: usize = 64 << 10;
+
+fn limited() -> StoreConfig {
+    StoreConfig {
+        producer_bytes: NodeLimit::of_one_core(LIMIT),
+        ..test_config()
+    }
+}
+
+fn partition(index: i32) -> PartitionSpec {
+    spec(
+        index,
+        LogConfig {
+            retention_ms: -1,
+            segment_bytes: 16 << 10,
+            ..LogConfig::default()
+        },
+    )
+}
+
+fn first_batch(producer: i64) -> Batch {
+    Batch::of(1, 10).by_producer(producer, 0, 0)
+}
+
+fn used(world: &World) -> usize {
+    world.store.producer_memory().producers.used()
+}
+
+fn begin(world: &mut World, log: LogId, producer: i64) -> Result<(), AppendError> {
+    let sequence = world
+        .store
+        .describe_producers(log)
+        .iter()
+        .find(|it| it.producer.id == producer)
+        .map_or(0, |it| it.last_sequence + 1);
+    let mut bytes = Batch::of(1, 1000)
+        .by_producer(producer, 0, sequence)
+        .bytes();
+    bytes[22] |= 0x10;
+    let crc = crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    let header = BatchHeader::parse(&bytes).expect("valid");
+    world
+        .store
+        .append(log, world.now, &header, &bytes, None)
+        .map(drop)
+}
+
+fn abort_one(world: &mut World, log: LogId) -> Result<(), AppendError> {
+    begin(world, log, 1)?;
+    let marker = Marker {
+        producer: ProducerEpoch::new(1, 0),
+        outcome: Outcome::Abort,
+        coordinator_epoch: 0,
+    };
+    let (header, bytes) = marker.encode(1000);
+    world
+        .store
+        .append(log, world.now, &header, &bytes, None)
+        .expect("no limit rejects a marker");
+    world.settle();
+    Ok(())
+}
+
+fn aborted(world: &World, log: LogId) -> Vec<i64> {
+    let ranges = world
+        .store
+        .aborted_in(log, Offset::ZERO, world.store.log_end(log));
+    ranges.map(|it| it.first_offset).collect()
+}
+
+fn snapshots(world: &World) -> Vec<String> {
+    let mut paths = world.disk.paths(&directory(0));
+    paths.retain(|it| it.ends_with(".producers"));
+    paths
+}
+
+#[test]
+fn the_longest_idle_producers_give_way_also_after_a_restart() {
+    let mut world = World::new(limited());
+    let logs = Vec::from_iter((0..8).map(|index| world.create(partition(index))));
+    begin(&mut world, logs[0], 5000).unwrap();
+    for producer in 0..1000 {
+        world
+            .append(
+                logs[producer as usize % 8],
+                &first_batch(producer).at(world.now.wall_ms),
+            )
+            .unwrap();
+        world.settle();
+        world.pass_ms(1000);
+        assert!(used(&world) <= LIMIT);
+    }
+    assert_eq!(world.store.producer_status(logs[0], 0).epoch, -1);
+    assert_eq!(
+        world.store.producer_status(logs[0], 5000).epoch,
+        0,
+        "its transaction is open"
+    );
+    let image = world.restart(limited(), Keep::Nothing);
+    let logs = Vec::from_iter((0..8).map(|index| {
+        let (log, _) = world.recover(&image, partition(index)).unwrap();
+        assert!(used(&world) <= LIMIT);
+        log
+    }));
+    for producer in 940..1000 {
+        let retry = world.append(logs[producer as usize % 8], &first_batch(producer));
+        assert!(retry.unwrap().duplicate, "producer {producer}");
+    }
+    logs.into_iter().for_each(|log| world.drop_partition(log));
+    assert_eq!(used(&world), 0);
+}
+
+#[test]
+fn new_producers_wait_while_all_others_may_still_retry() {
+    let mut world = World::new(limited());
+    let log = world.create(partition(0));
+    let rejected = (0..1000).find_map(|producer| {
+        world.settle();
+        world.pass_ms(100);
+        world.append(log, &first_batch(producer)).err()
+    });
+    assert_eq!(rejected, Some(AppendError::TooManyProducers));
+    assert!(world.append(log, &first_batch(0)).unwrap().duplicate);
+    world.pass_ms(60_000);
+    world.append(log, &first_batch(1000)).unwrap();
+}
+
+#[test]
+fn a_core_keeps_its_few_active_producers_while_another_fills_the_limit() {
+    let mut config = limited();
+    config.producer_bytes.cores = 2;
+    let mut other_core = Allowance::new(config.producer_bytes.clone());
+    let mut world = World::new(config.clone());
+    let log = world.create(partition(0));
+    world.append(log, &first_batch(1)).unwrap();
+    world.settle();
+    let image = world.restart(config, Keep::Nothing);
+    other_core.set(LIMIT);
+    let (log, _) = world.recover(&image, partition(0)).unwrap();
+    world.pass_ms(1000);
+    assert!(world.append(log, &first_batch(1)).unwrap().duplicate);
+}
+
+#[test]
+fn a_follower_takes_every_batch_and_stays_within_the_limit() {
+    let mut world = World::new(limited());
+    let log = world.store.create(PartitionSpec {
+        quorum: Quorum::OfSeveral,
+        ..partition(0)
+    });
+    for producer in 0..1000 {
+        let mut bytes = first_batch(producer).bytes();
+        patch_offset_and_epoch(&mut bytes, Offset(producer), Epoch(0));
+        let header = BatchHeader::parse(&bytes).unwrap();
+        world
+            .store
+            .append_replicated(log, world.now, &header, &bytes)
+            .unwrap();
+        world.settle();
+        world.store.commit(log, Offset(producer), &mut Vec::new());
+        world.pass_ms(1);
+        assert!(used(&world) <= LIMIT);
+    }
+    assert_eq!(world.store.producer_status(log, 900).epoch, 0);
+}
+
+#[test]
+fn aborted_ranges_at_their_limit_stop_transactions_until_records_are_deleted() {
+    let mut world = World::new(StoreConfig {
+        aborted_bytes: NodeLimit::of_one_core(4000),
+        ..test_config()
+    });
+    let [log, other] = [0, 1].map(|index| world.create(partition(index)));
+    let rejected = (0..200).find_map(|_| abort_one(&mut world, log).err());
+    assert_eq!(rejected, Some(AppendError::TooManyTransactions));
+    world.tick();
+    assert!(
+        world
+            .events
+            .iter()
+            .any(|it| matches!(it, StoreEvent::ProducerMemoryShort))
+    );
+    world.append(log, &first_batch(2)).unwrap();
+    begin(&mut world, other, 1).unwrap();
+    world.store.delete_records(log, Offset(100)).unwrap();
+    world.settle();
+    abort_one(&mut world, log).unwrap();
+}
+
+#[test]
+fn snapshots_do_not_grow_with_the_aborted_ranges_of_the_log() {
+    let mut world = World::new(test_config());
+    let mut log = world.create(partition(0));
+    for round in 0..4 {
+        (0..100).for_each(|_| abort_one(&mut world, log).unwrap());
+        world.outlast_removals();
+        if round % 2 == 0 {
+            world.shutdown();
+        }
+        let image = world.restart(test_config(), Keep::Nothing);
+        log = world.recover(&image, partition(0)).unwrap().0;
+    }
+    assert_eq!(aborted(&world, log).len(), 400);
+    let files = world.disk.image();
+    let sizes = Vec::from_iter(snapshots(&world).iter().map(|it| files[it].len()));
+    assert!(
+        sizes.len() > 20 && sizes.iter().all(|it| *it < 2048),
+        "{sizes:?}"
+    );
+}
+
+#[test]
+fn no_loss_of_snapshots_loses_an_aborted_range() {
+    for lost in 0..256 {
+        let mut world = World::new(test_config());
+        let mut log = world.create(partition(0));
+        let first = if lost & 64 == 0 { 0 } else { 15 };
+        for count in [70, 140] {
+            (0..70).for_each(|_| abort_one(&mut world, log).unwrap());
+            world.store.delete_records(log, Offset(2 * first)).unwrap();
+            world.outlast_removals();
+            if lost & 128 == 0 {
+                world.shutdown();
+            }
+            let image = world.restart(test_config(), Keep::Nothing);
+            for (at, path) in snapshots(&world).iter().enumerate().take(6) {
+                if count == 70 && lost >> at & 1 == 1 {
+                    world.disk.remove(path).unwrap();
+                }
+            }
+            log = world.recover(&image, partition(0)).unwrap().0;
+            let wanted = Vec::from_iter((first..count).map(|it| 2 * it));
+            assert_eq!(aborted(&world, log), wanted, "lost: {lost:b}");
+        }
+    }
+}
