@@ -189,6 +189,9 @@ def of_clusters(is_full: bool) -> list[Step]:
         _full("packages", "the archive, the Debian package and the image install and start",
               'env "PATH=$PATH" "HOME=$HOME" CARGO_TARGET_DIR=$TARGET/packaging '
               "scripts/package --binary $HIGHWATER", needs.ROOT_USER, *PACKAGING),
+        _full("from-git", "the README's installation from a git URL forms a secure cluster",
+              'env "PATH=$PATH" "HOME=$HOME" scripts/from-git',
+              needs.ROOT_USER, needs.Commit("HEAD")),
         Step("console", "the web console in Chromium, and its guards",
              f"TEST_ALL_LOOKS={int(is_full)} {_chaos('console')}", (*needs.BROWSER, OPENSSL)),
         Step("allocations", "a replicated produce allocates nothing", _chaos("allocations")),
