@@ -179,11 +179,19 @@ fn entry(name: &str, bytes: &[u8]) -> String {
     format!("{name}=\"{escaped}\"\n")
 }
 
+fn input_files(corpus: &Path) -> Result<()> {
+    for (at, sample) in highwater_cli::fuzzing::SAMPLES.iter().enumerate() {
+        std::fs::write(corpus.join(format!("input_files/seed-{at}")), sample)?;
+    }
+    Ok(())
+}
+
 fn seed() {
     let corpus = std::env::var("CORPUS").expect("CORPUS names a directory");
     let corpus = Path::new(&corpus);
     let written = messages(corpus).and_then(|()| batches(corpus));
     let written = written.and_then(|()| peer_frames(corpus));
+    let written = written.and_then(|()| input_files(corpus));
     written.and_then(|()| dictionary(corpus)).expect("writable");
 }
 

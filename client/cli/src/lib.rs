@@ -18,6 +18,8 @@ mod confirmation;
 mod consume;
 mod debug;
 mod escapes;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
 mod group;
 pub mod http;
 mod interrupt;

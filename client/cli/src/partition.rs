@@ -1,7 +1,7 @@
 //! `highwater partition`: where partitions are, and moving them to other brokers while they are used.
 
 pub(crate) mod layout;
-mod moves_file;
+pub(crate) mod moves_file;
 pub(crate) mod moving;
 mod plan;
 mod recover;

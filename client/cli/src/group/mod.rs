@@ -5,7 +5,7 @@ mod describe;
 mod lag;
 mod list;
 mod listing;
-mod offsets_file;
+pub(crate) mod offsets_file;
 mod reset;
 
 use clap::{Args, Subcommand};

@@ -15,7 +15,7 @@ const SEPARATORS: [char; 4] = ['|', '\t', ';', ','];
 
 /// What a file has for one group.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(crate) struct Listed {
     pub offsets: BTreeMap<TopicPartition, i64>,
     /// The file's only group, if that is another one.
     pub other_group: Option<String>,
@@ -90,7 +90,7 @@ fn unquoted(field: &str) -> String {
 
 /// The offsets of `group`. Rows before a header are titles. Without a header, every row has exactly the
 /// three columns, or every row has a group before them.
-pub(super) fn parse(text: &str, group: &str) -> Result<Listed, String> {
+pub(crate) fn parse(text: &str, group: &str) -> Result<Listed, String> {
     let rows = (1..)
         .zip(text.lines())
         .map(|(number, line)| (number, line, fields_of(line)));

@@ -36,7 +36,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<Place>, String> {
     parse(&text_file::read(path, BYTES_MAX)?).map_err(|why| format!("{}: {why}", path.display()))
 }
 
-fn parse(text: &str) -> Result<Vec<Place>, String> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Place>, String> {
     let plan: Plan = serde_json::from_str(text).map_err(|error| {
         if text.contains(PROPOSAL) {
             format!(

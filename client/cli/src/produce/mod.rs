@@ -6,7 +6,7 @@
 mod arguments;
 mod deliveries;
 mod input;
-mod json_stream;
+pub(crate) mod json_stream;
 mod kept_offsets;
 mod sender;
 mod writer;
