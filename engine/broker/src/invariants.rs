@@ -11,9 +11,17 @@ impl Shard {
     pub fn check_invariants(&self) {
         self.core.store.check_invariants();
         assert!(self.core.effects.is_empty(), "a turn leaves no effect");
+        self.check_replication();
         self.check_connections();
         self.check_backlog();
         self.check_memory();
+    }
+
+    /// The part of [`Shard::check_invariants`] that is about consensus and replication.
+    pub fn check_replication(&self) {
+        if let Some(replicator) = &self.core.replicator {
+            replicator.check_invariants(&self.core.store);
+        }
     }
 
     /// Compares what this core's fetches take for granted with the logs, which `shard_of` has. Returns how

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod invariants;
 mod metadata_quorum;
 mod partition;
 

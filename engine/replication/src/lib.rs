@@ -22,6 +22,7 @@ mod generations;
 mod gossip;
 mod health;
 mod in_sync;
+mod invariants;
 mod isolation;
 mod linking;
 mod local;

@@ -5,6 +5,7 @@
 
 pub(crate) mod batches;
 mod catch_up;
+mod invariants;
 mod receiving;
 mod reset;
 mod sending;

@@ -398,6 +398,8 @@ impl World {
         if self.turns.is_multiple_of(every) {
             let shard = self.machines.service(place);
             shard.expect("it has run just now").check_invariants();
+        } else if let Some(shard) = self.machines.service(place) {
+            shard.check_replication();
         }
     }
 

@@ -63,7 +63,7 @@ pub struct Elector {
     timing: Timing,
     pub(crate) vote: Vote,
     /// Somebody who gets an answer when the vote is durable.
-    owes: Option<Vote>,
+    pub(crate) owes: Option<Vote>,
     pub(crate) stage: Stage,
     /// When a leader was heard, and whether it has ended since.
     heard_at_ns: u64,
@@ -239,6 +239,7 @@ impl Elector {
 
     /// Votes, and says so when it is durable.
     fn give_vote(&mut self, term: Epoch, candidate: NodeId, out: &mut Vec<Choice>) {
+        assert!(term >= self.vote.term, "the term only grows");
         self.vote = Vote {
             term,
             candidate: Some(candidate),

@@ -48,6 +48,11 @@ impl Tally {
         self.0.push((voter, response));
     }
 
+    /// The voters that have responded.
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> + Clone {
+        self.0.iter().map(|(voter, _)| *voter)
+    }
+
     pub fn has(&self, voter: NodeId) -> bool {
         self.0.iter().any(|it| it.0 == voter)
     }

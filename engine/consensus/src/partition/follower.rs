@@ -19,7 +19,7 @@ pub(crate) struct Follower {
     /// As the leader has introduced itself.
     pub version: u32,
     /// Epochs of the leader that begin where this log ends, or behind that.
-    ahead: VecDeque<(Epoch, Offset)>,
+    pub ahead: VecDeque<(Epoch, Offset)>,
     /// Where the leader's log begins, as far as it has said.
     leader_start: Offset,
     /// Where the leader's log ended when it began to lead. Whatever this replica acknowledged before, and
@@ -144,6 +144,11 @@ impl Replica {
         lead: Lead,
         out: &mut Vec<Output>,
     ) {
+        assert_eq!(
+            lead.epoch, self.promised,
+            "a follower has promised its epoch"
+        );
+        assert!(!self.is_truncating, "one truncation runs at a time");
         let point = sync_point(log, &lead.epochs, lead.end);
         let common = point.epoch.unwrap_or(Epoch(0));
         // The leader's log may have lost its beginning to retention since: what is there was committed.

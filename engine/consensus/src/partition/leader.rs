@@ -73,6 +73,11 @@ impl Replica {
         assignment: &Assignment,
         out: &mut Vec<Output>,
     ) {
+        assert_eq!(
+            assignment.epoch, self.promised,
+            "a leader has promised its epoch"
+        );
+        assert!(assignment.epoch > self.led, "a replica leads an epoch once");
         self.led = assignment.epoch;
         let has_epoch = log.epochs.last().is_some_and(|last| last.0 >= self.led);
         if self.is_truncating || has_epoch {

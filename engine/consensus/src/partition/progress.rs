@@ -12,7 +12,7 @@ use crate::partition::message::{Ack, Incarnation};
 pub const WINDOW_BYTES: usize = 4 << 20;
 /// A follower that had to ask for something again gets half as much at once as before, but this much. What
 /// it gets to disk is added again.
-const WINDOW_BYTES_MIN: usize = 128 << 10;
+pub const WINDOW_BYTES_MIN: usize = 128 << 10;
 /// A follower that does not answer is led again after this time: it may not know the partition yet.
 const LEAD_AGAIN_NS: u64 = 50_000_000;
 /// That time doubles up to this, or a node that is slow to answer for thousands of partitions never would.
@@ -44,16 +44,16 @@ pub(crate) struct Progress {
     /// It has the log up to there on disk, and the beginning of the leader's epoch.
     pub matched: Option<Offset>,
     /// What it was told to be committed, and when.
-    sent_commit: Offset,
+    pub sent_commit: Offset,
     notified_at_ns: u64,
     /// Where it was told that the leader's log begins, and when: no batch says that.
     sent_start: Offset,
     start_sent_at_ns: u64,
     /// Pieces sent and not on its disk yet: where each ends, and its bytes.
-    in_flight: VecDeque<(Offset, usize)>,
-    in_flight_bytes: usize,
+    pub in_flight: VecDeque<(Offset, usize)>,
+    pub in_flight_bytes: usize,
     /// How many may be in flight.
-    window_bytes: usize,
+    pub window_bytes: usize,
     /// When it was looked at whether it acknowledges any of them, and whether it has since.
     looked_at_ns: u64,
     has_moved: bool,

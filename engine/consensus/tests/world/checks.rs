@@ -6,6 +6,16 @@ use crate::node::{Node, Process};
 use crate::run::World;
 
 impl World {
+    pub fn check_invariants(&self, at: usize) {
+        let node = &self.nodes[at];
+        if let Process::Up { replica, .. } = &node.process {
+            replica.check_invariants(&node.log.view());
+            if let Some(elector) = &node.elector {
+                elector.check_invariants(replica.leads());
+            }
+        }
+    }
+
     /// Everything that was committed when it asked is committed here, once it knows how much that is.
     pub fn check_confirmed(&mut self, at: usize) {
         self.counts.confirmed += 1;

@@ -173,6 +173,7 @@ impl World {
     fn step(&mut self) {
         self.now_ns += self.step_ns;
         let at = self.any();
+        self.check_invariants(at);
         match self.prng.below(17) {
             0..5 => self.deliver(),
             5..8 if self.prng.below(self.disk_slowness) == 0 => {

@@ -528,6 +528,7 @@ impl Service for Core {
         self.replicate(now, out, |replicator, step| replicator.send_frames(step));
         self.store.end_turn(now, out.disk());
         self.store.check_invariants();
+        self.replicator.check_invariants(&self.store);
     }
 
     fn on_shutdown(&mut self, _: Now, _: &mut Outbox<Message>) {
