@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use highwater_base::prng::Prng;
 use highwater_base::{Epoch, Offset};
-use highwater_consensus::Log;
+use highwater_consensus::{Log, Output, Replica};
 
 /// A record: the epoch it was appended in, and its value, which nothing else has.
 pub type Entry = (Epoch, u64);
@@ -22,6 +22,17 @@ pub enum Step {
     Reset {
         to: Offset,
     },
+}
+
+impl Step {
+    /// Tells the replica that the step is durable.
+    pub fn report(self, replica: &mut Replica, log: &Log<'_>, out: &mut Vec<Output>) {
+        match self {
+            Step::Write(_) => replica.persisted(log, out),
+            Step::Epoch(epoch) => replica.epoch_begun(log, epoch, out),
+            Step::Cut { .. } | Step::Reset { .. } => replica.truncated(log, out),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +116,10 @@ impl DiskLog {
         for _ in 0..prng.below(self.steps.len() as u64 + 1) {
             self.complete(prng);
         }
+        self.lose_unsynced();
+    }
+
+    pub fn lose_unsynced(&mut self) {
         let lost: Vec<Step> = self.steps.drain(..).collect();
         self.entries
             .truncate((self.durable.0 - self.start.0) as usize);

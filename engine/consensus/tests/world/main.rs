@@ -12,6 +12,7 @@ mod metadata;
 mod node;
 mod run;
 mod seeds;
+mod stories;
 mod voters;
 
 use run::World;

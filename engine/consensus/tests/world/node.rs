@@ -7,7 +7,7 @@ use highwater_consensus::{
 };
 use highwater_membership::{Member, MemberState, Record};
 
-use crate::log::{DiskLog, Entry, Step};
+use crate::log::{DiskLog, Entry};
 use crate::metadata::{Image, join};
 
 /// What travels on a connection.
@@ -113,12 +113,8 @@ impl Node {
         let Process::Up { replica, .. } = &mut self.process else {
             return out;
         };
-        let log = self.log.view();
-        match step {
-            None => {}
-            Some(Step::Write(_)) => replica.persisted(&log, &mut out),
-            Some(Step::Epoch(epoch)) => replica.epoch_begun(&log, epoch, &mut out),
-            Some(Step::Cut { .. } | Step::Reset { .. }) => replica.truncated(&log, &mut out),
+        if let Some(step) = step {
+            step.report(replica, &self.log.view(), &mut out);
         }
         out
     }
