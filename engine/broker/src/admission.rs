@@ -10,11 +10,11 @@ use highwater_port::{CloseReason, ConnectionId, Frame, Outbox};
 use highwater_wire::header::RequestHeader;
 use highwater_wire::{ApiKey, DecodeError, text};
 
+use crate::apis::Api;
 use crate::handlers::denial::is_denied;
 use crate::handlers::handler_of;
 use crate::message::Message;
 use crate::request::{Arrived, Request};
-use crate::request_order::{changed_by, read_by};
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -29,20 +29,9 @@ pub(crate) enum Admission {
 
 /// Some APIs need a cluster version.
 pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
-    let is_new = matches!(
-        api,
-        ApiKey::AddOffsetsToTxn
-            | ApiKey::AddPartitionsToTxn
-            | ApiKey::ConsumerGroupDescribe
-            | ApiKey::ConsumerGroupHeartbeat
-            | ApiKey::DescribeProducers
-            | ApiKey::DescribeTransactions
-            | ApiKey::EndTxn
-            | ApiKey::ListTransactions
-            | ApiKey::TxnOffsetCommit
-            | ApiKey::WriteTxnMarkers
-    );
-    !is_new || core.has_transactions()
+    Api::of(api)
+        .since
+        .is_none_or(|version| core.cluster_version() >= version)
 }
 
 impl Shard {
@@ -67,7 +56,8 @@ impl Shard {
             connection = core.connections.get_mut(id).expect(ANNOUNCED);
         }
         let (header, api_key, body_at) = parsed?;
-        if !connection.order.may_begin(read_by(api_key)) {
+        let api = Api::of(api_key);
+        if !connection.order.may_begin(api.reads) {
             return Ok(Admission::NotYet);
         }
         if has_quotas {
@@ -83,7 +73,7 @@ impl Shard {
         if let Some(deferred_ns) = connection.client.deferred_ns.take() {
             core.meters.arrived_ns = deferred_ns;
         }
-        let sequence = connection.open_slot(changed_by(api_key));
+        let sequence = connection.open_slot(api.changes);
         // Clients with one connection for everything would wait behind their own long poll.
         if api_key != ApiKey::Fetch {
             self.fetches.complete_all_early(core, now, id, out);

@@ -9,6 +9,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads.
 
 mod admission;
+mod apis;
 mod balancing;
 pub mod batch_check;
 pub mod boot;

@@ -6,23 +6,11 @@
 //! an earlier one changes: it waits in its socket until that change is there to be seen, and what
 //! comes behind it waits with it. Everything else goes on side by side.
 //!
-//! | state | changed by | read by |
-//! |---|---|---|
-//! | topics | CreateTopics, DeleteTopics, CreatePartitions, AlterConfigs, and others (1) | all (2) |
-//! | records | Produce with any acks, DeleteRecords | Fetch, ListOffsets, DeleteRecords, and others (3) |
-//! | groups | OffsetCommit, OffsetDelete, DeleteGroups, LeaveGroup | OffsetFetch, and others (4) |
-//! | transactions | InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn | those, and others (5) |
-//!
-//! 1. Metadata and FindCoordinator where they create a topic; changes of ACLs, users and quotas.
-//! 2. But for ApiVersions, SASL and the requests of group members.
-//! 3. OffsetForLeaderEpoch, DescribeLogDirs.
-//! 4. ListGroups, DescribeGroups, OffsetDelete, DeleteGroups.
-//! 5. TxnOffsetCommit, DescribeTransactions, ListTransactions. EndTxn reads records and groups too.
+//! `apis` has what each API reads and changes. Users, ACLs and quotas count as topics, and Metadata and
+//! FindCoordinator change topics because they may create one.
 //!
 //! JoinGroup and SyncGroup change groups too, and are answered when other members have come, which may
 //! be on the same connection: nothing waits for them. A Fetch that waits for records is no change.
-
-use highwater_wire::ApiKey;
 
 /// A kind of state that requests change and read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,133 +19,6 @@ pub enum State {
     Records,
     Groups,
     Transactions,
-}
-
-/// What a request changes, to be seen at the latest when it has been answered.
-#[must_use]
-pub fn changed_by(api_key: ApiKey) -> Option<State> {
-    match api_key {
-        ApiKey::CreateTopics
-        | ApiKey::DeleteTopics
-        | ApiKey::CreatePartitions
-        | ApiKey::AlterPartitionReassignments
-        | ApiKey::ElectLeaders
-        | ApiKey::UnregisterBroker
-        | ApiKey::AlterConfigs
-        | ApiKey::UpdateFeatures
-        | ApiKey::IncrementalAlterConfigs
-        | ApiKey::Metadata
-        | ApiKey::CreateAcls
-        | ApiKey::DeleteAcls
-        | ApiKey::AlterClientQuotas
-        | ApiKey::AlterUserScramCredentials
-        | ApiKey::FindCoordinator => Some(State::Topics),
-        ApiKey::WriteTxnMarkers | ApiKey::Produce | ApiKey::DeleteRecords => Some(State::Records),
-        ApiKey::TxnOffsetCommit
-        | ApiKey::OffsetCommit
-        | ApiKey::OffsetDelete
-        | ApiKey::DeleteGroups
-        | ApiKey::LeaveGroup => Some(State::Groups),
-        ApiKey::InitProducerId
-        | ApiKey::AddPartitionsToTxn
-        | ApiKey::AddOffsetsToTxn
-        | ApiKey::EndTxn => Some(State::Transactions),
-        ApiKey::Fetch
-        | ApiKey::ListOffsets
-        | ApiKey::OffsetFetch
-        | ApiKey::DescribeProducers
-        | ApiKey::DescribeTransactions
-        | ApiKey::ListTransactions
-        | ApiKey::ConsumerGroupHeartbeat
-        | ApiKey::ConsumerGroupDescribe
-        | ApiKey::JoinGroup
-        | ApiKey::Heartbeat
-        | ApiKey::SyncGroup
-        | ApiKey::DescribeGroups
-        | ApiKey::ListGroups
-        | ApiKey::ApiVersions
-        | ApiKey::AlterReplicaLogDirs
-        | ApiKey::DescribeQuorum
-        | ApiKey::OffsetForLeaderEpoch
-        | ApiKey::DescribeConfigs
-        | ApiKey::DescribeLogDirs
-        | ApiKey::DescribeCluster
-        | ApiKey::ListConfigResources
-        | ApiKey::ListPartitionReassignments
-        | ApiKey::DescribeAcls
-        | ApiKey::DescribeClientQuotas
-        | ApiKey::DescribeUserScramCredentials
-        | ApiKey::SaslHandshake
-        | ApiKey::SaslAuthenticate
-        | ApiKey::DescribeTopicPartitions => None,
-    }
-}
-
-/// What must not be changing when a request begins.
-#[must_use]
-pub fn read_by(api_key: ApiKey) -> &'static [State] {
-    match api_key {
-        ApiKey::ApiVersions
-        | ApiKey::JoinGroup
-        | ApiKey::SyncGroup
-        | ApiKey::Heartbeat
-        | ApiKey::ConsumerGroupHeartbeat
-        | ApiKey::SaslHandshake
-        | ApiKey::SaslAuthenticate
-        | ApiKey::LeaveGroup => &[],
-        ApiKey::EndTxn => &[
-            State::Topics,
-            State::Records,
-            State::Groups,
-            State::Transactions,
-        ],
-        ApiKey::InitProducerId
-        | ApiKey::AddPartitionsToTxn
-        | ApiKey::AddOffsetsToTxn
-        | ApiKey::TxnOffsetCommit
-        | ApiKey::DescribeTransactions
-        | ApiKey::ListTransactions => &[State::Topics, State::Transactions],
-        ApiKey::Fetch
-        | ApiKey::ListOffsets
-        | ApiKey::OffsetForLeaderEpoch
-        | ApiKey::DescribeLogDirs
-        | ApiKey::DescribeProducers
-        | ApiKey::WriteTxnMarkers
-        | ApiKey::DeleteRecords => &[State::Topics, State::Records],
-        ApiKey::OffsetFetch
-        | ApiKey::DescribeGroups
-        | ApiKey::ListGroups
-        | ApiKey::OffsetDelete
-        | ApiKey::ConsumerGroupDescribe
-        | ApiKey::DeleteGroups => &[State::Topics, State::Groups],
-        ApiKey::Produce
-        | ApiKey::Metadata
-        | ApiKey::OffsetCommit
-        | ApiKey::FindCoordinator
-        | ApiKey::CreateTopics
-        | ApiKey::DeleteTopics
-        | ApiKey::DescribeConfigs
-        | ApiKey::AlterConfigs
-        | ApiKey::IncrementalAlterConfigs
-        | ApiKey::CreatePartitions
-        | ApiKey::DescribeCluster
-        | ApiKey::ListConfigResources
-        | ApiKey::AlterPartitionReassignments
-        | ApiKey::ElectLeaders
-        | ApiKey::DescribeQuorum
-        | ApiKey::UnregisterBroker
-        | ApiKey::ListPartitionReassignments
-        | ApiKey::UpdateFeatures
-        | ApiKey::AlterReplicaLogDirs
-        | ApiKey::CreateAcls
-        | ApiKey::DeleteAcls
-        | ApiKey::AlterClientQuotas
-        | ApiKey::AlterUserScramCredentials
-        | ApiKey::DescribeAcls
-        | ApiKey::DescribeClientQuotas
-        | ApiKey::DescribeUserScramCredentials
-        | ApiKey::DescribeTopicPartitions => &[State::Topics],
-    }
 }
 
 /// How many requests of a connection are changing each kind of state, and the one that waits for them.

@@ -6,7 +6,6 @@ pub(crate) mod changes;
 pub(crate) mod freshness;
 mod listeners;
 pub(crate) mod login;
-mod needs;
 pub(crate) mod objects;
 mod throttle;
 

@@ -121,66 +121,17 @@ impl Shard {
     }
 }
 
-/// The handler of an API. `security::needs` has the rights that it needs.
-pub(crate) fn handler_of(api_key: ApiKey) -> Handler {
-    match api_key {
-        ApiKey::Produce => produce::handle,
-        ApiKey::SaslHandshake => sasl::handle_handshake,
-        ApiKey::SaslAuthenticate => sasl::handle_authenticate,
-        ApiKey::DescribeAcls => acls::handle_describe,
-        ApiKey::CreateAcls => acls::handle_create,
-        ApiKey::DeleteAcls => acls::handle_delete,
-        ApiKey::DescribeClientQuotas => client_quotas::handle_describe,
-        ApiKey::AlterClientQuotas => client_quotas::handle_alter,
-        ApiKey::DescribeUserScramCredentials => scram_credentials::handle_describe,
-        ApiKey::AlterUserScramCredentials => scram_credentials::handle_alter,
-        ApiKey::Fetch => fetch::handle,
-        ApiKey::ListOffsets => list_offsets::handle,
-        ApiKey::Metadata => metadata::handle,
-        ApiKey::OffsetCommit => offset_commit::handle,
-        ApiKey::OffsetFetch => offset_fetch::handle,
-        ApiKey::FindCoordinator => find_coordinator::handle,
-        ApiKey::JoinGroup => join_group::handle,
-        ApiKey::Heartbeat => heartbeat::handle,
-        ApiKey::LeaveGroup => leave_group::handle,
-        ApiKey::SyncGroup => sync_group::handle,
-        ApiKey::DescribeGroups => describe_groups::handle,
-        ApiKey::ListGroups => list_groups::handle,
-        ApiKey::ApiVersions => api_versions::handle,
-        ApiKey::CreateTopics => create_topics::handle,
-        ApiKey::DeleteTopics => delete_topics::handle,
-        ApiKey::DeleteRecords => delete_records::handle,
-        ApiKey::InitProducerId => init_producer_id::handle,
-        ApiKey::OffsetForLeaderEpoch => offset_for_leader_epoch::handle,
-        ApiKey::DescribeConfigs => describe_configs::handle,
-        ApiKey::AlterConfigs => alter_configs::handle,
-        ApiKey::DescribeLogDirs => describe_log_dirs::handle,
-        ApiKey::CreatePartitions => create_partitions::handle,
-        ApiKey::AlterPartitionReassignments => partition_reassignments::handle_alter,
-        ApiKey::ListPartitionReassignments => partition_reassignments::handle_list,
-        ApiKey::ElectLeaders => elect_leaders::handle,
-        ApiKey::DescribeQuorum => describe_quorum::handle,
-        ApiKey::UnregisterBroker => unregister_broker::handle,
-        ApiKey::UpdateFeatures => update_features::handle,
-        ApiKey::AlterReplicaLogDirs => alter_replica_log_dirs::handle,
-        ApiKey::DeleteGroups => delete_groups::handle,
-        ApiKey::IncrementalAlterConfigs => alter_configs::handle_incremental,
-        ApiKey::AddOffsetsToTxn => add_offsets_to_txn::handle,
-        ApiKey::AddPartitionsToTxn => add_partitions_to_txn::handle,
-        ApiKey::ConsumerGroupDescribe => consumer_group_describe::handle,
-        ApiKey::ConsumerGroupHeartbeat => consumer_group_heartbeat::handle,
-        ApiKey::DescribeProducers => describe_producers::handle,
-        ApiKey::DescribeTransactions => describe_transactions::handle,
-        ApiKey::EndTxn => end_txn::handle,
-        ApiKey::ListTransactions => list_transactions::handle,
-        ApiKey::TxnOffsetCommit => txn_offset_commit::handle,
-        ApiKey::WriteTxnMarkers => write_txn_markers::handle,
-        ApiKey::OffsetDelete => offset_delete::handle,
-        ApiKey::DescribeCluster => describe_cluster::handle,
-        ApiKey::ListConfigResources => list_config_resources::handle,
-        ApiKey::DescribeTopicPartitions => describe_topic_partitions::handle,
-    }
+macro_rules! define_handlers {
+    ($($key:ident: $handler:path { $($rules:tt)* })*) => {
+        /// The handler that the API's row in `apis` names.
+        pub(crate) fn handler_of(api_key: ApiKey) -> Handler {
+            match api_key {
+                $(ApiKey::$key => $handler,)*
+            }
+        }
+    };
 }
+crate::apis::with_apis!(define_handlers);
 
 #[cfg(test)]
 mod config_tests;

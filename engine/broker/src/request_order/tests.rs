@@ -5,7 +5,8 @@ use highwater_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
 use highwater_wire::records::RecordBatchBuilder;
 use highwater_wire::{ApiKey, Array};
 
-use super::{State, changed_by, read_by};
+use super::State;
+use crate::apis::Api;
 use crate::testing::TestNode;
 
 const CREATE_TOPICS: i16 = 5;
@@ -104,10 +105,13 @@ fn nothing_waits_for_what_may_take_long() {
             api_key,
             ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Fetch
         );
-        assert!(!takes_long || changed_by(*api_key).is_none(), "{api_key:?}");
+        assert!(
+            !takes_long || Api::of(*api_key).changes.is_none(),
+            "{api_key:?}"
+        );
     }
     for api_key in [ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::Heartbeat] {
-        assert!(read_by(api_key).is_empty(), "{api_key:?}");
+        assert!(Api::of(api_key).reads.is_empty(), "{api_key:?}");
     }
-    assert!(!read_by(ApiKey::Produce).contains(&State::Records));
+    assert!(!Api::of(ApiKey::Produce).reads.contains(&State::Records));
 }

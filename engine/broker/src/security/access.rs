@@ -12,10 +12,10 @@ use highwater_security::audit::{Action, Event, hash_of};
 use highwater_security::authorizer::{Mode, Subject};
 use highwater_wire::ApiKey;
 
+use crate::apis::Api;
 use crate::partition_table::TopicEntry;
 use crate::request::Request;
 use crate::security::Caller;
-use crate::security::needs::{alternative_on_cluster, needs_of};
 use crate::shard::core::Core;
 
 /// A connection forgets its verdicts when it has this many.
@@ -151,7 +151,8 @@ impl<'a> Access<'a> {
 
     /// Whether a right on the cluster replaces the request's rights on single resources.
     pub fn has_cluster_alternative(self) -> bool {
-        alternative_on_cluster(self.api)
+        Api::of(self.api)
+            .or_on_cluster
             .is_some_and(|it| self.is_granted(it, (ResourceType::Cluster, CLUSTER)))
     }
 
@@ -183,7 +184,7 @@ impl<'a> Access<'a> {
         Permit(())
     }
 
-    /// Checks an operation that `needs_of` does not name.
+    /// Checks an operation that [`Api::needs`] does not name.
     pub fn require(
         self,
         operation: Operation,
@@ -260,7 +261,8 @@ impl<'a> Access<'a> {
 
     fn check_needs(self, kind: ResourceType, name: &str) -> Result<Allowed, ErrorCode> {
         let find = |kind| {
-            needs_of(self.api)
+            Api::of(self.api)
+                .needs
                 .iter()
                 .find(|it| it.0 == kind)
                 .map(|it| it.1)
