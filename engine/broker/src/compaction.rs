@@ -9,6 +9,7 @@ use highwater_compaction::{
 };
 use highwater_membership::Cluster;
 use highwater_membership::version::COMPACTION;
+use highwater_meta::config::topic::keys;
 use highwater_meta::config::{NodeConfig, TopicConfig};
 use highwater_ops::figures::compaction::{CleanerFigures, CompactionFigures};
 use highwater_port::Outbox;
@@ -105,12 +106,12 @@ impl Host for Replicas<'_> {
 impl Core {
     /// Applies a topic's settings to one of its logs.
     pub(crate) fn configure_compaction(&mut self, log: LogId, config: &TopicConfig) {
-        let delete_retention_ms = || config.number("delete.retention.ms");
+        let delete_retention_ms = || config.get(keys::DELETE_RETENTION_MS);
         let settings = config.compacts.then(|| Settings {
             delete_retention_ms: delete_retention_ms(),
-            min_dirty_ratio: config.number("min.cleanable.dirty.ratio"),
-            min_lag_ms: config.number("min.compaction.lag.ms"),
-            max_lag_ms: config.number("max.compaction.lag.ms"),
+            min_dirty_ratio: config.get(keys::MIN_CLEANABLE_DIRTY_RATIO),
+            min_lag_ms: config.get(keys::MIN_COMPACTION_LAG_MS),
+            max_lag_ms: config.get(keys::MAX_COMPACTION_LAG_MS),
             segment_bytes: config.segment_bytes,
             segment_ms: config.segment_ms,
         });

@@ -51,47 +51,6 @@ pub struct BrokerKey {
     pub setting: Setting,
 }
 
-/// Broker keys that are defaults of topic keys, with the topic key.
-const TOPIC_DEFAULTS: [(&str, &str); 28] = [
-    ("compression.gzip.level", "compression.gzip.level"),
-    ("compression.lz4.level", "compression.lz4.level"),
-    ("compression.type", "compression.type"),
-    ("compression.zstd.level", "compression.zstd.level"),
-    ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
-    ("log.cleaner.max.compaction.lag.ms", "max.compaction.lag.ms"),
-    (
-        "log.cleaner.min.cleanable.ratio",
-        "min.cleanable.dirty.ratio",
-    ),
-    ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
-    ("log.cleanup.policy", "cleanup.policy"),
-    ("log.flush.interval.messages", "flush.messages"),
-    ("log.flush.interval.ms", "flush.ms"),
-    ("log.index.interval.bytes", "index.interval.bytes"),
-    ("log.index.size.max.bytes", "segment.index.bytes"),
-    ("log.local.retention.bytes", "local.retention.bytes"),
-    ("log.local.retention.ms", "local.retention.ms"),
-    (
-        "log.message.timestamp.after.max.ms",
-        "message.timestamp.after.max.ms",
-    ),
-    (
-        "log.message.timestamp.before.max.ms",
-        "message.timestamp.before.max.ms",
-    ),
-    ("log.message.timestamp.type", "message.timestamp.type"),
-    ("log.preallocate", "preallocate"),
-    ("log.record.validation", "record.validation"),
-    ("log.retention.bytes", "retention.bytes"),
-    ("log.retention.ms", "retention.ms"),
-    ("log.roll.jitter.ms", "segment.jitter.ms"),
-    ("log.roll.ms", "segment.ms"),
-    ("log.segment.bytes", "segment.bytes"),
-    ("log.segment.delete.delay.ms", "file.delete.delay.ms"),
-    ("message.max.bytes", "max.message.bytes"),
-    ("min.insync.replicas", "min.insync.replicas"),
-];
-
 /// Kafka's coarser spellings, which it does not change at run time either.
 pub(super) const COARSER: [(&str, &str); 4] = [
     ("log.retention.hours", "log.retention.ms"),
@@ -275,12 +234,9 @@ fn throttle_key(name: &'static str, documentation: &'static str) -> BrokerKey {
 
 /// Every key, in name order.
 pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
-    let defaults = TOPIC_DEFAULTS.iter().filter_map(|(name, of)| {
-        let of = topic::find(of)?;
-        Some(topic_default_key(name, of))
-    });
-    let unclean = topic::find("unclean.leader.election.enable");
-    let unclean = unclean.map(|of| topic_default_key(of.name, of));
+    let defaults = topic::KEYS
+        .iter()
+        .filter_map(|of| Some(topic_default_key(of.broker_name?, of)));
     let fixed = FIXED
         .iter()
         .map(|(name, kind, documentation, read)| BrokerKey {
@@ -338,7 +294,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
             setting: Setting::ScrubRequested,
         },
     ];
-    let mut keys: Vec<BrokerKey> = defaults.chain(unclean).chain(fixed).chain(others).collect();
+    let mut keys: Vec<BrokerKey> = defaults.chain(fixed).chain(others).collect();
     keys.extend(balancer::KEYS.into_iter().chain(super::coordinators::KEYS));
     keys.extend(super::security::KEYS);
     keys.sort_by_key(|key| key.name);

@@ -5,9 +5,10 @@
 //! scripts and copies of topics work. The documentation of keys marked "no effect" has the reason.
 //! Refused is what would promise something that does not happen: tiered storage.
 
-mod keys;
+pub mod keys;
 
 use std::collections::BTreeMap;
+use std::marker::PhantomData;
 use std::str::FromStr;
 
 use highwater_store::LogConfig;
@@ -51,31 +52,20 @@ pub struct ConfigKey {
     pub name: &'static str,
     pub kind: ConfigType,
     pub default: &'static str,
+    /// The broker key that sets its default.
+    pub broker_name: Option<&'static str>,
     pub documentation: &'static str,
     rule: Rule,
+    /// Copies its value into the fields that the data path reads.
+    set_fields: fn(&mut TopicConfig),
 }
 
-const fn key(
+/// A key of the table whose values are of type `T`, for [`TopicConfig::get`].
+pub struct TypedKey<T> {
     name: &'static str,
-    kind: ConfigType,
     default: &'static str,
-    rule: Rule,
-    documentation: &'static str,
-) -> ConfigKey {
-    ConfigKey {
-        name,
-        kind,
-        default,
-        documentation,
-        rule,
-    }
+    value: PhantomData<T>,
 }
-
-/// The largest batch that recovery and requests can hold; a larger `max.message.bytes` counts as
-/// this.
-const MESSAGE_BYTES_MAX: usize = highwater_base::limits::FRAME_BYTES_MAX;
-/// What the index works with; an `index.interval.bytes` beyond it counts as the nearest end.
-const INDEX_INTERVAL_BYTES: std::ops::RangeInclusive<i64> = 512..=1 << 20;
 
 /// The keys that list replicas whose filling is bounded: by their leaders, and by themselves.
 pub const THROTTLED_REPLICAS: [&str; 2] = [
@@ -122,23 +112,25 @@ pub struct TopicConfig {
 
 impl Default for TopicConfig {
     fn default() -> TopicConfig {
-        TopicConfig {
-            max_message_bytes: 1_048_588,
+        let mut config = TopicConfig {
+            max_message_bytes: 0,
             log_append_time: false,
-            timestamp_before_max_ms: i64::MAX,
-            timestamp_after_max_ms: 3_600_000,
-            retention_ms: 604_800_000,
-            retention_bytes: -1,
-            segment_bytes: 1 << 30,
-            segment_ms: 604_800_000,
-            index_interval_bytes: 4096,
+            timestamp_before_max_ms: 0,
+            timestamp_after_max_ms: 0,
+            retention_ms: 0,
+            retention_bytes: 0,
+            segment_bytes: 0,
+            segment_ms: 0,
+            index_interval_bytes: 0,
             verify_on_fetch: false,
-            deletes: true,
+            deletes: false,
             compacts: false,
             codec: None,
-            walks_compressed: true,
+            walks_compressed: false,
             values: BTreeMap::new(),
-        }
+        };
+        KEYS.iter().for_each(|key| (key.set_fields)(&mut config));
+        config
     }
 }
 
@@ -155,7 +147,7 @@ impl TopicConfig {
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), TopicConfigError> {
         let known = find(name)
             .ok_or_else(|| TopicConfigError(format!("unknown topic configuration {name}")))?;
-        self.put(name, &known.parse(name, value)?);
+        self.put(known, &known.parse(name, value)?);
         Ok(())
     }
 
@@ -164,14 +156,14 @@ impl TopicConfig {
     /// # Errors
     /// Two values that contradict each other.
     pub fn check_together(&self) -> Result<(), TopicConfigError> {
-        let value = |name: &str| find(name).and_then(|key| self.value(key).parse::<i64>().ok());
-        let [least, most] = ["min.compaction.lag.ms", "max.compaction.lag.ms"].map(value);
-        match (least, most) {
-            (Some(least), Some(most)) if least > most => Err(TopicConfigError(format!(
+        let [least, most] =
+            [keys::MIN_COMPACTION_LAG_MS, keys::MAX_COMPACTION_LAG_MS].map(|key| self.get(key));
+        if least > most {
+            return Err(TopicConfigError(format!(
                 "min.compaction.lag.ms is {least}; allowed is 0 to max.compaction.lag.ms, {most}"
-            ))),
-            _ => Ok(()),
+            )));
         }
+        Ok(())
     }
 
     /// The configuration of the topic of offsets: it is shown as compacted, as tools expect,
@@ -179,47 +171,16 @@ impl TopicConfig {
     /// delete, whatever the node's defaults are.
     pub fn set_offsets_topic(&mut self) {
         for (name, value) in OFFSETS_TOPIC_CONFIG {
-            self.put(name, value);
+            self.put(find(name).expect("it is one of Kafka's keys"), value);
         }
         self.compacts = false;
         self.retention_ms = -1;
         self.retention_bytes = -1;
     }
 
-    fn put(&mut self, name: &str, value: &str) {
-        let number = || value.parse::<i64>().unwrap_or(0);
-        match name {
-            "cleanup.policy" => {
-                (self.compacts, self.deletes) =
-                    (value.contains("compact"), value.contains("delete"))
-            }
-            "compression.type" => {
-                let name = if value == "uncompressed" {
-                    Codec::None.name()
-                } else {
-                    value
-                };
-                self.codec = Codec::ALL.into_iter().find(|codec| codec.name() == name);
-            }
-            "max.message.bytes" => {
-                self.max_message_bytes = (number() as usize).min(MESSAGE_BYTES_MAX);
-            }
-            "message.timestamp.type" => self.log_append_time = value == "LogAppendTime",
-            "message.timestamp.before.max.ms" => self.timestamp_before_max_ms = number(),
-            "message.timestamp.after.max.ms" => self.timestamp_after_max_ms = number(),
-            "retention.ms" => self.retention_ms = number(),
-            "retention.bytes" => self.retention_bytes = number(),
-            "segment.bytes" => self.segment_bytes = (number() as u64).next_multiple_of(4096),
-            "segment.ms" => self.segment_ms = number(),
-            "index.interval.bytes" => {
-                let (low, high) = INDEX_INTERVAL_BYTES.into_inner();
-                self.index_interval_bytes = number().clamp(low, high) as usize;
-            }
-            "verify.on.fetch" => self.verify_on_fetch = value == "true",
-            "record.validation" => self.walks_compressed = value == "full",
-            _ => {}
-        }
-        self.values.insert(name.to_string(), value.to_string());
+    fn put(&mut self, key: &ConfigKey, value: &str) {
+        self.values.insert(key.name.to_string(), value.to_string());
+        (key.set_fields)(self);
     }
 
     /// The value of a key as text: what was set, else the built-in default.
@@ -231,29 +192,28 @@ impl TopicConfig {
             .unwrap_or_else(|| key.default.to_string())
     }
 
-    /// The value of one of the table's numeric keys.
+    /// The value of a key: what was set, else the built-in default.
     #[must_use]
-    pub fn number<T: FromStr + Default>(&self, name: &str) -> T {
-        let key = find(name).expect("it is one of Kafka's keys");
-        self.values
-            .get(name)
-            .map_or(key.default, String::as_str)
-            .parse()
-            .unwrap_or_default()
+    pub fn get<T: FromStr<Err: std::fmt::Debug>>(&self, key: TypedKey<T>) -> T {
+        let text = self
+            .values
+            .get(key.name)
+            .map_or(key.default, String::as_str);
+        text.parse().expect("the key's rule has checked the value")
     }
 
     /// `min.insync.replicas`.
     #[must_use]
     pub fn min_insync(&self) -> usize {
-        self.number("min.insync.replicas")
+        self.get(keys::MIN_INSYNC_REPLICAS) as usize
     }
 
     /// The level for [`TopicConfig::codec`], if that has levels.
     #[must_use]
     pub fn compression_level(&self) -> Option<i32> {
         match self.codec? {
-            Codec::Gzip => Some(self.number("compression.gzip.level")),
-            Codec::Zstd => Some(self.number("compression.zstd.level")),
+            Codec::Gzip => Some(self.get(keys::COMPRESSION_GZIP_LEVEL)),
+            Codec::Zstd => Some(self.get(keys::COMPRESSION_ZSTD_LEVEL)),
             Codec::None | Codec::Snappy | Codec::Lz4 => None,
         }
     }
@@ -261,8 +221,7 @@ impl TopicConfig {
     /// `unclean.leader.election.enable`.
     #[must_use]
     pub fn allows_unclean(&self) -> bool {
-        let key = find("unclean.leader.election.enable").expect("it is one of Kafka's keys");
-        self.value(key) == "true"
+        self.get(keys::UNCLEAN_LEADER_ELECTION_ENABLE)
     }
 
     /// What the store needs of it.
@@ -385,6 +344,23 @@ mod tests {
     }
 
     #[test]
+    fn every_allowed_value_fits_the_type_of_its_key() {
+        for key in KEYS {
+            let fits = match (key.kind, key.rule) {
+                (ConfigType::Int, Rule::Range(low, high) | Rule::RangeOr(low, high, _)) => {
+                    i32::try_from(low).is_ok() && i32::try_from(high).is_ok()
+                }
+                (ConfigType::Long, Rule::Range(..))
+                | (ConfigType::Double, Rule::Ratio)
+                | (ConfigType::Boolean, Rule::Boolean | Rule::Off)
+                | (ConfigType::String | ConfigType::List, _) => true,
+                _ => false,
+            };
+            assert!(fits, "{key:?}");
+        }
+    }
+
+    #[test]
     fn the_policy_decides_on_compaction_and_retention_in_any_order() {
         for (policy, compacts, deletes) in [
             ("delete", false, true),
@@ -471,7 +447,8 @@ mod tests {
             assert_eq!(config.value(find(name).expect("known")), value);
         }
         assert_eq!(KEYS.len(), KAFKA_DEFAULTS.len());
-        assert_eq!(config.log_config(), TopicConfig::default().log_config());
+        config.values.clear();
+        assert_eq!(config, TopicConfig::default());
     }
 
     #[test]

@@ -4,12 +4,12 @@ use super::*;
 fn every_table_row_became_a_key_and_every_default_passes_its_rule() {
     assert_eq!(
         KEYS.len(),
-        TOPIC_DEFAULTS.len()
+        topic::KEYS.iter().filter_map(|it| it.broker_name).count()
             + FIXED.len()
             + balancer::KEYS.len()
             + crate::config::coordinators::KEYS.len()
             + crate::config::security::KEYS.len()
-            + 9
+            + 8
     );
     for key in KEYS.iter().filter(|key| key.is_dynamic()) {
         let (_, built_in) = key.at_start(&BUILT_IN, &TopicConfig::default());

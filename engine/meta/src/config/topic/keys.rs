@@ -1,266 +1,177 @@
-//! The table of topic keys, under Kafka's names: type, default, what is accepted, and what it does here.
+//! The table of topic keys, under Kafka's names. A row has the type, the default, the allowed values, the
+//! broker key for its default, the fields of [`TopicConfig`] that it sets, and its documentation.
 
-use super::{ConfigKey, ConfigType, Rule, key};
+use std::marker::PhantomData;
+
+use highwater_base::limits::FRAME_BYTES_MAX;
+use highwater_wire::compression::Codec;
+
+use super::{ConfigKey, ConfigType, Rule, TopicConfig, TypedKey};
+
+// The Rust type for each variant of `ConfigType`.
+type Boolean = bool;
+type Int = i32;
+type Long = i64;
+type Double = f64;
+type List = String;
 
 const LONG_MAX: i64 = i64::MAX;
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// Every key, in name order.
-pub const KEYS: &[ConfigKey] = &[
-    key(
-        "cleanup.policy",
-        ConfigType::List,
-        "delete",
-        Rule::CleanupPolicy,
+macro_rules! keys {
+    ($($constant:ident: $kind:ident $name:literal = $default:literal, $rule:expr,
+        $(broker $broker:literal,)? $(sets $sets:expr,)? $documentation:literal;)*) => {
+        $(#[doc = $documentation]
+        pub const $constant: TypedKey<$kind> = TypedKey {
+            name: $name,
+            default: $default,
+            value: PhantomData,
+        };)*
+
+        /// Every key, in the order of DescribeConfigs.
+        pub const KEYS: &[ConfigKey] = &[$(ConfigKey {
+            name: $name,
+            kind: ConfigType::$kind,
+            default: $default,
+            broker_name: [$($broker)?].first().copied(),
+            documentation: $documentation,
+            rule: $rule,
+            set_fields: |_config| {$(
+                let sets: fn(&mut TopicConfig, $kind) = $sets;
+                sets(_config, _config.get($constant));
+            )?},
+        }),*];
+    };
+}
+
+/// `None` for `producer`.
+fn codec_of(name: &str) -> Option<Codec> {
+    if name == "uncompressed" {
+        return Some(Codec::None);
+    }
+    Codec::ALL.into_iter().find(|codec| codec.name() == name)
+}
+
+keys! {
+    CLEANUP_POLICY: List "cleanup.policy" = "delete", Rule::CleanupPolicy, broker "log.cleanup.policy",
+        sets |it, list| (it.compacts, it.deletes) = (list.contains("compact"), list.contains("delete")),
         "delete removes old segments by retention, compact keeps the last record of each key, and an \
-         empty list keeps everything. Both may be listed.",
-    ),
-    key(
-        "compression.gzip.level",
-        ConfigType::Int,
-        "-1",
-        Rule::RangeOr(1, 9, -1),
-        "The level at which compression.type=gzip compresses; -1 is 6.",
-    ),
-    key(
-        "compression.lz4.level",
-        ConfigType::Int,
-        "9",
-        Rule::Range(1, 17),
-        "No effect: the broker compresses with the only level of its lz4 library.",
-    ),
-    key(
-        "compression.type",
-        ConfigType::String,
-        "producer",
+         empty list keeps everything. Both may be listed.";
+    COMPRESSION_GZIP_LEVEL: Int "compression.gzip.level" = "-1", Rule::RangeOr(1, 9, -1),
+        broker "compression.gzip.level",
+        "The level at which compression.type=gzip compresses; -1 is 6.";
+    COMPRESSION_LZ4_LEVEL: Int "compression.lz4.level" = "9", Rule::Range(1, 17),
+        broker "compression.lz4.level",
+        "No effect: the broker compresses with the only level of its lz4 library.";
+    COMPRESSION_TYPE: String "compression.type" = "producer",
         Rule::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
+        broker "compression.type",
+        sets |it, name| it.codec = codec_of(&name),
         "The codec of stored batches. The broker compresses a batch again if it arrives with another; \
-         producer keeps each as it is.",
-    ),
-    key(
-        "compression.zstd.level",
-        ConfigType::Int,
-        "3",
-        Rule::Range(-131_072, 22),
-        "The level at which compression.type=zstd compresses.",
-    ),
-    key(
-        "delete.retention.ms",
-        ConfigType::Long,
-        "86400000",
-        Rule::Range(0, LONG_MAX),
-        "How long every replica keeps a tombstone after it was first compacted.",
-    ),
-    key(
-        "file.delete.delay.ms",
-        ConfigType::Long,
-        "60000",
-        Rule::Range(0, LONG_MAX),
-        "No effect: a file being read stays readable until its last reader is done.",
-    ),
-    key(
-        "flush.messages",
-        ConfigType::Long,
-        "1",
-        Rule::Range(1, LONG_MAX),
-        "No effect: a node syncs every record before it acknowledges it.",
-    ),
-    key(
-        "flush.ms",
-        ConfigType::Long,
-        "0",
-        Rule::Range(0, LONG_MAX),
-        "No effect: a node syncs every record before it acknowledges it.",
-    ),
-    key(
-        "index.interval.bytes",
-        ConfigType::Int,
-        "4096",
-        Rule::Range(0, INT_MAX),
+         producer keeps each as it is.";
+    COMPRESSION_ZSTD_LEVEL: Int "compression.zstd.level" = "3", Rule::Range(-131_072, 22),
+        broker "compression.zstd.level",
+        "The level at which compression.type=zstd compresses.";
+    DELETE_RETENTION_MS: Long "delete.retention.ms" = "86400000", Rule::Range(0, LONG_MAX),
+        broker "log.cleaner.delete.retention.ms",
+        "How long every replica keeps a tombstone after it was first compacted.";
+    FILE_DELETE_DELAY_MS: Long "file.delete.delay.ms" = "60000", Rule::Range(0, LONG_MAX),
+        broker "log.segment.delete.delay.ms",
+        "No effect: a file being read stays readable until its last reader is done.";
+    FLUSH_MESSAGES: Long "flush.messages" = "1", Rule::Range(1, LONG_MAX),
+        broker "log.flush.interval.messages",
+        "No effect: a node syncs every record before it acknowledges it.";
+    FLUSH_MS: Long "flush.ms" = "0", Rule::Range(0, LONG_MAX), broker "log.flush.interval.ms",
+        "No effect: a node syncs every record before it acknowledges it.";
+    INDEX_INTERVAL_BYTES: Int "index.interval.bytes" = "4096", Rule::Range(0, INT_MAX),
+        broker "log.index.interval.bytes",
+        sets |it, bytes| it.index_interval_bytes = bytes.clamp(512, 1 << 20) as usize,
         "Bytes of log between two entries of the offset index. Less than 512 counts as 512, more \
-         than 1048576 as 1048576.",
-    ),
-    key(
-        "local.retention.bytes",
-        ConfigType::Long,
-        "-2",
-        Rule::Range(-2, LONG_MAX),
-        "No effect: it belongs to tiered storage.",
-    ),
-    key(
-        "local.retention.ms",
-        ConfigType::Long,
-        "-2",
-        Rule::Range(-2, LONG_MAX),
-        "No effect: it belongs to tiered storage.",
-    ),
-    key(
-        "max.message.bytes",
-        ConfigType::Int,
-        "1048588",
-        Rule::Range(0, INT_MAX),
+         than 1048576 as 1048576.";
+    LOCAL_RETENTION_BYTES: Long "local.retention.bytes" = "-2", Rule::Range(-2, LONG_MAX),
+        broker "log.local.retention.bytes",
+        "No effect: it belongs to tiered storage.";
+    LOCAL_RETENTION_MS: Long "local.retention.ms" = "-2", Rule::Range(-2, LONG_MAX),
+        broker "log.local.retention.ms",
+        "No effect: it belongs to tiered storage.";
+    MAX_MESSAGE_BYTES: Int "max.message.bytes" = "1048588", Rule::Range(0, INT_MAX),
+        broker "message.max.bytes",
+        sets |it, bytes| it.max_message_bytes = (bytes as usize).min(FRAME_BYTES_MAX),
         "Largest record batch accepted, in bytes, header included. More than 104857600 counts as \
-         104857600.",
-    ),
-    key(
-        "message.timestamp.after.max.ms",
-        ConfigType::Long,
-        "3600000",
-        Rule::Range(0, LONG_MAX),
-        "How far a record's timestamp may lie ahead of the broker's clock.",
-    ),
-    key(
-        "message.timestamp.before.max.ms",
-        ConfigType::Long,
-        "9223372036854775807",
-        Rule::Range(0, LONG_MAX),
-        "How far a record's timestamp may lie behind the broker's clock.",
-    ),
-    key(
-        "message.timestamp.type",
-        ConfigType::String,
-        "CreateTime",
-        Rule::OneOf(&["CreateTime", "LogAppendTime"]),
-        "Whether records carry the producer's time or the broker's append time.",
-    ),
-    key(
-        "min.insync.replicas",
-        ConfigType::Int,
-        "1",
-        Rule::Range(1, INT_MAX),
+         104857600.";
+    MESSAGE_TIMESTAMP_AFTER_MAX_MS: Long "message.timestamp.after.max.ms" = "3600000",
+        Rule::Range(0, LONG_MAX), broker "log.message.timestamp.after.max.ms",
+        sets |it, ms| it.timestamp_after_max_ms = ms,
+        "How far a record's timestamp may lie ahead of the broker's clock.";
+    MESSAGE_TIMESTAMP_BEFORE_MAX_MS: Long "message.timestamp.before.max.ms" = "9223372036854775807",
+        Rule::Range(0, LONG_MAX), broker "log.message.timestamp.before.max.ms",
+        sets |it, ms| it.timestamp_before_max_ms = ms,
+        "How far a record's timestamp may lie behind the broker's clock.";
+    MESSAGE_TIMESTAMP_TYPE: String "message.timestamp.type" = "CreateTime",
+        Rule::OneOf(&["CreateTime", "LogAppendTime"]), broker "log.message.timestamp.type",
+        sets |it, name| it.log_append_time = name == "LogAppendTime",
+        "Whether records carry the producer's time or the broker's append time.";
+    MIN_INSYNC_REPLICAS: Int "min.insync.replicas" = "1", Rule::Range(1, INT_MAX),
+        broker "min.insync.replicas",
         "Replicas that must have a record on disk before acks=all is acknowledged. A majority is \
-         needed anyway; a value above the number of replicas counts as that number.",
-    ),
-    key(
-        "preallocate",
-        ConfigType::Boolean,
-        "true",
-        Rule::Boolean,
-        "No effect: segments are always prepared ahead.",
-    ),
-    key(
-        "record.validation",
-        ConfigType::String,
-        "full",
-        Rule::OneOf(&["full", "uncompressed"]),
+         needed anyway; a value above the number of replicas counts as that number.";
+    PREALLOCATE: Boolean "preallocate" = "true", Rule::Boolean, broker "log.preallocate",
+        "No effect: segments are always prepared ahead.";
+    RECORD_VALIDATION: String "record.validation" = "full", Rule::OneOf(&["full", "uncompressed"]),
+        broker "log.record.validation",
+        sets |it, name| it.walks_compressed = name == "full",
         "Whether the broker validates the records of compressed batches. uncompressed skips \
          decompression and trusts the batch header: a wrong header misleads retention and \
-         timestamp lookups, and unreadable batches are stored.",
-    ),
-    key(
-        "retention.bytes",
-        ConfigType::Long,
-        "-1",
-        Rule::Range(i64::MIN, LONG_MAX),
-        "Bytes a partition keeps; older segments are deleted. -1 keeps all.",
-    ),
-    key(
-        "retention.ms",
-        ConfigType::Long,
-        "604800000",
-        Rule::Range(-1, LONG_MAX),
-        "How long records are kept, in milliseconds. -1 keeps all.",
-    ),
-    key(
-        "segment.bytes",
-        ConfigType::Int,
-        "1073741824",
-        Rule::Range(1 << 20, INT_MAX),
-        "Largest size of one segment file.",
-    ),
-    key(
-        "segment.index.bytes",
-        ConfigType::Int,
-        "10485760",
-        Rule::Range(4, INT_MAX),
-        "No effect: index files grow as needed.",
-    ),
-    key(
-        "segment.jitter.ms",
-        ConfigType::Long,
-        "0",
-        Rule::Range(0, LONG_MAX),
-        "No effect: rolling a segment causes no burst of I/O.",
-    ),
-    key(
-        "segment.ms",
-        ConfigType::Long,
-        "604800000",
-        Rule::Range(1, LONG_MAX),
-        "Age after which a segment is closed even if it is not full.",
-    ),
-    key(
-        "verify.on.fetch",
-        ConfigType::Boolean,
-        "false",
-        Rule::Boolean,
+         timestamp lookups, and unreadable batches are stored.";
+    RETENTION_BYTES: Long "retention.bytes" = "-1", Rule::Range(i64::MIN, LONG_MAX),
+        broker "log.retention.bytes",
+        sets |it, bytes| it.retention_bytes = bytes,
+        "Bytes a partition keeps; older segments are deleted. -1 keeps all.";
+    RETENTION_MS: Long "retention.ms" = "604800000", Rule::Range(-1, LONG_MAX), broker "log.retention.ms",
+        sets |it, ms| it.retention_ms = ms,
+        "How long records are kept, in milliseconds. -1 keeps all.";
+    SEGMENT_BYTES: Int "segment.bytes" = "1073741824", Rule::Range(1 << 20, INT_MAX),
+        broker "log.segment.bytes",
+        sets |it, bytes| it.segment_bytes = (bytes as u64).next_multiple_of(4096),
+        "Largest size of one segment file.";
+    SEGMENT_INDEX_BYTES: Int "segment.index.bytes" = "10485760", Rule::Range(4, INT_MAX),
+        broker "log.index.size.max.bytes",
+        "No effect: index files grow as needed.";
+    SEGMENT_JITTER_MS: Long "segment.jitter.ms" = "0", Rule::Range(0, LONG_MAX),
+        broker "log.roll.jitter.ms",
+        "No effect: rolling a segment causes no burst of I/O.";
+    SEGMENT_MS: Long "segment.ms" = "604800000", Rule::Range(1, LONG_MAX), broker "log.roll.ms",
+        sets |it, ms| it.segment_ms = ms,
+        "Age after which a segment is closed even if it is not full.";
+    VERIFY_ON_FETCH: Boolean "verify.on.fetch" = "false", Rule::Boolean,
+        sets |it, is_on| it.verify_on_fetch = is_on,
         "Whether every fetch from a file reads the device and sends from memory, instead of verifying the \
-         page cache and using sendfile. Slower, but corruption never closes a connection.",
-    ),
-    key(
-        "min.cleanable.dirty.ratio",
-        ConfigType::Double,
-        "0.5",
-        Rule::Ratio,
-        "The share of a partition that must be uncompacted before a pass begins.",
-    ),
-    key(
-        "min.compaction.lag.ms",
-        ConfigType::Long,
-        "0",
-        Rule::Range(0, LONG_MAX),
-        "Records younger than this are not compacted.",
-    ),
-    key(
-        "max.compaction.lag.ms",
-        ConfigType::Long,
-        "9223372036854775807",
-        Rule::Range(1, LONG_MAX),
-        "A pass begins once a record has stayed uncompacted for this long, whatever the dirty ratio is.",
-    ),
-    key(
-        "unclean.leader.election.enable",
-        ConfigType::Boolean,
-        "false",
-        Rule::Boolean,
+         page cache and using sendfile. Slower, but corruption never closes a connection.";
+    MIN_CLEANABLE_DIRTY_RATIO: Double "min.cleanable.dirty.ratio" = "0.5", Rule::Ratio,
+        broker "log.cleaner.min.cleanable.ratio",
+        "The share of a partition that must be uncompacted before a pass begins.";
+    MIN_COMPACTION_LAG_MS: Long "min.compaction.lag.ms" = "0", Rule::Range(0, LONG_MAX),
+        broker "log.cleaner.min.compaction.lag.ms",
+        "Records younger than this are not compacted.";
+    MAX_COMPACTION_LAG_MS: Long "max.compaction.lag.ms" = "9223372036854775807", Rule::Range(1, LONG_MAX),
+        broker "log.cleaner.max.compaction.lag.ms",
+        "A pass begins once a record has stayed uncompacted for this long, whatever the dirty ratio is.";
+    UNCLEAN_LEADER_ELECTION_ENABLE: Boolean "unclean.leader.election.enable" = "false", Rule::Boolean,
+        broker "unclean.leader.election.enable",
         "Whether the best running replica becomes leader after 10 s without one, which may lose \
-         acknowledged records.",
-    ),
-    key(
-        "leader.replication.throttled.replicas",
-        ConfigType::List,
-        "",
+         acknowledged records.";
+    LEADER_REPLICATION_THROTTLED_REPLICAS: List "leader.replication.throttled.replicas" = "",
         Rule::Replicas,
         "Leaders to which leader.replication.throttled.rate applies during a reassignment, as \
-         PARTITION:BROKER, or * for all.",
-    ),
-    key(
-        "follower.replication.throttled.replicas",
-        ConfigType::List,
-        "",
+         PARTITION:BROKER, or * for all.";
+    FOLLOWER_REPLICATION_THROTTLED_REPLICAS: List "follower.replication.throttled.replicas" = "",
         Rule::Replicas,
         "Replicas to which follower.replication.throttled.rate applies during a reassignment, as \
-         PARTITION:BROKER, or * for all.",
-    ),
-    key(
-        "remote.log.copy.disable",
-        ConfigType::Boolean,
-        "false",
-        Rule::Boolean,
-        "No effect: it belongs to tiered storage.",
-    ),
-    key(
-        "remote.log.delete.on.disable",
-        ConfigType::Boolean,
-        "false",
-        Rule::Boolean,
-        "No effect: it belongs to tiered storage.",
-    ),
-    key(
-        "remote.storage.enable",
-        ConfigType::Boolean,
-        "false",
-        Rule::Off,
-        "Tiered storage is not supported.",
-    ),
-];
+         PARTITION:BROKER, or * for all.";
+    REMOTE_LOG_COPY_DISABLE: Boolean "remote.log.copy.disable" = "false", Rule::Boolean,
+        "No effect: it belongs to tiered storage.";
+    REMOTE_LOG_DELETE_ON_DISABLE: Boolean "remote.log.delete.on.disable" = "false", Rule::Boolean,
+        "No effect: it belongs to tiered storage.";
+    REMOTE_STORAGE_ENABLE: Boolean "remote.storage.enable" = "false", Rule::Off,
+        "Tiered storage is not supported.";
+}
