@@ -16,9 +16,10 @@ use highwater_base::{Offset, Timestamp};
 use crate::batch_scan::BatchScan;
 use crate::index::IndexEntry;
 use crate::log::{Hole, Log, LogId};
+use crate::log_file::LogFile;
 use crate::read_only::{REFUSED, ReadOnly, View};
 use crate::resume::{Damage, Resumption, resume};
-use crate::segment::{HEADER_BLOCK_BYTES, Segment, SegmentHeaderError, segment_path};
+use crate::segment::{HEADER_BLOCK_BYTES, Segment, SegmentHeaderError};
 use crate::store::{Store, StoreEvent};
 use crate::stretch::{Boundary, Stretch};
 
@@ -95,7 +96,7 @@ impl Store {
         if !mutant("S56") {
             // With it the next start would take the segment without a look.
             let directory = state.directory();
-            let path = segment_path(&directory, stretch.segment_base, stretch.epoch, "index");
+            let path = LogFile::Index(stretch.segment_base, stretch.epoch).path(&directory);
             self.request_in_background(log, DiskOperation::Remove { path });
         }
         // A repair will need that.

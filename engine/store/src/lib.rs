@@ -31,6 +31,7 @@ pub mod ledger;
 mod ledger_lag;
 mod locate;
 pub mod log;
+pub mod log_file;
 mod log_queue;
 mod logs;
 pub mod lookup;

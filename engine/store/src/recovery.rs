@@ -47,8 +47,9 @@ use crate::checkpoint::LogImage;
 use crate::config::BARRIERS_IN_FLIGHT_MAX;
 use crate::index::IndexEntry;
 use crate::log::{Hole, Log, LogId, PartitionSpec, Quorum};
+use crate::log_file::LogFile;
 use crate::producer_state::ProducerTable;
-use crate::segment::{HEADER_BLOCK_BYTES, SegmentHeaderError, segment_path};
+use crate::segment::{HEADER_BLOCK_BYTES, SegmentHeaderError};
 use crate::store::Store;
 use crate::tail::WINDOW_BYTES_MAX;
 use crate::{LedgerImage, Mark, PartitionKey, PartitionMarks};
@@ -216,7 +217,7 @@ impl Store {
     pub(crate) fn attach_segments(&mut self, log: &mut Log) {
         let directory = log.directory();
         for segment in log.segments.iter_mut() {
-            let path = segment_path(&directory, segment.base_offset, segment.epoch, "log");
+            let path = LogFile::Segment(segment.base_offset, segment.epoch).path(&directory);
             segment.file.file = self.files.attach(path, &mut self.outbox);
         }
     }

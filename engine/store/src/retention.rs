@@ -14,9 +14,10 @@ use highwater_base::{Now, Offset};
 
 use crate::awaited_marks::AwaitedMark;
 use crate::log::{Log, LogId};
+use crate::log_file::LogFile;
 use crate::marks::Mark;
 use crate::read::ReadError;
-use crate::segment::{Naming, Segment, sidecar_paths};
+use crate::segment::{Naming, Segment};
 use crate::store::{Store, StoreEvent};
 
 /// Logs looked at in one tick.
@@ -262,7 +263,7 @@ impl Store {
             }
             let path = self.files.detach(segment.file.file, &mut self.outbox);
             self.remove_later(path);
-            for path in sidecar_paths(&directory, segment.base_offset, segment.epoch) {
+            for path in LogFile::sidecar_paths(&directory, segment.base_offset, segment.epoch) {
                 self.outbox.remove(path);
             }
         }

@@ -15,10 +15,10 @@ use highwater_base::{Now, Offset};
 
 use crate::index::SparseIndex;
 use crate::log::LogId;
+use crate::log_file::LogFile;
 use crate::segment::{
     FileState, HEADER_BLOCK_BYTES, NO_PREVIOUS_EPOCH, Naming, SEGMENT_BYTES_LIMIT, Segment,
-    SegmentFile, SegmentHeader, Stage, blank_block, block_ceil, prepared_path, segment_path,
-    sidecar_paths,
+    SegmentFile, SegmentHeader, Stage, blank_block, block_ceil,
 };
 use crate::sidecar;
 use crate::store::{AppendError, Store};
@@ -104,8 +104,8 @@ impl Store {
         self.snapshot_producers(log);
         if let Naming::Prepared(number) = naming {
             let directory = self.logs[log].directory();
-            let path = segment_path(&directory, base_offset, epoch, "log");
-            let former = Some(prepared_path(&directory, number));
+            let path = LogFile::Segment(base_offset, epoch).path(&directory);
+            let former = Some(LogFile::Prepared(number).path(&directory));
             self.files.rename(file_id, path, former, &mut self.outbox);
         }
         Ok(())
@@ -128,7 +128,7 @@ impl Store {
         let size_bytes = self.next_segment_bytes(log, bytes);
         let state = &self.logs[log];
         let (end, epoch) = (state.ends.end(), state.epochs.current());
-        let path = segment_path(&state.directory(), end, epoch, "log");
+        let path = LogFile::Segment(end, epoch).path(&state.directory());
         let file = self.files.attach(path, &mut self.outbox);
         SegmentFile::absent(file, size_bytes)
     }
@@ -141,7 +141,7 @@ impl Store {
             return;
         }
         let (end, epoch) = (state.ends.end(), state.epochs.current());
-        let path = segment_path(&state.directory(), end, epoch, "producers");
+        let path = LogFile::Producers(end, epoch).path(&state.directory());
         match &mut state.producers {
             Some(producers) if !producers.is_empty() => {
                 if producers.saved.begin(end, epoch) {
@@ -178,7 +178,7 @@ impl Store {
         let state = &mut self.logs[log];
         let number = state.segments.next_prepared_number;
         state.segments.next_prepared_number += 1;
-        let path = prepared_path(&state.directory(), number);
+        let path = LogFile::Prepared(number).path(&state.directory());
         let file = self.files.attach(path, &mut self.outbox);
         let mut prepared = SegmentFile::absent(file, size_bytes);
         prepared.state = FileState::Creating;
@@ -253,7 +253,8 @@ impl Store {
             let path = self.files.detach(segment.file.file, &mut self.outbox);
             self.request_in_background(log, DiskOperation::Remove { path });
             let state = &self.logs[log];
-            let [index, producers] = sidecar_paths(&state.directory(), base, segment.epoch);
+            let [index, producers] =
+                LogFile::sidecar_paths(&state.directory(), base, segment.epoch);
             let last = state.segments.last().map(|last| last.base_offset);
             saved_upto = Some(last.unwrap_or(base));
             self.request_in_background(log, DiskOperation::Remove { path: index });
@@ -295,8 +296,8 @@ impl Store {
         segment.file.naming = Naming::Renaming(number);
         let (base, epoch) = (segment.base_offset, segment.epoch);
         let directory = state.directory();
-        let to = segment_path(&directory, base, epoch, "log");
-        let from = prepared_path(&directory, number);
+        let to = LogFile::Segment(base, epoch).path(&directory);
+        let from = LogFile::Prepared(number).path(&directory);
         self.request(TokenKind::Rename, log, DiskOperation::Rename { from, to });
     }
 
@@ -323,7 +324,7 @@ impl Store {
             return;
         }
         segment.file.naming = Naming::Final;
-        let path = segment_path(&directory, segment.base_offset, segment.epoch, "log");
+        let path = LogFile::Segment(segment.base_offset, segment.epoch).path(&directory);
         let file = segment.file.file;
         self.files.rename(file, path, None, &mut self.outbox);
         self.name_for_good(log);
@@ -351,7 +352,7 @@ impl Store {
             segment.index.seal(&[]);
             let (base, epoch) = (segment.base_offset, segment.epoch);
             requests.push(DiskOperation::WriteWhole {
-                path: segment_path(&directory, base, epoch, "index"),
+                path: LogFile::Index(base, epoch).path(&directory),
                 bytes: sidecar::encode_index(segment),
             });
             let size_bytes = block_ceil(segment.end_position);

@@ -11,7 +11,8 @@ use highwater_base::{AlignedBuffer, Epoch, Offset};
 
 use crate::PartitionKey;
 use crate::log::LogId;
-use crate::segment::{Stage, segment_path};
+use crate::log_file::LogFile;
+use crate::segment::Stage;
 use crate::shutdown::Shutdown;
 use crate::sidecar;
 use crate::store::{Store, StoreEvent};
@@ -21,15 +22,13 @@ use crate::tokens::{TokenKind, token};
 /// The size of a file is not known: a read that fills its buffer is done again with a larger one. A file
 /// beyond the largest is left to `highwater log verify`.
 const READ_BYTES: [usize; 4] = [16 << 10, 256 << 10, 2 << 20, 16 << 20];
-const INDEX: &str = "index";
-const PRODUCERS: &str = "producers";
 
 #[derive(Clone, Copy, Debug)]
 struct Sidecar {
     log: LogId,
     key: PartitionKey,
     segment: (Offset, Epoch),
-    extension: &'static str,
+    file: LogFile,
 }
 
 /// The one read that is under way.
@@ -54,7 +53,7 @@ impl Store {
             log: stretch.log,
             key: state.key,
             segment: (stretch.segment_base, stretch.epoch),
-            extension: INDEX,
+            file: LogFile::Index(stretch.segment_base, stretch.epoch),
         };
         let segment = state.segments.at_base(stretch.segment_base);
         if segment.is_some_and(|segment| segment.next_offset == stretch.to.1) {
@@ -71,7 +70,7 @@ impl Store {
         let is_finalized = segment.stage == Stage::Finalized && segment.epoch == epoch && !is_last;
         let is_whole = state.key == sidecar.key && state.holes.is_empty();
         (is_finalized && is_whole && self.shutdown == Shutdown::Serving)
-            .then(|| segment_path(&state.directory(), base, epoch, sidecar.extension))
+            .then(|| sidecar.file.path(&state.directory()))
     }
 
     fn read_sidecar(&mut self, sidecar: Sidecar, len: usize) {
@@ -111,15 +110,9 @@ impl Store {
             // Not every segment has both.
             Ok(_) | Err(_) => {}
         }
-        if sidecar.extension == INDEX {
-            let extension = PRODUCERS;
-            self.read_sidecar(
-                Sidecar {
-                    extension,
-                    ..sidecar
-                },
-                READ_BYTES[0],
-            );
+        if let LogFile::Index(base, epoch) = sidecar.file {
+            let file = LogFile::Producers(base, epoch);
+            self.read_sidecar(Sidecar { file, ..sidecar }, READ_BYTES[0]);
         }
     }
 
@@ -129,8 +122,8 @@ impl Store {
         };
         let event = StoreEvent::DamagedSidecar { path: path.clone() };
         self.outbox.event(event);
-        match sidecar.extension {
-            INDEX => self.save_repaired_index(sidecar.log, sidecar.segment.0),
+        match sidecar.file {
+            LogFile::Index(..) => self.save_repaired_index(sidecar.log, sidecar.segment.0),
             _ => {
                 if let Some(producers) = &mut self.logs[sidecar.log].producers {
                     producers.saved.forget_anchors();

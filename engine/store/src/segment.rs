@@ -1,4 +1,4 @@
-//! One segment: the 4 KiB header block at the front of its file, its file names, and what the
+//! One segment: the 4 KiB header block at the front of its file, and what the
 //! store remembers of it while running.
 //!
 //! A segment holds one run of batches of one epoch, back to back after the header block. Its file
@@ -117,70 +117,10 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     out
 }
 
-/// A file name found in a partition's directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FileName {
-    /// `{base_offset:020}-{epoch}.log`
-    Segment { base_offset: Offset, epoch: Epoch },
-    /// `prepared-{n}.log`: reserved ahead; named for good after its first durable batch.
-    Prepared(u32),
-    /// A `.index` or `.producers` file beside a segment.
-    Sidecar { base_offset: Offset, epoch: Epoch },
-}
-
-impl FileName {
-    /// Recognises a name of ours; anything else is `None` and left alone.
-    #[must_use]
-    pub fn parse(name: &str) -> Option<FileName> {
-        if let Some(number) = name.strip_prefix("prepared-") {
-            let number = number.strip_suffix(".log")?;
-            return number.parse().ok().map(FileName::Prepared);
-        }
-        let (stem, extension) = name.rsplit_once('.')?;
-        let (base, epoch) = stem.split_once('-')?;
-        if base.len() != 20 || !base.bytes().all(|byte| byte.is_ascii_digit()) {
-            return None;
-        }
-        let base_offset = Offset(base.parse().ok()?);
-        let epoch = Epoch(epoch.parse().ok()?);
-        match extension {
-            "log" => Some(FileName::Segment { base_offset, epoch }),
-            "index" | "producers" => Some(FileName::Sidecar { base_offset, epoch }),
-            _ => None,
-        }
-    }
-}
-
 /// Directory of a partition, relative to the data directory.
 #[must_use]
 pub fn partition_directory(topic: &str, topic_id: TopicId, partition: PartitionIndex) -> String {
     format!("{TOPICS_DIRECTORY}/{topic}/{topic_id}/{}", partition.0)
-}
-
-/// `{directory}/{base_offset:020}-{epoch}.{extension}`
-#[must_use]
-pub fn segment_path(directory: &str, base: Offset, epoch: Epoch, extension: &str) -> String {
-    format!("{directory}/{:020}-{}.{extension}", base.0, epoch.0)
-}
-
-/// The files beside a segment that recovery can do without: its index, and the producers at its start.
-#[must_use]
-pub fn sidecar_paths(directory: &str, base: Offset, epoch: Epoch) -> [String; 2] {
-    ["index", "producers"].map(|kind| segment_path(directory, base, epoch, kind))
-}
-
-/// The name for a file that has to give up its own, when so many others have had to before it.
-pub(crate) fn superseded_path(path: &str, taken: u32) -> String {
-    match taken {
-        0 => format!("{path}.superseded"),
-        _ => format!("{path}.{taken}.superseded"),
-    }
-}
-
-/// `{directory}/prepared-{number}.log`
-#[must_use]
-pub fn prepared_path(directory: &str, number: u32) -> String {
-    format!("{directory}/prepared-{number}.log")
 }
 
 /// Whether the file behind a segment can be written to.
@@ -408,25 +348,5 @@ mod tests {
             SegmentHeader::decode(&block[..100]),
             Err(SegmentHeaderError::Damaged)
         );
-    }
-
-    #[test]
-    fn names_round_trip() {
-        let path = segment_path("d", Offset(17), Epoch(2), "log");
-        assert_eq!(path, "d/00000000000000000017-2.log");
-        assert_eq!(
-            FileName::parse("00000000000000000017-2.log"),
-            Some(FileName::Segment {
-                base_offset: Offset(17),
-                epoch: Epoch(2)
-            })
-        );
-        assert_eq!(
-            FileName::parse("prepared-7.log"),
-            Some(FileName::Prepared(7))
-        );
-        for foreign in ["lost+found", "17-2.log", "prepared-x.log", "a.b", ""] {
-            assert_eq!(FileName::parse(foreign), None, "{foreign}");
-        }
     }
 }

@@ -7,7 +7,8 @@ use highwater_base::{Now, Position};
 
 use crate::checkpoint::{self, LogImage};
 use crate::log::{Log, LogId};
-use crate::segment::{Naming, Segment, Stage, segment_path};
+use crate::log_file::LogFile;
+use crate::segment::{Naming, Segment, Stage};
 use crate::store::{Store, StoreEvent};
 use crate::tokens::{TokenKind, token};
 use crate::{LedgerFlush, Mark, sidecar};
@@ -112,7 +113,7 @@ impl Store {
         };
         let (base, epoch) = (last.base_offset, last.epoch);
         if last.stage != Stage::Finalized {
-            let path = segment_path(&directory, base, epoch, "index");
+            let path = LogFile::Index(base, epoch).path(&directory);
             let bytes = sidecar::encode_index(last);
             self.request_in_background(log, DiskOperation::WriteWhole { path, bytes });
         }
@@ -125,7 +126,7 @@ impl Store {
         let mut producers = self.logs[log].producers.as_deref().cloned();
         let producers = producers.get_or_insert_default();
         producers.cut(committed);
-        let path = segment_path(&directory, base, epoch, "producers");
+        let path = LogFile::Producers(base, epoch).path(&directory);
         let bytes = sidecar::encode_producers_beside(base, committed, producers);
         self.request_in_background(log, DiskOperation::WriteWhole { path, bytes });
     }

@@ -24,8 +24,9 @@ use highwater_base::{Epoch, Offset};
 use crate::Mark;
 use crate::awaited_marks::AwaitedMark;
 use crate::log::{BatchEnd, Epochs, Holes, Log, LogEnd, LogId};
+use crate::log_file::LogFile;
 use crate::producer_state::ProducerTable;
-use crate::segment::{HEADER_BLOCK_BYTES, Stage, block_ceil, segment_path};
+use crate::segment::{HEADER_BLOCK_BYTES, Stage, block_ceil};
 use crate::store::{Store, StoreEvent};
 pub(crate) use producers::decode_exported;
 
@@ -319,7 +320,7 @@ impl Store {
         let first = state.segments.first();
         let producers = first.map(|first| {
             let (base, epoch) = (first.base_offset, first.epoch);
-            segment_path(&state.directory(), base, epoch, "producers")
+            LogFile::Producers(base, epoch).path(&state.directory())
         });
         if let Some(producers) = &mut state.producers {
             producers.forget_all();

@@ -16,7 +16,8 @@ use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Epoch, NodeId, Offset, PartitionIndex};
 use highwater_consensus::Vote;
 use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
-use highwater_store::segment::{FileName, partition_directory};
+use highwater_store::log_file::LogFile;
+use highwater_store::segment::partition_directory;
 use highwater_store::{LedgerImage, PartitionKey, Quorum, Store};
 
 use super::{BootFacts, Replayed, Unusable, metadata_spec};
@@ -41,9 +42,13 @@ fn last_segment_epoch(boot: &dyn BootDisk, directory: &str) -> Option<Epoch> {
     let entries = boot.list(directory).ok()?;
     let epochs = entries
         .iter()
-        .filter_map(|it| match FileName::parse(&it.name)? {
-            FileName::Segment { epoch, .. } => Some(epoch),
-            FileName::Sidecar { .. } | FileName::Prepared(_) => None,
+        .filter_map(|it| match LogFile::parse(&it.name)? {
+            LogFile::Segment(_, epoch) => Some(epoch),
+            LogFile::Index(..)
+            | LogFile::Producers(..)
+            | LogFile::Manifest
+            | LogFile::CompactionTimes
+            | LogFile::Prepared(_) => None,
         });
     epochs.max()
 }

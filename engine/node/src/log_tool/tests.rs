@@ -14,10 +14,9 @@ use highwater_meta::record::{MetadataRecord, encode_batch};
 use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
 use highwater_reactor::OsBootDisk;
 use highwater_store::Superblock;
+use highwater_store::log_file::LogFile;
 use highwater_store::marks::{BlockHeader, Mark, PartitionKey, SNAPSHOT_ENDS, encode_block};
-use highwater_store::segment::{
-    NO_PREVIOUS_EPOCH, SegmentHeader, partition_directory, segment_path,
-};
+use highwater_store::segment::{NO_PREVIOUS_EPOCH, SegmentHeader, partition_directory};
 use highwater_wire::compression::Codec;
 use highwater_wire::records::RecordBatchBuilder;
 use serde_json::Value;
@@ -96,7 +95,7 @@ impl Node {
 
     fn segment(topic: &str, topic_id: TopicId) -> String {
         let directory = partition_directory(topic, topic_id, METADATA_PARTITION);
-        segment_path(&directory, Offset(0), Epoch(0), "log")
+        LogFile::Segment(Offset(0), Epoch(0)).path(&directory)
     }
 
     /// Writes a log of one segment, and its marks in the ledger.

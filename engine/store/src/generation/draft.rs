@@ -16,9 +16,10 @@ use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, Epoch, GenerationId, Offset};
 
-use super::{Manifest, Piece, generation_directory, manifest};
+use super::{Manifest, Piece, generation_directory};
+use crate::log_file::LogFile;
 use crate::outbox::SHORT_WRITE;
-use crate::segment::{blank_block, segment_path};
+use crate::segment::blank_block;
 use crate::shutdown::Shutdown;
 use crate::tokens::TokenKind;
 use crate::{LogId, Store, StoreEvent};
@@ -268,7 +269,7 @@ impl Store {
                 file.into_iter()
                     .for_each(|file| drop(self.files.detach(file, &mut self.outbox)));
                 let file = self.files.attach(
-                    segment_path(&directory, base, epoch, "log"),
+                    LogFile::Segment(base, epoch).path(&directory),
                     &mut self.outbox,
                 );
                 self.draft(log).file = Some(file);
@@ -299,7 +300,7 @@ impl Store {
                 size_bytes,
             },
             Step::Manifest(manifest) => DiskOperation::WriteWhole {
-                path: format!("{directory}/{}", manifest::FILE_NAME),
+                path: LogFile::Manifest.path(&directory),
                 bytes: manifest.encode(),
             },
         };

@@ -9,8 +9,6 @@ use crate::index::{IndexEntry, SparseIndex};
 use crate::segment::{HEADER_BLOCK_BYTES, SEGMENT_BYTES_LIMIT, block_ceil};
 use crate::sidecar::{frame, unframe};
 
-/// In the directory of a generation.
-pub const FILE_NAME: &str = "manifest";
 pub(crate) const MAGIC: [u8; 8] = *b"HWMANIF1";
 /// The largest piece.
 pub const PIECE_BYTES_MAX: u32 = 256 << 10;

@@ -13,11 +13,12 @@ use highwater_base::{Epoch, Now, Offset};
 
 use super::draft::Phase;
 use super::manifest::ManifestFile;
-use super::times::{self, Times};
+use super::times::Times;
 use super::{Compacted, Manifest, generation_directory};
 use crate::awaited_marks::AwaitedMark;
 use crate::index::SparseIndex;
 use crate::log::{Ends, Log};
+use crate::log_file::LogFile;
 use crate::recovery::generation::Found;
 use crate::segment::{FileState, Segment, SegmentFile, Stage};
 use crate::unchecked::Unchecked;
@@ -205,7 +206,7 @@ impl Store {
             has_peers: false,
             config: live.config.clone(),
         };
-        let path = format!("{}/{}", live.directory(), times::FILE_NAME);
+        let path = LogFile::CompactionTimes.path(&live.directory());
         let mut sealed = Log::empty(spec, Rc::clone(&live.topic));
         sealed.generation_of = Some(Box::new((log, id)));
         match &manifest {

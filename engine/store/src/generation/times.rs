@@ -6,8 +6,6 @@ use highwater_base::{Offset, Timestamp};
 use crate::marks::take;
 use crate::sidecar::{frame, unframe};
 
-/// In the directory of a partition.
-pub const FILE_NAME: &str = "compaction-times";
 pub(crate) const MAGIC: [u8; 8] = *b"HWTIMES1";
 const ENTRIES_MAX: usize = 64;
 const ENTRY_BYTES: usize = 16;

@@ -11,9 +11,9 @@ use super::{Finding, FindingKind, NodeFacts, PartitionPlace, PartitionVerdict, V
 use crate::PartitionMarks;
 use crate::checkpoint::read_whole;
 use crate::generation::times::{self, Times};
-use crate::generation::{Manifest, generation_directory, manifest, parse_directory};
+use crate::generation::{Manifest, generation_directory, parse_directory};
+use crate::log_file::LogFile;
 use crate::recovery::Trust;
-use crate::segment::segment_path;
 
 /// A manifest; `None` when it is corrupt.
 ///
@@ -44,7 +44,7 @@ fn manifest_in(boot: &dyn BootDisk, partition: &str, id: GenerationId) -> Option
         .list(&directory)
         .ok()?
         .into_iter()
-        .find(|it| it.name == manifest::FILE_NAME)?;
+        .find(|it| LogFile::parse(&it.name) == Some(LogFile::Manifest))?;
     read_manifest(
         boot,
         &format!("{directory}/{}", entry.name),
@@ -96,7 +96,7 @@ pub(super) fn verify(
 ) -> Option<PartitionVerdict> {
     let partition = &place.directory;
     let chosen = choose(boot, partition, live, host);
-    let path = format!("{partition}/{}", times::FILE_NAME);
+    let path = LogFile::CompactionTimes.path(partition);
     if read_compaction_times(boot, &path) == Ok(None) {
         host.finding(Finding::of(
             FindingKind::TimesDamaged,
@@ -117,7 +117,7 @@ pub(super) fn verify(
         Some(manifest) => verify_pieces(boot, &directory, manifest, log_start, host),
         None => {
             let (path, detail) = (
-                format!("{directory}/{}", manifest::FILE_NAME),
+                LogFile::Manifest.path(&directory),
                 "it is absent, or does not match",
             );
             host.finding(Finding::of(FindingKind::ManifestDamaged, &path, detail));
@@ -158,7 +158,7 @@ fn verify_pieces(
     let mut bytes = vec![0; manifest.piece_bytes as usize];
     for file in manifest.files_from(start) {
         let base = Offset(file.base_offset);
-        let path = segment_path(directory, base, Epoch(manifest.epoch), "log");
+        let path = LogFile::Segment(base, Epoch(manifest.epoch)).path(directory);
         let mut pieces =
             (0..).map_while(|at: u32| manifest.piece(base, at.checked_mul(manifest.piece_bytes)?));
         let differing = pieces.find(|(piece, checksum)| {

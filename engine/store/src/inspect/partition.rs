@@ -15,9 +15,10 @@ use super::segment::{Ending, SegmentScan};
 use super::{FileKind, Finding, FindingKind, NodeFacts, PartitionPlace, VerifyHost};
 use crate::batch_scan::BatchScan;
 use crate::generation::parse_directory;
+use crate::log_file::LogFile;
 use crate::read_only::ReadOnly;
 use crate::recovery::{Trust, UNMARKED_REACH_BYTES};
-use crate::segment::{HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, segment_path};
+use crate::segment::{HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError};
 use crate::{Hole, PartitionMarks};
 
 /// A segment's file as found.
@@ -503,7 +504,7 @@ impl Check<'_> {
         }
         let sealed = found.len().min(self.verdict.segments).saturating_sub(1);
         for file in &found[..sealed] {
-            let path = segment_path(&self.place.directory, file.base, file.epoch, "index");
+            let path = LogFile::Index(file.base, file.epoch).path(&self.place.directory);
             if !entries.iter().any(|entry| path.ends_with(&entry.name)) {
                 let detail = format!("belongs to {}", file.path);
                 self.tell(Finding::of(FindingKind::IndexMissing, &path, detail));

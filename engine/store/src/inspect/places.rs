@@ -5,11 +5,11 @@ use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
 
 use super::{Finding, FindingKind, VerifyHost};
 use crate::checkpoint::DIRECTORY as CHECKPOINT_DIRECTORY;
-use crate::generation::{manifest, times};
 use crate::journal::DIRECTORY as JOURNAL_DIRECTORY;
 use crate::ledger::DIRECTORY as MARKS_DIRECTORY;
+use crate::log_file::LogFile;
 use crate::marks::PartitionKey;
-use crate::segment::{FileName, TOPICS_DIRECTORY};
+use crate::segment::TOPICS_DIRECTORY;
 use crate::superblock::PATH as SUPERBLOCK;
 
 /// What a small file is called while it is written.
@@ -44,23 +44,18 @@ impl FileKind {
     pub fn of(path: &str) -> Option<FileKind> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let parent = parent.rsplit('/').next().unwrap_or_default();
-        let by_name = match FileName::parse(name) {
-            Some(FileName::Segment { base_offset, epoch }) => Some(FileKind::Segment {
-                named: Some((base_offset, epoch)),
-            }),
-            Some(FileName::Prepared(_)) => Some(FileKind::Segment { named: None }),
-            Some(FileName::Sidecar { base_offset, epoch }) if name.ends_with(".index") => {
-                Some(FileKind::Index { base_offset, epoch })
-            }
-            Some(FileName::Sidecar { base_offset, epoch }) => {
-                Some(FileKind::Producers { base_offset, epoch })
-            }
-            None => None,
-        };
+        let by_name = LogFile::parse(name).map(|file| match file {
+            LogFile::Segment(base, epoch) => FileKind::Segment {
+                named: Some((base, epoch)),
+            },
+            LogFile::Prepared(_) => FileKind::Segment { named: None },
+            LogFile::Index(base_offset, epoch) => FileKind::Index { base_offset, epoch },
+            LogFile::Producers(base_offset, epoch) => FileKind::Producers { base_offset, epoch },
+            LogFile::Manifest => FileKind::Manifest,
+            LogFile::CompactionTimes => FileKind::CompactionTimes,
+        });
         by_name.or(match (parent, name) {
             (_, SUPERBLOCK) => Some(FileKind::Superblock),
-            (_, manifest::FILE_NAME) => Some(FileKind::Manifest),
-            (_, times::FILE_NAME) => Some(FileKind::CompactionTimes),
             (MARKS_DIRECTORY, _) if is_ledger(name) => Some(FileKind::Ledger),
             (CHECKPOINT_DIRECTORY, _) if core_of(name).is_some() => Some(FileKind::Checkpoint),
             (JOURNAL_DIRECTORY, _) if core_of(name).is_some() => Some(FileKind::Journal),

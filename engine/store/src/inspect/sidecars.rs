@@ -7,7 +7,7 @@ use highwater_base::disk::{BootDisk, DiskError};
 use super::partition::FoundSegment;
 use super::{Finding, FindingKind, VerifyHost, read_index};
 use crate::index::{IndexEntry, SparseIndex};
-use crate::segment::segment_path;
+use crate::log_file::LogFile;
 use crate::sidecar::IndexImage;
 
 /// An index whose entries are waited for.
@@ -31,7 +31,7 @@ impl IndexCheck {
         found: &FoundSegment,
         host: &mut dyn VerifyHost,
     ) -> Option<IndexCheck> {
-        let path = segment_path(directory, found.base, found.epoch, "index");
+        let path = LogFile::Index(found.base, found.epoch).path(directory);
         let size_bytes = size_of_file(boot, directory, &path)?;
         let image = match read_index(boot, &path, size_bytes) {
             Ok(Some(image)) => image,

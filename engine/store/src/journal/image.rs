@@ -15,8 +15,9 @@ use super::DIRECTORY;
 use super::block::{SegmentName, decode};
 use crate::LedgerImage;
 use crate::batch_scan::BatchScan;
+use crate::log_file::LogFile;
 use crate::segment::{
-    FileName, HEADER_BLOCK_BYTES, SegmentHeader, TOPICS_DIRECTORY, block_floor, partition_directory,
+    HEADER_BLOCK_BYTES, SegmentHeader, TOPICS_DIRECTORY, block_floor, partition_directory,
 };
 
 /// A journal that cannot be replayed.
@@ -202,9 +203,9 @@ fn find_file(
     } = segment;
     let directory = partition_directory(topic, key.topic_id, key.partition);
     for entry in list(boot, &directory)?.iter().filter(|it| !it.is_directory) {
-        let name = FileName::parse(&entry.name);
-        let is_named = name == Some(FileName::Segment { base_offset, epoch });
-        if !is_named && !matches!(name, Some(FileName::Prepared(_))) {
+        let name = LogFile::parse(&entry.name);
+        let is_named = name == Some(LogFile::Segment(base_offset, epoch));
+        if !is_named && !matches!(name, Some(LogFile::Prepared(_))) {
             continue;
         }
         let path = format!("{directory}/{}", entry.name);

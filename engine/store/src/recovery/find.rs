@@ -13,9 +13,8 @@ use super::walk::{Found, Trust, Walk};
 use super::{RecoverError, at};
 use crate::Quorum;
 use crate::batch_scan::BatchScan;
-use crate::segment::{
-    FileName, HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, segment_path, superseded_path,
-};
+use crate::log_file::{LogFile, superseded_path};
+use crate::segment::{HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError};
 
 /// What a file in the partition's directory is.
 enum Identity {
@@ -46,16 +45,16 @@ impl Walk<'_> {
 
     fn find_segment(&mut self, entry: &DirectoryEntry) -> Result<Option<Found>, RecoverError> {
         let path = format!("{}/{}", self.directory, entry.name);
-        let (name, prepared_number) = match FileName::parse(&entry.name) {
-            Some(FileName::Segment { base_offset, epoch }) => (Some((base_offset, epoch)), None),
-            Some(FileName::Prepared(number)) => (None, Some(number)),
-            Some(FileName::Sidecar { base_offset, epoch }) => {
-                if entry.name.ends_with(".producers") {
-                    self.snapshots.push((base_offset, epoch));
-                }
+        let (name, prepared_number) = match LogFile::parse(&entry.name) {
+            Some(LogFile::Segment(base_offset, epoch)) => (Some((base_offset, epoch)), None),
+            Some(LogFile::Prepared(number)) => (None, Some(number)),
+            Some(LogFile::Producers(base, epoch)) => {
+                self.snapshots.push((base, epoch));
                 return Ok(None);
             }
-            None => return Ok(None),
+            Some(LogFile::Index(..) | LogFile::Manifest | LogFile::CompactionTimes) | None => {
+                return Ok(None);
+            }
         };
         if let Some(number) = prepared_number {
             let next = &mut self.log.segments.next_prepared_number;
@@ -216,8 +215,8 @@ impl Walk<'_> {
     pub(super) fn refuse_taken_names(&self) -> Result<(), RecoverError> {
         let end = self.log.ends.end();
         let is_taken = |path: &&String| {
-            let name = path.rsplit('/').next().and_then(FileName::parse);
-            matches!(name, Some(FileName::Segment { base_offset, .. }) if base_offset >= end)
+            let name = path.rsplit('/').next().and_then(LogFile::parse);
+            matches!(name, Some(LogFile::Segment(base_offset, ..)) if base_offset >= end)
         };
         match self.report.set_aside.iter().find(is_taken) {
             Some(path) if self.log.holes.is_empty() => {
@@ -253,6 +252,6 @@ impl Walk<'_> {
 
     /// The path a segment has once it is named for good.
     pub(super) fn final_path(&self, found: &Found) -> String {
-        segment_path(&self.directory, found.base, found.epoch, "log")
+        LogFile::Segment(found.base, found.epoch).path(&self.directory)
     }
 }

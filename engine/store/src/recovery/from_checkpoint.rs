@@ -17,20 +17,16 @@ use crate::batch_scan::BatchScan;
 use crate::checkpoint::{LogImage, SegmentImage, read_whole};
 use crate::index::SparseIndex;
 use crate::log::{Ends, Epochs};
-use crate::segment::{
-    FileName, FileState, HEADER_BLOCK_BYTES, Segment, SegmentFile, Stage, segment_path,
-};
+use crate::log_file::LogFile;
+use crate::segment::{FileState, HEADER_BLOCK_BYTES, Segment, SegmentFile, Stage};
 use crate::sidecar;
 use crate::unchecked::Unchecked;
 
 /// When the file of a segment was last written to.
 fn modified_ms(entries: &[DirectoryEntry], base: Offset, epoch: Epoch) -> Option<i64> {
-    let wanted = FileName::Segment {
-        base_offset: base,
-        epoch,
-    };
+    let wanted = LogFile::Segment(base, epoch);
     let mut entries = entries.iter();
-    let entry = entries.find(|entry| FileName::parse(&entry.name) == Some(wanted));
+    let entry = entries.find(|entry| LogFile::parse(&entry.name) == Some(wanted));
     entry.map(|entry| entry.modified_ms)
 }
 
@@ -128,10 +124,10 @@ impl Walk<'_> {
     ) -> Result<bool, RecoverError> {
         let mut files = 0;
         for entry in entries.iter().filter(|entry| !entry.is_directory) {
-            let named = match FileName::parse(&entry.name) {
-                Some(FileName::Segment { base_offset, epoch }) => (base_offset, epoch),
-                Some(FileName::Prepared(_)) => return Ok(false),
-                Some(FileName::Sidecar { .. }) | None => continue,
+            let named = match LogFile::parse(&entry.name) {
+                Some(LogFile::Segment(base_offset, epoch)) => (base_offset, epoch),
+                Some(LogFile::Prepared(_)) => return Ok(false),
+                Some(_) | None => continue,
             };
             let is_this = |it: &&SegmentImage| (Offset(it.base_offset), Epoch(it.epoch)) == named;
             let saved = image.segments.iter().find(is_this);
@@ -146,7 +142,7 @@ impl Walk<'_> {
         }
         for saved in &image.segments {
             let (base, epoch) = (Offset(saved.base_offset), Epoch(saved.epoch));
-            let path = segment_path(&self.directory, base, epoch, "log");
+            let path = LogFile::Segment(base, epoch).path(&self.directory);
             let header = self.read_header(&path)?;
             let is_itself = header.is_ok_and(|header| {
                 self.is_of_this_log(&header) && (header.base_offset, header.epoch) == (base, epoch)
@@ -165,7 +161,7 @@ impl Walk<'_> {
         index: &SparseIndex,
     ) -> Result<bool, RecoverError> {
         let (base, epoch) = (Offset(saved.base_offset), Epoch(saved.epoch));
-        let path = segment_path(&self.directory, base, epoch, "log");
+        let path = LogFile::Segment(base, epoch).path(&self.directory);
         let end = (saved.end_position, Offset(saved.next_offset));
         let mut batches = BatchScan::new(&path, saved.end_position);
         leads_to_end(&mut batches, &*self.boot, (base, epoch), index, end).map_err(at(&path))
@@ -177,7 +173,7 @@ impl Walk<'_> {
             return Ok(true);
         };
         let (base, epoch) = (Offset(last.base_offset), Epoch(last.epoch));
-        let path = segment_path(&self.directory, base, epoch, "log");
+        let path = LogFile::Segment(base, epoch).path(&self.directory);
         let mut behind = [0; HEADER_BYTES];
         let got = self.boot.read(&path, last.end_position, &mut behind);
         let got = got.map_err(at(&path))?;
@@ -201,7 +197,7 @@ impl Walk<'_> {
         base: Offset,
         epoch: Epoch,
     ) -> Option<(sidecar::IndexImage, SparseIndex)> {
-        let path = segment_path(&self.directory, base, epoch, "index");
+        let path = LogFile::Index(base, epoch).path(&self.directory);
         let (image, index) = sidecar::decode_index(&self.read_small(&path)?)?;
         (image.base_offset == base.0 && image.epoch == epoch.0).then_some((image, index))
     }
@@ -213,7 +209,7 @@ impl Walk<'_> {
         epoch: Epoch,
         end_position: u64,
     ) -> Result<SparseIndex, RecoverError> {
-        let path = segment_path(&self.directory, base, epoch, "log");
+        let path = LogFile::Segment(base, epoch).path(&self.directory);
         let interval_bytes = self.log.config.index_interval_bytes;
         let mut index = SparseIndex::default();
         let mut batches = BatchScan::new(&path, end_position);
@@ -238,7 +234,7 @@ impl Walk<'_> {
             let segment = &self.log.segments[at_segment];
             let (base, epoch) = (segment.base_offset, segment.epoch);
             let end_position = segment.end_position;
-            let path = segment_path(&self.directory, base, epoch, "log");
+            let path = LogFile::Segment(base, epoch).path(&self.directory);
             let (position, _) = self.replay(&path, epoch, end_position)?;
             if position < end_position {
                 return Err(RecoverError::Damaged { path, position });

@@ -18,11 +18,11 @@ use highwater_base::{Epoch, GenerationId, Offset};
 use super::{RecoverError, Trust, at};
 use crate::batch_scan::BatchScan;
 use crate::checkpoint::read_whole;
-use crate::generation::manifest::{self, ManifestFile, PIECE_BYTES_MAX};
+use crate::generation::manifest::{ManifestFile, PIECE_BYTES_MAX};
 use crate::generation::times::{self, Times};
 use crate::generation::{Manifest, generation_directory, parse_directory};
 use crate::log::Log;
-use crate::segment::{FileName, segment_path, superseded_path};
+use crate::log_file::{LogFile, superseded_path};
 use crate::{PartitionMarks, Quorum};
 
 /// A generation to open.
@@ -99,7 +99,7 @@ pub(super) fn find(
             (&mut start, is_start_lost),
         )?;
     }
-    let path = format!("{partition}/{}", times::FILE_NAME);
+    let path = LogFile::CompactionTimes.path(&partition);
     let times = read_whole(boot, &path, times::FILE_BYTES_MAX).ok();
     let times = times.and_then(|it| Times::decode(&it)).unwrap_or_default();
     Ok(Some(Found {
@@ -129,7 +129,7 @@ fn check_files(
     let mut missing = Vec::new();
     for file in &manifest.files {
         let (base, next) = (Offset(file.base_offset), Offset(file.next_offset));
-        let path = segment_path(directory, base, Epoch(manifest.epoch), "log");
+        let path = LogFile::Segment(base, Epoch(manifest.epoch)).path(directory);
         let is_there = entries
             .binary_search_by(|it| it.name.as_str().cmp(&path[directory.len() + 1..]))
             .is_ok();
@@ -153,13 +153,10 @@ fn load(
     rebuilds: bool,
 ) -> Result<Option<Manifest>, RecoverError> {
     let directory = generation_directory(&log.directory(), id);
-    let (entries, path) = (
-        list(boot, &directory)?,
-        format!("{directory}/{}", manifest::FILE_NAME),
-    );
+    let (entries, path) = (list(boot, &directory)?, LogFile::Manifest.path(&directory));
     let size_bytes = entries
         .iter()
-        .find(|it| it.name == manifest::FILE_NAME)
+        .find(|it| LogFile::parse(&it.name) == Some(LogFile::Manifest))
         .map(|it| it.size_bytes);
     let stored = match size_bytes.map(|size_bytes| read_whole(boot, &path, size_bytes)) {
         Some(Err(error)) if !crate::damage::is_damage(error) => return Err(at(&path)(error)),
@@ -181,7 +178,7 @@ fn load(
         files: Vec::new(),
     };
     for entry in &entries {
-        if let Some(FileName::Segment { base_offset, epoch }) = FileName::parse(&entry.name) {
+        if let Some(LogFile::Segment(base_offset, epoch)) = LogFile::parse(&entry.name) {
             let path = format!("{directory}/{}", entry.name);
             let file = scan(boot, (&path, entry.size_bytes), (base_offset, epoch), log);
             rebuilt.files.push(file.map_err(at(&path))?);
@@ -195,7 +192,7 @@ fn load(
     // A process that was killed may have written the last file without syncing it.
     if let Some(file) = rebuilt.files.last().filter(|_| !mutant("K21")) {
         let (base, epoch) = (Offset(file.base_offset), Epoch(rebuilt.epoch));
-        let path = segment_path(&directory, base, epoch, "log");
+        let path = LogFile::Segment(base, epoch).path(&directory);
         boot.truncate(&path, file.size_bytes()).map_err(at(&path))?;
     }
     // On a full disk the next startup rebuilds it again.

@@ -12,7 +12,8 @@ use super::{RecoverError, at};
 use crate::PartitionMarks;
 use crate::batch_scan::BatchScan;
 use crate::log::{BatchEnd, LogEnd};
-use crate::segment::{FileName, HEADER_BLOCK_BYTES, Segment, segment_path, sidecar_paths};
+use crate::log_file::LogFile;
+use crate::segment::{HEADER_BLOCK_BYTES, Segment};
 
 impl Walk<'_> {
     /// The log ends where the ledger says, whatever its files hold. Whether it was being cut.
@@ -31,20 +32,16 @@ impl Walk<'_> {
         let mut holds_end: Option<(Offset, Epoch)> = None;
         for entry in entries.iter().filter(|entry| !entry.is_directory) {
             let path = format!("{}/{}", self.directory, entry.name);
-            let (base, epoch) = match FileName::parse(&entry.name) {
-                Some(FileName::Segment { base_offset, epoch }) => (base_offset, Some(epoch)),
+            let (base, epoch) = match LogFile::parse(&entry.name) {
+                Some(LogFile::Segment(base_offset, epoch)) => (base_offset, Some(epoch)),
                 // The snapshot of producers where the log starts tells what retention took in front of it.
-                Some(FileName::Sidecar { base_offset, .. })
-                    if base_offset == known.log_start && entry.name.ends_with(".producers") =>
-                {
-                    continue;
-                }
-                Some(FileName::Sidecar { base_offset, .. }) => (base_offset, None),
-                Some(FileName::Prepared(_)) => match self.read_header(&path)? {
+                Some(LogFile::Producers(base, _)) if base == known.log_start => continue,
+                Some(LogFile::Index(base, _) | LogFile::Producers(base, _)) => (base, None),
+                Some(LogFile::Prepared(_)) => match self.read_header(&path)? {
                     Ok(header) => (header.base_offset, Some(header.epoch)),
                     Err(_) => continue,
                 },
-                None => continue,
+                Some(LogFile::Manifest | LogFile::CompactionTimes) | None => continue,
             };
             if base >= cut.to {
                 self.boot.remove(&path).map_err(at(&path))?;
@@ -53,9 +50,9 @@ impl Walk<'_> {
             }
         }
         if let Some((base, epoch)) = holds_end {
-            let [index, _] = sidecar_paths(&self.directory, base, epoch);
+            let index = LogFile::Index(base, epoch).path(&self.directory);
             self.boot.remove(&index).map_err(at(&index))?;
-            let path = segment_path(&self.directory, base, epoch, "log");
+            let path = LogFile::Segment(base, epoch).path(&self.directory);
             let position = u64::from(cut.position);
             self.boot.truncate(&path, position).map_err(at(&path))?;
         }
@@ -113,7 +110,7 @@ impl Walk<'_> {
         ends: &mut VecDeque<BatchEnd>,
     ) -> Result<(), RecoverError> {
         let (base, epoch) = (segment.base_offset, segment.epoch);
-        let path = segment_path(&self.directory, base, epoch, "log");
+        let path = LogFile::Segment(base, epoch).path(&self.directory);
         let mut batches = BatchScan::new(&path, segment.end_position);
         let before = segment.index.floor_offset(base, Offset(committed.0 - 1));
         let entry = before.map(|at| segment.index.entries()[at]);

@@ -10,10 +10,9 @@ use super::{RecoverError, RecoveryReport, at};
 use crate::batch_scan::BatchScan;
 use crate::checkpoint::LogImage;
 use crate::log::{Ends, Epochs, Holes, Log, Quorum, Segments};
+use crate::log_file::LogFile;
 use crate::producer_state::ProducerTable;
-use crate::segment::{
-    HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, Stage, segment_path, sidecar_paths,
-};
+use crate::segment::{HEADER_BLOCK_BYTES, SegmentHeader, SegmentHeaderError, Stage};
 use crate::transactions::Event;
 use crate::truncate::quarantine::Quarantine;
 use crate::{LedgerImage, PartitionKey, PartitionMarks, sidecar};
@@ -217,7 +216,7 @@ impl Walk<'_> {
         let needed = self.snapshot.map_or(Offset::ZERO, |it| it.0.min(first));
         let is_stale = |it: &(Offset, Epoch)| is_whole && (it.0 > end || it.0 < needed);
         for (base, epoch) in self.snapshots.drain(..).filter(is_stale) {
-            let path = segment_path(&self.directory, base, epoch, "producers");
+            let path = LogFile::Producers(base, epoch).path(&self.directory);
             self.boot.remove(&path).map_err(at(&path))?;
         }
         Ok(())
@@ -259,7 +258,7 @@ impl Walk<'_> {
         }
         self.log.segments.pop_from(base);
         self.lose_producers_before_start(epoch)?;
-        let path = segment_path(&self.directory, base, epoch, "log");
+        let path = LogFile::Segment(base, epoch).path(&self.directory);
         self.remove_files(&path, base, epoch)
     }
 
@@ -303,7 +302,7 @@ impl Walk<'_> {
     /// Writes the table as the snapshot beside a segment that begins there.
     fn save_producers(&mut self, (base, epoch): (Offset, Epoch)) -> Result<(), RecoverError> {
         self.snapshot = Some((base, epoch));
-        let path = segment_path(&self.directory, base, epoch, "producers");
+        let path = LogFile::Producers(base, epoch).path(&self.directory);
         let bytes = sidecar::encode_producers(base, &self.producers);
         self.boot.write_whole(&path, &bytes).map_err(at(&path))
     }
@@ -350,7 +349,7 @@ impl Walk<'_> {
     /// producers were taken from stays: what retention took in front of it, nothing else tells.
     fn remove_files(&mut self, path: &str, base: Offset, epoch: Epoch) -> Result<(), RecoverError> {
         self.boot.remove(path).map_err(at(path))?;
-        let [index, producers] = sidecar_paths(&self.directory, base, epoch);
+        let [index, producers] = LogFile::sidecar_paths(&self.directory, base, epoch);
         self.boot.remove(&index).map_err(at(&index))?;
         if self.snapshot != Some((base, epoch)) || mutant("S46") {
             self.boot.remove(&producers).map_err(at(&producers))?;
@@ -408,7 +407,7 @@ impl Walk<'_> {
         }
         // Only the first snapshot knows the batches of removed segments.
         if let Some((base, epoch)) = first {
-            let path = segment_path(&self.directory, base, epoch, "producers");
+            let path = LogFile::Producers(base, epoch).path(&self.directory);
             let bytes = self.read_small(&path);
             if bytes.is_some_and(|it| sidecar::decode_producers(&it).is_none())
                 || missing.is_some_and(|it| it < base)
@@ -452,7 +451,7 @@ impl Walk<'_> {
         base: Offset,
         epoch: Epoch,
     ) -> Option<(Offset, ProducerTable)> {
-        let path = segment_path(&self.directory, base, epoch, "producers");
+        let path = LogFile::Producers(base, epoch).path(&self.directory);
         sidecar::decode_producers(&self.read_small(&path)?)
     }
 

@@ -11,9 +11,10 @@ use highwater_base::{AlignedBuffer, Epoch, Offset};
 use super::{Phase, Repair, Step};
 use crate::index::SparseIndex;
 use crate::log::{Hole, LogId};
+use crate::log_file::{LogFile, superseded_path};
 use crate::segment::{
     FileState, NO_PREVIOUS_EPOCH, Naming, SEGMENT_BYTES_LIMIT, Segment, SegmentFile, SegmentHeader,
-    Stage, block_ceil, segment_path, superseded_path,
+    Stage, block_ceil,
 };
 use crate::sidecar;
 use crate::store::{Store, StoreEvent};
@@ -94,9 +95,9 @@ impl Store {
         let size_bytes = block_ceil(wanted.min(most)).max(block_ceil(repair.end().0));
         let directory = state.directory();
         // That of a file that is gone.
-        let path = segment_path(&directory, from, repair.place.epoch, "index");
+        let path = LogFile::Index(from, repair.place.epoch).path(&directory);
         self.request_in_background(repair.log, DiskOperation::Remove { path });
-        let path = segment_path(&directory, from, repair.place.epoch, "log");
+        let path = LogFile::Segment(from, repair.place.epoch).path(&directory);
         let is_given_up = self.removals.take(&path);
         let file = self.files.attach(path.clone(), &mut self.outbox);
         let header = self.header_for(repair.log, from, repair.place.epoch);
@@ -193,7 +194,7 @@ impl Store {
             // What a start has saved of it lacks the batches. Without an index the next one reads it.
             if let Some(segment) = self.logs[log].segments.at_base(base) {
                 let epoch = segment.epoch;
-                let path = segment_path(&self.logs[log].directory(), base, epoch, "index");
+                let path = LogFile::Index(base, epoch).path(&self.logs[log].directory());
                 self.request_in_background(log, DiskOperation::Remove { path });
             }
             return Step::Done;
@@ -236,7 +237,7 @@ impl Store {
         let directory = state.directory();
         if let Some(segment) = state.segments.at_base(base) {
             segment.index.seal(&[]);
-            let path = segment_path(&directory, base, segment.epoch, "index");
+            let path = LogFile::Index(base, segment.epoch).path(&directory);
             let bytes = sidecar::encode_index(segment);
             self.request_in_background(log, DiskOperation::WriteWhole { path, bytes });
         }

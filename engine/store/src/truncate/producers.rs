@@ -13,8 +13,8 @@ use highwater_base::{Epoch, Now, Offset};
 
 use super::Step;
 use crate::log::LogId;
+use crate::log_file::LogFile;
 use crate::producer_state::ProducerTable;
-use crate::segment::segment_path;
 use crate::sidecar;
 use crate::store::Store;
 use crate::tokens::TokenKind;
@@ -105,7 +105,7 @@ impl Store {
             return false;
         };
         let write = DiskOperation::WriteWhole {
-            path: segment_path(&directory, to, *epoch, "producers"),
+            path: LogFile::Producers(to, *epoch).path(&directory),
             bytes: sidecar::encode_producers(to, table),
         };
         truncation.step = Step::SavingProducers;

@@ -21,8 +21,9 @@ use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, ClusterId, CoreId, Epoch, Now, Offset, TopicId};
 
 use crate::log::{Log, LogEnd, LogId};
+use crate::log_file::LogFile;
 use crate::segment::{
-    HEADER_BLOCK_BYTES, NO_PREVIOUS_EPOCH, SegmentHeader, block_ceil, block_floor, segment_path,
+    HEADER_BLOCK_BYTES, NO_PREVIOUS_EPOCH, SegmentHeader, block_ceil, block_floor,
 };
 use crate::store::{Store, StoreEvent};
 use crate::tokens::{TokenKind, token};
@@ -215,7 +216,7 @@ impl Quarantine {
         };
         self.disk_bytes += bytes;
         let directory = format!("{path}/{}/{}", copy.topic, header.partition.0);
-        segment_path(&directory, header.base_offset, header.epoch, "log")
+        LogFile::Segment(header.base_offset, header.epoch).path(&directory)
     }
 }
 
