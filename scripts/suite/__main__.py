@@ -1,6 +1,6 @@
 """Lints and tests Highwater.
 
-The default tier has all Rust tests, and short checks of real processes with a debug build. CI runs
+The default tier has most Rust tests, and short checks of real processes with a debug build. CI runs
 the middle tier after it: lints, simulations, stock clients and more faults. Neither needs root.
 --full runs both and the long checks, with the build of the packages.
 A step that this machine cannot run is skipped, and the summary says why.

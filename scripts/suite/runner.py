@@ -13,10 +13,11 @@ from pathlib import Path
 from kit.binary import ROOT, target_dir
 from suite import needs
 from suite.progress import Progress
-from suite.steps import Step
+from suite.steps import WITHOUT_SIMULATOR, Step
 
 # With its tests, so that nothing is built twice: each set of packages has other features.
-DEBUG_BUILD = Step("build", "build with tests", "cargo test --workspace --no-run")
+DEBUG_BUILD = Step("build", "build with tests", f"cargo test {WITHOUT_SIMULATOR} --no-run")
+SIMULATOR_BUILD = Step("build-simulator", "build the simulator", "cargo test --workspace --no-run")
 DIST_BUILD = Step(
     "build-dist", "build as for packages",
     "cargo build --profile dist --package highwater-node --package highwater-floor "
@@ -61,7 +62,7 @@ class Runner:
                         os.killpg(process.pid, signal.SIGKILL)
 
     def _builds_for(self, step: Step) -> list[Step]:
-        uses = {"$TARGET/debug": DEBUG_BUILD, "cargo nextest": DEBUG_BUILD,
+        uses = {"$TARGET/debug/highwater-sim": SIMULATOR_BUILD, "cargo nextest": DEBUG_BUILD,
                 "$TARGET/dist": DIST_BUILD, "$HIGHWATER": self.own_build}
         return [build for word, build in uses.items() if build and word in step.command]
 

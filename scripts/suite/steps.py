@@ -8,7 +8,11 @@ from suite.needs import Downloads, Need, Package
 
 EPOLL = "scripts/without-io-uring"
 PROFILES = ("mixed", "reconfiguration", "disks", "clocks", "endurance")
-NEXTEST = "cargo nextest run --workspace"
+# The simulator adds no feature to a dependency, so both sets of packages share one build.
+WITHOUT_SIMULATOR = "--workspace --exclude highwater-sim"
+NEXTEST = f"cargo nextest run {WITHOUT_SIMULATOR}"
+# Tests that run thousands of seeds, or whole simulated clusters.
+SWEEPS = "binary(world) | test(/^(crashes|simulation)::/)"
 # Its programs measure io_uring itself.
 FLOOR = "package(highwater-floor)"
 
@@ -82,8 +86,11 @@ def of_source(is_full: bool) -> list[Step]:
         _full("client-api", "the Rust client's API of the last release",
               "cargo semver-checks --package highwater-client --all-features --release-type minor "
               f"--baseline-rev {LAST_RELEASE}", needs.SEMVER_CHECKS, needs.Commit(LAST_RELEASE)),
-        Step("rust", f"unit, property and simulation tests ({losses} power losses)",
-             f"TEST_POWER_LOSSES={losses} {NEXTEST} -E 'not {FLOOR}'", (needs.NEXTEST,)),
+        Step("rust", "unit, integration and property tests",
+             f"{NEXTEST} -E 'not ({FLOOR} | {SWEEPS})'", (needs.NEXTEST,)),
+        Step("rust-sweeps", f"simulation tests ({losses} power losses)",
+             f"TEST_POWER_LOSSES={losses} cargo nextest run --workspace "
+             f"-E 'package(highwater-sim) | {SWEEPS}'", (needs.NEXTEST,)),
         Step("floor", "tests of the raw baselines", f"{NEXTEST} -E '{FLOOR}'",
              (needs.NEXTEST, needs.RING)),
         Step("reactor-epoll", "the reactor's tests without io_uring",
