@@ -171,7 +171,7 @@ def of_clusters(is_full: bool) -> list[Step]:
         Step("compaction", "compacted topics with absent replicas and corruption",
              _chaos("compaction")),
         Step("transactions", "error codes, restarts, corruption and commands of transactions",
-             _chaos("transactions")),
+             _chaos("transactions"), needs.CONFLUENT),
         _full("exactly-once", "three clients copy a topic through 200 kills",
               _chaos("exactly_once"), *needs.CONFLUENT, *needs.JAVA, needs.GO),
         _full("soak", "two minutes of client churn on small nodes",

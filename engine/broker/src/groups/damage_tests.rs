@@ -54,7 +54,7 @@ fn told(node: &mut TestNode, client: ConnectionId, group: &str) -> (ErrorCode, i
     (code(row.error_code), row.committed_offset)
 }
 
-const UNCERTAIN: (ErrorCode, i64) = (ErrorCode::UnstableOffsetCommit, -1);
+const UNCERTAIN: (ErrorCode, i64) = (ErrorCode::UnstableOffsetCommit, -1000);
 
 /// Asks for the decision about a partition; nothing is on disk by that.
 fn ask_to_accept(node: &mut TestNode, client: ConnectionId, partition: u32) {

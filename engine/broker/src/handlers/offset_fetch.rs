@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_groups::{CommittedOffset, FetchedOffset, GroupAnswer, GroupOffsets, GroupRequest};
 use highwater_port::Outbox;
@@ -28,6 +29,8 @@ use crate::shard::core::Core;
 const GROUPS_FROM: i16 = 8;
 /// First version with an error of the whole group.
 const GROUP_ERROR_FROM: i16 = 2;
+/// librdkafka's name for "ask the coordinator".
+const OFFSET_STORED: i64 = -1000;
 
 /// A requested topic: by name, or by id.
 type RequestedTopic<'a> = (&'a str, TopicId, Array<'a, i32>);
@@ -233,7 +236,7 @@ fn encode_group(
             let rows = topic.partitions.iter();
             rows.map(|row| OffsetFetchResponsePartition {
                 partition_index: row.committed.partition,
-                committed_offset: row.committed.offset,
+                committed_offset: offset_of(row),
                 committed_leader_epoch: row.committed.leader_epoch,
                 metadata: Some(&row.committed.metadata),
                 error_code: as_code(row.error),
@@ -296,11 +299,22 @@ fn encode_groups(
     response.encode(version, bytes)
 }
 
+/// Other clients ignore the offset beside an error. If librdkafka's assignment has changed since its
+/// request, it uses the offset beside UNSTABLE_OFFSET_COMMIT. Kafka's -1 would make it apply
+/// `auto.offset.reset`, and repeat or skip records.
+fn offset_of(row: &FetchedOffset) -> i64 {
+    if row.error == ErrorCode::UnstableOffsetCommit && !mutant("T42") {
+        OFFSET_STORED
+    } else {
+        row.committed.offset
+    }
+}
+
 fn partitions_of<'a>(topic: &'a TopicRow<'_>) -> Vec<OffsetFetchResponsePartitions<'a>> {
     let rows = topic.partitions.iter();
     rows.map(|row| OffsetFetchResponsePartitions {
         partition_index: row.committed.partition,
-        committed_offset: row.committed.offset,
+        committed_offset: offset_of(row),
         committed_leader_epoch: row.committed.leader_epoch,
         metadata: Some(&row.committed.metadata),
         error_code: as_code(row.error),
