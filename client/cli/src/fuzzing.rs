@@ -7,7 +7,7 @@ use highwater_client::file;
 use crate::group::offsets_file;
 use crate::partition::moves_file;
 use crate::produce::json_stream::{JsonStream, Part};
-use crate::record_json;
+use highwater_cli_base::record_json;
 
 /// A valid file for each reader.
 pub const SAMPLES: [&str; 3] = [

@@ -10,52 +10,39 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when the reader is gone.
 
 mod acl;
-pub mod arguments;
 mod cluster;
 pub mod completion;
 mod config;
-mod confirmation;
-mod consume;
 mod debug;
-mod escapes;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod group;
 pub mod http;
-mod interrupt;
 mod loss;
-mod moment;
-mod names;
 pub mod node_actions;
-mod offsets;
-mod output;
 mod partition;
 mod paths;
-pub mod printable;
-mod produce;
-mod profile;
-mod progress;
 mod quota;
-mod raw;
-mod record_json;
 mod scrub;
-mod settings;
-pub mod text_file;
 mod top;
 mod topic;
 mod transaction;
 mod user;
-mod watch;
 
 use std::io;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use highwater_cli_base::{
+    CommandError, confirmation, consume, interrupt, moment, names, offsets, output, produce,
+    profile, progress, watch,
+};
 use highwater_client::ClientError;
 use highwater_client::driver::on_tokio;
 
 pub use cluster::{ClusterCommand, HELP_CLUSTER, RunningCluster};
 pub use confirmation::{Execution, Preview};
+pub use highwater_cli_base::{arguments, printable, text_file};
 pub use output::{has_color, set_color};
 pub use paths::parse_arguments;
 pub use profile::add_profile;
@@ -134,29 +121,6 @@ pub enum ClientCommand {
     Profile(profile::ProfileCommand),
 }
 
-/// Why a command failed.
-#[derive(Debug, thiserror::Error)]
-enum CommandError {
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    /// Arguments that contradict each other or make no sense.
-    #[error("{0}")]
-    Usage(String),
-    #[error("{0}")]
-    Failed(String),
-    /// What is wrong was the output.
-    #[error("the check failed")]
-    Shown,
-    /// Nothing went wrong, but no record or name was found.
-    #[error("{0}")]
-    Nothing(String),
-    /// Ctrl-C came before the work was done.
-    #[error("{0}")]
-    Interrupted(String),
-    #[error("cannot write the output: {0}")]
-    Output(#[from] io::Error),
-}
-
 /// Runs a command to its end. Prints its own errors.
 #[must_use]
 pub fn run(command: ClientCommand) -> ExitCode {
@@ -170,8 +134,8 @@ pub fn run(command: ClientCommand) -> ExitCode {
             ClientCommand::Config(command) => config::run(command).await,
             ClientCommand::Partition(command) => partition::run(command).await,
             ClientCommand::Group(command) => group::run(command).await,
-            ClientCommand::Produce(arguments) => produce::run(*arguments).await,
-            ClientCommand::Consume(arguments) => consume::run(&arguments).await,
+            ClientCommand::Produce(arguments) => highwater_cli_base::run_produce(*arguments).await,
+            ClientCommand::Consume(arguments) => highwater_cli_base::run_consume(&arguments).await,
             ClientCommand::Top(arguments) => top::run(arguments).await,
             ClientCommand::Debug(command) => debug::run(command).await,
             ClientCommand::Profile(command) => profile::run(command).await,

@@ -340,6 +340,7 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut files = vec![root.join("README.md")];
         sources(&root.join("client/cli/src"), &mut files);
+        sources(&root.join("client/cli-base/src"), &mut files);
         sources(&root.join("engine/node/src/log_tool"), &mut files);
         let mut named = 0;
         for file in files {

@@ -84,18 +84,18 @@ pub fn serve(
         ..boot::reactor_config(&config, &probe, &cpus, &factory.limits)
     };
     let console = crate::ops::start_console(&config, &node).map_err(BootError::of)?;
-    let ending = highwater_reactor::run(
+    let ending = highwater_runtime::run(
         reactor,
         addresses,
-        move |core: CoreId| factory.make(core),
-        move |_, post| {
+        Box::new(move |core: CoreId| factory.make(core)),
+        Box::new(move |_, post| {
             let cores = cpus.cores as u16;
             let shards = Shards { post, cores };
             node.serves(Box::new(shards.clone()));
             console.get_or_init(|| shards.clone());
             supervisor.serves(shards, &format!("running on {listen}"));
             ready(listen, (!is_cluster).then_some(&ready_line));
-        },
+        }),
     )
     .map_err(BootError::of)?;
     drop(endpoint);

@@ -114,8 +114,19 @@ pub const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "highwater-cli-base",
+        &[
+            "highwater-base",
+            "highwater-client",
+            "highwater-security",
+            "highwater-tls",
+            "highwater-wire",
+        ],
+    ),
+    (
         "highwater-cli",
         &[
+            "highwater-cli-base",
             "highwater-security",
             "highwater-tls",
             "highwater-balancer",
@@ -150,8 +161,13 @@ pub const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "highwater-runtime",
+        &["highwater-base", "highwater-broker", "highwater-reactor"],
+    ),
+    (
         "highwater-node",
         &[
+            "highwater-runtime",
             "highwater-console",
             "highwater-security",
             "highwater-tls",

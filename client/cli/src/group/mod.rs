@@ -4,7 +4,6 @@ mod accept_loss;
 mod describe;
 mod lag;
 mod list;
-mod listing;
 pub(crate) mod offsets_file;
 mod reset;
 
@@ -15,15 +14,14 @@ use serde_json::json;
 
 pub(crate) use self::lag::Lags;
 pub(crate) use self::list::Summary;
-pub(crate) use self::listing::Listing;
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, deleted, some_of};
 use crate::names::{Names, Syntax};
 use crate::offsets::chosen_partitions;
 use crate::output::{counted, line, print_either};
+pub(crate) use highwater_cli_base::group_listing::{Listing, OFFSETS_TOPIC};
 
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// What is printed instead of an empty table.
 const NO_GROUPS: &str = "There are no groups; `highwater consume TOPIC --group NAME` makes one\n";
 

@@ -11,11 +11,11 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use crate::CommandError;
 
 /// How often a command that waits looks at the flag.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Set by the first signal; a second one ends the process at once.
 #[derive(Debug)]
-pub(crate) struct Interrupt {
+pub struct Interrupt {
     flag: Arc<AtomicBool>,
     is_noticed: Cell<bool>,
 }

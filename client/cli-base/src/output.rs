@@ -16,9 +16,9 @@ use serde_json::Value;
 use crate::printable;
 
 const HEADING: Style = Style::new().bold();
-pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
-pub(crate) const WARNING: Style = AnsiColor::Yellow.on_default();
-pub(crate) const BAD: Style = AnsiColor::Red.on_default().bold();
+pub const GOOD: Style = AnsiColor::Green.on_default();
+pub const WARNING: Style = AnsiColor::Yellow.on_default();
+pub const BAD: Style = AnsiColor::Red.on_default().bold();
 /// The last moment that RFC 3339 can write, in the year 9999.
 const WALL_MS_MAX: i64 = 253_402_300_799_999;
 
@@ -42,7 +42,7 @@ fn styled(style: Style, text: &str) -> String {
 }
 
 /// The same text without colours, or anything else that commands a terminal.
-pub(crate) fn plain(text: &str) -> String {
+pub fn plain(text: &str) -> String {
     strip_str(text).to_string()
 }
 
@@ -52,14 +52,14 @@ fn width_of(cell: &str) -> usize {
 
 /// Which way a column leans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lean {
+pub enum Lean {
     Left,
     Right,
 }
 
 /// Rows under aligned headings.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub struct Table {
     columns: Vec<(&'static str, Lean)>,
     rows: Vec<Vec<String>>,
 }
@@ -122,7 +122,7 @@ impl Table {
 }
 
 /// One line of output, escaped, with its line break.
-pub(crate) fn line(text: &str) -> String {
+pub fn line(text: &str) -> String {
     format!("{}\n", printable::line(text))
 }
 
@@ -149,14 +149,14 @@ fn with_only_our_styles(text: &str) -> String {
 }
 
 /// Prints text.
-pub(crate) fn print(text: &str) -> io::Result<()> {
+pub fn print(text: &str) -> io::Result<()> {
     let mut out = anstream::stdout().lock();
     out.write_all(with_only_our_styles(text).as_bytes())?;
     out.flush()
 }
 
 /// Prints an error on standard error. A closed stream is ignored: there is no other place for it.
-pub(crate) fn complain(error: &dyn Display) {
+pub fn complain(error: &dyn Display) {
     let message = line(&error.to_string());
     let _ = write!(
         anstream::stderr(),
@@ -166,22 +166,22 @@ pub(crate) fn complain(error: &dyn Display) {
 }
 
 /// Prints a warning on standard error.
-pub(crate) fn warn(text: &str) {
+pub fn warn(text: &str) {
     complain(&format_args!("warning: {text}"));
 }
 
 /// Prints one JSON document.
-pub(crate) fn print_json(value: &Value) -> io::Result<()> {
+pub fn print_json(value: &Value) -> io::Result<()> {
     print(&printable::json(&format!("{value:#}\n")))
 }
 
 /// Prints JSON where `json` is set, else text.
-pub(crate) fn print_either(json: bool, value: &Value, text: &str) -> io::Result<()> {
+pub fn print_either(json: bool, value: &Value, text: &str) -> io::Result<()> {
     if json { print_json(value) } else { print(text) }
 }
 
 /// A number in groups of three digits.
-pub(crate) fn grouped(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {
@@ -194,7 +194,7 @@ pub(crate) fn grouped(number: u64) -> String {
 }
 
 /// A number with its noun, which has a plural in s.
-pub(crate) fn counted(number: u64, noun: &str) -> String {
+pub fn counted(number: u64, noun: &str) -> String {
     format!(
         "{} {noun}{}",
         grouped(number),
@@ -203,7 +203,7 @@ pub(crate) fn counted(number: u64, noun: &str) -> String {
 }
 
 /// Bytes in powers of 1,000, with three digits.
-pub(crate) fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     let (mut value, mut unit) = (bytes as f64, "B");
     for larger in ["kB", "MB", "GB", "TB", "PB"] {
         if value >= 999.5 {
@@ -215,7 +215,7 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// A length of time in its two largest units.
-pub(crate) fn age(ms: i64) -> String {
+pub fn age(ms: i64) -> String {
     let seconds = ms.max(0) / 1000;
     match seconds {
         0 => format!("{}ms", ms.max(0)),
@@ -227,7 +227,7 @@ pub(crate) fn age(ms: i64) -> String {
 }
 
 /// Milliseconds since 1970 as RFC 3339 in UTC; as the number where that has no such moment.
-pub(crate) fn time_of_day(wall_ms: i64) -> String {
+pub fn time_of_day(wall_ms: i64) -> String {
     if !(0..=WALL_MS_MAX).contains(&wall_ms) {
         return wall_ms.to_string();
     }
@@ -236,7 +236,7 @@ pub(crate) fn time_of_day(wall_ms: i64) -> String {
 }
 
 /// A cell whose value may be unknown.
-pub(crate) fn or_dash(value: Option<impl Display>) -> String {
+pub fn or_dash(value: Option<impl Display>) -> String {
     let text = value
         .map(|value| value.to_string())
         .filter(|text| !text.is_empty());
@@ -244,14 +244,14 @@ pub(crate) fn or_dash(value: Option<impl Display>) -> String {
 }
 
 /// Ids in a cell.
-pub(crate) fn listed(ids: &[i32]) -> String {
+pub fn listed(ids: &[i32]) -> String {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
     ids.join(",")
 }
 
 /// Reports on stderr why nothing comes, once per reason.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub struct Waiting {
     reported: Option<ClientError>,
 }
 

@@ -30,13 +30,13 @@ const HEAD_BYTES: usize = 8;
 
 /// One frame of a stream.
 #[derive(Debug)]
-pub(crate) struct Frame<'a> {
+pub struct Frame<'a> {
     pub partition: i32,
     pub content: Content<'a>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Content<'a> {
+pub enum Content<'a> {
     Batch {
         header: BatchHeader,
         bytes: &'a [u8],
@@ -55,7 +55,7 @@ impl Frame<'_> {
 }
 
 /// The frame at the front of `bytes`; `None` until all of it is there.
-pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Frame<'_>>, String> {
+pub fn parse(bytes: &[u8]) -> Result<Option<Frame<'_>>, String> {
     let magic = &bytes[..bytes.len().min(MAGIC.len())];
     if !MAGIC.starts_with(magic) && !END_MAGIC.starts_with(magic) {
         return Err("this is not what `highwater consume --raw` prints".to_string());
@@ -82,18 +82,14 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Frame<'_>>, String> {
 }
 
 /// Appends the frame for the end offset of a partition.
-pub(crate) fn push_end(partition: i32, offset: i64, out: &mut Vec<u8>) {
+pub fn push_end(partition: i32, offset: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(END_MAGIC);
     out.extend_from_slice(&partition.to_be_bytes());
     out.extend_from_slice(&offset.to_be_bytes());
 }
 
 /// Appends the frames of `records`, which are some or all of those that were fetched.
-pub(crate) fn push(
-    fetched: &Fetched,
-    records: &[&FetchedRecord],
-    out: &mut Vec<u8>,
-) -> io::Result<()> {
+pub fn push(fetched: &Fetched, records: &[&FetchedRecord], out: &mut Vec<u8>) -> io::Result<()> {
     let mut push_frame = |batch: &[u8]| {
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&fetched.partition.to_be_bytes());

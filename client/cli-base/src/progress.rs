@@ -13,7 +13,7 @@ const ERASE: &str = "\r\x1b[K";
 
 /// Erases its line when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub struct Progress {
     records: u64,
     at_ns: u64,
 }
@@ -53,7 +53,7 @@ impl Drop for Progress {
 
 /// What a long operation waits for: one line on a terminal, and elsewhere a line every few seconds.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub struct Waiting {
     line: Option<Progress>,
     last: String,
     next_ns: u64,

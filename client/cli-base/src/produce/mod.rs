@@ -6,7 +6,7 @@
 mod arguments;
 mod deliveries;
 mod input;
-pub(crate) mod json_stream;
+pub mod json_stream;
 mod kept_offsets;
 mod sender;
 mod writer;
@@ -30,7 +30,7 @@ use crate::progress::Progress;
 /// How often a new reason for waiting is reported, in looks.
 const LOOKS_PER_REPORT: u32 = 10;
 
-pub(crate) async fn run(mut arguments: ProduceArguments) -> Result<(), CommandError> {
+pub async fn run(mut arguments: ProduceArguments) -> Result<(), CommandError> {
     if let Some(warning) = arguments.resolve_short_key() {
         warn(&warning);
     }

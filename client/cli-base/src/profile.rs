@@ -19,7 +19,7 @@ use crate::output::{Lean, Table};
 use crate::text_file::{self, SETTINGS_BYTES_MAX};
 use crate::watch::{Report, Watch};
 
-pub(crate) const HELP: &str = "Examples:
+pub const HELP: &str = "Examples:
   highwater profile create staging -b 10.0.0.1:9092,10.0.0.2:9092
   highwater profile use staging              make it the default
   highwater topic list --profile staging     use it for one command
@@ -91,14 +91,14 @@ pub struct Shown {
 /// The file.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Profiles {
+pub struct Profiles {
     current: Option<String>,
     profiles: BTreeMap<String, Profile>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Profile {
+pub struct Profile {
     pub bootstrap_server: String,
     pub command_config: Option<PathBuf>,
 }
@@ -198,7 +198,7 @@ impl Profiles {
 }
 
 /// Every command ends with the list as it is then.
-pub(crate) async fn run(command: ProfileCommand) -> Result<(), CommandError> {
+pub async fn run(command: ProfileCommand) -> Result<(), CommandError> {
     let mut file = Profiles::read().map_err(CommandError::Failed)?;
     let require = |file: &Profiles, name: &String| {
         file.find(Some(name.clone()))

@@ -64,7 +64,7 @@ trait Reader {
     fn lag(&self) -> u64;
 }
 
-pub(crate) async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
+pub async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
     if let Some(listing) = arguments.settings.listing() {
         return Ok(print(&listing)?);
     }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_client::config::{self, Role, Source};
-pub(crate) use highwater_client::config::{Config as Settings, isolation_named, protocol_named};
+pub use highwater_client::config::{Config as Settings, isolation_named, protocol_named};
 use highwater_client::security::Security;
 
 use crate::CommandError;
@@ -98,7 +98,7 @@ fn guard_identities(
 
 impl SettingArguments {
     /// What `-X list` prints, if it is given.
-    pub(crate) fn listing(&self) -> Option<String> {
+    pub fn listing(&self) -> Option<String> {
         let lines = config::applied_keys().map(|names| names.join(", ") + "\n");
         self.properties
             .iter()
@@ -126,7 +126,7 @@ impl SettingArguments {
     }
 
     /// `flags` are the keys that the command has flags for, with the values of those.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         role: Role,
         flags: &[(&str, &Option<String>)],

@@ -10,7 +10,6 @@ use highwater_client::calls::{DescribeCluster, FetchMetadata, ListGroups, Listed
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::{ClientError, ErrorCode, ErrorKind};
 
-use super::OFFSETS_TOPIC;
 use crate::CommandError;
 use crate::output::counted;
 
@@ -18,8 +17,10 @@ use crate::output::counted;
 const ELECTION_MS: u64 = 5_000;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
 #[derive(Debug, Default)]
-pub(crate) struct Listing {
+pub struct Listing {
     pub groups: BTreeMap<String, ListedGroup>,
     /// Part of `__consumer_offsets` is lost, possibly with whole groups.
     pub is_damaged: bool,

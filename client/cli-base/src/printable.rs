@@ -63,7 +63,7 @@ pub fn json(text: &str) -> Cow<'_, str> {
 }
 
 /// A name as a completion for `shell`, or `None` if inserting it cannot be made safe.
-pub(crate) fn completion(name: &str, shell: &str) -> Option<String> {
+pub fn completion(name: &str, shell: &str) -> Option<String> {
     // A leading hyphen would be parsed as an option; control characters separate the candidates.
     if name.is_empty() || name.starts_with('-') || name.contains(is_unsafe) {
         return None;

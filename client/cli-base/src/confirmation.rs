@@ -62,7 +62,7 @@ pub struct Unprompted {
 impl Confirmation {
     /// Skips the confirmation if there is no terminal and every target was named literally. This is for
     /// the commands that scripts could run without the flag in an earlier release.
-    pub(crate) fn implied_in_scripts(self, is_literal: bool) -> Confirmation {
+    pub fn implied_in_scripts(self, is_literal: bool) -> Confirmation {
         Confirmation {
             yes: self.yes || (is_literal && !io::stdin().is_terminal()),
             ..self
@@ -73,7 +73,7 @@ impl Confirmation {
     ///
     /// # Errors
     /// There is nobody to ask, or the answer is no.
-    pub(crate) fn allows(self, action: &str) -> Result<bool, CommandError> {
+    pub fn allows(self, action: &str) -> Result<bool, CommandError> {
         if self.dry_run || self.yes {
             return Ok(!self.dry_run);
         }
@@ -94,7 +94,7 @@ impl Confirmation {
 }
 
 /// The first of some names, and how many more there are.
-pub(crate) fn some_of(names: &[String]) -> String {
+pub fn some_of(names: &[String]) -> String {
     let shown = names[..names.len().min(NAMED_MAX)].join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => shown,
@@ -103,6 +103,6 @@ pub(crate) fn some_of(names: &[String]) -> String {
 }
 
 /// How a sentence about a deletion begins.
-pub(crate) fn deleted(is_done: bool) -> &'static str {
+pub fn deleted(is_done: bool) -> &'static str {
     if is_done { "Deleted" } else { "Would delete" }
 }

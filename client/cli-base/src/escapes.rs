@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// At least one byte, as an argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Delimiter(pub Vec<u8>);
+pub struct Delimiter(pub Vec<u8>);
 
 impl FromStr for Delimiter {
     type Err = String;
@@ -20,7 +20,7 @@ impl FromStr for Delimiter {
 
 /// Parses a key separator. Text that is not a valid escape sequence, such as a single backslash, is
 /// taken literally, as in the first release.
-pub(crate) fn key_separator(text: &str) -> Result<Delimiter, String> {
+pub fn key_separator(text: &str) -> Result<Delimiter, String> {
     match unescape(text) {
         Ok(_) => text.parse(),
         Err(_) => Ok(Delimiter(text.as_bytes().to_vec())),
@@ -28,7 +28,7 @@ pub(crate) fn key_separator(text: &str) -> Result<Delimiter, String> {
 }
 
 /// The bytes that a text stands for.
-pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
+pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let wrong =
         || r"after a backslash come n, r, t, 0, another one, or x and two hex digits".to_string();
     let mut bytes = Vec::new();
@@ -55,7 +55,7 @@ pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Appends bytes so that they cannot command a terminal: what is no printable text becomes `\xNN`.
-pub(crate) fn push_printable(bytes: &[u8], out: &mut Vec<u8>) {
+pub fn push_printable(bytes: &[u8], out: &mut Vec<u8>) {
     let push_escaped = |bytes: &[u8], out: &mut Vec<u8>| {
         for byte in bytes {
             let _ = write!(out, "\\x{byte:02x}");

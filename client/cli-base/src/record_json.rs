@@ -26,7 +26,7 @@ struct Pairs<'a>(Vec<(String, &'a RawValue)>);
 
 /// A record read from JSON, to be produced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct JsonRecord {
+pub struct JsonRecord {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<Header>,
@@ -37,7 +37,7 @@ pub(crate) struct JsonRecord {
 }
 
 /// The object of a fetched record.
-pub(crate) fn object_of(fetched: &Fetched, record: &FetchedRecord) -> Value {
+pub fn object_of(fetched: &Fetched, record: &FetchedRecord) -> Value {
     let mut object = Map::new();
     object.insert("topic".to_string(), json!(*fetched.topic));
     object.insert("partition".to_string(), json!(fetched.partition));
@@ -67,12 +67,12 @@ fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) 
 }
 
 /// The error for bytes that are no JSON object. Its position counts from the start of the object.
-pub(crate) fn no_object(error: &serde_json::Error) -> String {
+pub fn no_object(error: &serde_json::Error) -> String {
     format!("no JSON object ({error} of the record); write {{\"key\": \"k\", \"value\": \"v\"}}")
 }
 
 /// Reads one object.
-pub(crate) fn parse(bytes: &[u8]) -> Result<JsonRecord, String> {
+pub fn parse(bytes: &[u8]) -> Result<JsonRecord, String> {
     // Editors on Windows begin a file with a byte order mark (RFC 8259, section 8.1).
     let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     match std::str::from_utf8(bytes) {

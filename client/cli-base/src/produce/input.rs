@@ -14,7 +14,7 @@ const PIECES_WAITING_MAX: usize = 4;
 
 /// What one read brought comes as one piece: a typed line at once, a file in large pieces.
 #[derive(Debug)]
-pub(crate) struct Input {
+pub struct Input {
     pieces: mpsc::Receiver<io::Result<Vec<u8>>>,
 }
 

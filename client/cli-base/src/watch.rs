@@ -18,7 +18,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// What a command has found.
 #[derive(Debug)]
-pub(crate) struct Report {
+pub struct Report {
     pub text: String,
     pub documents: Vec<Value>,
     /// What is wrong though there is something to show.
@@ -85,7 +85,7 @@ impl Watch {
     }
 
     /// Prints what `look` finds. A broker that goes away does not end the watching.
-    pub(crate) async fn show(
+    pub async fn show(
         self,
         json: bool,
         look: impl AsyncFn() -> Result<Report, CommandError>,
@@ -121,7 +121,7 @@ pub struct Watched {
 
 impl Watched {
     /// Connects and prints what `look` finds.
-    pub(crate) async fn show(
+    pub async fn show(
         &self,
         look: impl AsyncFn(&Client) -> Result<Report, CommandError>,
     ) -> Result<(), CommandError> {

@@ -8,7 +8,7 @@ use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
 
 /// These partitions of a topic, which exist, in order and once each; all of them where none is named.
-pub(crate) async fn chosen_partitions(
+pub async fn chosen_partitions(
     client: &Client,
     topic: &str,
     named: &[i32],
@@ -28,7 +28,7 @@ pub(crate) async fn chosen_partitions(
 
 /// An offset for each of these partitions, in their order. Where no record is as late as a time, it is
 /// the end.
-pub(crate) async fn all_offsets(
+pub async fn all_offsets(
     client: &Client,
     topic: &str,
     partitions: &[i32],
@@ -58,7 +58,7 @@ pub(crate) async fn all_offsets(
 }
 
 /// The offsets of each of these partitions, in their order, from its start up to `until`.
-pub(crate) async fn offset_ranges(
+pub async fn offset_ranges(
     client: &Client,
     topic: &str,
     partitions: &[i32],
@@ -71,7 +71,7 @@ pub(crate) async fn offset_ranges(
 }
 
 /// Where `read_committed` ends in a partition; `None` if its leader cannot tell at the moment.
-pub(crate) async fn last_stable_offset(
+pub async fn last_stable_offset(
     client: &Client,
     at: &TopicPartition,
 ) -> Result<Option<i64>, ClientError> {

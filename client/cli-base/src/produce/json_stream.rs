@@ -21,7 +21,7 @@ enum Decoding {
 }
 
 /// One input. `push` adds its pieces, and `next_object` takes the objects that are complete.
-pub(crate) struct JsonStream {
+pub struct JsonStream {
     decoding: Decoding,
     text: Vec<u8>,
     /// The bytes of `text` that are taken.
@@ -34,7 +34,7 @@ pub(crate) struct JsonStream {
 }
 
 /// An object as it was written, or why there is none.
-pub(crate) struct Part<'a> {
+pub struct Part<'a> {
     /// The line on which it begins, from 1.
     pub line: u64,
     pub object: Result<&'a [u8], String>,

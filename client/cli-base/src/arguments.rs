@@ -38,7 +38,7 @@ pub struct Connect {
 impl Connect {
     /// The address, and the settings of the file. A profile that is only the default gives its credentials
     /// to its own address alone.
-    pub(crate) fn resolve(&self, role: Role) -> Result<(String, Option<Source>), ClientError> {
+    pub fn resolve(&self, role: Role) -> Result<(String, Option<Source>), ClientError> {
         let variable = |name| {
             std::env::var(name)
                 .ok()
@@ -114,11 +114,7 @@ impl Connect {
 }
 
 /// Applies the sources to the defaults of commands, and prints the warnings.
-pub(crate) fn configure(
-    role: Role,
-    address: String,
-    sources: &[Source],
-) -> Result<Config, ClientError> {
+pub fn configure(role: Role, address: String, sources: &[Source]) -> Result<Config, ClientError> {
     let mut config = Config::new(role);
     config.client.client_id = "highwater-cli".to_string();
     let mut config = config.apply(sources)?;
@@ -185,7 +181,7 @@ impl AcksArgument {
 }
 
 /// A length of time as an argument.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     let parsed = humantime::parse_duration(text).ok();
     let parsed = parsed.filter(|length| *length <= DURATION_MAX);
     parsed
@@ -208,7 +204,7 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// A listener with SASL closes the connection of a client without it, which would look like a restart.
-pub(crate) async fn connect(config: &Config) -> Result<Client, ClientError> {
+pub async fn connect(config: &Config) -> Result<Client, ClientError> {
     let has_login = config.security.sasl.is_some();
     let (settings, security) = (config.client.clone(), config.security.clone());
     let mut connected = Client::connect_secure(&config.bootstrap_servers, settings, security).await;

@@ -13,7 +13,7 @@ use highwater_client::driver::on_tokio::Client;
 use regex::Regex;
 
 use crate::CommandError;
-use crate::group::Listing;
+use crate::group_listing::Listing;
 
 /// How the words of a command are meant.
 #[derive(Clone, Copy, Debug, Default, Args)]
@@ -25,7 +25,7 @@ pub struct Syntax {
 
 /// What a command's words select.
 #[derive(Debug)]
-pub(crate) struct Names {
+pub struct Names {
     words: Vec<String>,
     exact: BTreeSet<String>,
     patterns: Vec<Pattern>,

@@ -8,7 +8,7 @@ use jiff::{Span, SpanRelativeTo, Timestamp};
 
 /// A moment, absolute or counted back from the time of running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub enum Moment {
     Absolute { wall_ms: i64 },
     Ago { ms: i64 },
 }
@@ -43,7 +43,7 @@ impl FromStr for Moment {
 }
 
 /// A moment for an option that asks for a duration, where a number would be read as a time in 1970.
-pub(crate) fn ago(text: &str) -> Result<Moment, String> {
+pub fn ago(text: &str) -> Result<Moment, String> {
     match is_number(text) {
         true => Err(format!(
             "a duration needs a unit, as in {text}ms, {text}s, 2h or PT2H"
