@@ -1,7 +1,7 @@
 //! The routes, and the tasks that they run on single nodes. `engine/ops/openapi.json` describes the routes.
 
 mod access;
-mod cluster;
+pub(crate) mod cluster;
 mod groups;
 mod records;
 mod topics;
@@ -14,8 +14,9 @@ use serde_json::{Value, json};
 
 use crate::Level::{self, Describe, Read, Write};
 use crate::arguments::Arguments;
-use crate::caller::Caller;
+use crate::caller::{Caller, Task};
 use crate::failure::{Failure, Outcome};
+use crate::history::Sample;
 
 const ACL: &str = "principal host resource_type name pattern_type operation permission";
 
@@ -84,11 +85,14 @@ fn listing(rows: Vec<Value>, total: usize, warnings: &[String]) -> Value {
 }
 
 /// The partitions that the caller may see, as pairs of topic and index.
-fn visible(caller: &Caller, partitions: &[highwater_client::group::TopicPartition]) -> Value {
+fn visible(
+    caller: &Caller,
+    partitions: &[highwater_client::group::TopicPartition],
+) -> Vec<(String, i32)> {
     partitions
         .iter()
         .filter(|it| caller.sees_topic(&it.topic))
-        .map(|it| json!([it.topic, it.partition]))
+        .map(|it| (it.topic.to_string(), it.partition))
         .collect()
 }
 
@@ -113,7 +117,7 @@ pub(crate) async fn respond(
         ("GET", "settings") => topics::settings(caller, it).await,
         ("POST", "settings") => topics::configure(caller, it).await,
         ("GET", "offsets") => records::offsets(caller, it).await,
-        ("GET", "records") => records::at_leader(caller, "scan", it).await,
+        ("GET", "records") => records::scan(caller, it).await,
         ("POST", "records") => records::produce(caller, it).await,
         ("GET", "download") => return records::download(caller, it).await,
         ("GET", "groups") => groups::list(caller, it).await,
@@ -135,32 +139,46 @@ pub(crate) async fn respond(
     Ok(Json(outcome).into_response())
 }
 
-/// The part of a route that needs this node's own state. Nodes of other releases call these too, so names
-/// and fields may be added but not changed.
-pub(crate) async fn run_here(caller: &Caller, task: &str, it: &Arguments) -> Outcome {
-    match task {
-        "status" => cluster::status_here(&caller.console).await,
-        "history" => Ok(caller.console.history.borrow().after(it.get("after")?)),
-        "history-copies" => {
-            let history = caller.console.history.borrow();
-            Ok(history.copies_after(it.get("after")?, &it.0["known_from"]))
+macro_rules! tasks {
+    ($($name:literal $parse:path => $run:path, $task:ty => $reply:ty;)*) => {
+        $(impl Task for $task {
+            const NAME: &str = $name;
+            type Reply = $reply;
+
+            async fn run(self, caller: &Caller) -> Outcome<$reply> {
+                $run(caller, self).await
+            }
+        })*
+
+        /// Runs a task that another node has sent.
+        pub(crate) async fn serve(caller: &Caller, task: &str, it: &Arguments) -> Outcome {
+            match task {
+                $($name => Ok(json!($run(caller, $parse(it)?).await?)),)*
+                _ => Err(Failure::missing(format!("its release does not know {task:?}"))),
+            }
         }
-        "shares" => topics::shares_here(caller, it).await,
-        "replicas" => topics::replicas_here(caller, it).await,
-        "offsets" => records::offsets_here(caller, it).await,
-        "scan" => records::scan_here(caller, it).await,
-        "download" => records::download_here(caller, it).await,
-        "produce" => records::produce_here(caller, it).await,
-        "group-names" => groups::names_here(caller, it).await,
-        "groups" => groups::summaries_here(caller, it).await,
-        "members" => groups::members_here(caller, it).await,
-        "lags" => groups::lags_here(caller, it).await,
-        "reset" => groups::reset_here(caller, it).await,
-        "transactions" => transactions::list_here(caller).await,
-        _ => Err(Failure::missing(format!(
-            "its release does not know {task:?}"
-        ))),
-    }
+    };
+}
+
+// Nodes of other releases call these too, so names and fields may be added but not changed. A task with a
+// parser of its own may arrive as the browser sent it, with numbers as text.
+tasks! {
+    "status" Arguments::whole => cluster::status_here, cluster::GetStatus => cluster::Status;
+    "history" Arguments::whole => cluster::history_here, cluster::GetHistory => Vec<Sample>;
+    "history-copies" Arguments::whole => cluster::copies_here, cluster::GetCopies => Vec<(i32, Sample)>;
+    "shares" Arguments::whole => topics::shares_here, topics::GetShares => topics::Shares;
+    "replicas" Arguments::whole => topics::replicas_here, topics::GetReplicas => topics::Replicas;
+    "offsets" Arguments::whole => records::offsets_here, records::GetOffsets => records::Offsets;
+    "scan" records::Scan::of => records::scan_here, records::Scan => records::Scanned;
+    "download" records::Download::of => records::download_here, records::Download => Option<String>;
+    "produce" records::Produce::placed => records::produce_here, records::Produce => records::Produced;
+    "group-names" groups::GetNames::of => groups::names_here, groups::GetNames => groups::Names;
+    "groups" Arguments::whole => groups::summaries_here, groups::GetSummaries => Vec<groups::Summary>;
+    "members" Arguments::whole => groups::members_here, groups::GetMembers => Vec<groups::Member>;
+    "lags" Arguments::whole => groups::lags_here, groups::GetLags => Vec<groups::Lag>;
+    "reset" Arguments::whole => groups::reset_here, groups::Reset => groups::Done;
+    "transactions" Arguments::whole => transactions::list_here,
+        transactions::GetOpen => Vec<transactions::Open>;
 }
 
 #[cfg(test)]
@@ -184,8 +202,10 @@ mod tests {
             let route = &described["paths"][format!("/v1/{path}")][method.to_lowercase()];
             let body = route["requestBody"]["content"]["application/json"]["schema"]["properties"]
                 .as_object();
-            let query = crate::caller::rows(&route["parameters"])
-                .iter()
+            let query = route["parameters"]
+                .as_array()
+                .into_iter()
+                .flatten()
                 .filter_map(|it| it["name"].as_str());
             let names = std::collections::BTreeSet::from_iter(
                 body.into_iter().flatten().map(|it| &it.0[..]).chain(query),

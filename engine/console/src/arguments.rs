@@ -46,6 +46,11 @@ impl Arguments {
         })
     }
 
+    /// All fields as one value.
+    pub fn whole<T: DeserializeOwned>(&self) -> Outcome<T> {
+        T::deserialize(&self.0).map_err(|why| Failure::invalid(why.to_string()))
+    }
+
     pub fn or_default<T: DeserializeOwned + Default>(&self, name: &str) -> Outcome<T> {
         self.get(name).map(Option::unwrap_or_default)
     }
@@ -89,9 +94,14 @@ impl Arguments {
 
     /// Whether a name contains `search`, in any case.
     pub fn search(&self) -> Outcome<impl Fn(&str) -> bool> {
-        let wanted = self.or_default::<String>("search")?.to_lowercase();
-        Ok(move |name: &str| wanted.is_empty() || name.to_lowercase().contains(&wanted))
+        Ok(containing(&self.or_default::<String>("search")?))
     }
+}
+
+/// Tests whether a name contains `search`, in any case.
+pub(crate) fn containing(search: &str) -> impl Fn(&str) -> bool + use<> {
+    let wanted = search.to_lowercase();
+    move |name| wanted.is_empty() || name.to_lowercase().contains(&wanted)
 }
 
 /// Rows of one page.

@@ -1,5 +1,6 @@
 //! An admitted request's ways to the cluster, all with the rights of its subject.
 
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use highwater_ops::inspection::Placement;
 use highwater_ops::view::View;
 use highwater_security::acl::ResourceType;
 use highwater_security::authorizer::Subject;
-use serde_json::Value;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::Console;
 use crate::arguments::Arguments;
@@ -31,31 +33,24 @@ pub(crate) struct Caller {
     pub view: View,
 }
 
+/// The part of a route that needs one node's own state. `api` has the table of tasks.
+pub(crate) trait Task: Serialize {
+    const NAME: &str;
+    type Reply: DeserializeOwned;
+
+    async fn run(self, caller: &Caller) -> Outcome<Self::Reply>;
+}
+
 /// The results of the nodes that responded, and a sentence for each that is up and did not.
-#[derive(Default)]
-pub(crate) struct Gathered {
-    pub results: Vec<(i32, Value)>,
+pub(crate) struct Gathered<R> {
+    pub results: BTreeMap<i32, R>,
     pub warnings: Vec<String>,
 }
 
-impl Gathered {
-    /// The rows of all results, with their nodes.
-    pub fn rows(&self) -> impl Iterator<Item = (i32, &Value)> {
-        self.results
-            .iter()
-            .flat_map(|(node, result)| rows(result).iter().map(|row| (*node, row)))
+impl<R> Gathered<R> {
+    pub fn of(&self, node: Option<i32>) -> Option<&R> {
+        self.results.get(&node?)
     }
-
-    pub fn of(&self, node: Option<i32>) -> &Value {
-        self.results
-            .iter()
-            .find(|it| Some(it.0) == node)
-            .map_or(&Value::Null, |it| &it.1)
-    }
-}
-
-pub(crate) fn rows(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 impl Caller {
@@ -95,16 +90,19 @@ impl Caller {
         Ok(answer?)
     }
 
-    /// Runs a task of [`crate::api::run_here`] on a node.
-    pub async fn on(&self, node: i32, task: &str, arguments: Value) -> Outcome {
-        match node == self.console.node.facts.node_id {
-            true => Box::pin(crate::api::run_here(self, task, &Arguments(arguments))).await,
-            false => crate::relay::ask(self, node, task, arguments).await,
+    /// Runs a task on a node.
+    pub async fn on<T: Task>(&self, node: i32, task: T) -> Outcome<T::Reply> {
+        if node == self.console.node.facts.node_id {
+            return Box::pin(task.run(self)).await;
         }
+        let reply = crate::relay::ask(self, node, T::NAME, serde_json::json!(task)).await?;
+        serde_json::from_value(reply).map_err(|why| {
+            Failure::unavailable(format!("node {node} sent an invalid reply: {why}"))
+        })
     }
 
     /// The same on all nodes that are up, each with its own arguments.
-    pub async fn on_all(&self, task: &str, arguments: &dyn Fn(i32) -> Value) -> Outcome<Gathered> {
+    pub async fn on_all<T: Task>(&self, task: &dyn Fn(i32) -> T) -> Outcome<Gathered<T::Reply>> {
         let up = self
             .console
             .nodes()
@@ -115,13 +113,16 @@ impl Caller {
         let asked = up.map(async |it| {
             (
                 it.id,
-                tokio::time::timeout(PATIENCE, self.on(it.id, task, arguments(it.id))).await,
+                tokio::time::timeout(PATIENCE, self.on(it.id, task(it.id))).await,
             )
         });
-        let mut gathered = Gathered::default();
+        let mut gathered = Gathered {
+            results: BTreeMap::new(),
+            warnings: Vec::new(),
+        };
         for (node, outcome) in futures_util::future::join_all(asked).await {
             match outcome.unwrap_or_else(|_| Err(Failure::unavailable("it does not respond"))) {
-                Ok(result) => gathered.results.push((node, result)),
+                Ok(result) => drop(gathered.results.insert(node, result)),
                 Err(Failure(_, why)) => gathered
                     .warnings
                     .push(format!("The data of node {node} is missing: {why}.")),

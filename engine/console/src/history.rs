@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use highwater_ops::inspection::{Found, Inspect, Latencies, Readings, STAGES};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use crate::caller::rows;
 use crate::failure::Outcome;
 use crate::{Console, MATCHING, relay, wall_ms};
 
@@ -20,7 +20,15 @@ const SAMPLES_MAX: usize = 3_600_000 / INTERVAL_MS as usize;
 const COPIES: usize = 2;
 
 /// The time, [`Readings::traffic`] per second, and p50, p99 and p99.9 of each stage in microseconds.
-type Sample = (i64, [u64; 4], [[Option<u32>; 3]; STAGES.len()]);
+pub(crate) type Sample = (i64, [u64; 4], [[Option<u32>; 3]; STAGES.len()]);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct CoreLoad {
+    connections: usize,
+    partitions: u64,
+    bytes_in_per_s: u64,
+    bytes_out_per_s: u64,
+}
 
 #[derive(Default)]
 pub(crate) struct History {
@@ -29,7 +37,7 @@ pub(crate) struct History {
     copies: BTreeMap<i32, VecDeque<Sample>>,
     last: Option<(Instant, Vec<Readings>)>,
     /// Each core in the last interval.
-    pub cores: Vec<Value>,
+    pub cores: Vec<CoreLoad>,
 }
 
 /// Keeps the samples in order, and at most an hour of them.
@@ -74,11 +82,11 @@ impl History {
             self.cores = cores
                 .iter()
                 .enumerate()
-                .map(|(core, it)| {
-                    json!({
-                        "connections": it.connections, "partitions": it.partitions,
-                        "bytes_in_per_s": rate(core, 1), "bytes_out_per_s": rate(core, 3),
-                    })
+                .map(|(core, it)| CoreLoad {
+                    connections: it.connections,
+                    partitions: it.partitions,
+                    bytes_in_per_s: rate(core, 1),
+                    bytes_out_per_s: rate(core, 3),
                 })
                 .collect();
         }
@@ -97,22 +105,22 @@ impl History {
 
     /// Pairs of a node and one of its samples after `wall_ms`. `known_from` has the time from which a node
     /// has its samples itself, by id; those are left out.
-    pub fn copies_after(&self, wall_ms: i64, known_from: &Value) -> Value {
+    pub fn copies_after(
+        &self,
+        wall_ms: i64,
+        known_from: &BTreeMap<i32, Option<i64>>,
+    ) -> Vec<(i32, Sample)> {
         let mut found = Vec::new();
         for (node, samples) in &self.copies {
-            let end_ms = known_from[node.to_string()].as_i64().unwrap_or(i64::MAX);
+            let end_ms = known_from.get(node).copied().flatten().unwrap_or(i64::MAX);
             let wanted = samples.iter().filter(|it| wall_ms < it.0 && it.0 < end_ms);
-            found.extend(wanted.map(|sample| json!([node, sample])));
+            found.extend(wanted.map(|sample| (*node, *sample)));
         }
-        found.into()
+        found
     }
 
-    pub fn after(&self, wall_ms: i64) -> Value {
-        self.samples
-            .iter()
-            .filter(|it| it.0 > wall_ms)
-            .map(|it| json!(it))
-            .collect()
+    pub fn after(&self, wall_ms: i64) -> Vec<Sample> {
+        Vec::from_iter(self.samples.iter().copied().filter(|it| it.0 > wall_ms))
     }
 }
 
@@ -161,28 +169,18 @@ async fn send_copies(console: &Console) -> Outcome<()> {
 }
 
 /// Adds the rows of [`History::copies_after`] to the nodes' own samples.
-pub(crate) fn with_copies<'a>(
-    own: Vec<(i32, Value)>,
-    copies: impl Iterator<Item = &'a Value>,
-) -> Vec<(i32, Value)> {
-    let mut earlier: BTreeMap<i32, BTreeMap<Option<i64>, &Value>> = BTreeMap::new();
-    for row in copies {
-        if let Some(node) = row[0].as_i64() {
-            earlier
-                .entry(node as i32)
-                .or_default()
-                .insert(row[1][0].as_i64(), &row[1]);
-        }
+pub(crate) fn with_copies(
+    mut own: BTreeMap<i32, Vec<Sample>>,
+    copies: impl Iterator<Item = (i32, Sample)>,
+) -> Vec<(i32, Vec<Sample>)> {
+    for (node, sample) in copies {
+        own.entry(node).or_default().push(sample);
     }
-    let mut all = BTreeMap::from_iter(own);
-    for (node, samples) in earlier {
-        let later = all.remove(&node).unwrap_or_default();
-        all.insert(
-            node,
-            samples.into_values().chain(rows(&later)).cloned().collect(),
-        );
+    for samples in own.values_mut() {
+        samples.sort_by_key(|it| it.0);
+        samples.dedup_by_key(|it| it.0);
     }
-    all.into_iter().collect()
+    own.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -191,16 +189,16 @@ mod tests {
 
     #[test]
     fn copies_fill_in_for_a_node_that_is_down_or_has_restarted() {
-        let sample = |wall_ms: i64| json!((wall_ms, [7_u64; 4], [[Some(1_u32); 3]; STAGES.len()]));
-        let samples = |times: &[i64]| Value::from_iter(times.iter().copied().map(sample));
+        let sample = |wall_ms: i64| (wall_ms, [7_u64; 4], [[Some(1_u32); 3]; STAGES.len()]);
+        let samples = |times: &[i64]| Vec::from_iter(times.iter().copied().map(sample));
         let mut history = History::default();
         for (node, wall_ms) in [(2, 10), (2, 20), (2, 30), (3, 10), (3, 20), (3, 30)] {
-            history.add_copy(node, sample(wall_ms).to_string().as_bytes());
+            history.add_copy(node, json!(sample(wall_ms)).to_string().as_bytes());
         }
         history.add_copy(4, b"[1]");
-        let own = vec![(1, samples(&[20, 30])), (2, samples(&[30]))];
-        let copies = history.copies_after(10, &json!({"1": 20, "2": 30}));
-        let twice = rows(&copies).iter().chain(rows(&copies));
+        let own = [(1, samples(&[20, 30])), (2, samples(&[30]))].into();
+        let copies = history.copies_after(10, &[(1, Some(20)), (2, Some(30))].into());
+        let twice = copies.iter().chain(&copies).copied();
         assert_eq!(
             with_copies(own, twice),
             [1, 2, 3].map(|node| (node, samples(&[20, 30])))

@@ -61,7 +61,7 @@ struct Console {
     sessions: RefCell<sessions::Sessions>,
     history: RefCell<history::History>,
     layout: Rc<Cache<layout::Layout>>,
-    health: Rc<Cache<Value>>,
+    health: Rc<Cache<api::cluster::Health>>,
     scans: Semaphore,
     downloading: tokio::sync::Mutex<()>,
     idle_clients: RefCell<VecDeque<(Subject, Client)>>,

@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,7 +13,9 @@ use axum::http::StatusCode;
 use highwater_ops::inspection::{Found, Inspect, RELAYED_BYTES_MAX};
 use highwater_ops::{Answer, OpenQuestion, Question};
 use highwater_security::Secret;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::spawn_local;
 
@@ -20,6 +23,7 @@ use crate::Console;
 use crate::arguments::Arguments;
 use crate::caller::Caller;
 use crate::failure::{Failure, Outcome};
+use crate::guard::admit_relayed;
 
 const HEADER_BYTES: usize = 9;
 const DOCUMENT_BYTES_MAX: usize = 160 << 20;
@@ -42,6 +46,21 @@ type Key = (i32, bool, u64);
 pub(crate) struct Relay(RefCell<BTreeMap<Key, mpsc::Sender<Part>>>);
 
 type Part = (u8, Vec<u8>);
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    principal: String,
+    address: IpAddr,
+    task: String,
+    arguments: Value,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Reply {
+    Failed { error: String, status: u16 },
+    Done { result: Value },
+}
 
 struct Exchange {
     console: Rc<Console>,
@@ -99,8 +118,8 @@ impl Exchange {
             .ok_or_else(|| self.failure("does not respond"))
     }
 
-    async fn send(&mut self, document: Value) -> Outcome<()> {
-        let text = document.to_string();
+    async fn send(&mut self, document: impl Serialize) -> Outcome<()> {
+        let text = serde_json::to_string(&document).expect("it is data");
         drop(document);
         let (mut rest, mut flags) = (text.as_bytes(), FIRST);
         while let Some(part) = rest.split_off(..RELAYED_BYTES_MAX - HEADER_BYTES) {
@@ -110,16 +129,14 @@ impl Exchange {
         self.post(flags | LAST, rest).await
     }
 
-    async fn receive(&mut self) -> Outcome {
+    async fn receive<T: DeserializeOwned>(&mut self) -> Outcome<T> {
         let mut text = Vec::new();
         while text.len() < DOCUMENT_BYTES_MAX {
             let (flags, part) = self.next().await?;
             text.extend(part);
             if flags & LAST != 0 {
                 return serde_json::from_slice(&text)
-                    .ok()
-                    .filter(Value::is_object)
-                    .ok_or_else(|| self.failure("sent an invalid message"));
+                    .map_err(|_| self.failure("sent an invalid message"));
             }
             self.post(0, &[]).await?;
         }
@@ -127,31 +144,23 @@ impl Exchange {
     }
 
     async fn serve(mut self) -> Outcome<()> {
-        let mut request = Arguments(self.receive().await?);
+        let request: Request = self.receive().await?;
         let outcome = async {
-            let address = request
-                .text("address")?
-                .parse()
-                .map_err(|_| Failure::invalid("invalid address"))?;
-            let caller =
-                crate::guard::admit_relayed(&self.console, request.text("principal")?, address)
-                    .await?;
-            crate::api::run_here(
-                &caller,
-                &request.text("task")?,
-                &Arguments(request.0["arguments"].take()),
-            )
-            .await
+            let caller = admit_relayed(&self.console, request.principal, request.address).await?;
+            crate::api::serve(&caller, &request.task, &Arguments(request.arguments)).await
         };
         let reply = match outcome.await {
-            Ok(result) => Value::from_iter([("result", result)]),
-            Err(Failure(status, why)) => json!({"status": status.as_u16(), "error": why}),
+            Ok(result) => Reply::Done { result },
+            Err(Failure(status, error)) => Reply::Failed {
+                error,
+                status: status.as_u16(),
+            },
         };
         self.send(reply).await
     }
 }
 
-/// Runs a task of [`crate::api::run_here`] on another node.
+/// Runs a task of [`crate::api::serve`] on another node.
 pub(crate) async fn ask(caller: &Caller, node: i32, task: &str, arguments: Value) -> Outcome {
     // Random, because a reply may reach the next process.
     let number = Secret::random()
@@ -159,20 +168,19 @@ pub(crate) async fn ask(caller: &Caller, node: i32, task: &str, arguments: Value
         .iter()
         .fold(0, |number, byte| number << 8 | u64::from(*byte));
     let mut exchange = Exchange::open(&caller.console, (node, false, number));
-    exchange
-        .send(json!({
-            "principal": caller.subject.principal, "address": caller.subject.host.to_string(),
-            "task": task, "arguments": arguments,
-        }))
-        .await?;
-    let mut reply = Arguments(exchange.receive().await?);
-    match reply.get("error")? {
-        Some(why) => Err(Failure(
-            StatusCode::from_u16(reply.int("status", None)? as u16)
-                .unwrap_or(StatusCode::BAD_GATEWAY),
-            why,
+    let request = Request {
+        principal: caller.subject.principal.clone(),
+        address: caller.subject.host,
+        task: task.to_owned(),
+        arguments,
+    };
+    exchange.send(request).await?;
+    match exchange.receive().await? {
+        Reply::Failed { error, status } => Err(Failure(
+            StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY),
+            error,
         )),
-        None => Ok(reply.0["result"].take()),
+        Reply::Done { result } => Ok(result),
     }
 }
 

@@ -374,7 +374,7 @@ pub struct CoordinatorFigures {
 }
 
 /// A core's share of a topic, or all shares together.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct TopicFigures {
     pub name: String,
     pub partitions: u64,
@@ -407,7 +407,7 @@ impl TopicFigures {
 }
 
 /// One partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct PartitionFigures {
     pub partition: u32,
     pub core: u16,

@@ -77,11 +77,11 @@ pub struct Placement {
 }
 
 /// Elections with the same cause that ended close together.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, serde::Deserialize)]
 pub struct ElectionFigures {
     pub ago_ms: u64,
     pub former_leader: Option<i32>,
-    pub cause: &'static str,
+    pub cause: String,
     pub partitions: u32,
     pub longest_us: u64,
 }

@@ -135,7 +135,7 @@ impl Core {
             .map(|it| ElectionFigures {
                 ago_ms: now.monotonic_ns.saturating_sub(it.ended_ns) / 1_000_000,
                 former_leader: it.origin.leader.map(|it| it.0),
-                cause: it.origin.cause,
+                cause: it.origin.cause.to_owned(),
                 partitions: it.partitions,
                 longest_us: it.longest_ns / 1000,
             })

@@ -1,23 +1,58 @@
 //! Health, nodes, moves and elections.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use highwater_cli::node_actions::{self, NodeAction};
 use highwater_client::calls::ElectPreferredLeaders;
 use highwater_ops::figures::DamageFigures;
-use highwater_ops::inspection::{Found, Inspect, Nodes};
+use highwater_ops::inspection::{ElectionFigures, Found, Inspect, Nodes};
 use highwater_ops::{Answer, Question, cluster, collect, refusals};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::listing;
+use super::topics::GetReplicas;
 use crate::arguments::Arguments;
-use crate::caller::{Caller, rows};
+use crate::caller::Caller;
 use crate::failure::{Failure, Outcome};
+use crate::history::{CoreLoad, Sample};
 use crate::layout::{Layout, lagging};
 use crate::{Console, MATCHING, wall_ms};
 
 /// Partitions that a core checks between two pauses.
 const CHECKED_PER_QUESTION: usize = 100;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetStatus;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Status {
+    #[serde(flatten)]
+    health: Health,
+    elections: Vec<ElectionFigures>,
+    uptime_ms: i64,
+    cores: Vec<CoreLoad>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Health {
+    problems: Vec<String>,
+    version: Option<String>,
+    disk_bytes: Option<u64>,
+    disk_usable_bytes: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetHistory {
+    after: i64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct GetCopies {
+    after: i64,
+    known_from: BTreeMap<i32, Option<i64>>,
+}
 
 /// What is wrong with the cluster and what to do, the worst first.
 fn findings(nodes: &Nodes, layout: &Layout) -> Vec<String> {
@@ -56,42 +91,35 @@ fn findings(nodes: &Nodes, layout: &Layout) -> Vec<String> {
 
 pub(super) async fn status(caller: &Caller) -> Outcome {
     let (reports, layout) =
-        futures_util::future::join(caller.on_all("status", &|_| Value::Null), caller.layout())
-            .await;
+        futures_util::future::join(caller.on_all(&|_| GetStatus), caller.layout()).await;
     let (reports, layout, nodes) = (reports?, layout?, caller.console.nodes().await?);
     let mut findings = findings(&nodes, &layout);
     let listed = Vec::from_iter(nodes.all.iter().map(|node| {
         let (report, mut row) = (reports.of(Some(node.id)), json!(node));
-        findings.extend(
-            rows(&report["problems"])
-                .iter()
-                .filter_map(|it| Some(format!("Node {} {}.", node.id, it.as_str()?))),
-        );
+        let problems = report.iter().flat_map(|it| &it.health.problems);
+        findings.extend(problems.map(|it| format!("Node {} {it}.", node.id)));
         row["leaders"] = layout.count(&|it| it.leader == Some(node.id)).into();
         row["replicas"] = layout.count(&|it| it.replicas.contains(&node.id)).into();
         row["lagging"] = layout
             .count(&|it| lagging(it).any(|it| it == node.id))
             .into();
-        for field in [
-            "version",
-            "uptime_ms",
-            "cores",
-            "disk_bytes",
-            "disk_usable_bytes",
-        ] {
-            row[field] = report[field].clone();
-        }
+        row["version"] = json!(report.map(|it| &it.health.version));
+        row["uptime_ms"] = json!(report.map(|it| &it.uptime_ms));
+        row["cores"] = json!(report.map(|it| &it.cores));
+        row["disk_bytes"] = json!(report.map(|it| &it.health.disk_bytes));
+        row["disk_usable_bytes"] = json!(report.map(|it| &it.health.disk_usable_bytes));
         row
     }));
     Ok(json!({
         "controller": nodes.controller, "standalone": nodes.is_standalone, "nodes": listed,
         "topics": layout.topics.len(), "partitions": layout.count(&|_| true), "findings": findings,
-        "elections": rows(&reports.of(nodes.controller)["elections"]), "warnings": reports.warnings,
+        "elections": reports.of(nodes.controller).map_or(&[][..], |it| &it.elections),
+        "warnings": reports.warnings,
     }))
 }
 
 /// What only this node knows of its health. All callers share it, so it has no names.
-async fn health(console: Rc<Console>) -> Outcome {
+async fn health(console: Rc<Console>) -> Outcome<Health> {
     let (mut cores, mut damage) = (
         collect::core_figures(console.node.cores()?).await?,
         DamageFigures::default(),
@@ -136,45 +164,58 @@ async fn health(console: Rc<Console>) -> Outcome {
             .any()
             .then(|| "has corrupt or unverified partitions; its /health lists them".to_owned()),
     );
-    Ok(json!({
-        "problems": problems, "version": console.node.facts.version,
-        "disk_bytes": cores[0].disk_bytes, "disk_usable_bytes": cores[0].disk_usable_bytes,
-    }))
+    Ok(Health {
+        problems,
+        version: Some(console.node.facts.version.clone()),
+        disk_bytes: Some(cores[0].disk_bytes),
+        disk_usable_bytes: Some(cores[0].disk_usable_bytes),
+    })
 }
 
-pub(super) async fn status_here(console: &Rc<Console>) -> Outcome {
-    let mut status = match console
-        .health
-        .recent(Default::default(), health(Rc::clone(console)))
-        .await
-    {
-        Some(health) => Value::clone(&*health?),
-        None => json!({"problems": ["has not reported on its partitions yet"]}),
+pub(super) async fn status_here(caller: &Caller, _: GetStatus) -> Outcome<Status> {
+    let console = &caller.console;
+    let collect = health(Rc::clone(console));
+    let health = match console.health.recent(Default::default(), collect).await {
+        Some(health) => Health::clone(&*health?),
+        None => Health {
+            problems: vec!["has not reported on its partitions yet".into()],
+            ..Health::default()
+        },
     };
     let Found::Elections(elections) = console.inspect(0, Inspect::Elections).await? else {
         unreachable!("{MATCHING}")
     };
-    status["elections"] = json!(elections);
-    status["uptime_ms"] = (wall_ms() - console.node.facts.started_ms).into();
-    status["cores"] = console.history.borrow().cores.clone().into();
-    Ok(status)
+    Ok(Status {
+        health,
+        elections,
+        uptime_ms: wall_ms() - console.node.facts.started_ms,
+        cores: console.history.borrow().cores.clone(),
+    })
+}
+
+pub(super) async fn history_here(caller: &Caller, it: GetHistory) -> Outcome<Vec<Sample>> {
+    Ok(caller.console.history.borrow().after(it.after))
+}
+
+pub(super) async fn copies_here(caller: &Caller, it: GetCopies) -> Outcome<Vec<(i32, Sample)>> {
+    let history = caller.console.history.borrow();
+    Ok(history.copies_after(it.after, &it.known_from))
 }
 
 pub(super) async fn history(caller: &Caller, it: &Arguments) -> Outcome {
     let after = it
         .number("after", i64::MAX, Some(0))?
         .max(wall_ms() - it.number("span", i64::MAX, Some(i64::MAX))?);
-    let found = caller
-        .on_all("history", &|_| json!({"after": after}))
-        .await?;
+    let found = caller.on_all(&|_| GetHistory { after }).await?;
     let firsts = found
         .results
         .iter()
-        .map(|(node, samples)| (node.to_string(), samples[0][0].clone()));
-    let wanted = json!({"after": after, "known_from": Value::from_iter(firsts)});
+        .map(|(node, samples)| (*node, samples.first().map(|it| it.0)));
+    let known_from = firsts.collect();
+    let wanted = GetCopies { after, known_from };
     // Nodes of earlier releases have no copies, which is worth no warning.
-    let copies = caller.on_all("history-copies", &|_| wanted.clone()).await?;
-    let nodes = crate::history::with_copies(found.results, copies.rows().map(|(_, row)| row));
+    let copies = caller.on_all(&|_| wanted.clone()).await?;
+    let nodes = crate::history::with_copies(found.results, copies.results.into_values().flatten());
     Ok(json!({
         "now_ms": wall_ms(), "interval_ms": crate::history::INTERVAL_MS,
         "nodes": nodes, "warnings": found.warnings,
@@ -193,10 +234,22 @@ pub(super) async fn moves(caller: &Caller, it: &Arguments) -> Outcome {
             .filter_map(move |(index, it)| Some((topic, index, it.leader, it.moving.as_ref()?)))
     });
     let (page, total) = it.page(all.filter(|it| caller.sees_topic(it.0)))?;
-    let wanted = json!({"ranges": Vec::from_iter(page.iter().map(|it| (it.0, it.1, 1)))});
-    let found = caller.on_all("replicas", &|_| wanted.clone()).await?;
+    let ranges = || {
+        page.iter()
+            .map(|it| (it.0.clone(), it.1 as u32, 1))
+            .collect()
+    };
+    let found = caller.on_all(&|_| GetReplicas { ranges: ranges() }).await?;
     let listed = page.iter().map(|(topic, index, leader, (from, to))| {
-        let bytes = |node| found.of(node)[topic][index.to_string()]["log_bytes"].as_u64();
+        let bytes = |node| {
+            Some(
+                found
+                    .of(node)?
+                    .get(*topic)?
+                    .get(&(*index as u32))?
+                    .log_bytes,
+            )
+        };
         let copied = to.iter().map(|node| bytes(Some(*node)).unwrap_or(0)).min();
         json!({
             "topic": topic, "partition": index, "from": from, "to": to,

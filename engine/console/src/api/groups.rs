@@ -11,12 +11,13 @@ use highwater_client::group::TopicPartition;
 use highwater_ops::figures::{CommittedOffset, GroupFigures};
 use highwater_ops::inspection::{Found, Inspect};
 use highwater_ops::{Answer, Question, collect, group_walk};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::listing;
 use crate::MATCHING;
-use crate::arguments::{Arguments, ROWS_MAX};
-use crate::caller::{Caller, rows};
+use crate::arguments::{Arguments, ROWS_MAX, containing};
+use crate::caller::Caller;
 use crate::failure::{Failure, Outcome};
 
 /// Once a node has listed this many offsets for a request, the lag of its other groups stays unknown.
@@ -27,34 +28,98 @@ const PACED_FOR: Duration = Duration::from_millis(200);
 /// Topic, partition and committed offset.
 type Position = (String, u32, i64);
 /// In records and in milliseconds.
-type Lag = [Option<i64>; 2];
+pub(crate) type Lag = [Option<i64>; 2];
 
-fn positions(group: &Value) -> Vec<Position> {
-    serde::Deserialize::deserialize(&group["offsets"]).unwrap_or_default()
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetLags {
+    offsets: Vec<Position>,
 }
+
+#[derive(Clone, Serialize)]
+pub(crate) struct GetNames {
+    search: String,
+    topic: Option<String>,
+    skip: i32,
+}
+
+impl GetNames {
+    pub fn of(it: &Arguments) -> Outcome<GetNames> {
+        Ok(GetNames {
+            search: it.or_default("search")?,
+            topic: it.get("topic")?,
+            skip: it.int("skip", Some(0))?,
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Names {
+    names: BTreeSet<String>,
+    total: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetSummaries {
+    groups: Vec<String>,
+    topic: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Summary {
+    group: String,
+    state: String,
+    member_count: u64,
+    offsets: Vec<Position>,
+    is_partial: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetMembers {
+    group: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Member {
+    member: String,
+    instance: Option<String>,
+    client_id: String,
+    host: String,
+    assigned: Vec<(String, i32)>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Reset {
+    group: String,
+    topic: String,
+    offsets: Vec<(i32, i64)>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Done {}
 
 async fn lags(caller: &Caller, positions: Vec<Position>) -> Outcome<BTreeMap<Position, Lag>> {
     let (layout, mut lags) = (caller.layout().await?, BTreeMap::new());
     lags.extend(positions.into_iter().map(|it| (it, Lag::default())));
     let leader = |it: &Position| layout.topics.get(&it.0)?.get(it.1 as usize)?.leader;
-    let led_by = |node| Vec::from_iter(lags.keys().filter(|it| leader(it) == Some(node)));
-    let found = caller
-        .on_all("lags", &|node| json!({"offsets": led_by(node)}))
-        .await?;
+    let led_by = |node| GetLags {
+        offsets: Vec::from_iter(lags.keys().filter(|it| leader(it) == Some(node)).cloned()),
+    };
+    let found = caller.on_all(&led_by).await?;
     for (node, result) in &found.results {
         for ((_, lag), row) in lags
             .iter_mut()
             .filter(|it| leader(it.0) == Some(*node))
-            .zip(rows(result))
+            .zip(result)
         {
-            *lag = [row[0].as_i64(), row[1].as_i64()];
+            *lag = *row;
         }
     }
     Ok(lags)
 }
 
-pub(super) async fn lags_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let committed = positions(&it.0)
+pub(super) async fn lags_here(caller: &Caller, it: GetLags) -> Outcome<Vec<Lag>> {
+    let committed = it
+        .offsets
         .into_iter()
         .map(|(topic, partition, offset)| CommittedOffset {
             topic,
@@ -67,21 +132,18 @@ pub(super) async fn lags_here(caller: &Caller, it: &Arguments) -> Outcome {
         ..Default::default()
     }];
     group_walk::add_lags(&caller.view, &mut all).await?;
-    Ok(all[0]
-        .committed
-        .iter()
-        .map(|it| json!([it.lag, it.lag_ms]))
-        .collect())
+    let lags = all[0].committed.iter().map(|it| [it.lag, it.lag_ms]);
+    Ok(lags.collect())
 }
 
 /// The sum in records and the maximum in time, of the partitions whose lag is known.
-fn summary(group: &Value, lags: &BTreeMap<Position, Lag>) -> Value {
-    let own = Vec::from_iter(positions(group).iter().map(|it| lags[it]));
+fn summary(group: &Summary, lags: &BTreeMap<Position, Lag>) -> Value {
+    let own = Vec::from_iter(group.offsets.iter().map(|it| lags[it]));
     json!({
-        "group": group["group"], "state": group["state"], "member_count": group["member_count"],
+        "group": group.group, "state": group.state, "member_count": group.member_count,
         "lag": own.iter().filter_map(|it| it[0]).reduce(i64::saturating_add),
         "lag_ms": own.iter().filter_map(|it| it[1]).max(),
-        "lag_is_partial": group["is_partial"] == true || own.iter().any(|it| it[0].is_none()),
+        "lag_is_partial": group.is_partial || own.iter().any(|it| it[0].is_none()),
     })
 }
 
@@ -89,55 +151,40 @@ pub(super) async fn list(caller: &Caller, it: &Arguments) -> Outcome {
     if !it.0["topic"].is_null() {
         caller.topic(it).await?;
     }
-    let names = caller.on_all("group-names", &|_| it.0.clone()).await?;
-    let mut coordinators = BTreeMap::new();
+    let wanted = GetNames::of(it)?;
+    let names = caller.on_all(&|_| wanted.clone()).await?;
+    let (mut coordinators, mut total) = (BTreeMap::new(), 0);
     for (node, found) in &names.results {
-        coordinators.extend(
-            rows(&found["names"])
-                .iter()
-                .filter_map(|name| Some((name.as_str()?, *node))),
-        );
+        coordinators.extend(found.names.iter().map(|name| (name, *node)));
+        total = found.total.saturating_add(total);
     }
     let page = it.page(coordinators.into_iter())?.0;
-    let of_node = |node| Vec::from_iter(page.iter().filter(|it| it.1 == node).map(|it| it.0));
-    let groups = caller
-        .on_all(
-            "groups",
-            &|node| json!({"groups": of_node(node), "topic": it.0["topic"]}),
-        )
-        .await?;
-    let lags = lags(
-        caller,
-        groups.rows().flat_map(|it| positions(it.1)).collect(),
-    )
-    .await?;
+    let of_node = |node| GetSummaries {
+        groups: Vec::from_iter(page.iter().filter(|it| it.1 == node).map(|it| it.0.clone())),
+        topic: wanted.topic.clone(),
+    };
+    let groups = caller.on_all(&of_node).await?;
+    let all = || groups.results.values().flatten();
+    let lags = lags(caller, all().flat_map(|it| it.offsets.clone()).collect()).await?;
     let listed = page
         .iter()
-        .filter_map(|(name, _)| groups.rows().find(|it| it.1["group"] == *name))
-        .map(|it| summary(it.1, &lags))
+        .filter_map(|(name, _)| all().find(|it| it.group == **name))
+        .map(|it| summary(it, &lags))
         .collect();
-    let total = names
-        .results
-        .iter()
-        .filter_map(|it| it.1["total"].as_u64())
-        .fold(0, u64::saturating_add);
-    Ok(listing(
-        listed,
-        total as usize,
-        &[names.warnings, groups.warnings].concat(),
-    ))
+    let warnings = [names.warnings, groups.warnings].concat();
+    Ok(listing(listed, total, &warnings))
 }
 
 /// The first names, up to the end of the requested page.
-pub(super) async fn names_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let (matches, wanted) = (it.search()?, it.int("skip", Some(0))? as usize + ROWS_MAX);
+pub(super) async fn names_here(caller: &Caller, it: GetNames) -> Outcome<Names> {
+    let (matches, wanted) = (containing(&it.search), it.skip as usize + ROWS_MAX);
     let (mut names, mut total, began) = (BTreeSet::new(), 0, Instant::now());
     for core in caller.console.cores()? {
         let mut after = None;
         loop {
             let Found::GroupNames(page, next) = caller
                 .console
-                .inspect(core, Inspect::GroupNames(after, it.get("topic")?))
+                .inspect(core, Inspect::GroupNames(after, it.topic.clone()))
                 .await?
             else {
                 unreachable!("{MATCHING}")
@@ -160,14 +207,13 @@ pub(super) async fn names_here(caller: &Caller, it: &Arguments) -> Outcome {
             }
         }
     }
-    Ok(json!({"names": names, "total": total}))
+    Ok(Names { names, total })
 }
 
 /// Those of the groups that this node coordinates and the caller may see.
-pub(super) async fn summaries_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let (topic, mut found, mut room) =
-        (it.get::<Option<String>>("topic")?, Vec::new(), OFFSETS_MAX);
-    for group in it.get::<Vec<String>>("groups")? {
+pub(super) async fn summaries_here(caller: &Caller, it: GetSummaries) -> Outcome<Vec<Summary>> {
+    let (topic, mut found, mut room) = (it.topic, Vec::new(), OFFSETS_MAX);
+    for group in it.groups {
         for answer in collect::query_all(&caller.view, &Question::Group { group }).await? {
             let Answer::Group(Some(group)) = answer else {
                 continue;
@@ -179,28 +225,33 @@ pub(super) async fn summaries_here(caller: &Caller, it: &Arguments) -> Outcome {
             let offsets = Vec::from_iter(
                 offsets
                     .take(room)
-                    .map(|it| (&it.topic, it.partition, it.offset)),
+                    .map(|it| (it.topic.clone(), it.partition, it.offset)),
             );
             room -= offsets.len();
-            found.push(json!({
-                "group": group.group, "state": group.state, "member_count": group.member_count,
-                "offsets": offsets, "is_partial": room == 0,
-            }));
+            found.push(Summary {
+                group: group.group,
+                state: group.state,
+                member_count: group.member_count,
+                offsets,
+                is_partial: room == 0,
+            });
         }
     }
-    Ok(found.into())
+    Ok(found)
 }
 
 /// The coordinator of the request's group, and what it says of it.
-async fn find(caller: &Caller, it: &Arguments) -> Outcome<(i32, Value)> {
+async fn find(caller: &Caller, it: &Arguments) -> Outcome<(i32, Summary)> {
     let name = it.text("group")?;
-    let found = caller
-        .on_all("groups", &|_| json!({"groups": [name]}))
-        .await?;
+    let wanted = |_| GetSummaries {
+        groups: vec![name.clone()],
+        topic: None,
+    };
+    let found = caller.on_all(&wanted).await?;
     found
-        .rows()
-        .next()
-        .map(|it| (it.0, it.1.clone()))
+        .results
+        .into_iter()
+        .find_map(|(node, mut groups)| Some((node, groups.pop()?)))
         .ok_or_else(|| match found.warnings.first() {
             Some(warning) => Failure::unavailable(warning),
             None => Failure::missing(format!(
@@ -211,13 +262,14 @@ async fn find(caller: &Caller, it: &Arguments) -> Outcome<(i32, Value)> {
 
 pub(super) async fn describe(caller: &Caller, it: &Arguments) -> Outcome {
     let (coordinator, group) = find(caller, it).await?;
-    let lags = lags(caller, positions(&group)).await?;
+    let lags = lags(caller, group.offsets.clone()).await?;
     let mut described = summary(&group, &lags);
     described["coordinator"] = coordinator.into();
-    described["members"] = match caller.on(coordinator, "members", it.0.clone()).await {
+    let wanted = GetMembers { group: group.group };
+    described["members"] = match caller.on(coordinator, wanted).await {
         // ConsumerGroupDescribe needs the right to describe all assigned topics.
         Err(Failure(StatusCode::FORBIDDEN, _)) => Value::Null,
-        members => members?,
+        members => json!(members?),
     };
     described["offsets"] = lags
         .iter()
@@ -230,8 +282,8 @@ pub(super) async fn describe(caller: &Caller, it: &Arguments) -> Outcome {
     Ok(described)
 }
 
-pub(super) async fn members_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let group = it.text("group")?;
+pub(super) async fn members_here(caller: &Caller, it: GetMembers) -> Outcome<Vec<Member>> {
+    let group = it.group;
     let described = match caller
         .call(&DescribeConsumerGroup {
             group: group.clone(),
@@ -241,16 +293,14 @@ pub(super) async fn members_here(caller: &Caller, it: &Arguments) -> Outcome {
         Some(described) => described,
         None => caller.call(&DescribeGroup { group }).await?,
     };
-    Ok(described
-        .members
-        .iter()
-        .map(|it| {
-            json!({
-                "member": it.member_id, "instance": it.instance_id, "client_id": it.client_id,
-                "host": it.client_host, "assigned": super::visible(caller, &it.assigned),
-            })
-        })
-        .collect())
+    let members = described.members.into_iter().map(|it| Member {
+        member: it.member_id,
+        instance: it.instance_id,
+        client_id: it.client_id,
+        host: it.client_host,
+        assigned: super::visible(caller, &it.assigned),
+    });
+    Ok(members.collect())
 }
 
 pub(super) async fn reset(caller: &Caller, it: &Arguments) -> Outcome {
@@ -268,35 +318,31 @@ pub(super) async fn reset(caller: &Caller, it: &Arguments) -> Outcome {
             "offsets has {wrong:?}; allowed is a partition below {count} and an offset from 0"
         )));
     }
-    if group["member_count"] != 0 {
+    if group.member_count != 0 {
         return Err(Failure(
             StatusCode::CONFLICT,
             "the group has members, which would overwrite the offsets; stop them first".into(),
         ));
     }
-    caller.on(coordinator, "reset", it.0.clone()).await
+    Ok(json!(caller.on(coordinator, it.whole::<Reset>()?).await?))
 }
 
-pub(super) async fn reset_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let topic = it.text("topic")?;
+pub(super) async fn reset_here(caller: &Caller, it: Reset) -> Outcome<Done> {
     let mut call = OffsetCommit {
-        group: it.text("group")?,
+        group: it.group,
         generation: GENERATION_NONE,
         member_id: String::new(),
         instance_id: None,
         offsets: BTreeMap::new(),
     };
-    call.offsets
-        .extend(it.get::<Vec<(i32, i64)>>("offsets")?.into_iter().map(|it| {
-            (
-                TopicPartition::new(&topic, it.0),
-                calls::CommittedOffset::at(it.1),
-            )
-        }));
+    for (partition, offset) in it.offsets {
+        let key = TopicPartition::new(&it.topic, partition);
+        call.offsets.insert(key, calls::CommittedOffset::at(offset));
+    }
     caller
         .call(&call)
         .await?
         .into_values()
         .collect::<Result<(), _>>()?;
-    Ok(json!({}))
+    Ok(Done {})
 }

@@ -1,5 +1,6 @@
 //! Reads and writes records. Filters run on the partition's leader, so only matches cross the network.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use axum::http::{StatusCode, header};
@@ -9,11 +10,12 @@ use highwater_client::calls::{FetchBatches, ListOffsets, OffsetSpec, ProduceBatc
 use highwater_client::partitioner::Partitioner;
 use highwater_wire::records::{Record, RecordBatchBuilder};
 use memchr::memmem::Finder;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::listing;
 use crate::arguments::Arguments;
-use crate::caller::Caller;
+use crate::caller::{Caller, Task};
 use crate::failure::{Failure, Outcome};
 use crate::wall_ms;
 
@@ -26,13 +28,136 @@ const VALUE_BYTES_MAX: usize = 16 * 1024;
 const KEY_BYTES_MAX: usize = 512;
 const HEADERS_MAX: usize = 32;
 
-pub(super) async fn at_leader(caller: &Caller, task: &str, it: &Arguments) -> Outcome {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetOffsets {
+    topic: String,
+    time: i64,
+    partitions: Vec<i32>,
+}
+pub(crate) type Offsets = BTreeMap<i32, PartitionOffsets>;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct PartitionOffsets {
+    partition: i32,
+    start: Option<i64>,
+    end: Option<i64>,
+    /// Absent unless a time was given, and null if no record is that late.
+    #[serde(flatten)]
+    by_time: BTreeMap<String, Option<i64>>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Scan {
+    topic: String,
+    partition: i32,
+    from: i64,
+    to: i64,
+    limit: usize,
+    key: String,
+    value: String,
+    header: String,
+}
+
+impl Scan {
+    pub fn of(it: &Arguments) -> Outcome<Scan> {
+        Ok(Scan {
+            topic: it.text("topic")?,
+            partition: it.int("partition", None)?,
+            limit: it.number("limit", RECORDS_MAX, Some(RECORDS_MAX))? as usize,
+            from: it.number("from", i64::MAX, None)?,
+            to: it.number("to", i64::MAX, Some(i64::MAX))?,
+            key: it.or_default("key")?,
+            value: it.or_default("value")?,
+            header: it.or_default("header")?,
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Scanned {
+    records: Vec<ShownRecord>,
+    next: i64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ShownRecord {
+    partition: i32,
+    offset: i64,
+    timestamp: i64,
+    key: Option<Excerpt>,
+    value: Option<Excerpt>,
+    headers: Vec<[Option<Excerpt>; 2]>,
+    header_count: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Excerpt {
+    size: usize,
+    base64: String,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Download {
+    topic: String,
+    partition: i32,
+    offset: i64,
+    part: String,
+}
+
+impl Download {
+    pub fn of(it: &Arguments) -> Outcome<Download> {
+        Ok(Download {
+            topic: it.text("topic")?,
+            partition: it.int("partition", None)?,
+            part: it.text("part")?,
+            offset: it.number("offset", i64::MAX, None)?,
+        })
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Produce {
+    topic: String,
+    partition: i32,
+    key: Option<String>,
+    value: Option<String>,
+    headers: Vec<(String, String)>,
+}
+
+impl Produce {
+    pub fn placed(it: &Arguments) -> Outcome<Produce> {
+        Ok(Produce {
+            topic: it.text("topic")?,
+            partition: it.int("partition", None)?,
+            key: it.get("key")?,
+            value: it.get("value")?,
+            headers: it.or_default("headers")?,
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Produced {
+    partition: i32,
+    offset: i64,
+}
+
+/// Runs a task on the leader of the request's partition.
+async fn at_leader<T: Task>(
+    caller: &Caller,
+    task: fn(&Arguments) -> Outcome<T>,
+    it: &Arguments,
+) -> Outcome<T::Reply> {
     let (topic, partitions) = caller.topic(it).await?;
     let index = it.number("partition", partitions.len() as i64 - 1, None)?;
     let leader = partitions[index as usize]
         .leader
         .ok_or_else(|| Failure::unavailable(format!("{topic}-{index} has no leader")))?;
-    caller.on(leader, task, it.0.clone()).await
+    caller.on(leader, task(it)?).await
+}
+
+pub(super) async fn scan(caller: &Caller, it: &Arguments) -> Outcome {
+    Ok(json!(at_leader(caller, Scan::of, it).await?))
 }
 
 pub(super) async fn offsets(caller: &Caller, it: &Arguments) -> Outcome {
@@ -40,21 +165,15 @@ pub(super) async fn offsets(caller: &Caller, it: &Arguments) -> Outcome {
         caller.topic(it).await?,
         it.number("time", i64::MAX, Some(-1))?,
     );
-    let led_by = |node| {
-        Vec::from_iter((0..partitions.len()).filter(|at| partitions[*at].leader == Some(node)))
+    let leaders = || (0..).zip(partitions.iter().map(|it| it.leader));
+    let led_by = |node| GetOffsets {
+        topic: topic.clone(),
+        time,
+        partitions: Vec::from_iter(leaders().filter(|it| it.1 == Some(node)).map(|it| it.0)),
     };
-    let found = caller
-        .on_all(
-            "offsets",
-            &|node| json!({"topic": topic, "time": time, "partitions": led_by(node)}),
-        )
-        .await?;
-    let listed = Vec::from_iter(
-        partitions
-            .iter()
-            .enumerate()
-            .filter_map(|(index, it)| found.of(it.leader).get(index.to_string()).cloned()),
-    );
+    let found = caller.on_all(&led_by).await?;
+    let rows = leaders().filter_map(|(index, leader)| found.of(leader)?.get(&index));
+    let listed = Vec::from_iter(rows.map(|it| json!(it)));
     let mut warnings = found.warnings;
     if let missing @ 1.. = partitions.len() - listed.len() {
         warnings.push(format!(
@@ -64,38 +183,34 @@ pub(super) async fn offsets(caller: &Caller, it: &Arguments) -> Outcome {
     Ok(listing(listed, partitions.len(), &warnings))
 }
 
-pub(super) async fn offsets_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let (mut call, time) = (
-        ListOffsets {
-            topic: it.text("topic")?,
-            partitions: it.get("partitions")?,
-            spec: OffsetSpec::End,
-        },
-        it.get("time")?,
-    );
-    let mut found = serde_json::Map::from_iter(
-        call.partitions
-            .iter()
-            .map(|it| (it.to_string(), json!({"partition": it}))),
-    );
-    let by_time = (time >= 0).then_some(("at_time", OffsetSpec::Timestamp(time)));
-    for (field, spec) in [("start", OffsetSpec::Beginning), ("end", OffsetSpec::End)]
-        .into_iter()
-        .chain(by_time)
-    {
+pub(super) async fn offsets_here(caller: &Caller, it: GetOffsets) -> Outcome<Offsets> {
+    let row = |partition| PartitionOffsets {
+        partition,
+        ..Default::default()
+    };
+    let mut found = Offsets::from_iter(it.partitions.iter().map(|it| (*it, row(*it))));
+    let mut call = ListOffsets {
+        topic: it.topic,
+        partitions: it.partitions,
+        spec: OffsetSpec::End,
+    };
+    let mut specs = vec![OffsetSpec::Beginning, OffsetSpec::End];
+    specs.extend((it.time >= 0).then_some(OffsetSpec::Timestamp(it.time)));
+    for spec in specs {
         if found.is_empty() {
             break;
         }
         call.spec = spec;
         for at in caller.call(&call).await? {
-            let key = at.partition.to_string();
-            match (at.offset, found.get_mut(&key)) {
-                (Ok(offset), Some(row)) => row[field] = offset.into(),
-                _ => drop(found.remove(&key)),
+            match (at.offset, found.get_mut(&at.partition), spec) {
+                (Ok(offset), Some(row), OffsetSpec::Beginning) => row.start = offset,
+                (Ok(offset), Some(row), OffsetSpec::End) => row.end = offset,
+                (Ok(offset), Some(row), _) => row.by_time = [("at_time".into(), offset)].into(),
+                _ => drop(found.remove(&at.partition)),
             }
         }
     }
-    Ok(found.into())
+    Ok(found)
 }
 
 /// Texts that the key, the value and a header (as `name=value`) have to contain.
@@ -115,23 +230,27 @@ impl Filter {
     }
 }
 
-fn excerpt(bytes: Option<&[u8]>, max: usize) -> Value {
-    let Some(bytes) = bytes else {
-        return Value::Null;
-    };
-    json!({"size": bytes.len(), "base64": BASE64_STANDARD.encode(&bytes[..bytes.len().min(max)])})
+fn excerpt(bytes: Option<&[u8]>, max: usize) -> Option<Excerpt> {
+    bytes.map(|it| Excerpt {
+        size: it.len(),
+        base64: BASE64_STANDARD.encode(&it[..it.len().min(max)]),
+    })
 }
 
-fn shown(partition: i32, record: &Record<'_>) -> Value {
+fn shown(partition: i32, record: &Record<'_>) -> ShownRecord {
     let headers = record
         .headers()
         .take(HEADERS_MAX)
         .map(|it| [Some(it.key.as_bytes()), it.value].map(|it| excerpt(it, KEY_BYTES_MAX)));
-    json!({
-        "partition": partition, "offset": record.offset, "timestamp": record.timestamp,
-        "key": excerpt(record.key, KEY_BYTES_MAX), "value": excerpt(record.value, VALUE_BYTES_MAX),
-        "headers": Vec::from_iter(headers), "header_count": record.headers().count(),
-    })
+    ShownRecord {
+        partition,
+        offset: record.offset,
+        timestamp: record.timestamp,
+        key: excerpt(record.key, KEY_BYTES_MAX),
+        value: excerpt(record.value, VALUE_BYTES_MAX),
+        headers: headers.collect(),
+        header_count: record.headers().count(),
+    }
 }
 
 fn unreadable(offset: i64, why: &str) -> Failure {
@@ -141,21 +260,10 @@ fn unreadable(offset: i64, why: &str) -> Failure {
     )
 }
 
-pub(super) async fn scan_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let finder = |name| {
-        it.or_default::<String>(name)
-            .map(|text| Finder::new(&text).into_owned())
-    };
-    let filter = Filter([finder("key")?, finder("value")?, finder("header")?]);
-    let (topic, partition, limit) = (
-        it.text("topic")?,
-        it.int("partition", None)?,
-        it.number("limit", RECORDS_MAX, Some(RECORDS_MAX))? as usize,
-    );
-    let (mut next, to) = (
-        it.number("from", i64::MAX, None)?,
-        it.number("to", i64::MAX, Some(i64::MAX))?,
-    );
+pub(super) async fn scan_here(caller: &Caller, it: Scan) -> Outcome<Scanned> {
+    let filter = Filter([it.key, it.value, it.header].map(|it| Finder::new(&it).into_owned()));
+    let (topic, partition, limit) = (it.topic, it.partition, it.limit);
+    let (mut next, to) = (it.from, it.to);
     let _turn = caller.console.scans.acquire().await;
     let (mut found, began) = (Vec::new(), Instant::now());
     let is_over =
@@ -186,15 +294,17 @@ pub(super) async fn scan_here(caller: &Caller, it: &Arguments) -> Outcome {
             }
         }
     }
-    Ok(json!({"records": found, "next": next}))
+    Ok(Scanned {
+        records: found,
+        next,
+    })
 }
 
 pub(super) async fn download(caller: &Caller, it: &Arguments) -> Outcome<Response> {
     // A whole record is in memory several times over.
     let _turn = caller.console.downloading.lock().await;
-    let text = at_leader(caller, "download", it).await?;
+    let text = at_leader(caller, Download::of, it).await?;
     let bytes = text
-        .as_str()
         .and_then(|it| BASE64_STANDARD.decode(it).ok())
         .ok_or(Failure::missing(
             "the record is gone, or that part of it is null",
@@ -209,8 +319,8 @@ pub(super) async fn download(caller: &Caller, it: &Arguments) -> Outcome<Respons
         .into_response())
 }
 
-pub(super) async fn download_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let is_key = match &it.text("part")?[..] {
+pub(super) async fn download_here(caller: &Caller, it: Download) -> Outcome<Option<String>> {
+    let is_key = match &it.part[..] {
         "key" => true,
         "value" => false,
         other => {
@@ -219,10 +329,10 @@ pub(super) async fn download_here(caller: &Caller, it: &Arguments) -> Outcome {
             )));
         }
     };
-    let (offset, mut found) = (it.number("offset", i64::MAX, None)?, None);
+    let (offset, mut found) = (it.offset, None);
     let call = FetchBatches {
-        topic: &it.text("topic")?,
-        partition: it.int("partition", None)?,
+        topic: &it.topic,
+        partition: it.partition,
         offset,
         bytes_max: 1,
     };
@@ -233,7 +343,7 @@ pub(super) async fn download_here(caller: &Caller, it: &Arguments) -> Outcome {
         }
     })
     .map_err(|why| unreadable(offset, &why))?;
-    Ok(found.into())
+    Ok(found)
 }
 
 pub(super) async fn produce(caller: &Caller, it: &Arguments) -> Outcome {
@@ -246,13 +356,13 @@ pub(super) async fn produce(caller: &Caller, it: &Arguments) -> Outcome {
         .unwrap_or(0);
     let mut placed = it.0.clone();
     placed["partition"] = it.int("partition", Some(by_key.into()))?.into();
-    at_leader(caller, "produce", &Arguments(placed)).await
+    let produced = at_leader(caller, Produce::placed, &Arguments(placed)).await?;
+    Ok(json!(produced))
 }
 
-pub(super) async fn produce_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let (key, value): (Option<String>, Option<String>) = (it.get("key")?, it.get("value")?);
-    let headers: Vec<(String, String)> = it.or_default("headers")?;
-    let (mut batch, partition) = (RecordBatchBuilder::new(), it.int("partition", None)?);
+pub(super) async fn produce_here(caller: &Caller, it: Produce) -> Outcome<Produced> {
+    let (key, value, headers) = (it.key, it.value, it.headers);
+    let (mut batch, partition) = (RecordBatchBuilder::new(), it.partition);
     batch.append(
         wall_ms(),
         key.as_deref().map(str::as_bytes),
@@ -261,10 +371,10 @@ pub(super) async fn produce_here(caller: &Caller, it: &Arguments) -> Outcome {
     );
     let offset = caller
         .call(&ProduceBatch {
-            topic: &it.text("topic")?,
+            topic: &it.topic,
             partition,
             batch: &batch.finish(),
         })
         .await?;
-    Ok(json!({"partition": partition, "offset": offset}))
+    Ok(Produced { partition, offset })
 }

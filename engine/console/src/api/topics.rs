@@ -7,9 +7,10 @@ use highwater_client::calls::{
     AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, CreatePartitions, CreateTopic,
     DeleteTopic, DescribeConfigs,
 };
-use highwater_ops::figures::TopicFigures;
+use highwater_ops::figures::{PartitionFigures, TopicFigures};
 use highwater_ops::inspection::{Found, Inspect, Placement};
 use highwater_ops::{Answer, Question, collect};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::listing;
@@ -23,6 +24,19 @@ const TOPICS_PER_QUESTION: usize = 10;
 
 type Settings = BTreeMap<String, Option<String>>;
 
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetShares {
+    topics: Vec<String>,
+}
+pub(crate) type Shares = BTreeMap<String, TopicFigures>;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetReplicas {
+    /// A topic, a first index and a count.
+    pub ranges: Vec<(String, u32, usize)>,
+}
+pub(crate) type Replicas = BTreeMap<String, BTreeMap<u32, PartitionFigures>>;
+
 pub(super) async fn list(caller: &Caller, it: &Arguments) -> Outcome {
     let (layout, matches) = (caller.layout().await?, it.search()?);
     let is_internal = |name: &str| name.starts_with("__");
@@ -33,17 +47,17 @@ pub(super) async fn list(caller: &Caller, it: &Arguments) -> Outcome {
             .filter(move |it| is_internal(it.0) == last)
     });
     let (page, total) = it.page(ordered.filter(|it| matches(it.0) && caller.sees_topic(it.0)))?;
-    let names = json!({"topics": Vec::from_iter(page.iter().map(|it| it.0))});
-    let shares = caller.on_all("shares", &|_| names.clone()).await?;
+    let names = || page.iter().map(|it| it.0.clone()).collect();
+    let shares = caller.on_all(&|_| GetShares { topics: names() }).await?;
     let listed = page
         .iter()
         .map(|(name, partitions)| row(name, partitions, &shares));
     Ok(listing(listed.collect(), total, &shares.warnings))
 }
 
-pub(super) async fn shares_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let mut sums = BTreeMap::<String, TopicFigures>::new();
-    for names in it.get::<Vec<String>>("topics")?.chunks(TOPICS_PER_QUESTION) {
+pub(super) async fn shares_here(caller: &Caller, it: GetShares) -> Outcome<Shares> {
+    let mut sums = Shares::new();
+    for names in it.topics.chunks(TOPICS_PER_QUESTION) {
         for core in caller.console.cores()? {
             let Found::Shares(shares) = caller
                 .console
@@ -59,7 +73,7 @@ pub(super) async fn shares_here(caller: &Caller, it: &Arguments) -> Outcome {
             }
         }
     }
-    Ok(json!(sums))
+    Ok(sums)
 }
 
 pub(super) async fn partitions(caller: &Caller, it: &Arguments) -> Outcome {
@@ -68,41 +82,38 @@ pub(super) async fn partitions(caller: &Caller, it: &Arguments) -> Outcome {
         it.page(partitions.iter().enumerate())?,
         it.int("skip", Some(0))?,
     );
-    let found = caller
-        .on_all(
-            "replicas",
-            &|_| json!({"ranges": [[topic, skip, ROWS_MAX]]}),
-        )
-        .await?;
+    let ranges = || vec![(topic.clone(), skip as u32, ROWS_MAX)];
+    let found = caller.on_all(&|_| GetReplicas { ranges: ranges() }).await?;
     let listed = page.into_iter().map(|(index, placement)| {
         let mut row = json!(**placement);
         row["partition"] = index.into();
-        row["log"] = found.of(placement.leader)[&topic][index.to_string()].clone();
+        let led = found.of(placement.leader).and_then(|it| it.get(&topic));
+        row["log"] = json!(led.and_then(|it| it.get(&(index as u32))));
         row
     });
     Ok(listing(listed.collect(), total, &found.warnings))
 }
 
-/// This node's replicas by topic and index. A range is a topic, a first index and a count.
-pub(super) async fn replicas_here(caller: &Caller, it: &Arguments) -> Outcome {
-    let mut found = json!({});
-    for (topic, from, count) in it.get::<Vec<(String, u32, i64)>>("ranges")? {
+/// This node's replicas by topic and index.
+pub(super) async fn replicas_here(caller: &Caller, it: GetReplicas) -> Outcome<Replicas> {
+    let mut found = Replicas::new();
+    for (topic, from, count) in it.ranges {
         for core in caller.console.cores()? {
             let question = Question::Partitions {
                 topic: topic.clone(),
                 from,
-                partitions_max: ROWS_MAX.min(count as usize),
+                partitions_max: ROWS_MAX.min(count),
             };
             let Answer::Partitions { partitions, .. } =
                 collect::query(&caller.view, core, question).await?
             else {
                 unreachable!("{MATCHING}")
             };
-            for replica in partitions
-                .iter()
-                .filter(|it| i64::from(it.partition - from) < count)
-            {
-                found[&topic][replica.partition.to_string()] = json!(replica);
+            for replica in partitions {
+                if count > (replica.partition - from) as usize {
+                    let replicas = found.entry(topic.clone()).or_default();
+                    replicas.insert(replica.partition, replica);
+                }
             }
         }
     }
@@ -177,15 +188,18 @@ pub(super) async fn configure(caller: &Caller, it: &Arguments) -> Outcome {
     Ok(json!({}))
 }
 
-fn row(name: &str, partitions: &[Rc<Placement>], shares: &Gathered) -> Value {
+fn row(name: &str, partitions: &[Rc<Placement>], shares: &Gathered<Shares>) -> Value {
     let count = |is_counted: &dyn Fn(&Placement) -> bool| {
         partitions.iter().filter(|it| is_counted(it)).count()
     };
     let nodes = BTreeSet::from_iter(partitions.iter().flat_map(|it| it.replicas.iter().copied()));
-    let nodes = nodes.into_iter().map(|node| json!({
-        "node": node, "leaders": count(&|it| it.leader == Some(node)),
-        "replicas": count(&|it| it.replicas.contains(&node)), "share": shares.of(Some(node))[name],
-    }));
+    let nodes = nodes.into_iter().map(|node| {
+        json!({
+            "node": node, "leaders": count(&|it| it.leader == Some(node)),
+            "replicas": count(&|it| it.replicas.contains(&node)),
+            "share": shares.of(Some(node)).and_then(|it| it.get(name)),
+        })
+    });
     let factor = partitions
         .iter()
         .map(|it| it.moving.as_ref().map_or(&it.replicas, |it| &it.1).len())

@@ -1,27 +1,37 @@
 //! The open transactions of all coordinators.
 
 use highwater_client::calls::{DescribeTransaction, ListTransactions};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::listing;
 use crate::arguments::Arguments;
-use crate::caller::{Caller, rows};
+use crate::caller::Caller;
 use crate::failure::Outcome;
 use crate::wall_ms;
 
 /// Each takes a request to describe.
 const PER_NODE_MAX: usize = 1000;
 
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetOpen;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Open {
+    id: String,
+    state: String,
+    producer_id: i64,
+    timeout_ms: i32,
+    age_ms: Option<i64>,
+    partitions: Vec<(String, i32)>,
+}
+
 pub(super) async fn list(caller: &Caller, it: &Arguments) -> Outcome {
-    let found = caller.on_all("transactions", &|_| Value::Null).await?;
-    let mut all = Vec::from_iter(found.rows().map(|it| it.1));
-    all.sort_unstable_by_key(|it| std::cmp::Reverse(it["age_ms"].as_i64()));
-    let ((page, total), mut warnings) = (it.page(all.into_iter().cloned())?, found.warnings);
-    for (node, _) in found
-        .results
-        .iter()
-        .filter(|it| rows(&it.1).len() >= PER_NODE_MAX)
-    {
+    let found = caller.on_all(&|_| GetOpen).await?;
+    let mut all = Vec::from_iter(found.results.values().flatten());
+    all.sort_unstable_by_key(|it| std::cmp::Reverse(it.age_ms));
+    let ((page, total), mut warnings) = (it.page(all.iter().map(|it| json!(it)))?, found.warnings);
+    for (node, _) in found.results.iter().filter(|it| it.1.len() >= PER_NODE_MAX) {
         warnings.push(format!(
             "Node {node} lists only {PER_NODE_MAX}; `highwater transaction list` shows all."
         ));
@@ -29,7 +39,7 @@ pub(super) async fn list(caller: &Caller, it: &Arguments) -> Outcome {
     Ok(listing(page, total, &warnings))
 }
 
-pub(super) async fn list_here(caller: &Caller) -> Outcome {
+pub(super) async fn list_here(caller: &Caller, _: GetOpen) -> Outcome<Vec<Open>> {
     let (open, mut found) = (
         ListTransactions {
             states: ["Ongoing", "PrepareCommit", "PrepareAbort"]
@@ -45,14 +55,17 @@ pub(super) async fn list_here(caller: &Caller) -> Outcome {
             })
             .await?;
         // It may have ended meanwhile.
-        found.extend(open.states.contains(&it.state).then(|| json!({
-            "id": listed.id, "state": it.state, "producer_id": listed.producer_id,
-            "timeout_ms": it.timeout_ms, "age_ms": it.started_ms.map(|ms| (wall_ms() - ms).max(0)),
-            "partitions": super::visible(caller, &it.partitions),
-        })));
+        found.extend(open.states.contains(&it.state).then(|| Open {
+            id: listed.id,
+            state: it.state,
+            producer_id: listed.producer_id,
+            timeout_ms: it.timeout_ms,
+            age_ms: it.started_ms.map(|ms| (wall_ms() - ms).max(0)),
+            partitions: super::visible(caller, &it.partitions),
+        }));
         if found.len() == PER_NODE_MAX {
             break;
         }
     }
-    Ok(found.into())
+    Ok(found)
 }

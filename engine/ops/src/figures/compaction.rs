@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 /// One replica of a compacted partition. Only the leader knows of passes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct CompactionFigures {
     /// Records below this offset are compacted; `None` before the first pass.
     pub compacted_below: Option<i64>,
@@ -23,7 +23,7 @@ pub struct CompactionFigures {
 }
 
 /// The replicas of a compacted topic on one core or node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
 pub struct TopicCompaction {
     pub dirty_bytes: u64,
     /// Of the partition that was compacted last; 0 if none was.

@@ -13,7 +13,7 @@ pub struct TransactionFigures {
 }
 
 /// Of a topic's replicas on this node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TopicTransactions {
     pub open: u64,
     pub oldest_open_ms: u64,
