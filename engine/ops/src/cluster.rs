@@ -1,14 +1,12 @@
-//! What a node tells of its cluster: metrics, and words for `/health` and `/ready`.
+//! What a node tells of its cluster: words for `/health` and `/ready`.
 //!
 //! A node alone is a cluster of one to whoever reads its metrics, and has no words for it.
 
 use serde::Serialize;
 
-use crate::catalog::{self as metric, Metric};
-use crate::figures::{ClusterFigures, CoreFigures, DamageFigures, ReplicaFigures};
+use crate::figures::{ClusterFigures, CoreFigures, ReplicaFigures};
 use crate::node::NotReady;
 use crate::refusals::Refusal;
-use crate::text::Exposition;
 
 pub(crate) const NOT_JOINED: &str = "the node has not joined its cluster yet: it joins when a majority of \
      the nodes is connected and it has caught up; start the nodes that are down";
@@ -131,71 +129,10 @@ pub fn lacks(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<Lack> {
         .collect()
 }
 
-type ReplicaValue = fn(&ReplicaFigures) -> u64;
-
-/// The metrics of a node with this id.
-pub(crate) fn expose(
-    node_id: i32,
-    cores: &[CoreFigures],
-    damage: &[DamageFigures],
-    text: &mut Exposition,
-) {
-    let alone = ClusterFigures {
-        joined: true,
-        coordinator: Some(node_id),
-        ..ClusterFigures::default()
-    };
-    let cluster = known(cores).unwrap_or(&alone);
-    let is_coordinator = cluster.coordinator == Some(node_id);
-    for (family, holds) in [
-        (metric::CLUSTER_JOINED, cluster.joined),
-        (metric::ACTIVE_CONTROLLER, is_coordinator),
-        (metric::CONTROLLER_KNOWN, cluster.coordinator.is_some()),
-    ] {
-        text.single(family, f64::from(u8::from(holds)));
-    }
-    text.single(metric::NODES_UNREACHABLE, cluster.unreachable.len() as f64);
-    for (family, value) in [
-        (metric::CLUSTER_VERSION, cluster.version.into()),
-        (metric::CLUSTER_VERSION_KNOWN, cluster.version_known.into()),
-        (
-            metric::SETTINGS_DIFFERING,
-            cluster.differing_settings.len() as u64,
-        ),
-        (metric::NODE_UNFIT, cluster.ailment.is_some().into()),
-        (metric::BALANCER_MOVES, cluster.automatic_moves),
-        (metric::REFILLS, cluster.refills_left),
-        (metric::DEADLOCKED, cluster.deadlocked),
-        (metric::ELECTIONS_IN_DOUBT, cluster.elections_in_doubt),
-        (metric::GOSSIP_SUSPECTED, cluster.suspected),
-        (metric::GOSSIP_STALLED_CORES, cluster.stalled_cores),
-        (metric::GOSSIP_METADATA_LAG, cluster.metadata_lag_records),
-    ] {
-        text.single(family, value as f64);
-    }
-    let without_leader: u64 = damage.iter().map(|it| it.replicas.without_leader).sum();
-    text.single(metric::WITHOUT_LEADER, without_leader as f64);
-    let families: [(Metric, ReplicaValue); 3] = [
-        (metric::LED, |replicas| replicas.led),
-        (metric::UNDER_REPLICATED, |replicas| {
-            replicas.under_replicated
-        }),
-        (metric::UNDER_MIN_ISR, |replicas| replicas.under_min_isr),
-    ];
-    for (family, value) in families {
-        text.family(family);
-        for (core, damage) in damage.iter().enumerate() {
-            text.sample(
-                &[("core", &core.to_string())],
-                value(&damage.replicas) as f64,
-            );
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::figures::DamageFigures;
 
     fn cores(cluster: ClusterFigures) -> [CoreFigures; 2] {
         let first = CoreFigures {
@@ -210,9 +147,20 @@ mod tests {
             replicas,
             ..DamageFigures::default()
         };
-        let mut text = Exposition::default();
-        expose(1, cores, &[damage, DamageFigures::default()], &mut text);
-        text.finish()
+        crate::metrics::expose(&crate::metrics::Snapshot {
+            node: &crate::node::NodeFacts {
+                node_id: 1,
+                ..Default::default()
+            },
+            is_ready: true,
+            certificates: &[],
+            process: Default::default(),
+            cores,
+            topics: &Default::default(),
+            groups: &Default::default(),
+            damage: &[damage, DamageFigures::default()],
+            quarantine: &[],
+        })
     }
 
     fn assert_lines(text: &str, lines: &[&str]) {

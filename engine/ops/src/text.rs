@@ -36,12 +36,6 @@ impl Exposition {
         self.line("", labels, None, value);
     }
 
-    /// A family with one sample and no labels.
-    pub fn single(&mut self, metric: Metric, value: f64) {
-        self.family(metric);
-        self.sample(&[], value);
-    }
-
     /// A histogram of the family begun last.
     pub fn distribution(&mut self, labels: Labels<'_>, times: &Distribution) {
         let mut cumulative = 0;
@@ -97,12 +91,18 @@ fn escape(text: &mut String, value: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog;
+    use crate::catalog::ALL;
+
+    fn metric(name: &str) -> Metric {
+        *ALL.iter()
+            .find(|it| it.name == name)
+            .expect("it is declared")
+    }
 
     #[test]
     fn label_values_are_escaped() {
         let mut text = Exposition::default();
-        text.family(catalog::CLIENTS);
+        text.family(metric("highwater_client_connections"));
         text.sample(&[("software", "a\"b\\c\nd"), ("version", "1")], 3.0);
         let text = text.finish();
         let last = text.lines().last().expect("a sample");
@@ -118,7 +118,7 @@ mod tests {
         times.add(60_000_000_000, 2);
         times.sum_ns = 1_500_000_000;
         let mut text = Exposition::default();
-        text.family(catalog::TURN);
+        text.family(metric("highwater_turn_seconds"));
         text.distribution(&[("core", "0")], &times);
         let text = text.finish();
         for line in [
