@@ -14,18 +14,10 @@ use crate::apis::Api;
 use crate::handlers::denial::is_denied;
 use crate::handlers::handler_of;
 use crate::message::Message;
+use crate::request::Admission;
 use crate::request::{Arrived, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
-
-/// What becomes of a frame that may run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
-    /// Its request has begun.
-    Begun,
-    /// It has to come again when the connection is resumed.
-    NotYet,
-}
 
 /// Some APIs need a cluster version.
 pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
@@ -44,13 +36,14 @@ impl Shard {
         out: &mut Outbox<Message>,
     ) -> Result<Admission, CloseReason> {
         let bytes = frame.bytes();
-        let core = &mut self.core;
+        let (core, quotas) = (&mut self.core, &mut self.policies.quotas);
         const ANNOUNCED: &str = "a frame comes on a connection that was announced";
         let (parsed, has_quotas) = (parse_header(core, bytes), core.has_quotas());
         let mut connection = core.connections.get_mut(id).expect(ANNOUNCED);
         connection.caller.is_deferred = false;
         if now.reached(connection.caller.valid_until_ns) {
-            if let Some(admission) = core.admit_stranger(now, id, bytes, out)? {
+            let mut login = self.owners.logins.with(core, out);
+            if let Some(admission) = login.admit_stranger(now, id, bytes)? {
                 return Ok(admission);
             }
             connection = core.connections.get_mut(id).expect(ANNOUNCED);
@@ -62,7 +55,7 @@ impl Shard {
         }
         if has_quotas {
             let client_id = header.client_id.unwrap_or_default();
-            if !core.admit_within_quota(now, id, (api_key, bytes.len()), client_id) {
+            if !quotas.admit_within_quota(core, now, id, (api_key, bytes.len()), client_id) {
                 return Ok(Admission::NotYet);
             }
             connection = core.connections.get_mut(id).expect(ANNOUNCED);
@@ -76,7 +69,7 @@ impl Shard {
         let sequence = connection.open_slot(api.changes);
         // Clients with one connection for everything would wait behind their own long poll.
         if api_key != ApiKey::Fetch {
-            self.fetches.complete_all_early(core, now, id, out);
+            self.fetches.complete_all_early(core, quotas, now, id, out);
         }
         let request = Request {
             connection: id,
@@ -85,7 +78,7 @@ impl Shard {
             version: header.api_version,
             correlation_id: header.correlation_id,
         };
-        if is_denied(core, &request, out) {
+        if is_denied(core, api, &request, out) {
             return Ok(Admission::Begun);
         }
         let arrived = Arrived {

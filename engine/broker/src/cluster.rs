@@ -11,17 +11,19 @@ mod votes;
 
 use std::collections::BTreeSet;
 
+use highwater_base::PartitionIndex;
+use highwater_base::TopicId;
 use highwater_base::disk::DiskError;
 use highwater_consensus::QuorumState;
 use highwater_membership::MemberState;
 use highwater_port::{ConnectionId, Frame, FrameVerdict};
 use highwater_security::authorizer::Mode;
 use highwater_store::LogId;
+use highwater_store::segment::partition_directory;
 
 use self::copying::{COPY_TICKET, Copying};
 use self::start::ClusterStart;
 use self::votes::VoteWriter;
-use crate::boot::rebuild::marker_path;
 use crate::shard::context::Context;
 use crate::shard::shutdown::Stop;
 
@@ -161,4 +163,9 @@ impl Member {
             MemberState::Joining => {}
         }
     }
+}
+
+/// The file that asks the next startup to rebuild a replica. It moves away with the directory.
+pub(crate) fn marker_path(topic: &str, id: TopicId, partition: PartitionIndex) -> String {
+    format!("{}/rebuild", partition_directory(topic, id, partition))
 }

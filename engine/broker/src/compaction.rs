@@ -17,9 +17,11 @@ use highwater_replication::{Effect, Replicator};
 use highwater_store::generation::DraftSpace;
 use highwater_store::{LogId, Store};
 
+use crate::log_facts::Leadership;
+use crate::log_facts::LogFacts;
 use crate::log_map::LogMap;
 use crate::message::Message;
-use crate::shard::core::{Core, Leadership, LogFacts};
+use crate::shard::core::Core;
 use crate::shard::shutdown::Stop;
 
 /// Passes leave this share of the volume to producers, but no more than these bytes.

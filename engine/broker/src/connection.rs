@@ -14,11 +14,11 @@ use highwater_base::limits::CONNECTION_ANSWER_BYTES_MAX;
 use highwater_ops::figures::ClientSoftware;
 use highwater_port::{ConnectionInfo, SendPiece};
 
-use crate::fetch::nearest::PlacedConsumer;
+use crate::caller::Caller;
+use crate::fetch::consumer::PlacedConsumer;
 use crate::fetch::session::FetchSession;
 use crate::produce::rejections::Rejections;
 use crate::request_order::{RequestOrder, State};
-use crate::security::Caller;
 use crate::slab::Key;
 
 /// Requests looked at before a connection may be steered.

@@ -31,8 +31,9 @@ use self::pending_writes::PendingWrites;
 use self::requests::Mail;
 use crate::connection::Connection;
 use crate::gather::Gathers;
+use crate::log_facts::Tenant;
 use crate::message::{Message, ReplyTo};
-use crate::shard::core::{Core, Tenant};
+use crate::shard::core::Core;
 use crate::slab::{Key, Slab};
 use crate::transactions::calls::Caller;
 

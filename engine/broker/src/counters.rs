@@ -6,20 +6,18 @@ use crate::memory_budget::MemoryBudget;
 use crate::message::{CoreCounters, Message};
 use crate::shard::core::Core;
 
-impl Core {
-    pub(crate) fn counters_with(&self, counted: &CoreCounts) -> CoreCounters {
-        let (bounds, clients) = (counted.bounds, counted.clients);
-        CoreCounters {
-            allocations: counted.allocations,
-            cold_reads: bounds.cold_reads,
-            file_send_waits: bounds.file_send_waits,
-            connections_refused: clients.connections_refused,
-            send_queue_full: clients.send_queue_full,
-            receive_waits: clients.receive_waits,
-            frames_late: clients.frames_late,
-            connections: self.connections.len() as u64,
-            ..self.counters
-        }
+pub(crate) fn counters_with(core: &Core, counted: &CoreCounts) -> CoreCounters {
+    let (bounds, clients) = (counted.bounds, counted.clients);
+    CoreCounters {
+        allocations: counted.allocations,
+        cold_reads: bounds.cold_reads,
+        file_send_waits: bounds.file_send_waits,
+        connections_refused: clients.connections_refused,
+        send_queue_full: clients.send_queue_full,
+        receive_waits: clients.receive_waits,
+        frames_late: clients.frames_late,
+        connections: core.connections.len() as u64,
+        ..core.counters
     }
 }
 

@@ -1,12 +1,17 @@
 //! What every shard knows of its node, and how clients see it: as one broker, or a broker a core.
 
-use crate::security::NodeSecurity;
-
 use std::sync::Arc;
 
 use highwater_base::{ClusterId, CoreId};
+use highwater_meta::config::listeners::PLAINTEXT;
 use highwater_meta::config::{Advertise, NodeConfig};
 use highwater_port::VolumeGauge;
+use highwater_security::Secret;
+use highwater_security::audit::AuditLog;
+use highwater_security::principal_rules::PrincipalRules;
+use highwater_security::sasl::Mechanism;
+use highwater_security::token::TokenVerifier;
+use highwater_security::users::User;
 
 /// What every shard of a node knows of the node.
 #[derive(Clone, Debug)]
@@ -75,5 +80,46 @@ impl NodeIdentity {
     #[must_use]
     pub fn controller_id(&self) -> i32 {
         self.broker_of(CoreId(0))
+    }
+}
+
+/// One listener for clients.
+#[derive(Clone, Debug)]
+pub struct Listener {
+    pub name: String,
+    /// Empty without SASL.
+    pub mechanisms: Vec<Mechanism>,
+    /// `None` for the first listener, whose address is the node's.
+    pub advertised: Option<(String, u16)>,
+}
+
+/// What a node has loaded at its start. The default is one open listener.
+#[derive(Clone, Debug)]
+pub struct NodeSecurity {
+    /// In the order of `ConnectionInfo::listener`.
+    pub listeners: Vec<Listener>,
+    /// Nonces derive from it.
+    pub secret: Secret,
+    pub principal_rules: PrincipalRules,
+    pub tokens: Arc<TokenVerifier>,
+    pub first_user: Option<User>,
+    pub audit: Option<Arc<dyn AuditLog>>,
+}
+
+impl Default for NodeSecurity {
+    fn default() -> NodeSecurity {
+        let listener = Listener {
+            name: PLAINTEXT.into(),
+            mechanisms: Vec::new(),
+            advertised: None,
+        };
+        NodeSecurity {
+            listeners: vec![listener],
+            secret: Secret::default(),
+            principal_rules: PrincipalRules::default(),
+            tokens: Arc::default(),
+            first_user: None,
+            audit: None,
+        }
     }
 }

@@ -7,6 +7,7 @@ use highwater_base::transaction::{Isolation, Marker};
 use highwater_base::{
     BatchHeader, CoreId, ErrorCode, NodeId, Offset, SharedSlice, Timestamp, TopicId,
 };
+use highwater_meta::MetadataRecord;
 use highwater_meta::{Change, ChangeOutcome};
 use highwater_ops::figures::compaction::CompactionFigures;
 use highwater_store::{DescribedProducer, Hole};
@@ -17,7 +18,6 @@ use highwater_wire::produce_response::RecordError;
 use crate::connection::Travelling;
 use crate::coordinator::requests::Mail;
 use crate::fetch::mail::FetchMail;
-use crate::metadata::CommittedBatch;
 
 /// One message. Tickets are the sender's keys and come back with the answer.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ pub enum Message {
     /// From this same core: batches wait to be decompressed, so it takes another turn.
     Unpack,
     /// From this same core, through another thread: the verdict on a password or a token.
-    Verified(Box<crate::security::login::Verified>),
+    Verified(Box<crate::caller::Verified>),
     /// What the sender has charged to quotas: buckets and nanoseconds.
     Charges(Arc<[(u64, u64)]>),
     /// From the operations thread: a question, with the way back.
@@ -97,6 +97,16 @@ impl From<highwater_replication::Mail> for Message {
     fn from(mail: highwater_replication::Mail) -> Message {
         Message::Replicator(mail)
     }
+}
+
+/// A batch of the metadata log that is committed, and durable on this node.
+#[derive(Clone, Debug)]
+pub struct CommittedBatch {
+    /// The offset of the first record.
+    pub first: u64,
+    pub records: Arc<Vec<MetadataRecord>>,
+    /// When core 0 read it; the same on all cores.
+    pub decided_ms: Timestamp,
 }
 
 /// Where the reply to one query belongs: a place in a gather of a core.

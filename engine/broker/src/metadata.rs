@@ -21,7 +21,6 @@ pub mod snapshots;
 mod tests;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use highwater_base::{Offset, Timestamp};
 use highwater_meta::image::Effect;
@@ -30,18 +29,12 @@ use highwater_store::LogId;
 
 use self::changes::Changes;
 use self::controller::NodeMetadata;
+use crate::cluster::discovery::follow_nodes;
+use crate::message::CommittedBatch;
 use crate::message::Message;
+use crate::replicas::throttles::limit_replication;
+use crate::security::login::Logins;
 use crate::shard::context::Context;
-
-/// A batch of the metadata log that is committed, and durable on this node.
-#[derive(Clone, Debug)]
-pub struct CommittedBatch {
-    /// The offset of the first record.
-    pub first: u64,
-    pub records: Arc<Vec<MetadataRecord>>,
-    /// When core 0 read it; the same on all cores.
-    pub decided_ms: Timestamp,
-}
 
 /// What one record has changed in the image.
 #[derive(Debug)]
@@ -113,7 +106,7 @@ impl Metadata {
     }
 
     /// Does one step: reads committed batches, applies one record to the image, or completes a batch.
-    pub fn apply_next(&mut self, cx: &mut Context<'_>) -> Option<Applied> {
+    pub fn apply_next(&mut self, cx: &mut Context<'_>, logins: &mut Logins) -> Option<Applied> {
         let Some(batch) = self.unapplied.front() else {
             let batches = self.node().log.read(cx);
             self.unapplied.extend(batches);
@@ -138,11 +131,12 @@ impl Metadata {
                 .out
                 .mail(METADATA_LEADER, Message::MetadataApplied { upto }),
         }
-        cx.core.limit_replication();
+        limit_replication(cx.core);
         cx.core.redirect_calls();
-        cx.core.follow_security(cx.out);
+        logins.with(cx.core, cx.out).follow_metadata();
+        cx.policies.quotas.follow_metadata(cx.core, cx.out);
         cx.groups.follow_acls(cx.core);
-        cx.core.follow_nodes(cx.now);
+        follow_nodes(cx.core, cx.now);
         self.changes.publish_settings(cx);
         None
     }

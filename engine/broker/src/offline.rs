@@ -15,31 +15,29 @@ use highwater_port::Outbox;
 use crate::message::Message;
 use crate::shard::core::Core;
 
-impl Core {
-    /// Sends every core the list of what this one could not recover.
-    pub(crate) fn announce_offline(&mut self, out: &mut Outbox<Message>) {
-        let entries = self.image.topics_by_name();
-        let entries = entries.filter_map(|topic| self.table.by_id(topic.id));
-        let offline: Vec<(TopicId, u32)> = entries
-            .flat_map(|entry| entry.local_offline().map(|(at, _)| (entry.id, at)))
-            .collect();
-        if offline.is_empty() {
-            return;
-        }
-        self.offline.learn(&offline);
-        if let Some(replicator) = &mut self.replicator {
-            replicator.set_offline(
-                offline
-                    .iter()
-                    .map(|it| (it.0, PartitionIndex(it.1 as i32)))
-                    .collect(),
-            );
-        }
-        let offline = Arc::new(offline);
-        for core in 0..self.cores as u16 {
-            if core != self.id.0 {
-                out.mail(CoreId(core), Message::Offline(Arc::clone(&offline)));
-            }
+/// Sends every core the list of what this one could not recover.
+pub(crate) fn announce_offline(core: &mut Core, out: &mut Outbox<Message>) {
+    let entries = core.image.topics_by_name();
+    let entries = entries.filter_map(|topic| core.table.by_id(topic.id));
+    let offline: Vec<(TopicId, u32)> = entries
+        .flat_map(|entry| entry.local_offline().map(|(at, _)| (entry.id, at)))
+        .collect();
+    if offline.is_empty() {
+        return;
+    }
+    core.offline.learn(&offline);
+    if let Some(replicator) = &mut core.replicator {
+        replicator.set_offline(
+            offline
+                .iter()
+                .map(|it| (it.0, PartitionIndex(it.1 as i32)))
+                .collect(),
+        );
+    }
+    let offline = Arc::new(offline);
+    for to in 0..core.cores as u16 {
+        if to != core.id.0 {
+            out.mail(CoreId(to), Message::Offline(Arc::clone(&offline)));
         }
     }
 }

@@ -26,9 +26,14 @@ use highwater_store::LogId;
 
 use crate::connection::Connection;
 use crate::message::Message;
+use crate::ops::cluster::cluster_figures;
+use crate::ops::damage::damage_figures;
+use crate::ops::damage::offline_partition;
 use crate::partition_table::Owner;
+use crate::scrubbing::scrub_figures;
 use crate::shard::Shard;
 use crate::shard::shutdown::Stop;
+use crate::transactions::transaction_figures;
 
 /// Kinds of client software a core reports by name.
 const SOFTWARE_MAX: usize = 64;
@@ -123,7 +128,8 @@ impl Shard {
                 from,
                 partitions_max,
                 listed_max,
-            } => self.core.damage_figures(
+            } => damage_figures(
+                &self.core,
                 self.owners.metadata.log_id(),
                 from,
                 *partitions_max,
@@ -180,7 +186,7 @@ impl Shard {
                 mode: self.core.image.security.mode.name(),
                 conflict: self.core.image.mode_conflict(),
             },
-            security: *self.core.security.counts.borrow(),
+            security: *self.core.audit.counts.borrow(),
             requests: self.core.meters.requests(),
             connections: self.core.connections.len() as u64,
             closed: closed_connections(&gauges.counted),
@@ -222,9 +228,9 @@ impl Shard {
             cold_reads: gauges.counted.bounds.cold_reads,
             compaction: self.core.cleaner_figures(),
             transactions: self.transactions.figures(),
-            scrub: self.core.scrub_figures(repaired.unwrap_or_default()),
+            scrub: scrub_figures(&self.core, repaired.unwrap_or_default()),
             groups: self.groups.coordinator_figures(),
-            cluster: self.core.cluster_figures(),
+            cluster: cluster_figures(&self.core),
         }
     }
 
@@ -289,7 +295,7 @@ impl Shard {
                 records_out: meter.records_out,
                 bytes_out: meter.bytes_out,
                 compaction: self.core.compaction_figures(log).map(Into::into),
-                transactions: self.core.transaction_figures(now, log),
+                transactions: transaction_figures(&self.core, now, log),
             });
         }
         figures
@@ -309,7 +315,7 @@ impl Shard {
         let partitions = first
             .map(|(partition, log)| match log {
                 Ok(log) => self.partition(partition, log),
-                Err(reason) => self.core.offline_partition(partition, reason),
+                Err(reason) => offline_partition(&self.core, partition, reason),
             })
             .collect();
         Answer::Partitions { partitions, next }

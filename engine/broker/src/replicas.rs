@@ -6,7 +6,7 @@
 pub(crate) mod leadership;
 mod reassignment;
 pub(crate) mod reports;
-mod throttles;
+pub(crate) mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +18,13 @@ use highwater_meta::image::Effect;
 use highwater_store::segment::partition_directory;
 use highwater_store::{LogId, PartitionKey, PartitionSpec, Quorum, Store};
 
+use crate::log_facts::Tenant;
 use crate::metadata::Applied;
 use crate::partition_table::{Owner, PartitionTable};
 use crate::quarantine::{DeleteRetention, Entry, Note, Reason, Removals};
+use crate::scrubbing::request_scrub;
 use crate::shard::context::Context;
-use crate::shard::core::{INITIAL_EPOCH, Tenant};
+use crate::shard::core::INITIAL_EPOCH;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -82,7 +84,7 @@ impl Replicas {
         if applied.changes_settings {
             topics(cx).iter().for_each(|topic| reconfigure(cx, topic));
             apply_expirations(cx);
-            cx.core.request_scrub();
+            request_scrub(cx.core);
         }
     }
 

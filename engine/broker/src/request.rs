@@ -85,3 +85,12 @@ impl HeldRequest {
         parse(self.request.version, &self.body).expect("the body decoded when the request came")
     }
 }
+
+/// What becomes of a frame that may run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// Its request has begun.
+    Begun,
+    /// It has to come again when the connection is resumed.
+    NotYet,
+}

@@ -26,28 +26,26 @@ pub(crate) fn begin(store: &mut Store, boot: &dyn BootDisk, config: &NodeConfig,
     store.request_scrub(image.scrub_requested_ms());
 }
 
-impl Core {
-    /// An operator may have requested a pass.
-    pub(crate) fn request_scrub(&mut self) {
-        self.store.request_scrub(self.image.scrub_requested_ms());
-    }
+/// An operator may have requested a pass.
+pub(crate) fn request_scrub(core: &mut Core) {
+    core.store.request_scrub(core.image.scrub_requested_ms());
+}
 
-    /// What the scrubber of this core has done, and what was repaired.
-    pub(crate) fn scrub_figures(&self, repaired: Repaired) -> ScrubFigures {
-        let progress = self.store.scrub_progress();
-        let compared = self.store.compared();
-        ScrubFigures {
-            bytes: progress.bytes,
-            holes: progress.holes,
-            passes: progress.passes,
-            logs: progress.logs,
-            logs_done: progress.logs_done,
-            last_pass_began_seconds: (progress.last_pass_began_ms / 1000).max(0) as u64,
-            repaired_batches: repaired.batches,
-            repaired_bytes: repaired.bytes,
-            digests_equal: compared.equal,
-            digests_different: compared.different,
-            digests_skipped: compared.skipped,
-        }
+/// What the scrubber of this core has done, and what was repaired.
+pub(crate) fn scrub_figures(core: &Core, repaired: Repaired) -> ScrubFigures {
+    let progress = core.store.scrub_progress();
+    let compared = core.store.compared();
+    ScrubFigures {
+        bytes: progress.bytes,
+        holes: progress.holes,
+        passes: progress.passes,
+        logs: progress.logs,
+        logs_done: progress.logs_done,
+        last_pass_began_seconds: (progress.last_pass_began_ms / 1000).max(0) as u64,
+        repaired_batches: repaired.batches,
+        repaired_bytes: repaired.bytes,
+        digests_equal: compared.equal,
+        digests_different: compared.different,
+        digests_skipped: compared.skipped,
     }
 }

@@ -14,11 +14,15 @@ use highwater_port::{
 use highwater_replication::{Effect, Replicator, Step};
 use highwater_wire::ApiKey;
 
-use crate::admission::Admission;
 use crate::cluster::discovery;
+use crate::cluster::discovery::follow_nodes;
 use crate::connection::Connection;
+use crate::counters::counters_with;
 use crate::message::Message;
+use crate::offline::announce_offline;
+use crate::request::Admission;
 use crate::security::freshness::excludes_connection;
+use crate::security::login::note_failed_handshake;
 use crate::shard::Shard;
 use crate::shard::shutdown::{Progress, Stop};
 use crate::transactions::{inquiries, serving};
@@ -28,16 +32,20 @@ impl Service for Shard {
 
     fn on_start(&mut self, now: Now, out: &mut Outbox<Message>) {
         self.core.store.take_attached(out.disk());
-        self.core.announce_offline(out);
-        self.core.follow_nodes(now);
-        self.core.follow_security(out);
+        announce_offline(&mut self.core, out);
+        follow_nodes(&mut self.core, now);
+        self.login(out).follow_metadata();
+        self.policies.quotas.follow_metadata(&mut self.core, out);
         let (owners, mut cx) = self.split(now, out);
         if let Some(node) = &mut owners.metadata.node {
             node.start(&mut cx);
         }
         owners.replicas.start(&mut cx);
         cx.groups.follow_acls(cx.core);
-        owners.metadata.changes.create_first_user(&mut cx);
+        owners
+            .metadata
+            .changes
+            .create_first_user(&mut cx, &mut owners.logins.nonces);
         self.drain(now, out);
     }
 
@@ -46,7 +54,7 @@ impl Service for Shard {
         now: Now,
         connection: ConnectionId,
         info: &ConnectionInfo,
-        _out: &mut Outbox<Message>,
+        out: &mut Outbox<Message>,
     ) {
         if let (ConnectionClass::Peer, Some(replicator)) = (info.class, &mut self.core.replicator) {
             self.owners.member.add(connection);
@@ -57,7 +65,9 @@ impl Service for Shard {
         let mut state = Connection::new(info.peer.ip());
         state.client.info = Some(*info);
         self.core.connections.insert(connection, state);
-        self.core.greet(now, connection, info);
+        self.login(out).greet(connection, info);
+        let quotas = &mut self.policies.quotas;
+        quotas.charge_address(&mut self.core, now, connection, info.peer.ip());
     }
 
     fn on_certificate(
@@ -66,11 +76,11 @@ impl Service for Shard {
         subject: &str,
         out: &mut Outbox<Message>,
     ) {
-        self.core.certify(connection, subject, out);
+        self.login(out).certify(connection, subject);
     }
 
     fn on_failed_handshake(&mut self, info: &ConnectionInfo, reason: &str) {
-        self.core.note_failed_handshake(info, reason);
+        note_failed_handshake(&self.core, info, reason);
     }
 
     fn on_connected(
@@ -100,7 +110,7 @@ impl Service for Shard {
         frame: &Frame<'_>,
         out: &mut Outbox<Message>,
     ) -> FrameVerdict {
-        self.core.input(now);
+        self.input(now);
         if self.owners.member.has(connection) {
             let (owners, mut cx) = self.split(now, out);
             let verdict = owners.member.receive(&mut cx, connection, frame);
@@ -132,8 +142,13 @@ impl Service for Shard {
             Err(reason) => return FrameVerdict::Close(reason),
         }
         if self.steering.consider(&mut self.core, connection) {
-            self.fetches
-                .complete_all_early(&mut self.core, now, connection, out);
+            self.fetches.complete_all_early(
+                &mut self.core,
+                &mut self.policies.quotas,
+                now,
+                connection,
+                out,
+            );
             return FrameVerdict::Pause;
         }
         if self.core.connections.pause_if_full(connection) {
@@ -144,7 +159,7 @@ impl Service for Shard {
     }
 
     fn on_datagram(&mut self, now: Now, from: SocketAddr, bytes: &[u8], out: &mut Outbox<Message>) {
-        self.core.input(now);
+        self.input(now);
         if let Some(message) = highwater_gossip::discovery::Message::decode(bytes) {
             let (owners, mut cx) = self.split(now, out);
             return discovery::receive(
@@ -209,7 +224,7 @@ impl Service for Shard {
         _reason: &CloseReason,
         out: &mut Outbox<Message>,
     ) {
-        self.core.input(now);
+        self.input(now);
         if self.owners.member.remove(connection) {
             self.replicate(now, out, |replicator, step| {
                 replicator.closed(step, connection)
@@ -242,7 +257,7 @@ impl Service for Shard {
         if let Message::Console(principal) = message {
             self.on_connection(now, connection, info, out);
             self.core.caller(connection).is_console = true;
-            return self.core.log_in(connection, principal, u64::MAX, out);
+            return self.login(out).log_in(connection, principal, u64::MAX);
         }
         let Message::Adopt(travelling) = message else {
             assert_eq!(
@@ -258,11 +273,11 @@ impl Service for Shard {
         }
         state.client.info = Some(*info);
         self.core.connections.insert(connection, state);
-        self.core.close_if_deleted(connection, out);
+        self.login(out).close_if_deleted(connection);
     }
 
     fn on_disk(&mut self, now: Now, completion: DiskCompletion, out: &mut Outbox<Message>) {
-        self.core.input(now);
+        self.input(now);
         let store = &mut self.core.store;
         store.complete(now, completion, out.disk(), &mut self.events);
         let barrier = &mut self.core.meters.barrier;
@@ -271,7 +286,7 @@ impl Service for Shard {
     }
 
     fn on_message(&mut self, now: Now, from: CoreId, message: Message, out: &mut Outbox<Message>) {
-        self.core.input(now);
+        self.input(now);
         self.dispatch_message(now, from, message, out);
         self.drain(now, out);
     }
@@ -283,7 +298,7 @@ impl Service for Shard {
         message: Message,
         out: &mut Outbox<Message>,
     ) {
-        self.core.input(now);
+        self.input(now);
         let Message::Ops(question) = message else {
             unreachable!("only questions come from outside, not {message:?}");
         };
@@ -291,15 +306,16 @@ impl Service for Shard {
     }
 
     fn on_bad_range(&mut self, now: Now, file: FileId, position: u64, out: &mut Outbox<Message>) {
-        self.core.input(now);
+        self.input(now);
         self.fetches.bad_range(&mut self.core, file, position, out);
     }
 
     fn on_timer(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.core.input(now);
+        self.input(now);
         self.core.store.tick(now, out.disk(), &mut self.events);
         self.drain(now, out);
-        self.fetches.expire(&mut self.core, now, out);
+        self.fetches
+            .expire(&mut self.core, &mut self.policies.quotas, now, out);
         self.produces.expire(&mut self.core, now, out);
         self.groups.tick(&mut self.core, now, out);
         self.transactions.tick(&mut self.core, now, out);
@@ -307,7 +323,8 @@ impl Service for Shard {
         self.core.unpacking.wake(now);
         self.core.tick_cleaner(now, out);
         self.core.connections.close_idle(now, out);
-        self.core.tick_security(now, out);
+        self.login(out).tick(now);
+        self.policies.quotas.tick(&mut self.core, now, out);
         if let Some(view) = &mut self.core.cluster {
             view.tick(now);
             self.replicate(now, out, |replicator, step| replicator.tick(step));
@@ -320,7 +337,10 @@ impl Service for Shard {
             node.tick(&mut cx);
         }
         owners.replicas.tick(&mut cx);
-        owners.metadata.changes.create_first_user(&mut cx);
+        owners
+            .metadata
+            .changes
+            .create_first_user(&mut cx, &mut owners.logins.nonces);
         self.drain(now, out);
     }
 
@@ -339,7 +359,8 @@ impl Service for Shard {
             core.cleaner_deadline_ns(),
             core.stop.deadline_ns(),
             core.connections.deadline_ns(),
-            core.security.deadline_ns(),
+            owners.logins.deadline_ns(),
+            self.policies.quotas.deadline_ns(),
             replicator.and_then(Replicator::deadline_ns),
             owners
                 .metadata
@@ -354,7 +375,7 @@ impl Service for Shard {
     }
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.core.charge_time(now);
+        self.policies.quotas.charge_time(&mut self.core, now);
         if self.core.unpacking.is_waiting() {
             self.unpack_on(now, out);
         }
@@ -369,7 +390,8 @@ impl Service for Shard {
         if self.core.replicator.is_some() {
             self.end_cluster_turn(now, out);
         }
-        self.fetches.end_turn(&mut self.core, now, out);
+        self.fetches
+            .end_turn(&mut self.core, &mut self.policies.quotas, now, out);
         self.queries.end_turn(out);
         self.groups.end_turn(out);
         self.transactions.end_turn(out);
@@ -386,7 +408,7 @@ impl Service for Shard {
     }
 
     fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.core.input(now);
+        self.input(now);
         match self.core.replicator.as_ref().and_then(Replicator::member) {
             Some(_) => self.enter(now, Stop::draining(now), out),
             None => self.enter(now, Stop::Flushing, out),
@@ -402,7 +424,7 @@ impl Service for Shard {
     ) {
         match signal {
             UserSignal::Counters => {
-                let counters = self.core.counters_with(&gauges.counted);
+                let counters = counters_with(&self.core, &gauges.counted);
                 out.mail(CoreId(0), Message::Counters(Box::new(counters)));
             }
         }
@@ -437,7 +459,7 @@ impl Shard {
                 effects::handle(owners, &mut cx, effect);
             } else if !owners.metadata.has_unapplied() {
                 return;
-            } else if let Some(applied) = owners.metadata.apply_next(&mut cx) {
+            } else if let Some(applied) = owners.metadata.apply_next(&mut cx, &mut owners.logins) {
                 effects::handle_metadata(owners, &mut cx, applied);
             }
         }
@@ -490,7 +512,7 @@ impl Shard {
         out: &mut Outbox<Message>,
     ) {
         let (core, fetches, groups) = (&mut self.core, &mut self.fetches, &mut self.groups);
-        let queries = &mut self.queries;
+        let (queries, policies) = (&mut self.queries, &mut self.policies);
         match message {
             Message::Metadata(batch) => self.owners.metadata.receive(batch),
             Message::MetadataApplied { upto } => {
@@ -509,7 +531,9 @@ impl Shard {
             Message::Produce(forward) => self.produces.append_for(core, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
             Message::Unpack => core.unpacking.is_scheduled = false,
-            Message::Fetch(mail) => fetches.receive(core, now, from, mail, out),
+            Message::Fetch(mail) => {
+                fetches.receive(core, &mut policies.quotas, now, from, mail, out)
+            }
             // It may be a file of another core.
             Message::BadRange { path, position } => drop(core.store.suspect(&path, position)),
             Message::Query { ticket, parts } => queries.run_for(core, from, ticket, &parts, out),
@@ -526,8 +550,8 @@ impl Shard {
             Message::Replicator(mail) => {
                 core.replicate(now, out, |replicator, step| replicator.mail(step, mail));
             }
-            Message::Verified(verified) => core.verified(now, *verified, out),
-            Message::Charges(report) => core.learn_charges(now, &report),
+            Message::Verified(verified) => self.login(out).verified(now, *verified),
+            Message::Charges(report) => policies.quotas.learn_charges(now, &report),
             Message::Compact => core.step_cleaner(now, out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
                 unreachable!("it comes from the operations thread, or with a connection")
@@ -558,7 +582,8 @@ impl Shard {
         match phase {
             Stop::Transferring(_) => self.core.replicator_mut().leave(),
             Stop::Flushing => {
-                self.fetches.stop(&mut self.core, now, out);
+                self.fetches
+                    .stop(&mut self.core, &mut self.policies.quotas, now, out);
                 self.core.store.shutdown(now, out.disk());
             }
             Stop::Stopped => {

@@ -42,12 +42,16 @@ use crate::metadata::controller::NodeMetadata;
 use crate::meters::Meters;
 use crate::offline::partitions::OfflinePartitions;
 use crate::partition_table::PartitionTable;
+use crate::policies::Policies;
 use crate::produce::Produces;
 use crate::query::Queries;
 use crate::replicas::Replicas;
 use crate::routing::Routing;
 use crate::routing::view::ClusterView;
-use crate::security::CoreSecurity;
+use crate::security::audit::AuditState;
+use crate::security::login::Login;
+use crate::security::login::Logins;
+use crate::security::throttle::Quotas;
 use crate::slab::Slab;
 use crate::steering::Steering;
 use crate::transactions::Transactions;
@@ -58,6 +62,7 @@ use crate::unpacking::line::Unpacking;
 /// One core's share of the broker.
 pub struct Shard {
     pub(crate) core: Core,
+    pub(crate) policies: Policies,
     pub(crate) produces: Produces,
     pub(crate) fetches: Fetches,
     pub(crate) queries: Queries,
@@ -76,6 +81,7 @@ pub(crate) struct Owners {
     pub replicas: Replicas,
     pub routing: Routing,
     pub member: Member,
+    pub logins: Logins,
 }
 
 /// What recovery hands to a new shard.
@@ -105,7 +111,11 @@ impl Shard {
         let (config, cores) = (&parts.node.config, parts.node.cores);
         let limits = parts.node.client_state.limits(config, cores);
         let (replicator, member) = parts.cluster.unzip();
+        let logins = Logins::new(&parts.node.security, parts.core);
         Shard {
+            policies: Policies {
+                quotas: Quotas::default(),
+            },
             produces: Produces::new(config.tail_cache_mb << 20),
             fetches: Fetches::new(limits.subscribed_partitions.clone()),
             queries: Queries::default(),
@@ -123,7 +133,7 @@ impl Shard {
                 inbox: Default::default(),
                 calls: Calls::new(parts.group_id_seed),
                 guards: Guards::default(),
-                security: CoreSecurity::new(&parts.node.security, parts.core),
+                audit: AuditState::default(),
                 node: parts.node,
                 image: parts.image,
                 table: parts.table,
@@ -147,12 +157,24 @@ impl Shard {
                 metadata: Metadata::new(parts.metadata),
                 replicas: parts.replicas,
                 routing: Routing::default(),
+                logins,
                 member: member.unwrap_or_default(),
             },
             steering: Steering::default(),
             counter_report: CounterReport::default(),
             events: Vec::new(),
         }
+    }
+
+    /// An input has arrived.
+    #[inline]
+    pub(crate) fn input(&mut self, now: Now) {
+        self.policies.quotas.charge_time(&mut self.core, now);
+        self.core.meters.input(now);
+    }
+
+    pub(crate) fn login<'a>(&'a mut self, out: &'a mut Outbox<Message>) -> Login<'a> {
+        self.owners.logins.with(&mut self.core, out)
     }
 
     /// The owners, and the layers below them.
@@ -165,6 +187,7 @@ impl Shard {
             now,
             out,
             core: &mut self.core,
+            policies: &mut self.policies,
             produces: &mut self.produces,
             fetches: &mut self.fetches,
             queries: &mut self.queries,

@@ -15,11 +15,11 @@ use highwater_store::{LedgerImage, LogId, MarksLedger, Store, StoreConfig};
 use highwater_wire::records::RecordBatchBuilder;
 
 use crate::identity::NodeIdentity;
+use crate::log_facts::Leadership;
 use crate::message::{Message, Query, QueryPart};
 use crate::partition_table::{Owner, PartitionTable};
 use crate::replicas::Replicas;
 use crate::routing::view::ClusterView;
-use crate::shard::core::Leadership;
 use crate::shard::{Shard, ShardParts};
 use crate::testing::{apply, disk};
 

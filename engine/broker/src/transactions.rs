@@ -30,8 +30,9 @@ use crate::client_state;
 use crate::connection::Connection;
 use crate::coordinator::requests::Mail;
 use crate::coordinator::{Coordinator, Host, Input};
+use crate::log_facts::Tenant;
 use crate::message::Message;
-use crate::shard::core::{Core, Tenant};
+use crate::shard::core::Core;
 use crate::slab::Key;
 
 /// About a megabyte, which a new coordinator loads in a few milliseconds.
@@ -81,16 +82,14 @@ impl Transactions {
     }
 }
 
-impl Core {
-    pub(crate) fn transaction_figures(&self, now: Now, log: LogId) -> TopicTransactions {
-        let oldest = self.store.open_transactions(log).next();
-        TopicTransactions {
-            open: self.store.open_transactions(log).count() as u64,
-            oldest_open_ms: oldest.map_or(0, |it| {
-                now.wall_ms.saturating_sub(it.since_ms).max(0) as u64
-            }),
-            aborted_max: self.store.aborted_count(log) as u64,
-        }
+pub(crate) fn transaction_figures(core: &Core, now: Now, log: LogId) -> TopicTransactions {
+    let oldest = core.store.open_transactions(log).next();
+    TopicTransactions {
+        open: core.store.open_transactions(log).count() as u64,
+        oldest_open_ms: oldest.map_or(0, |it| {
+            now.wall_ms.saturating_sub(it.since_ms).max(0) as u64
+        }),
+        aborted_max: core.store.aborted_count(log) as u64,
     }
 }
 

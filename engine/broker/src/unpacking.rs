@@ -16,8 +16,8 @@ use crate::unpacking::line::Waiting;
 impl Shard {
     /// Spends the rest of the turn's allowance on what waits in line.
     pub(crate) fn unpack_on(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.input(now);
         let core = &mut self.core;
-        core.input(now);
         while !core.unpacking.lacks_memory()
             && let Some((first, left)) = core.unpacking.pop()
         {

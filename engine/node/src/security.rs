@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use highwater_broker::security::{Listener, NodeSecurity};
+use highwater_broker::identity::{Listener, NodeSecurity};
 use highwater_cli::text_file::SETTINGS_BYTES_MAX;
 use highwater_meta::config::{Advertise, NodeConfig, Origin};
 use highwater_ops::access::OpsSecurity;

@@ -16,6 +16,7 @@ use highwater_meta::config::balancer::NodeMode;
 
 use super::is_up;
 use super::survey::Findings;
+use crate::cluster::discovery::address_of;
 use crate::shard::core::Core;
 
 /// Further applicants wait.
@@ -91,7 +92,7 @@ fn granted_id(core: &Core, applicant: &Applicant) -> Option<i32> {
 fn choose_id(core: &Core, applicant: &Applicant, findings: &Findings) -> NodeId {
     let seeds = core.node.config.seed_addresses();
     let of_address =
-        used_ids(core).find(|it| core.peer_address(*it).as_ref() == Some(&applicant.address));
+        used_ids(core).find(|it| address_of(core, *it).as_ref() == Some(&applicant.address));
     let replaced = members(core).find(|it| core.image.mode_of(*it) == NodeMode::Replacing);
     let of_seed = seeds
         .iter()
@@ -118,7 +119,7 @@ fn choose_id(core: &Core, applicant: &Applicant, findings: &Findings) -> NodeId 
 
 /// Why an applicant cannot have the id of a member.
 fn conflict(core: &Core, now: Now, applicant: &Applicant, node: NodeId) -> Option<String> {
-    let (id, address) = (node.0, core.peer_address(node).unwrap_or_default());
+    let (id, address) = (node.0, address_of(core, node).unwrap_or_default());
     if is_up(core, now, node) {
         return Some(format!(
             "node {id} is running at {address}; give the new node another node_id or peer_address"
@@ -153,7 +154,7 @@ impl Applicants {
             let voter = |it: &NodeId| {
                 Some(Voter {
                     node_id: it.0,
-                    address: core.peer_address(*it)?,
+                    address: address_of(core, *it)?,
                     disk: None,
                 })
             };

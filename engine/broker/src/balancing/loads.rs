@@ -12,8 +12,11 @@ use highwater_meta::change::{Change, Load, LoadReport};
 use highwater_replication::HealthCondition;
 use highwater_store::LogId;
 
+use crate::log_facts::Reading;
+use crate::log_facts::Tenant;
+use crate::replicas::throttles::limit_replication;
 use crate::shard::context::Context;
-use crate::shard::core::{Core, Tenant};
+use crate::shard::core::Core;
 
 const SLICE_LOGS: usize = 128;
 const SLICE_MS: u64 = 10;
@@ -59,17 +62,6 @@ impl KnownLoad {
                 .note(now.monotonic_ns, fade_step_ns(core), bytes.max(peak_bytes));
         }
     }
-}
-
-/// A log's counters at the last sweep.
-#[derive(Debug, Default)]
-pub struct Reading {
-    at_ns: u64,
-    bytes: [u64; 2],
-    had_data: bool,
-    peak: Peak,
-    /// Bytes per second from producers.
-    pub rate_in: u64,
 }
 
 /// See the module.
@@ -132,7 +124,7 @@ impl LoadReports {
             let pause_ms = core.node.config.balancer_delay_ms / SWEEPS_PER_DELAY;
             (self.next, self.at_ns) = (0, now.plus_ms(pause_ms.max(SWEEP_MS_MIN)));
             if core.image.cluster.automatic_moves().len() > 0 {
-                core.limit_replication();
+                limit_replication(core);
             }
         }
         self.is_in_flight = report != LoadReport::default() && core.stop.is_active();

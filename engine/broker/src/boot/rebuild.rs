@@ -5,17 +5,12 @@
 //! nothing.
 
 use highwater_base::disk::BootDisk;
-use highwater_base::{PartitionIndex, TopicId};
 use highwater_store::segment::partition_directory;
 use highwater_store::{LedgerImage, LogId, PartitionSpec, RecoverError, RecoveryReport, Store};
 
 use super::{BootFacts, Unusable};
+use crate::cluster::marker_path;
 use crate::quarantine::{Entry, Reason};
-
-/// The file that asks the next startup to rebuild a replica. It moves away with the directory.
-pub(crate) fn marker_path(topic: &str, id: TopicId, partition: PartitionIndex) -> String {
-    format!("{}/rebuild", partition_directory(topic, id, partition))
-}
 
 impl BootFacts<'_> {
     /// [`Store::recover`], on an empty directory if the replica's own is of no use and others can refill

@@ -15,51 +15,49 @@ use crate::shard::core::Core;
 
 const BEACON_MS: u64 = 500;
 
-impl Core {
-    /// The `HOST:PORT` of a node: as it was configured if that is known, or else its IP address.
-    pub(crate) fn peer_address(&self, node: NodeId) -> Option<String> {
-        let founder = self
-            .founders
-            .iter()
-            .find(|it| it.node_id == node.0)
-            .map(|it| &it.address[..]);
-        let registered = self
-            .image
-            .cluster
-            .node(node)
-            .map(|it| it.registration.address);
-        let voter = || Some(self.control()?.voters().voter(node)?.address);
-        match (self.image.peer_name(node), registered) {
-            (Some(name), _) => peer_address(name),
-            (None, Some(address)) if founder.is_none_or(|it| it.parse::<SocketAddr>().is_ok()) => {
-                Some(address.to_string())
-            }
-            (None, _) => founder
-                .and_then(peer_address)
-                .or_else(|| Some(voter()?.to_string())),
+/// The `HOST:PORT` of a node: as it was configured if that is known, or else its IP address.
+pub(crate) fn address_of(core: &Core, node: NodeId) -> Option<String> {
+    let founder = core
+        .founders
+        .iter()
+        .find(|it| it.node_id == node.0)
+        .map(|it| &it.address[..]);
+    let registered = core
+        .image
+        .cluster
+        .node(node)
+        .map(|it| it.registration.address);
+    let voter = || Some(core.control()?.voters().voter(node)?.address);
+    match (core.image.peer_name(node), registered) {
+        (Some(name), _) => peer_address(name),
+        (None, Some(address)) if founder.is_none_or(|it| it.parse::<SocketAddr>().is_ok()) => {
+            Some(address.to_string())
         }
+        (None, _) => founder
+            .and_then(peer_address)
+            .or_else(|| Some(voter()?.to_string())),
     }
+}
 
-    /// Passes the names of other nodes and the mode of this one from the metadata to the replicator.
-    pub(crate) fn follow_nodes(&mut self, now: Now) {
-        let me = self.node_id();
-        let Some(replicator) = &mut self.replicator else {
-            return;
-        };
-        replicator.set_maintenance(self.image.mode_of(me) == NodeMode::Maintenance);
-        let registered = self
-            .image
-            .cluster
-            .nodes()
-            .map(|it| (it.incarnation.node, None));
-        let founders = self
-            .founders
-            .iter()
-            .map(|it| (NodeId(it.node_id), Some(&it.address[..])));
-        for (node, formatted) in registered.chain(founders) {
-            if let Some(name) = self.image.peer_name(node).or(formatted) {
-                replicator.links().know_name(now, node, name);
-            }
+/// Passes the names of other nodes and the mode of this one from the metadata to the replicator.
+pub(crate) fn follow_nodes(core: &mut Core, now: Now) {
+    let me = core.node_id();
+    let Some(replicator) = &mut core.replicator else {
+        return;
+    };
+    replicator.set_maintenance(core.image.mode_of(me) == NodeMode::Maintenance);
+    let registered = core
+        .image
+        .cluster
+        .nodes()
+        .map(|it| (it.incarnation.node, None));
+    let founders = core
+        .founders
+        .iter()
+        .map(|it| (NodeId(it.node_id), Some(&it.address[..])));
+    for (node, formatted) in registered.chain(founders) {
+        if let Some(name) = core.image.peer_name(node).or(formatted) {
+            replicator.links().know_name(now, node, name);
         }
     }
 }
@@ -85,7 +83,7 @@ impl Beacons {
         let mut seeds = cx.core.node.config.seed_addresses();
         if !seeds.is_empty() && members.all(|it| cx.core.is_up(it.0)) {
             for node in cx.core.image.cluster.nodes() {
-                let address = cx.core.peer_address(node.incarnation.node);
+                let address = address_of(cx.core, node.incarnation.node);
                 seeds.retain(|seed| Some(seed) != address.as_ref() && !mutant("B74"));
             }
         }

@@ -15,17 +15,19 @@ use crate::connection::Answer;
 use crate::message::Message;
 use crate::request::Request;
 use crate::routing::hints::Hints;
+use crate::security::throttle::Quotas;
 use crate::shard::core::Core;
 
 /// Answers a client with what the last round of its fetch read. `included` is memory that is used again.
 pub(super) fn answer(
     core: &mut Core,
+    quotas: &mut Quotas,
     fetch: &mut PendingFetch,
     included: &mut Vec<bool>,
     out: &mut Outbox<Message>,
 ) {
     include(core, fetch, included);
-    let encoder = charged_encoder(core, fetch);
+    let encoder = charged_encoder(core, quotas, fetch);
     let topics = topic_runs(fetch, included);
     let mut pieces = core.connections.take_pieces();
     let mut bytes = out.take_bytes();
@@ -175,10 +177,18 @@ fn run_length(fetch: &PendingFetch, included: &[bool], from: usize) -> usize {
 
 /// Charges the records to the client's quota, so that the response has the resulting throttle time.
 #[inline]
-fn charged_encoder(core: &mut Core, fetch: &PendingFetch) -> FetchResponseEncoder {
+fn charged_encoder(
+    core: &mut Core,
+    quotas: &mut Quotas,
+    fetch: &PendingFetch,
+) -> FetchResponseEncoder {
     let mut encoder = FetchResponseEncoder::new(fetch.request.version);
     if core.has_quotas() {
-        core.charge_fetch(&fetch.request, fetch.reads.iter().map(|it| it.bytes).sum());
+        quotas.charge_fetch(
+            core,
+            &fetch.request,
+            fetch.reads.iter().map(|it| it.bytes).sum(),
+        );
         encoder.throttle_ms = core.throttle_ms(&fetch.request);
     }
     encoder

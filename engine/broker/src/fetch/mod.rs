@@ -16,6 +16,7 @@
 pub(crate) mod answer;
 mod audit;
 mod bounds;
+pub mod consumer;
 pub(crate) mod damage;
 mod for_cores;
 mod foreign_files;

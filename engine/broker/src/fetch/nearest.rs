@@ -8,22 +8,16 @@
 //! A consumer that comes back for the very record for which it was sent elsewhere was refused there, or
 //! does not reach that node. It stays with the leader for a while, and so gets on whatever is wrong.
 
-use std::sync::Arc;
-
-use highwater_base::limits::FETCH_SESSION_PARTITIONS_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId, Now, Offset};
 use highwater_meta::config::ReplicaSelector;
-use highwater_meta::image::LookupMap;
 use highwater_store::LogId;
 
 use super::pending::PartitionRead;
-use super::session::{FetchTarget, PartitionName};
+use super::session::FetchTarget;
+use crate::fetch::consumer::PlacedConsumer;
 use crate::request::Request;
 use crate::shard::core::Core;
-
-/// How long a consumer that has come back stays.
-const STAY_MS: u64 = 10_000;
 
 /// Where a consumer reads a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,59 +29,6 @@ pub enum Source {
     Follower,
     /// At this node, which is nearer to it.
     Nearer(NodeId),
-}
-
-/// What a connection remembers of a consumer that says where it stands.
-#[derive(Debug)]
-pub struct PlacedConsumer {
-    rack: Arc<str>,
-    /// The partitions for which it was sent elsewhere.
-    trips: LookupMap<PartitionName, Trip>,
-}
-
-#[derive(Debug)]
-struct Trip {
-    /// What it wanted to read there, until it comes back for it.
-    offset: Option<i64>,
-    stays_until_ns: u64,
-}
-
-impl PlacedConsumer {
-    fn new(rack: &str) -> PlacedConsumer {
-        PlacedConsumer {
-            rack: Arc::from(rack),
-            trips: LookupMap::default(),
-        }
-    }
-
-    /// Whether it is not sent elsewhere for now.
-    fn stays(&mut self, now: Now, target: &FetchTarget) -> bool {
-        if self.trips.is_empty() {
-            return false;
-        }
-        let Some(trip) = self.trips.get_mut(&target.name) else {
-            return false;
-        };
-        if trip
-            .offset
-            .take_if(|it| *it == target.position.offset)
-            .is_some()
-        {
-            trip.stays_until_ns = now.plus_ms(STAY_MS);
-        }
-        !now.reached(trip.stays_until_ns)
-    }
-
-    fn note_trip(&mut self, target: &FetchTarget) {
-        if self.trips.len() >= FETCH_SESSION_PARTITIONS_MAX {
-            self.trips.clear();
-        }
-        let trip = Trip {
-            offset: Some(target.position.offset),
-            stays_until_ns: 0,
-        };
-        self.trips.insert(target.name.clone(), trip);
-    }
 }
 
 /// Notes the rack of a request, and returns it if it matters. Consumers without one read leaders.
@@ -124,7 +65,7 @@ pub(super) fn source_of(
             false => Source::Leader,
         };
     }
-    if stays || core.replica_selector() == ReplicaSelector::Leader {
+    if stays || replica_selector(core) == ReplicaSelector::Leader {
         return Source::Leader;
     }
     let may_be_read_at = |node| replicator.may_be_read_at(log, node, Offset(offset));
@@ -158,23 +99,21 @@ fn nearer(
     voters.find(|node| is_in_rack(*node) && may_be_read_at(*node))
 }
 
-impl Core {
-    /// Which replicas consumers read, where this node leads.
-    fn replica_selector(&self) -> ReplicaSelector {
-        let from_file = || ReplicaSelector::parse(&self.node.config.replica_selector_class);
-        let selector = self.image.replica_selector().or_else(from_file);
-        selector.unwrap_or(ReplicaSelector::Leader)
-    }
+/// Which replicas consumers read, where this node leads.
+fn replica_selector(core: &Core) -> ReplicaSelector {
+    let from_file = || ReplicaSelector::parse(&core.node.config.replica_selector_class);
+    let selector = core.image.replica_selector().or_else(from_file);
+    selector.unwrap_or(ReplicaSelector::Leader)
+}
 
-    /// Whether a consumer may read a log here.
-    ///
-    /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER.
-    pub(super) fn check_serves(&self, log: LogId, source: Source) -> Result<(), ErrorCode> {
-        match source {
-            Source::Follower if !self.is_isolated() || mutant("B21") => Ok(()),
-            Source::Follower | Source::Leader | Source::Nearer(_) => self.check_leads(log),
-        }
+/// Whether a consumer may read a log here.
+///
+/// # Errors
+/// NOT_LEADER_OR_FOLLOWER.
+pub(super) fn check_serves(core: &Core, log: LogId, source: Source) -> Result<(), ErrorCode> {
+    match source {
+        Source::Follower if !core.is_isolated() || mutant("B21") => Ok(()),
+        Source::Follower | Source::Leader | Source::Nearer(_) => core.check_leads(log),
     }
 }
 
@@ -204,6 +143,7 @@ mod tests {
 
     use super::*;
     use crate::fetch::bounds::ReadBounds;
+    use crate::fetch::consumer::STAY_MS;
     use crate::fetch::partition::Reader;
     use crate::test_shard::TestShard;
 

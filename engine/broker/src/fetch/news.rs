@@ -21,6 +21,7 @@ use super::subscription::Subscription;
 use super::table::Fetches;
 use super::watches::Fired;
 use crate::message::Message;
+use crate::security::throttle::Quotas;
 use crate::shard::core::Core;
 use crate::slab::Key;
 
@@ -52,14 +53,26 @@ impl Fetches {
 
     /// The turn ends: subscribers learn what has changed, and the fetches that have news read again.
     #[inline]
-    pub fn end_turn(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+    pub fn end_turn(
+        &mut self,
+        core: &mut Core,
+        quotas: &mut Quotas,
+        now: Now,
+        out: &mut Outbox<Message>,
+    ) {
         self.publish(core, out);
         if !self.woken.is_empty() {
-            self.read_woken(core, now, out);
+            self.read_woken(core, quotas, now, out);
         }
     }
 
-    fn read_woken(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+    fn read_woken(
+        &mut self,
+        core: &mut Core,
+        quotas: &mut Quotas,
+        now: Now,
+        out: &mut Outbox<Message>,
+    ) {
         let mut woken = std::mem::take(&mut self.woken);
         for key in woken.drain(..) {
             // It may have been answered since.
@@ -68,7 +81,7 @@ impl Fetches {
                 .get_mut(key)
                 .is_some_and(|it| it.dirty && it.is_parked())
             {
-                self.read_round(core, now, key, out);
+                self.read_round(core, quotas, now, key, out);
             }
         }
         self.woken = woken;
@@ -147,6 +160,7 @@ impl Fetches {
     pub fn receive(
         &mut self,
         core: &mut Core,
+        quotas: &mut Quotas,
         now: Now,
         from: CoreId,
         mail: FetchMail,
@@ -174,7 +188,7 @@ impl Fetches {
                 subscription,
                 parcel,
             } => {
-                self.read_elsewhere(core, now, from, subscription, &parcel, out);
+                self.read_elsewhere(core, quotas, now, from, subscription, &parcel, out);
                 self.parcels.put(core.cores, parcel);
             }
             FetchMail::News {

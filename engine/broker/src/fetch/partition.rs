@@ -15,6 +15,7 @@ use super::nearest::{Source, source_of};
 use super::pending::{Ends, PartitionRead};
 use super::session::Position;
 use super::watches::Watches;
+use crate::fetch::nearest::check_serves;
 use crate::shard::core::Core;
 
 /// The largest epoch both sides have, if the consumer's position contradicts this log (KIP-595).
@@ -47,7 +48,7 @@ pub(super) fn read_ends(
     source: Source,
     position: Position,
 ) -> PartitionRead {
-    let serves = core.check_serves(log, source);
+    let serves = check_serves(core, log, source);
     if let Err(code) = serves.and_then(|()| core.check_leader_epoch(log, position.leader_epoch)) {
         return PartitionRead::failed(code);
     }

@@ -20,6 +20,7 @@ use super::table::Fetches;
 use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::request::Request;
+use crate::security::throttle::Quotas;
 use crate::shard::core::Core;
 use crate::slab::Key;
 
@@ -61,6 +62,7 @@ impl Fetches {
     pub fn begin(
         &mut self,
         core: &mut Core,
+        quotas: &mut Quotas,
         now: Now,
         mut fetch: PendingFetch,
         out: &mut Outbox<Message>,
@@ -79,7 +81,7 @@ impl Fetches {
         let key = self.pending.insert(fetch);
         subscription.fetch = Some(key);
         if missing == 0 || mutant("F05") {
-            self.read_round(core, now, key, out);
+            self.read_round(core, quotas, now, key, out);
         }
         if let Some(fetch) = self.pending.get_mut(key) {
             let connection = core.connections.get_mut(request.connection);
@@ -93,6 +95,7 @@ impl Fetches {
     pub(super) fn read_round(
         &mut self,
         core: &mut Core,
+        quotas: &mut Quotas,
         now: Now,
         key: Key,
         out: &mut Outbox<Message>,
@@ -128,7 +131,7 @@ impl Fetches {
             subscription.partitions[target.place as usize].learn(core.id, target.position, read);
         }
         if fetch.outstanding == 0 {
-            return self.conclude_round(core, now, key, out);
+            return self.conclude_round(core, quotas, now, key, out);
         }
         for (owner, parcel) in self.asking.drain() {
             let read = FetchMail::Read {
@@ -197,7 +200,14 @@ impl Fetches {
     }
 
     /// All answers of the round are in: answer the client, read again, or park.
-    fn conclude_round(&mut self, core: &mut Core, now: Now, key: Key, out: &mut Outbox<Message>) {
+    fn conclude_round(
+        &mut self,
+        core: &mut Core,
+        quotas: &mut Quotas,
+        now: Now,
+        key: Key,
+        out: &mut Outbox<Message>,
+    ) {
         let fetch = self.fetch(key);
         if !std::mem::replace(&mut fetch.has_read, true) {
             let took_ns = core.meters.since(fetch.arrived_ns);
@@ -207,12 +217,12 @@ impl Fetches {
         let ends = fetch.last_round || fetch.wanted_partitions == 0 || fetch.has_enough();
         if ends && !fetch.waits_for_position(now) {
             fetch.keep_to_bytes_max();
-            self.end(core, key, out);
+            self.end(core, quotas, key, out);
             return;
         }
         fetch.drop_records();
         if fetch.dirty {
-            self.read_round(core, now, key, out);
+            self.read_round(core, quotas, now, key, out);
             return;
         }
         fetch.state = FetchState::Parked;
@@ -238,7 +248,7 @@ impl Fetches {
     }
 
     /// Answers the client with what the last round read.
-    fn end(&mut self, core: &mut Core, key: Key, out: &mut Outbox<Message>) {
+    fn end(&mut self, core: &mut Core, quotas: &mut Quotas, key: Key, out: &mut Outbox<Message>) {
         let fetch = self.pending.remove(key);
         let mut fetch = fetch.expect("a fetch that is stepped is pending");
         let keeps_session = self.subscriptions.give_back(core, &fetch);
@@ -249,7 +259,7 @@ impl Fetches {
             connection.fetches.remove(at);
         }
         count(core, &fetch);
-        answer(core, &mut fetch, &mut self.included, out);
+        answer(core, quotas, &mut fetch, &mut self.included, out);
         if !keeps_session {
             super::subscriptions::end_session(core, &fetch.request);
         }
@@ -266,11 +276,18 @@ impl Fetches {
 
     /// The answer leaves now, with what there is: the deadline has come, another request is behind
     /// it, or the connection is about to move.
-    fn complete_early(&mut self, core: &mut Core, now: Now, key: Key, out: &mut Outbox<Message>) {
+    fn complete_early(
+        &mut self,
+        core: &mut Core,
+        quotas: &mut Quotas,
+        now: Now,
+        key: Key,
+        out: &mut Outbox<Message>,
+    ) {
         let fetch = self.fetch(key);
         fetch.last_round = true;
         if fetch.state == FetchState::Parked {
-            self.read_round(core, now, key, out);
+            self.read_round(core, quotas, now, key, out);
         }
     }
 
@@ -278,6 +295,7 @@ impl Fetches {
     pub fn complete_all_early(
         &mut self,
         core: &mut Core,
+        quotas: &mut Quotas,
         now: Now,
         id: ConnectionId,
         out: &mut Outbox<Message>,
@@ -285,7 +303,7 @@ impl Fetches {
         let fetch_at = |core: &Core, at: usize| core.connections.get(id)?.fetches.get(at).copied();
         let mut at = 0;
         while let Some(key) = fetch_at(core, at) {
-            self.complete_early(core, now, key, out);
+            self.complete_early(core, quotas, now, key, out);
             // One that still waits for other cores stays on the list, others have left it.
             if fetch_at(core, at) == Some(key) {
                 at += 1;
@@ -294,18 +312,30 @@ impl Fetches {
     }
 
     /// The node stops: whoever waits for records is answered.
-    pub fn stop(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+    pub fn stop(
+        &mut self,
+        core: &mut Core,
+        quotas: &mut Quotas,
+        now: Now,
+        out: &mut Outbox<Message>,
+    ) {
         while let Some(Reverse((_, key))) = self.deadlines.pop() {
             if let Some(fetch) = self.pending.get_mut(key) {
                 // No position is waited for any more.
                 (fetch.waited_for_position, fetch.deadline_ns) = (true, 0);
-                self.complete_early(core, now, key, out);
+                self.complete_early(core, quotas, now, key, out);
             }
         }
     }
 
     /// Ends long polls whose time is over.
-    pub fn expire(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+    pub fn expire(
+        &mut self,
+        core: &mut Core,
+        quotas: &mut Quotas,
+        now: Now,
+        out: &mut Outbox<Message>,
+    ) {
         self.foreign_files.close_unused(now, out.disk());
         while let Some(Reverse((deadline_ns, key))) = self.deadlines.peek().copied() {
             let is_pending = self.pending.get_mut(key).is_some();
@@ -314,7 +344,7 @@ impl Fetches {
             }
             self.deadlines.pop();
             if is_pending {
-                self.complete_early(core, now, key, out);
+                self.complete_early(core, quotas, now, key, out);
             }
         }
     }
@@ -323,6 +353,7 @@ impl Fetches {
     pub(super) fn read_elsewhere(
         &mut self,
         core: &mut Core,
+        quotas: &mut Quotas,
         now: Now,
         from: CoreId,
         subscription: Key,
@@ -352,9 +383,9 @@ impl Fetches {
         let is_gone = |file| !ForeignFiles::has_named(file) && core.store.file_name(file).is_none();
         if fetch.pieces.iter().filter_map(SendPiece::file).any(is_gone) {
             fetch.drop_records();
-            self.read_round(core, now, key, out);
+            self.read_round(core, quotas, now, key, out);
         } else {
-            self.conclude_round(core, now, key, out);
+            self.conclude_round(core, quotas, now, key, out);
         }
     }
 }

@@ -320,6 +320,7 @@ fn records_that_were_sent_for_an_earlier_fetch_do_not_answer_one_at_another_offs
     let host = &mut node.cores[0].host;
     host.service.fetches.complete_all_early(
         &mut host.service.core,
+        &mut host.service.policies.quotas,
         now,
         consumer.id,
         &mut host.out,

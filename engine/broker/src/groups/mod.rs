@@ -21,8 +21,9 @@ use crate::client_state::{self, Limits};
 use crate::connection::Connection;
 use crate::coordinator::requests::Mail;
 use crate::coordinator::{Coordinator, Host, Input};
+use crate::log_facts::Tenant;
 use crate::message::Message;
-use crate::shard::core::{Core, Tenant};
+use crate::shard::core::Core;
 use crate::slab::Key;
 
 /// The groups of one core.

@@ -13,9 +13,13 @@ use crate::shard::core::Core;
 
 /// Whether the request was denied, and has its response.
 #[inline]
-pub(crate) fn is_denied(core: &mut Core, request: &Request, out: &mut Outbox<Message>) -> bool {
-    let denial = Api::of(request.api_key).denial;
-    denial.is_some_and(|it| it.check == Check::AtAdmission) && deny(core, request, out)
+pub(crate) fn is_denied(
+    core: &mut Core,
+    api: &Api,
+    request: &Request,
+    out: &mut Outbox<Message>,
+) -> bool {
+    api.denial.is_some_and(|it| it.check == Check::AtAdmission) && deny(core, request, out)
 }
 
 /// The same for a change of these entries.

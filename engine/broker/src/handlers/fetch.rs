@@ -21,6 +21,7 @@ use crate::fetch::table::Fetches;
 use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::request::{Arrived, Request};
+use crate::security::throttle::fetch_bytes_max;
 use crate::shard::Shard;
 use crate::shard::core::Core;
 
@@ -73,14 +74,14 @@ pub(super) fn handle(
         count_traffic(core, &fetch);
     }
     let wanted_max = usize::try_from(decoded.max_bytes).unwrap_or(0);
-    fetch.bytes_max = wanted_max.min(core.fetch_bytes_max(&request));
+    fetch.bytes_max = wanted_max.min(fetch_bytes_max(core, &request));
     // More than one answer can hold would never come together.
     let wanted_min = usize::try_from(decoded.min_bytes).unwrap_or(0);
     fetch.bytes_min = wanted_min.min(fetch.bytes_max);
     let wait_ms = decoded.max_wait_ms.clamp(0, WAIT_MS_MAX);
     fetch.deadline_ns = now.plus_ms(wait_ms as u64);
     fetch.last_round = wait_ms == 0;
-    fetches.begin(core, now, fetch, out);
+    fetches.begin(core, &mut shard.policies.quotas, now, fetch, out);
     Ok(())
 }
 

@@ -18,8 +18,8 @@ pub(super) fn handle_handshake(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(SaslHandshakeRequest::parse)?;
     shard
-        .core
-        .choose_mechanism(&arrived.request, decoded.mechanism, out);
+        .login(out)
+        .choose_mechanism(&arrived.request, decoded.mechanism);
     Ok(())
 }
 
@@ -31,7 +31,7 @@ pub(super) fn handle_authenticate(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(SaslAuthenticateRequest::parse)?;
     shard
-        .core
-        .authenticate(now, arrived.request, decoded.auth_bytes, out);
+        .login(out)
+        .authenticate(now, arrived.request, decoded.auth_bytes);
     Ok(())
 }

@@ -175,7 +175,7 @@ pub(super) fn handle_alter(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(AlterUserScramCredentialsRequest::parse)?;
     check_entries([decoded.deletions.len(), decoded.upsertions.len()].into_iter())?;
-    let random = shard.core.security.nonces.generate();
+    let random = shard.owners.logins.nonces.generate();
     // Nothing is hashed for a client without the right. The audit log needs only the name.
     let is_permitted = shard.core.access(&arrived.request).to_cluster().is_ok();
     let entries = by_user(&decoded)

@@ -8,6 +8,7 @@ use highwater_meta::config::cluster::host_and_port;
 use highwater_meta::controller::known_partition;
 use highwater_store::LogId;
 
+use crate::cluster::discovery::address_of;
 use crate::cluster::doubts;
 use crate::shard::context::Context;
 use crate::shard::core::Core;
@@ -40,7 +41,7 @@ pub(super) fn describe_quorum(cx: &Context<'_>, log: LogId) -> MetadataQuorum {
                     .and_then(|end| end.1)
                     .unwrap_or(Offset(-1))
                     .0,
-                address: cx.core.peer_address(id).and_then(|it| host_and_port(&it)),
+                address: address_of(cx.core, id).and_then(|it| host_and_port(&it)),
             };
             let never_joined = voters
                 .nodes()

@@ -5,6 +5,7 @@ use highwater_base::mutants::mutant;
 use highwater_meta::METADATA_LEADER;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion, SecurityChange};
 use highwater_port::Outbox;
+use highwater_security::Nonces;
 
 use super::producer_ids::{ProducerIds, Responder};
 use super::shared_settings::Publication;
@@ -119,7 +120,7 @@ impl Changes {
     }
 
     /// Creates the user of `first_user_file`, if the cluster had never had a user when this node joined.
-    pub(crate) fn create_first_user(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn create_first_user(&mut self, cx: &mut Context<'_>, nonces: &mut Nonces) {
         let is_due = cx.core.id == METADATA_LEADER
             && !cx.core.image.security.users.had_first
             && cx.now.reached(self.first_user_at_ns);
@@ -137,7 +138,7 @@ impl Changes {
             let entries = vec![SecurityChange::SetUser {
                 user: user.clone(),
                 is_first: true,
-                random: cx.core.security.nonces.generate(),
+                random: nonces.generate(),
             }];
             self.send(
                 Pending::FirstUser,

@@ -19,9 +19,10 @@ use super::forwarding::{self, Forwarding, OUTCOME_UNKNOWN, respond};
 use super::log::{MetadataLog, RETRY_MS};
 use super::snapshots::Snapshots;
 use crate::balancing::{self, Balancing};
+use crate::log_facts::Tenant;
 use crate::quarantine::Entry;
 use crate::shard::context::Context;
-use crate::shard::core::{Core, Tenant};
+use crate::shard::core::Core;
 
 /// The most queued records in one batch.
 const BATCH_RECORDS_MAX: usize = 256;

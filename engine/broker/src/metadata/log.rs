@@ -12,7 +12,7 @@ use highwater_base::{BatchHeader, CoreId, Now, Offset, TopicId};
 use highwater_meta::record::{MetadataRecord, decode_batch, encode_batch};
 use highwater_store::{AppendError, LogId, Lookup};
 
-use super::CommittedBatch;
+use crate::message::CommittedBatch;
 use crate::message::Message;
 use crate::query::pending::PendingRead;
 use crate::shard::context::Context;

@@ -8,73 +8,70 @@ use highwater_replication::{HealthCondition, Liveness};
 
 use crate::shard::core::Core;
 
-impl Core {
-    /// Core 0 tells it for the node. A standalone node has nothing to tell.
-    pub(super) fn cluster_figures(&self) -> Option<ClusterFigures> {
-        let (replicator, control) = (self.replicator.as_ref()?, self.control()?);
-        let here = self.node.config.node_id;
-        // Who was elected here decides once it knows all that was decided before.
-        let decides = |node: &i32| match *node == here {
-            true => replicator.is_controller(),
-            false => self.is_up(*node),
-        };
-        let coordinator = replicator.controller().map(|node| node.0);
-        let nodes = self.known_brokers();
-        let nodes = nodes.iter().map(|broker| broker.id);
-        let (alive, suspected): (Vec<_>, Vec<_>) = replicator
-            .rumours()
-            .partition(|it| it.liveness == Liveness::Alive);
-        let said = alive.iter().filter_map(|it| it.status);
-        let applied = self.metadata_applied;
-        let farthest = said.clone().fold(applied, |far, it| far.max(it.applied));
-        let in_office = control.controller();
-        let differences = self.image.shared().differences();
-        Some(ClusterFigures {
-            differing_settings: differences.iter().map(ToString::to_string).collect(),
-            version: self.image.cluster.version(),
-            automatic_moves: self.image.cluster.automatic_moves().len() as u64,
-            refills_left: self.image.cluster.refills_left() as u64,
-            in_sync: self.cluster.as_ref()?.has_caught_up(),
-            version_known: version::NEWEST,
-            ailment: replicator.condition().map(HealthCondition::words),
-            deadlocked: in_office.map_or(0, |it| it.deadlocked(self.meters.now_ns).count() as u64),
-            elections_in_doubt: control.doubts().total(),
-            suspected: suspected.len() as u64,
-            stalled_cores: said.map(|it| u64::from(it.stalled_cores)).sum(),
-            metadata_lag_records: (farthest.0 - applied.0) as u64,
-            joined: !self.is_joining(),
-            coordinator: coordinator.filter(decides),
-            unreachable: nodes.filter(|node| !self.is_up(*node)).collect(),
-        })
-    }
+/// Core 0 tells it for the node. A standalone node has nothing to tell.
+pub(super) fn cluster_figures(core: &Core) -> Option<ClusterFigures> {
+    let (replicator, control) = (core.replicator.as_ref()?, core.control()?);
+    let here = core.node.config.node_id;
+    // Who was elected here decides once it knows all that was decided before.
+    let decides = |node: &i32| match *node == here {
+        true => replicator.is_controller(),
+        false => core.is_up(*node),
+    };
+    let coordinator = replicator.controller().map(|node| node.0);
+    let nodes = core.known_brokers();
+    let nodes = nodes.iter().map(|broker| broker.id);
+    let (alive, suspected): (Vec<_>, Vec<_>) = replicator
+        .rumours()
+        .partition(|it| it.liveness == Liveness::Alive);
+    let said = alive.iter().filter_map(|it| it.status);
+    let applied = core.metadata_applied;
+    let farthest = said.clone().fold(applied, |far, it| far.max(it.applied));
+    let in_office = control.controller();
+    let differences = core.image.shared().differences();
+    Some(ClusterFigures {
+        differing_settings: differences.iter().map(ToString::to_string).collect(),
+        version: core.image.cluster.version(),
+        automatic_moves: core.image.cluster.automatic_moves().len() as u64,
+        refills_left: core.image.cluster.refills_left() as u64,
+        in_sync: core.cluster.as_ref()?.has_caught_up(),
+        version_known: version::NEWEST,
+        ailment: replicator.condition().map(HealthCondition::words),
+        deadlocked: in_office.map_or(0, |it| it.deadlocked(core.meters.now_ns).count() as u64),
+        elections_in_doubt: control.doubts().total(),
+        suspected: suspected.len() as u64,
+        stalled_cores: said.map(|it| u64::from(it.stalled_cores)).sum(),
+        metadata_lag_records: (farthest.0 - applied.0) as u64,
+        joined: !core.is_joining(),
+        coordinator: coordinator.filter(decides),
+        unreachable: nodes.filter(|node| !core.is_up(*node)).collect(),
+    })
+}
 
-    /// What the partitions of a topic have of their replicas.
-    pub(super) fn replicas_of(&self, topic: &Topic) -> ReplicaFigures {
-        let mut figures = ReplicaFigures::default();
-        if self.id == CoreId(0) {
-            let lacks_leader = |at: &u32| self.leading_broker(topic, *at).is_none();
-            figures.without_leader = (0..topic.partitions).filter(lacks_leader).count() as u64;
-        }
-        let entry = self.table.by_id(topic.id);
-        for (partition, log) in entry.iter().flat_map(|entry| entry.local_logs()) {
-            if self.check_leads(log).is_err() {
-                continue;
-            }
-            figures.led += 1;
-            let Some(placed) = self.image.cluster.partition(topic.partition(partition)) else {
-                continue;
-            };
-            let replicas = self.replicas(topic, partition);
-            let in_sync = replicas.in_sync.len();
-            let is_missing =
-                |node: &i32| !replicas.in_sync.contains(node) && !placed.is_arriving(NodeId(*node));
-            figures.under_replicated += u64::from(
-                replicas.nodes.iter().any(is_missing) || !placed.target.restores.is_empty(),
-            );
-            figures.under_min_isr += u64::from(in_sync < placed.voters_needed());
-        }
-        figures
+/// What the partitions of a topic have of their replicas.
+pub(super) fn replicas_of(core: &Core, topic: &Topic) -> ReplicaFigures {
+    let mut figures = ReplicaFigures::default();
+    if core.id == CoreId(0) {
+        let lacks_leader = |at: &u32| core.leading_broker(topic, *at).is_none();
+        figures.without_leader = (0..topic.partitions).filter(lacks_leader).count() as u64;
     }
+    let entry = core.table.by_id(topic.id);
+    for (partition, log) in entry.iter().flat_map(|entry| entry.local_logs()) {
+        if core.check_leads(log).is_err() {
+            continue;
+        }
+        figures.led += 1;
+        let Some(placed) = core.image.cluster.partition(topic.partition(partition)) else {
+            continue;
+        };
+        let replicas = core.replicas(topic, partition);
+        let in_sync = replicas.in_sync.len();
+        let is_missing =
+            |node: &i32| !replicas.in_sync.contains(node) && !placed.is_arriving(NodeId(*node));
+        figures.under_replicated +=
+            u64::from(replicas.nodes.iter().any(is_missing) || !placed.target.restores.is_empty());
+        figures.under_min_isr += u64::from(in_sync < placed.voters_needed());
+    }
+    figures
 }
 
 #[cfg(test)]
@@ -87,7 +84,7 @@ mod tests {
 
     fn replicas(test: &TestShard) -> ReplicaFigures {
         let topic = test.shard.core.image.topic(TOPIC);
-        test.shard.core.replicas_of(topic.expect("it was created"))
+        replicas_of(&test.shard.core, topic.expect("it was created"))
     }
 
     #[test]
@@ -145,6 +142,6 @@ mod tests {
             ..ReplicaFigures::default()
         };
         assert_eq!(replicas(&test), led);
-        assert_eq!(test.shard.core.cluster_figures(), None);
+        assert_eq!(cluster_figures(&test.shard.core,), None);
     }
 }

@@ -35,14 +35,12 @@ impl Inbox {
     }
 }
 
-impl Core {
-    /// Nodes understand calls since the cluster version that has transactions.
-    pub(super) fn relay_to(&mut self, node: NodeId, bytes: &[u8]) -> bool {
-        self.stop.is_active()
-            && self.has_transactions()
-            && self
-                .replicator
-                .as_mut()
-                .is_some_and(|it| it.call(node, &[PREFIX, bytes].concat()))
-    }
+/// Nodes understand calls since the cluster version that has transactions.
+pub(super) fn relay_to(core: &mut Core, node: NodeId, bytes: &[u8]) -> bool {
+    core.stop.is_active()
+        && core.has_transactions()
+        && core
+            .replicator
+            .as_mut()
+            .is_some_and(|it| it.call(node, &[PREFIX, bytes].concat()))
 }

@@ -7,7 +7,7 @@ use highwater_wire::api_versions::ApiVersionsRequest;
 use highwater_wire::records::RecordBatchBuilder;
 
 use crate::connection::{Connection, Travelling};
-use crate::shard::core::Leadership;
+use crate::log_facts::Leadership;
 use crate::testing::TestNode;
 
 const NOT_LEADER: (i16, i64) = (ErrorCode::NotLeaderOrFollower as i16, -1);

@@ -3,8 +3,8 @@
 use highwater_base::Offset;
 use highwater_store::{LogId, PartitionKey};
 
+use crate::log_facts::Tenant;
 use crate::message::ReplyTo;
-use crate::shard::core::Tenant;
 use crate::timestamp_lookup::TimeSearch;
 
 /// A look-up by time that waits for a read.

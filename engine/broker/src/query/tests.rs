@@ -3,7 +3,7 @@
 use highwater_store::StoreConfig;
 
 use super::*;
-use crate::shard::core::Leadership;
+use crate::log_facts::Leadership;
 use crate::test_shard::TestShard;
 
 /// A small cache, and more records than it holds: look-ups in the first ones read the disk.

@@ -9,8 +9,8 @@ use highwater_consensus::Notice;
 use highwater_store::LogId;
 
 use crate::coordinator::LogEvent;
+use crate::log_facts::Leadership;
 use crate::shard::context::Context;
-use crate::shard::core::Leadership;
 use crate::transactions::{markers, serving};
 
 /// Acts on a notice from the replica of a log.

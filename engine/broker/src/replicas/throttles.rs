@@ -61,126 +61,124 @@ struct Arriving {
     bounds: ThrottledBy,
 }
 
-impl Core {
-    fn arriving(&self) -> Vec<Arriving> {
-        let (mut arriving, has_rates) = (Vec::new(), self.image.dynamic().has_throttles());
-        for (partition, placed) in self.image.cluster.automatic_moves() {
-            let Some(leader) = placed.leader.map(|it| it.node) else {
-                continue;
-            };
-            let from = (
-                leader,
-                self.image
-                    .cluster
-                    .core_of(partition, leader)
-                    .unwrap_or(CoreId(0)),
-            );
-            let bounds = ThrottledBy {
-                of_leader: true,
-                of_follower: true,
-            };
-            let new = placed.replicas().filter(|it| placed.is_arriving(*it));
-            arriving.extend(new.map(|to| Arriving {
-                partition,
-                from,
-                to,
-                bounds,
-            }));
+fn arriving(core: &Core) -> Vec<Arriving> {
+    let (mut arriving, has_rates) = (Vec::new(), core.image.dynamic().has_throttles());
+    for (partition, placed) in core.image.cluster.automatic_moves() {
+        let Some(leader) = placed.leader.map(|it| it.node) else {
+            continue;
+        };
+        let from = (
+            leader,
+            core.image
+                .cluster
+                .core_of(partition, leader)
+                .unwrap_or(CoreId(0)),
+        );
+        let bounds = ThrottledBy {
+            of_leader: true,
+            of_follower: true,
+        };
+        let new = placed.replicas().filter(|it| placed.is_arriving(*it));
+        arriving.extend(new.map(|to| Arriving {
+            partition,
+            from,
+            to,
+            bounds,
+        }));
+    }
+    for topic in core.image.topics_by_name().take_while(|_| has_rates) {
+        let (leaders, followers) = (Listed::of(topic, LEADERS), Listed::of(topic, FOLLOWERS));
+        if leaders.is_empty() && followers.is_empty() {
+            continue;
         }
-        for topic in self.image.topics_by_name().take_while(|_| has_rates) {
-            let (leaders, followers) = (Listed::of(topic, LEADERS), Listed::of(topic, FOLLOWERS));
-            if leaders.is_empty() && followers.is_empty() {
+        for number in 0..topic.partitions {
+            let partition = topic.partition(number);
+            let Some(placed) = core
+                .image
+                .cluster
+                .partition(partition)
+                .filter(|it| !it.is_automatic)
+            else {
                 continue;
-            }
-            for number in 0..topic.partitions {
-                let partition = topic.partition(number);
-                let Some(placed) = self
-                    .image
-                    .cluster
-                    .partition(partition)
-                    .filter(|it| !it.is_automatic)
-                else {
-                    continue;
+            };
+            let Some(leader) = placed.leader.map(|leader| leader.node) else {
+                continue;
+            };
+            let core = core.image.cluster.core_of(partition, leader);
+            let voters = placed.quorum.voters();
+            for to in placed.replicas().filter(|node| !voters.contains(node)) {
+                let bounds = ThrottledBy {
+                    of_leader: leaders.has(number, leader),
+                    of_follower: followers.has(number, to),
                 };
-                let Some(leader) = placed.leader.map(|leader| leader.node) else {
-                    continue;
-                };
-                let core = self.image.cluster.core_of(partition, leader);
-                let voters = placed.quorum.voters();
-                for to in placed.replicas().filter(|node| !voters.contains(node)) {
-                    let bounds = ThrottledBy {
-                        of_leader: leaders.has(number, leader),
-                        of_follower: followers.has(number, to),
-                    };
-                    if bounds != ThrottledBy::default() {
-                        arriving.push(Arriving {
-                            partition,
-                            from: (leader, core.unwrap_or(CoreId(0))),
-                            to,
-                            bounds,
-                        });
-                    }
+                if bounds != ThrottledBy::default() {
+                    arriving.push(Arriving {
+                        partition,
+                        from: (leader, core.unwrap_or(CoreId(0))),
+                        to,
+                        bounds,
+                    });
                 }
             }
         }
-        arriving
     }
+    arriving
+}
 
-    /// What bounds this core when it fills replicas.
-    fn replication_limits(&self) -> Limits {
-        let dynamic = self.image.dynamic();
-        let rate = |throttle, node: NodeId| dynamic.throttled_rate(throttle, node.0);
-        let is_balancing = self.image.cluster.automatic_moves().len() > 0;
-        if !dynamic.has_throttles() && !is_balancing {
-            return Limits::default();
-        }
-        let arriving = self.arriving();
-        let me = (NodeId(self.node.config.node_id), self.id);
-        let log_of = |it: &Arriving| match self.owner_of(it.partition.0, it.partition.1.0)? {
-            Owner::Here(log) => Some(log),
-            Owner::Offline | Owner::Elsewhere(_) | Owner::OtherNode => None,
-        };
-        let share = |rate: Option<u64>, counts: &dyn Fn(&Arriving) -> bool| {
-            let senders = arriving.iter().filter(|it| counts(it)).map(|it| it.from);
-            let senders = senders.collect::<BTreeSet<_>>().len() as u64;
-            let of_balancer = || {
-                let mine = arriving.iter().filter(|it| it.from == me && counts(it));
-                let produced = mine
-                    .filter_map(log_of)
-                    .map(|log| self.logs[log].reading.rate_in)
-                    .sum();
-                (dynamic.balancer_rate(&self.node.config) / senders.max(1)).saturating_add(produced)
-            };
-            rate.map(|rate| rate / senders.max(1))
-                .or_else(|| is_balancing.then(of_balancer))
-        };
-        let mine = || arriving.iter().filter(|it| it.from == me);
-        let replicas = mine().filter_map(|it| Some(((log_of(it)?, it.to), it.bounds)));
-        let sent_to = BTreeSet::from_iter(mine().map(|it| it.to))
-            .into_iter()
-            .filter_map(|to| {
-                Some((
-                    to,
-                    share(rate(Throttle::Follower, to), &|other| {
-                        other.to == to && other.bounds.of_follower
-                    })?,
-                ))
-            });
-        Limits {
-            replicas: replicas.collect(),
-            sent: share(rate(Throttle::Leader, me.0), &|other| {
-                other.from.0 == me.0 && other.bounds.of_leader
-            }),
-            sent_to: sent_to.collect::<BTreeMap<_, _>>(),
-        }
+/// What bounds this core when it fills replicas.
+fn replication_limits(core: &Core) -> Limits {
+    let dynamic = core.image.dynamic();
+    let rate = |throttle, node: NodeId| dynamic.throttled_rate(throttle, node.0);
+    let is_balancing = core.image.cluster.automatic_moves().len() > 0;
+    if !dynamic.has_throttles() && !is_balancing {
+        return Limits::default();
     }
+    let arriving = arriving(core);
+    let me = (NodeId(core.node.config.node_id), core.id);
+    let log_of = |it: &Arriving| match core.owner_of(it.partition.0, it.partition.1.0)? {
+        Owner::Here(log) => Some(log),
+        Owner::Offline | Owner::Elsewhere(_) | Owner::OtherNode => None,
+    };
+    let share = |rate: Option<u64>, counts: &dyn Fn(&Arriving) -> bool| {
+        let senders = arriving.iter().filter(|it| counts(it)).map(|it| it.from);
+        let senders = senders.collect::<BTreeSet<_>>().len() as u64;
+        let of_balancer = || {
+            let mine = arriving.iter().filter(|it| it.from == me && counts(it));
+            let produced = mine
+                .filter_map(log_of)
+                .map(|log| core.logs[log].reading.rate_in)
+                .sum();
+            (dynamic.balancer_rate(&core.node.config) / senders.max(1)).saturating_add(produced)
+        };
+        rate.map(|rate| rate / senders.max(1))
+            .or_else(|| is_balancing.then(of_balancer))
+    };
+    let mine = || arriving.iter().filter(|it| it.from == me);
+    let replicas = mine().filter_map(|it| Some(((log_of(it)?, it.to), it.bounds)));
+    let sent_to = BTreeSet::from_iter(mine().map(|it| it.to))
+        .into_iter()
+        .filter_map(|to| {
+            Some((
+                to,
+                share(rate(Throttle::Follower, to), &|other| {
+                    other.to == to && other.bounds.of_follower
+                })?,
+            ))
+        });
+    Limits {
+        replicas: replicas.collect(),
+        sent: share(rate(Throttle::Leader, me.0), &|other| {
+            other.from.0 == me.0 && other.bounds.of_leader
+        }),
+        sent_to: sent_to.collect::<BTreeMap<_, _>>(),
+    }
+}
 
-    /// Passes the throttles of the current metadata to the replicator.
-    pub(crate) fn limit_replication(&mut self) {
-        let limits = self.replication_limits();
-        if let Some(replicator) = &mut self.replicator {
-            replicator.limit(limits);
-        }
+/// Passes the throttles of the current metadata to the replicator.
+pub(crate) fn limit_replication(core: &mut Core) {
+    let limits = replication_limits(core);
+    if let Some(replicator) = &mut core.replicator {
+        replicator.limit(limits);
     }
 }
 
@@ -225,7 +223,7 @@ mod tests {
                     config: pairs(rates),
                 },
             ]);
-            test.shard.core.replication_limits()
+            replication_limits(&test.shard.core)
         };
         let rates = [
             ("leader.replication.throttled.rate", "1000"),

@@ -9,11 +9,14 @@ use std::collections::BTreeSet;
 use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::{Node, version};
 use highwater_meta::Topic;
+use highwater_port::ConnectionId;
+use highwater_port::ConnectionInfo;
 use highwater_store::LogId;
 use highwater_wire::ApiKey;
 
 use super::view::{ClusterView, LISTED_MS};
 use crate::identity::AdvertisedBroker;
+use crate::identity::Listener;
 use crate::offline::partitions::NO_LEADER;
 use crate::request::Request;
 use crate::shard::core::{Core, INITIAL_EPOCH};
@@ -103,6 +106,49 @@ impl Core {
             Some(_) => self.image.cluster.nodes().map(advertised).collect(),
             None => self.node.brokers(),
         }
+    }
+
+    /// The ports of single cores count as the first listener.
+    pub(crate) fn listener_index(&self, info: &ConnectionInfo) -> usize {
+        info.listener
+            .filter(|it| *it < self.node.security.listeners.len())
+            .unwrap_or(0)
+    }
+
+    pub(crate) fn listener_of(&self, id: ConnectionId) -> &Listener {
+        &self.node.security.listeners[self.connections.get(id).map_or(0, |it| it.caller.listener)]
+    }
+
+    /// Gives the brokers their addresses on the request's listener, and drops those that lack it.
+    pub(crate) fn on_listener(
+        &self,
+        request: &Request,
+        mut brokers: Vec<AdvertisedBroker>,
+    ) -> Vec<AdvertisedBroker> {
+        let listener = self.listener_of(request.connection);
+        brokers.retain_mut(|broker| {
+            let address = match &listener.advertised {
+                _ if self.cluster.is_some() && broker.id != self.node_id().0 => self
+                    .image
+                    .listener_address(NodeId(broker.id), &listener.name),
+                Some((host, port)) => Some((&host[..], *port)),
+                None => return true,
+            };
+            address
+                .map(|(host, port)| (broker.host, broker.port) = (host.to_owned(), port))
+                .is_some()
+        });
+        brokers
+    }
+
+    /// The brokers that lack the request's listener.
+    pub(crate) fn off_listener(&self, request: &Request) -> Vec<i32> {
+        let reachable = self.on_listener(request, self.brokers());
+        self.brokers()
+            .iter()
+            .map(|it| it.id)
+            .filter(|id| reachable.iter().all(|it| it.id != *id))
+            .collect()
     }
 
     /// Whether clients had better ask another node.

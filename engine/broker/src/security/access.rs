@@ -1,21 +1,27 @@
 //! Authorizes one request. Partitions, coordinators and the controller take work only with a [`Permit`],
 //! which only this file makes, or ask here themselves.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, LookupMap, TopicId};
+use highwater_base::{ErrorCode, TopicId};
+use highwater_ops::access::AccessRules;
 use highwater_port::ConnectionId;
+use highwater_port::Outbox;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_security::audit::{Action, Event, hash_of};
 use highwater_security::authorizer::{Mode, Subject};
+use highwater_security::scram::Credential;
+use highwater_security::scram::Hash;
 use highwater_wire::ApiKey;
 
 use crate::apis::Api;
+use crate::caller::Caller;
+use crate::caller::Verdicts;
+use crate::message::Message;
 use crate::partition_table::TopicEntry;
 use crate::request::Request;
-use crate::security::Caller;
+use crate::security::{audit, freshness};
 use crate::shard::core::Core;
 
 /// A connection forgets its verdicts when it has this many.
@@ -49,17 +55,6 @@ enum Allowed {
     Tolerated,
 }
 
-/// What a connection remembers for one generation of the ACLs.
-#[derive(Debug, Default)]
-pub(super) struct Verdicts {
-    generation: u64,
-    /// The topic that was allowed last, and all that were.
-    last: Option<(TopicId, ApiKey)>,
-    topics: LookupMap<(TopicId, ApiKey), ()>,
-    /// Hashes of the permitted uses that are in the audit log already.
-    audited: BTreeSet<u64>,
-}
-
 /// See the module.
 #[derive(Clone, Copy)]
 pub struct Access<'a> {
@@ -69,6 +64,54 @@ pub struct Access<'a> {
 }
 
 impl Core {
+    pub fn caller(&mut self, id: ConnectionId) -> &mut Caller {
+        &mut self
+            .connections
+            .get_mut(id)
+            .expect("the connection is being served")
+            .caller
+    }
+
+    pub fn audit(&self, id: ConnectionId, principal: &str, event: Event<'_>) {
+        if let Some(author) = audit::Author::of(self, id, principal) {
+            author.record(self, event);
+        }
+    }
+
+    pub fn resume_deferred(&mut self, id: ConnectionId, out: &mut Outbox<Message>) {
+        if self
+            .connections
+            .get_mut(id)
+            .is_some_and(|it| std::mem::take(&mut it.caller.is_deferred))
+        {
+            out.resume(id);
+        }
+    }
+
+    /// Whether the ACLs have changed since the last call for this connection.
+    pub fn has_new_acls(&mut self, id: ConnectionId) -> bool {
+        let generation = self.image.security.acl_generation;
+        std::mem::replace(&mut self.caller(id).heartbeat_generation, generation) != generation
+    }
+
+    /// For a request to the operations endpoint.
+    pub fn access_rules(&self, user: &str) -> AccessRules {
+        let known = &self.image.security;
+        AccessRules {
+            freshness: freshness::freshness(self),
+            mode: known.mode,
+            acls: Arc::clone(&known.acls),
+            credential: self.credential_or_decoy(user, None),
+        }
+    }
+
+    pub fn credential_or_decoy(&self, user: &str, hash: Option<Hash>) -> Credential {
+        self.image
+            .security
+            .users
+            .find_or_decoy(user, hash, self.node.security.first_user.as_ref())
+    }
+
     #[inline]
     pub(crate) fn access(&self, request: &Request) -> Access<'_> {
         Access {
@@ -132,7 +175,7 @@ impl<'a> Access<'a> {
         {
             let (core, listing) = (self.core, (&subject.principal, self.api, kind));
             if core
-                .security
+                .audit
                 .repeats
                 .borrow_mut()
                 .is_name_due(core.meters.now_ns, listing, name)
@@ -224,7 +267,7 @@ impl<'a> Access<'a> {
             }
             return Ok(Allowed::Granted);
         }
-        core.security.counts.borrow_mut().denials += 1;
+        core.audit.counts.borrow_mut().denials += 1;
         let is_enforced = self.mode() == Mode::Enforce;
         let key = (
             &subject.principal,
@@ -235,7 +278,7 @@ impl<'a> Access<'a> {
             is_enforced,
         );
         if core
-            .security
+            .audit
             .repeats
             .borrow_mut()
             .is_due(core.meters.now_ns, key)

@@ -1,10 +1,12 @@
 //! A core's entries in the audit log.
 
+use std::cell::RefCell;
 use std::net::IpAddr;
 
 use highwater_base::ErrorCode;
+use highwater_ops::access::SecurityCounts;
 use highwater_port::ConnectionId;
-use highwater_security::audit::{Entry, Event};
+use highwater_security::audit::{Entry, Event, Repeats};
 use highwater_wire::ApiKey;
 use serde_json::{Value, json};
 
@@ -14,6 +16,13 @@ use crate::shard::core::Core;
 /// Denied entries of one request that are logged singly, so that a user without rights cannot displace
 /// the log with one frame.
 const DENIED_LOGGED_MAX: usize = 100;
+
+/// What a core has logged and counted. Encoders update it, and they only have a shared `Core`.
+#[derive(Debug, Default)]
+pub struct AuditState {
+    pub repeats: RefCell<Repeats>,
+    pub counts: RefCell<SecurityCounts>,
+}
 
 /// The sender of a request. It outlives the connection, so that closing that hides no change.
 #[derive(Debug)]
@@ -99,7 +108,7 @@ impl<'a> ChangeLog<'a> {
         let is_logged = !core.node.config.audit_log_file.is_empty();
         (is_logged
             && core
-                .security
+                .audit
                 .repeats
                 .borrow_mut()
                 .is_due(core.meters.now_ns, key))

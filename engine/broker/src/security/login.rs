@@ -5,8 +5,10 @@
 //!                                                                        └──> Failed ──delay──> closed
 //! ```
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use highwater_base::CoreId;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::{
@@ -14,16 +16,19 @@ use highwater_port::{
 };
 use highwater_security::audit::{Entry, Event};
 use highwater_security::authorizer::Subject;
-use highwater_security::sasl::{Failure, Mechanism, decode_bearer, decode_plain};
-use highwater_security::scram::{Credential, Hash, Server, WRONG_PASSWORD};
+use highwater_security::sasl::{Mechanism, decode_bearer, decode_plain};
+use highwater_security::scram::{Server, WRONG_PASSWORD};
 use highwater_security::token::NO_KEYS;
-use highwater_security::{ANONYMOUS, Secret};
+use highwater_security::{ANONYMOUS, Nonces, Secret};
 use highwater_wire::sasl_authenticate::SaslAuthenticateResponse;
 use highwater_wire::sasl_handshake::SaslHandshakeResponse;
 use highwater_wire::{ApiKey, Array};
 
-use crate::admission::Admission;
+use crate::caller::Exchange;
+use crate::caller::Verified;
+use crate::identity::NodeSecurity;
 use crate::message::Message;
+use crate::request::Admission;
 use crate::request::Request;
 use crate::shard::core::Core;
 
@@ -34,57 +39,67 @@ const VERIFYING_MAX: usize = 1024;
 /// The reader limits only the first login of a connection.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// How far a SASL exchange is.
-#[derive(Debug, Default)]
-pub(super) enum Exchange {
-    #[default]
-    Idle,
-    Chosen(Mechanism),
-    Scram(Box<Server>),
-    Verifying,
-    Failed(Request, Failure),
-    Closed,
-}
-
-/// The end of an exchange.
+/// The logins in progress on one core.
 #[derive(Debug)]
-pub struct Verified {
-    request: Request,
-    /// Who the client claims to be.
-    user: String,
-    /// The server's last message.
-    result: Result<String, Failure>,
-    /// What a password was checked against.
-    credential: Option<Credential>,
-    lifetime_ms: Option<u64>,
+pub struct Logins {
+    pub nonces: Nonces,
+    /// When a connection gets its delayed rejection.
+    timers: BTreeSet<(u64, ConnectionId)>,
+    /// Passwords and tokens that are with other threads.
+    verifying: usize,
+    user_generation: u64,
+    logged_conflict: Option<String>,
 }
 
-impl Core {
+impl Logins {
+    pub fn new(node: &NodeSecurity, core: CoreId) -> Logins {
+        Logins {
+            nonces: Nonces::new(node.secret.clone(), core.0),
+            timers: BTreeSet::new(),
+            verifying: 0,
+            user_generation: 0,
+            logged_conflict: None,
+        }
+    }
+
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.timers.first().map(|(at_ns, _)| *at_ns)
+    }
+
+    pub fn with<'a>(&'a mut self, core: &'a mut Core, out: &'a mut Outbox<Message>) -> Login<'a> {
+        let state = self;
+        Login { state, core, out }
+    }
+}
+
+/// [`Logins`], with what it borrows for one call.
+pub struct Login<'a> {
+    state: &'a mut Logins,
+    core: &'a mut Core,
+    out: &'a mut Outbox<Message>,
+}
+
+impl Login<'_> {
     /// Gives a connection its principal, and has the host count it for that principal's share of the node.
-    pub(crate) fn log_in(
-        &mut self,
-        id: ConnectionId,
-        principal: String,
-        valid_until_ns: u64,
-        out: &mut Outbox<Message>,
-    ) {
+    pub fn log_in(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
         let named = (principal != ANONYMOUS).then(|| Principal {
             name: principal.as_str().into(),
-            is_super: self.node.config.super_users.contains(&principal),
+            is_super: self.core.node.config.super_users.contains(&principal),
         });
-        out.logged_in(id, named);
+        self.out.logged_in(id, named);
         self.set_subject(id, principal, valid_until_ns);
     }
 
     fn set_subject(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
         let connection = self
+            .core
             .connections
             .get_mut(id)
             .expect("the connection is being served");
         connection.caller.subject = Some(Arc::new(Subject::new(
             principal,
             connection.peer,
-            &self.node.config.super_users,
+            &self.core.node.config.super_users,
         )));
         connection.caller.valid_until_ns = valid_until_ns;
     }
@@ -96,88 +111,58 @@ impl Core {
         mechanism: &str,
         failure: Option<&str>,
     ) {
-        let mut counts = self.security.counts.borrow_mut();
+        let mut counts = self.core.audit.counts.borrow_mut();
         counts.logins += u64::from(failure.is_none());
         counts.failed_logins += u64::from(failure.is_some());
         let event = failure.map_or(Event::Login { mechanism }, |reason| Event::LoginFailed {
             mechanism,
             reason,
         });
-        self.audit(id, principal, event);
+        self.core.audit(id, principal, event);
     }
 
     /// Nothing more is admitted, though frames may arrive until the socket is closed.
-    fn end_login(&mut self, id: ConnectionId, why: &str, out: &mut Outbox<Message>) {
-        let caller = self.caller(id);
+    fn end_login(&mut self, id: ConnectionId, why: &str) {
+        let caller = self.core.caller(id);
         (caller.exchange, caller.valid_until_ns, caller.subject) = (Exchange::Closed, 0, None);
         caller.verdicts.take();
-        out.close(id, CloseReason::of(CloseKind::Login, why));
+        self.out.close(id, CloseReason::of(CloseKind::Login, why));
     }
 
     /// A client has connected.
-    pub(crate) fn greet(&mut self, now: Now, id: ConnectionId, info: &ConnectionInfo) {
-        self.caller(id).listener = self.listener_index(info);
-        if self.listener_of(id).mechanisms.is_empty() {
+    pub fn greet(&mut self, id: ConnectionId, info: &ConnectionInfo) {
+        self.core.caller(id).listener = self.core.listener_index(info);
+        if self.core.listener_of(id).mechanisms.is_empty() {
             self.set_subject(id, ANONYMOUS.into(), u64::MAX);
         }
-        self.charge_address(now, id, info.peer.ip());
     }
 
     /// On a SASL listener a certificate only admits the connection, as in Kafka.
-    pub(crate) fn certify(&mut self, id: ConnectionId, subject: &str, out: &mut Outbox<Message>) {
-        match self.node.security.principal_rules.apply(subject) {
-            _ if !self.listener_of(id).mechanisms.is_empty() => {}
+    pub fn certify(&mut self, id: ConnectionId, subject: &str) {
+        match self.core.node.security.principal_rules.apply(subject) {
+            _ if !self.core.listener_of(id).mechanisms.is_empty() => {}
             Some(user) => {
                 self.note_login(id, &format!("User:{user}"), "TLS", None);
-                self.log_in(id, format!("User:{user}"), u64::MAX, out);
+                self.log_in(id, format!("User:{user}"), u64::MAX);
             }
             None => {
                 let why = "no rule of tls_principal_rules gives a name for the certificate";
                 self.note_login(id, subject, "TLS", Some(why));
-                self.end_login(id, why, out);
+                self.end_login(id, why);
             }
-        }
-    }
-
-    /// A peer can greet only as the node that its certificate names.
-    pub(crate) fn certify_peer(&mut self, id: ConnectionId, info: &ConnectionInfo) {
-        if let Some(node) = info.certified_node {
-            self.replicator_mut().links().certify(id, node);
-        }
-    }
-
-    pub(crate) fn note_failed_handshake(&self, info: &ConnectionInfo, reason: &str) {
-        self.security.counts.borrow_mut().failed_logins += 1;
-        let listener = match info.class {
-            ConnectionClass::Client => {
-                &self.node.security.listeners[self.listener_index(info)].name
-            }
-            ConnectionClass::Peer => "peers",
-        };
-        if let Some(log) = &self.node.security.audit {
-            log.record(&Entry {
-                event: Event::LoginFailed {
-                    mechanism: "TLS",
-                    reason,
-                },
-                principal: "",
-                address: info.peer.ip(),
-                listener,
-                client: "",
-            });
         }
     }
 
     /// Decides about a frame of a connection without a valid login. `None` admits it as a request.
     #[cold]
-    pub(crate) fn admit_stranger(
+    pub fn admit_stranger(
         &mut self,
         now: Now,
         id: ConnectionId,
         frame: &[u8],
-        out: &mut Outbox<Message>,
     ) -> Result<Option<Admission>, CloseReason> {
         let connection = self
+            .core
             .connections
             .get_mut(id)
             .expect("the connection is being served");
@@ -195,7 +180,7 @@ impl Core {
                 version: 0,
                 correlation_id: 0,
             };
-            self.authenticate(now, request, frame, out);
+            self.authenticate(now, request, frame);
             return Ok(Some(Admission::Begun));
         }
         let admitted = [
@@ -220,15 +205,10 @@ impl Core {
     }
 
     /// Serves SaslHandshake.
-    pub(crate) fn choose_mechanism(
-        &mut self,
-        request: &Request,
-        name: &str,
-        out: &mut Outbox<Message>,
-    ) {
+    pub fn choose_mechanism(&mut self, request: &Request, name: &str) {
         let id = request.connection;
-        let offered = self.listener_of(id).mechanisms.clone();
-        let caller = self.caller(id);
+        let offered = self.core.listener_of(id).mechanisms.clone();
+        let caller = self.core.caller(id);
         let is_in_order = matches!(caller.exchange, Exchange::Idle)
             && (caller.subject.is_none() || request.version > 0);
         let code = match offered
@@ -248,7 +228,7 @@ impl Core {
             error_code: code.code(),
             mechanisms: Array::from(&names),
         };
-        self.respond(request, out, |_, bytes| {
+        self.core.respond(request, self.out, |_, bytes| {
             response.encode(request.version, bytes)
         });
         if code != ErrorCode::None && !offered.is_empty() {
@@ -258,50 +238,38 @@ impl Core {
                 Mechanism::named(name).map_or("", Mechanism::name),
                 Some(code.message()),
             );
-            self.end_login(id, code.message(), out);
+            self.end_login(id, code.message());
         }
     }
 
-    fn reply(
-        &mut self,
-        request: &Request,
-        result: Result<(&str, u64), (ErrorCode, &str)>,
-        out: &mut Outbox<Message>,
-    ) {
+    fn reply(&mut self, request: &Request, result: Result<(&str, u64), (ErrorCode, &str)>) {
         let ((message, lifetime_ms), error) = (result.unwrap_or_default(), result.err());
-        if !self.caller(request.connection).is_raw {
+        if !self.core.caller(request.connection).is_raw {
             let response = SaslAuthenticateResponse {
                 error_code: error.map_or(0, |it| it.0.code()),
                 error_message: error.map(|it| it.1),
                 auth_bytes: message.as_bytes(),
                 session_lifetime_ms: lifetime_ms as i64,
             };
-            self.respond(request, out, |_, bytes| {
+            self.core.respond(request, self.out, |_, bytes| {
                 response.encode(request.version, bytes)
             });
         } else if error.is_none() {
-            self.complete_bytes(
+            self.core.complete_bytes(
                 request,
                 [&(message.len() as u32).to_be_bytes(), message.as_bytes()].concat(),
-                out,
+                self.out,
             );
         }
     }
 
     /// Serves SaslAuthenticate.
-    pub(crate) fn authenticate(
-        &mut self,
-        now: Now,
-        request: Request,
-        message: &[u8],
-        out: &mut Outbox<Message>,
-    ) {
+    pub fn authenticate(&mut self, now: Now, request: Request, message: &[u8]) {
         let id = request.connection;
-        if self.listener_of(id).mechanisms.is_empty() {
+        if self.core.listener_of(id).mechanisms.is_empty() {
             return self.reply(
                 &request,
                 Err((ErrorCode::IllegalSaslState, "this listener has no SASL")),
-                out,
             );
         }
         let mut verified = Verified {
@@ -311,23 +279,23 @@ impl Core {
             credential: None,
             lifetime_ms: None,
         };
-        match std::mem::replace(&mut self.caller(id).exchange, Exchange::Verifying) {
+        match std::mem::replace(&mut self.core.caller(id).exchange, Exchange::Verifying) {
             Exchange::Idle | Exchange::Verifying | Exchange::Failed(..) | Exchange::Closed => {
                 let why = "SaslAuthenticate must follow SaslHandshake or a challenge";
-                self.reply(&request, Err((ErrorCode::IllegalSaslState, why)), out);
-                return self.end_login(id, why, out);
+                self.reply(&request, Err((ErrorCode::IllegalSaslState, why)));
+                return self.end_login(id, why);
             }
             _ if message.len() > MESSAGE_BYTES_MAX => {
                 verified.result = Err("the SASL message exceeds 64 KiB")
             }
             Exchange::Chosen(Mechanism::Scram(hash)) => {
-                let random = self.security.nonces.generate();
+                let random = self.state.nonces.generate();
                 match Server::begin(message, &random, |user| {
-                    self.credential_or_decoy(user, Some(hash))
+                    self.core.credential_or_decoy(user, Some(hash))
                 }) {
                     Ok((server, challenge)) => {
-                        self.caller(id).exchange = Exchange::Scram(Box::new(server));
-                        return self.reply(&request, Ok((&challenge, 0)), out);
+                        self.core.caller(id).exchange = Exchange::Scram(Box::new(server));
+                        return self.reply(&request, Ok((&challenge, 0)));
                     }
                     Err(why) => verified.result = Err(why),
                 }
@@ -337,33 +305,26 @@ impl Core {
                     (server.finish(message), server.user, Some(server.credential))
             }
             // Clients treat a failed login as final, but retry after a lost connection.
-            Exchange::Chosen(_) if self.security.verifying >= VERIFYING_MAX => {
-                return self.end_login(id, "too many logins wait for verification", out);
+            Exchange::Chosen(_) if self.state.verifying >= VERIFYING_MAX => {
+                return self.end_login(id, "too many logins wait for verification");
             }
             Exchange::Chosen(Mechanism::Plain) => match decode_plain(message) {
                 Ok((user, password)) => {
-                    return self.verify_password(Verified { user, ..verified }, password, out);
+                    return self.verify_password(Verified { user, ..verified }, password);
                 }
                 Err(why) => verified.result = Err(why),
             },
             Exchange::Chosen(Mechanism::OauthBearer) => {
-                return self.verify_token(now, verified, Secret::new(message), out);
+                return self.verify_token(now, verified, Secret::new(message));
             }
         }
-        self.conclude(now, verified, out);
+        self.conclude(now, verified);
     }
 
-    pub(super) fn credential_or_decoy(&self, user: &str, hash: Option<Hash>) -> Credential {
-        self.image
-            .security
-            .users
-            .find_or_decoy(user, hash, self.node.security.first_user.as_ref())
-    }
-
-    fn verify_password(&mut self, verified: Verified, password: Secret, out: &mut Outbox<Message>) {
-        let credential = self.credential_or_decoy(&verified.user, None);
-        self.security.verifying += 1;
-        out.offload(move || {
+    fn verify_password(&mut self, verified: Verified, password: Secret) {
+        let credential = self.core.credential_or_decoy(&verified.user, None);
+        self.state.verifying += 1;
+        self.out.offload(move || {
             let result = credential
                 .accepts(&password)
                 .then(String::new)
@@ -376,16 +337,10 @@ impl Core {
         });
     }
 
-    fn verify_token(
-        &mut self,
-        now: Now,
-        mut verified: Verified,
-        message: Secret,
-        out: &mut Outbox<Message>,
-    ) {
-        let tokens = Arc::clone(&self.node.security.tokens);
-        self.security.verifying += 1;
-        out.offload(move || {
+    fn verify_token(&mut self, now: Now, mut verified: Verified, message: Secret) {
+        let tokens = Arc::clone(&self.core.node.security.tokens);
+        self.state.verifying += 1;
+        self.out.offload(move || {
             let found = decode_bearer(message.expose())
                 .and_then(|(id, token)| tokens.verify(&token, id.as_deref(), now.wall_ms));
             verified.result = found.map(|(user, left_ms)| {
@@ -397,18 +352,19 @@ impl Core {
     }
 
     /// Another thread has checked a password or a token.
-    pub(crate) fn verified(&mut self, now: Now, verified: Verified, out: &mut Outbox<Message>) {
-        self.security.verifying -= 1;
+    pub fn verified(&mut self, now: Now, verified: Verified) {
+        self.state.verifying -= 1;
         if self
+            .core
             .connections
             .get(verified.request.connection)
             .is_some_and(|it| matches!(it.caller.exchange, Exchange::Verifying))
         {
-            self.conclude(now, verified, out);
+            self.conclude(now, verified);
         }
     }
 
-    fn conclude(&mut self, now: Now, verified: Verified, out: &mut Outbox<Message>) {
+    fn conclude(&mut self, now: Now, verified: Verified) {
         let Verified {
             request,
             user,
@@ -419,14 +375,14 @@ impl Core {
         let (id, principal) = (request.connection, format!("User:{user}"));
         if result == Err(NO_KEYS) {
             // Clients treat a failed login as final, but retry after a lost connection.
-            return self.end_login(id, NO_KEYS, out);
+            return self.end_login(id, NO_KEYS);
         }
-        if super::freshness::excludes(self, &principal) {
-            return self.end_login(id, highwater_ops::access::CUT_OFF, out);
+        if super::freshness::excludes(self.core, &principal) {
+            return self.end_login(id, highwater_ops::access::CUT_OFF);
         }
         let is_stale =
-            credential.is_some_and(|it| it != self.credential_or_decoy(&user, Some(it.hash)));
-        let caller = self.caller(id);
+            credential.is_some_and(|it| it != self.core.credential_or_decoy(&user, Some(it.hash)));
+        let caller = self.core.caller(id);
         let mechanism = caller.mechanism.expect("a handshake has chosen it");
         let result = result.and_then(|message| match &caller.subject {
             _ if is_stale && !mutant("A16") => Err("the password changed during the login"),
@@ -443,24 +399,23 @@ impl Core {
         );
         match result {
             Ok(message) => {
-                let configured =
-                    Some(self.node.config.connections_max_reauth_ms.into()).filter(|ms| *ms > 0);
+                let configured = Some(self.core.node.config.connections_max_reauth_ms.into())
+                    .filter(|ms| *ms > 0);
                 let lifetime_ms = lifetime_ms.into_iter().chain(configured).min();
                 self.log_in(
                     id,
                     principal,
                     lifetime_ms.map_or(u64::MAX, |ms| now.plus_ms(ms)),
-                    out,
                 );
-                self.reply(&request, Ok((&message, lifetime_ms.unwrap_or(0))), out);
-                let caller = self.caller(id);
+                self.reply(&request, Ok((&message, lifetime_ms.unwrap_or(0))));
+                let caller = self.core.caller(id);
                 (caller.exchange, caller.is_raw) = (Exchange::Idle, false);
-                self.resume_deferred(id, out);
+                self.core.resume_deferred(id, self.out);
             }
             Err(why) => {
                 // Why a token fails tells nothing about users or passwords.
                 let (caller, told) = (
-                    self.caller(id),
+                    self.core.caller(id),
                     if mechanism == Mechanism::OauthBearer {
                         why
                     } else {
@@ -468,49 +423,93 @@ impl Core {
                     },
                 );
                 (caller.exchange, caller.valid_until_ns) = (Exchange::Failed(request, told), 0);
-                self.security
+                self.state
                     .timers
                     .insert((now.plus_ms(FAILURE_DELAY_MS), id));
             }
         }
     }
 
-    pub(super) fn send_login_failure(&mut self, id: ConnectionId, out: &mut Outbox<Message>) {
+    fn send_login_failure(&mut self, id: ConnectionId) {
         if let Some(&Exchange::Failed(request, why)) =
-            self.connections.get(id).map(|it| &it.caller.exchange)
+            self.core.connections.get(id).map(|it| &it.caller.exchange)
         {
-            self.reply(
-                &request,
-                Err((ErrorCode::SaslAuthenticationFailed, why)),
-                out,
-            );
-            self.end_login(id, why, out);
+            self.reply(&request, Err((ErrorCode::SaslAuthenticationFailed, why)));
+            self.end_login(id, why);
         }
     }
 
     /// Closes a connection if the credential of its login is gone.
-    pub(crate) fn close_if_deleted(&mut self, id: ConnectionId, out: &mut Outbox<Message>) {
-        let caller = self.caller(id);
+    pub fn close_if_deleted(&mut self, id: ConnectionId) {
+        let caller = self.core.caller(id);
         let (subject, hash) = match (caller.subject.clone(), caller.mechanism) {
             (Some(subject), Some(Mechanism::Scram(hash))) => (subject, Some(hash)),
             (Some(subject), Some(Mechanism::Plain)) => (subject, None),
             _ => return,
         };
         if self
+            .core
             .image
             .security
             .users
-            .find(subject.user(), hash, self.node.security.first_user.as_ref())
+            .find(
+                subject.user(),
+                hash,
+                self.core.node.security.first_user.as_ref(),
+            )
             .is_none()
             && !mutant("A18")
         {
-            self.end_login(id, "its user was deleted", out);
+            self.end_login(id, "its user was deleted");
         }
     }
 
-    pub(super) fn close_deleted_users(&mut self, out: &mut Outbox<Message>) {
-        for id in Vec::from_iter(self.connections.iter().map(|it| it.0)) {
-            self.close_if_deleted(id, out);
+    pub fn tick(&mut self, now: Now) {
+        while let Some(&(at_ns, id)) = self.state.timers.first()
+            && now.reached(at_ns)
+        {
+            self.state.timers.pop_first();
+            self.send_login_failure(id);
+            self.core.resume_deferred(id, self.out);
         }
+    }
+
+    /// Runs at startup and after each batch of metadata.
+    pub fn follow_metadata(&mut self) {
+        if self.core.id == CoreId(0) && !self.core.is_joining() {
+            let conflict = self.core.image.mode_conflict();
+            if conflict != self.state.logged_conflict
+                && let Some(detail) = conflict.as_deref()
+            {
+                tracing::warn!(detail, "the authorization settings conflict");
+            }
+            self.state.logged_conflict = conflict;
+        }
+        let generation = self.core.image.security.user_generation;
+        if std::mem::replace(&mut self.state.user_generation, generation) != generation {
+            for id in Vec::from_iter(self.core.connections.iter().map(|it| it.0)) {
+                self.close_if_deleted(id);
+            }
+        }
+    }
+}
+
+pub(crate) fn note_failed_handshake(core: &Core, info: &ConnectionInfo, reason: &str) {
+    core.audit.counts.borrow_mut().failed_logins += 1;
+    let listener = match info.class {
+        ConnectionClass::Client => &core.node.security.listeners[core.listener_index(info)].name,
+        ConnectionClass::Peer => "peers",
+    };
+    if let Some(log) = &core.node.security.audit {
+        log.record(&Entry {
+            event: Event::LoginFailed {
+                mechanism: "TLS",
+                reason,
+            },
+            principal: "",
+            address: info.peer.ip(),
+            listener,
+            client: "",
+        });
     }
 }

@@ -1,6 +1,7 @@
 //! Enforces quotas. A request that exceeds one is served, its response has the throttle time, and the
 //! connection is not read for that long (KIP-219).
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -10,81 +11,65 @@ use highwater_security::buckets::Buckets;
 use highwater_security::quota::{Kind, Limit};
 use highwater_wire::ApiKey;
 
+use crate::caller::Caller;
+use crate::caller::Throttle;
 use crate::message::Message;
 use crate::request::Request;
-use crate::security::Caller;
 use crate::shard::core::Core;
 
 /// A delayed connection is looked at this often, so that a closed one leaves no timer for long.
 const TIMER_MS_MAX: u64 = 1000;
 
-/// The state of one connection.
+/// The use of quotas by the clients of one core.
 #[derive(Debug, Default)]
-pub(super) struct Throttle {
-    /// Of the quotas from which `limits` and `until_ns` derive.
+pub struct Quotas {
     generation: u64,
-    /// By [`Kind`], from its first request after the login.
-    limits: Option<[Option<Limit>; 4]>,
-    /// By [`Kind`]: it has waited for the debt that it found, which a new connection would otherwise evade.
-    has_queued: [bool; 4],
-    until_ns: u64,
-}
-
-/// The state of one core.
-#[derive(Debug, Default)]
-pub(super) struct Throttling {
-    pub generation: u64,
-    pub buckets: Buckets,
+    buckets: Buckets,
     /// The connection whose request the core is handling, if its time counts.
     timed: Option<ConnectionId>,
+    /// When a delayed connection is read again.
+    timers: BTreeSet<(u64, ConnectionId)>,
 }
 
-impl Core {
-    #[inline]
-    pub(crate) fn has_quotas(&self) -> bool {
-        !self.image.security.quotas.0.is_empty()
-    }
-
-    fn throttle(&self, id: ConnectionId) -> Option<&Throttle> {
-        Some(&self.connections.get(id)?.caller.throttle)
-            .filter(|it| it.generation == self.image.security.quota_generation)
-    }
-
-    fn limit(&self, id: ConnectionId, kind: Kind) -> Option<Limit> {
-        self.throttle(id)?.limits.as_ref()?[kind as usize]
-    }
-
-    fn charge(&mut self, now_ns: u64, id: ConnectionId, limit: Option<Limit>, amount: u64) {
-        let (Some(limit), throttling) = (limit, &mut self.security.throttling) else {
+impl Quotas {
+    fn charge(
+        &mut self,
+        core: &mut Core,
+        now_ns: u64,
+        id: ConnectionId,
+        limit: Option<Limit>,
+        amount: u64,
+    ) {
+        let Some(limit) = limit else {
             return;
         };
-
-        let until_ns = throttling
+        let until_ns = self
             .buckets
-            .charge(now_ns, limit, amount, self.cores as u64);
-        let throttle = &mut self.caller(id).throttle;
+            .charge(now_ns, limit, amount, core.cores as u64);
+        let throttle = &mut core.caller(id).throttle;
         let added_ns = until_ns.saturating_sub(throttle.until_ns.max(now_ns));
         throttle.until_ns = throttle.until_ns.max(until_ns);
-        self.security.counts.get_mut().throttled_ns += added_ns;
+        core.audit.counts.get_mut().throttled_ns += added_ns;
     }
 
-    pub(super) fn charge_address(&mut self, now: Now, id: ConnectionId, address: IpAddr) {
-        self.caller(id).throttle.generation = self.image.security.quota_generation;
-        if self.has_quotas() {
+    pub fn charge_address(&mut self, core: &mut Core, now: Now, id: ConnectionId, address: IpAddr) {
+        core.caller(id).throttle.generation = core.image.security.quota_generation;
+        if core.has_quotas() {
             self.charge(
+                core,
                 now.monotonic_ns,
                 id,
-                self.image.security.quotas.of_address(address),
+                core.image.security.quotas.of_address(address),
                 1,
             );
         }
     }
 
-    fn resolve_limits(&mut self, now: Now, id: ConnectionId, client_id: &[u8]) {
-        let known = &self.image.security;
+    fn resolve_limits(&mut self, core: &mut Core, now: Now, id: ConnectionId, client_id: &[u8]) {
+        let known = &core.image.security;
         let Caller {
             throttle, subject, ..
-        } = &mut self
+        } = &mut core
             .connections
             .get_mut(id)
             .expect("the connection is being served")
@@ -103,127 +88,142 @@ impl Core {
                     .of_client(kind, subject.user(), &String::from_utf8_lossy(client_id))
             }));
             self.charge(
+                core,
                 now.monotonic_ns,
                 id,
-                self.limit(id, Kind::Connections).filter(|_| is_new),
+                limit_of(core, id, Kind::Connections).filter(|_| is_new),
                 1,
             );
         }
     }
 
     /// Whether a request of `bytes` may begin now. If so, it is charged.
-    pub(crate) fn admit_within_quota(
+    pub fn admit_within_quota(
         &mut self,
+        core: &mut Core,
         now: Now,
         id: ConnectionId,
         (api, bytes): (ApiKey, usize),
         client_id: &[u8],
     ) -> bool {
-        self.resolve_limits(now, id, client_id);
+        self.resolve_limits(core, now, id, client_id);
         for (kind, applies) in [
             (Kind::Produce, api == ApiKey::Produce),
             (Kind::Fetch, api == ApiKey::Fetch),
             (Kind::RequestTime, true),
         ] {
             if applies
-                && let Some(limit) = self.limit(id, kind)
+                && let Some(limit) = limit_of(core, id, kind)
                 && !std::mem::replace(
-                    &mut self.caller(id).throttle.has_queued[kind as usize],
+                    &mut core.caller(id).throttle.has_queued[kind as usize],
                     true,
                 )
             {
-                self.charge(now.monotonic_ns, id, Some(limit), 0);
+                self.charge(core, now.monotonic_ns, id, Some(limit), 0);
             }
         }
-        let caller = self.caller(id);
+        let caller = core.caller(id);
         if !now.reached(caller.throttle.until_ns) {
             caller.is_deferred = true;
             let at_ns = caller.throttle.until_ns.min(now.plus_ms(TIMER_MS_MAX));
-            self.security.timers.insert((at_ns, id));
+            self.timers.insert((at_ns, id));
             return false;
         }
         if api == ApiKey::Produce {
             self.charge(
+                core,
                 now.monotonic_ns,
                 id,
-                self.limit(id, Kind::Produce),
+                limit_of(core, id, Kind::Produce),
                 bytes as u64,
             );
         }
-        self.security.throttling.timed = self.limit(id, Kind::RequestTime).map(|_| id);
+        self.timed = limit_of(core, id, Kind::RequestTime).map(|_| id);
         true
     }
 
     /// The next input or the end of the turn has come, so the last request has taken until now.
     #[inline]
-    pub(crate) fn charge_time(&mut self, now: Now) {
-        if let Some(id) = self.security.throttling.timed {
-            self.security.throttling.timed = None;
+    pub fn charge_time(&mut self, core: &mut Core, now: Now) {
+        if let Some(id) = self.timed {
+            self.timed = None;
             self.charge(
+                core,
                 now.monotonic_ns,
                 id,
-                self.limit(id, Kind::RequestTime),
-                now.monotonic_ns.saturating_sub(self.meters.now_ns),
+                limit_of(core, id, Kind::RequestTime),
+                now.monotonic_ns.saturating_sub(core.meters.now_ns),
             );
         }
     }
 
-    /// Keeps one response from causing a long pause.
-    #[inline]
-    pub(crate) fn fetch_bytes_max(&self, request: &Request) -> usize {
-        let limit = self
-            .has_quotas()
-            .then(|| self.limit(request.connection, Kind::Fetch))
-            .flatten();
-        limit
-            .map_or(usize::MAX, |it| (it.per_second / 10.0).ceil() as usize)
-            .min(self.node.config.fetch_bytes_max)
-    }
-
-    pub(crate) fn charge_fetch(&mut self, request: &Request, bytes: usize) {
+    pub fn charge_fetch(&mut self, core: &mut Core, request: &Request, bytes: usize) {
         self.charge(
-            self.meters.now_ns,
+            core,
+            core.meters.now_ns,
             request.connection,
-            self.limit(request.connection, Kind::Fetch),
+            limit_of(core, request.connection, Kind::Fetch),
             bytes as u64,
         );
     }
 
-    /// The throttle time for a response.
-    #[inline]
-    pub(crate) fn throttle_ms(&self, request: &Request) -> i32 {
-        let throttle = self
-            .has_quotas()
-            .then(|| self.throttle(request.connection))
-            .flatten();
-        throttle.map_or(0, |it| {
-            it.until_ns
-                .saturating_sub(self.meters.now_ns)
-                .div_ceil(1_000_000) as i32
-        })
+    pub fn deadline_ns(&self) -> Option<u64> {
+        match (self.timers.first(), self.buckets.report_at_ns()) {
+            (Some((at_ns, _)), other) => Some(other.unwrap_or(u64::MAX).min(*at_ns)),
+            (None, other) => other,
+        }
     }
 
-    pub(super) fn report_charges(&mut self, now: Now, out: &mut Outbox<Message>) {
-        let buckets = &mut self.security.throttling.buckets;
+    /// Resumes the delayed connections if the quotas have changed.
+    pub fn follow_metadata(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
+        let generation = core.image.security.quota_generation;
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            for (_, id) in &self.timers {
+                core.resume_deferred(*id, out);
+            }
+        }
+    }
+
+    pub fn tick(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+        while let Some(&(at_ns, id)) = self.timers.first()
+            && now.reached(at_ns)
+        {
+            self.timers.pop_first();
+            core.resume_deferred(id, out);
+        }
+        let buckets = &mut self.buckets;
         if buckets
             .report_at_ns()
             .is_some_and(|at_ns| now.reached(at_ns))
         {
             let report: Arc<[(u64, u64)]> = buckets.take_report(now.monotonic_ns).into();
 
-            for to in (0..self.cores as u16)
+            for to in (0..core.cores as u16)
                 .map(CoreId)
-                .filter(|it| *it != self.id && !report.is_empty())
+                .filter(|it| *it != core.id && !report.is_empty())
             {
                 out.mail(to, Message::Charges(Arc::clone(&report)));
             }
         }
     }
 
-    pub(crate) fn learn_charges(&mut self, now: Now, report: &[(u64, u64)]) {
-        self.security
-            .throttling
-            .buckets
-            .learn(now.monotonic_ns, report);
+    pub fn learn_charges(&mut self, now: Now, report: &[(u64, u64)]) {
+        self.buckets.learn(now.monotonic_ns, report);
     }
+}
+
+fn limit_of(core: &Core, id: ConnectionId, kind: Kind) -> Option<Limit> {
+    core.throttle(id)?.limits.as_ref()?[kind as usize]
+}
+
+/// Keeps one response from causing a long pause.
+#[inline]
+pub fn fetch_bytes_max(core: &Core, request: &Request) -> usize {
+    let limit = core
+        .has_quotas()
+        .then(|| limit_of(core, request.connection, Kind::Fetch))
+        .flatten();
+    limit
+        .map_or(usize::MAX, |it| (it.per_second / 10.0).ceil() as usize)
+        .min(core.node.config.fetch_bytes_max)
 }

@@ -5,11 +5,14 @@ use highwater_port::Outbox;
 use highwater_replication::{Replicator, Step};
 use highwater_store::LogId;
 
-use super::core::{Core, LogFacts, Tenant};
+use super::core::Core;
 use crate::coordinator::LogEvent;
 use crate::fetch::table::Fetches;
 use crate::groups::Groups;
+use crate::log_facts::LogFacts;
+use crate::log_facts::Tenant;
 use crate::message::Message;
+use crate::policies::Policies;
 use crate::produce::Produces;
 use crate::query::Queries;
 use crate::transactions::{Transactions, inquiries};
@@ -19,6 +22,7 @@ pub struct Context<'a> {
     pub now: Now,
     pub out: &'a mut Outbox<Message>,
     pub core: &'a mut Core,
+    pub policies: &'a mut Policies,
     pub produces: &'a mut Produces,
     pub fetches: &'a mut Fetches,
     pub queries: &'a mut Queries,

@@ -6,26 +6,30 @@ use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Epoch, ErrorCode, NodeId, Now, Offset, TopicId};
 use highwater_gossip::discovery::Voter;
 use highwater_meta::Image;
+use highwater_port::ConnectionId;
+use highwater_port::ConnectionInfo;
 use highwater_port::{CloseReason, Outbox, SendPiece};
 use highwater_replication::{ControlPlane, Effect, Replicator, Step};
 use highwater_store::{LogId, Store};
 use highwater_wire::EncodeError;
 
 use super::shutdown::Stop;
-use crate::balancing::loads::Reading;
+use crate::caller::Throttle;
 use crate::compaction::Compaction;
 use crate::connection::Answer;
 use crate::connections::Connections;
 use crate::identity::NodeIdentity;
+use crate::log_facts::Leadership;
+use crate::log_facts::LogFacts;
 use crate::log_map::LogMap;
 use crate::message::{CoreCounters, Message};
-use crate::meters::{Meters, PartitionMeter};
+use crate::meters::Meters;
 use crate::offline::partitions::OfflinePartitions;
 use crate::partition_table::{Owner, PartitionTable};
 use crate::query::pending::PendingRead;
 use crate::request::{HeldRequest, Request};
 use crate::routing::view::ClusterView;
-use crate::security::CoreSecurity;
+use crate::security::audit::AuditState;
 use crate::slab::Slab;
 use crate::transactions::calls::Calls;
 use crate::transactions::guards::Guards;
@@ -39,45 +43,6 @@ const NO_EPOCH: i32 = -1;
 
 /// Writes the body of the response to a held request from `T`, everything that came in for it.
 pub type Encoder<T> = fn(&Core, &HeldRequest, &T, &mut Vec<u8>) -> Result<(), EncodeError>;
-
-/// Who has to know what happens to a log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Tenant {
-    /// Clients only: producers that wait for the disk, consumers that wait for records.
-    #[default]
-    Clients,
-    /// Clients, and the group coordinator: it is this partition of the log of offsets.
-    Offsets(u32),
-    /// The same for the transaction coordinator.
-    Transactions(u32),
-    /// The metadata log, which clients never see.
-    Metadata,
-}
-
-/// Whether this node leads a log. A standalone node leads all of its logs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Leadership {
-    Leads,
-    /// It does, and knows what is committed only once that has passed where its epoch begins.
-    Unconfirmed {
-        begins_at: Offset,
-    },
-    #[default]
-    Follows,
-}
-
-/// What is known of a log beside what the store knows.
-#[derive(Debug, Default)]
-pub struct LogFacts {
-    pub tenant: Tenant,
-    pub leadership: Leadership,
-    pub meter: PartitionMeter,
-    pub reading: Reading,
-    /// Its marks were lost: how far it was durable is not known.
-    pub is_unverified: bool,
-    /// Clients have deleted the records before this offset. The store may not know yet.
-    pub first_kept: Offset,
-}
 
 /// See the module.
 pub struct Core {
@@ -113,19 +78,12 @@ pub struct Core {
     pub calls: Calls,
     pub(crate) inbox: crate::ops::relay::Inbox,
     pub guards: Guards,
-    pub security: CoreSecurity,
+    pub audit: AuditState,
     pub meters: Meters,
     pub counters: CoreCounters,
 }
 
 impl Core {
-    /// An input has arrived.
-    #[inline]
-    pub fn input(&mut self, now: Now) {
-        self.charge_time(now);
-        self.meters.input(now);
-    }
-
     /// Whether a log may lack acknowledged records because its marks were lost. A replica lacks none once
     /// it has caught up with a leader, which also ends the doubt about its tail.
     pub fn is_unverified(&self, log: LogId) -> bool {
@@ -292,6 +250,37 @@ impl Core {
         self.meters.total.count_out(records, bytes);
         if self.check_leads(log).is_err() {
             self.meters.follower_bytes_out += bytes as u64;
+        }
+    }
+
+    #[inline]
+    pub fn has_quotas(&self) -> bool {
+        !self.image.security.quotas.0.is_empty()
+    }
+
+    pub fn throttle(&self, id: ConnectionId) -> Option<&Throttle> {
+        Some(&self.connections.get(id)?.caller.throttle)
+            .filter(|it| it.generation == self.image.security.quota_generation)
+    }
+
+    /// The throttle time for a response.
+    #[inline]
+    pub fn throttle_ms(&self, request: &Request) -> i32 {
+        let throttle = self
+            .has_quotas()
+            .then(|| self.throttle(request.connection))
+            .flatten();
+        throttle.map_or(0, |it| {
+            it.until_ns
+                .saturating_sub(self.meters.now_ns)
+                .div_ceil(1_000_000) as i32
+        })
+    }
+
+    /// A peer can greet only as the node that its certificate names.
+    pub(crate) fn certify_peer(&mut self, id: ConnectionId, info: &ConnectionInfo) {
+        if let Some(node) = info.certified_node {
+            self.replicator_mut().links().certify(id, node);
         }
     }
 

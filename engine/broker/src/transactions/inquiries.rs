@@ -18,8 +18,10 @@ use highwater_transactions::call::{Call, Inquiry, Verdict};
 
 use super::calls::Purpose;
 use super::markers;
+use crate::log_facts::Leadership;
+use crate::log_facts::Tenant;
 use crate::shard::context::Context;
-use crate::shard::core::{Core, Leadership, Tenant};
+use crate::shard::core::Core;
 
 /// Between two visits of a log, and between two inquiries about one transaction.
 const INTERVAL_MS: u64 = 5000;

@@ -9,9 +9,9 @@ use highwater_transactions::guard::Stamp;
 
 use super::calls::Caller;
 use super::inquiries;
+use crate::log_facts::Tenant;
 use crate::message::{QueryResult, ReplyTo};
 use crate::shard::context::Context;
-use crate::shard::core::Tenant;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sender {

@@ -12,10 +12,10 @@ use highwater_transactions::{Action, MarkerOrder, Order, Request, Response};
 
 use super::calls::{Caller, Purpose};
 use super::{inquiries, markers};
+use crate::log_facts::Tenant;
 use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::shard::context::Context;
-use crate::shard::core::Tenant;
 
 /// Calls sent in one turn; a mailbox holds fewer messages than a transaction has partitions.
 const CALLS_PER_TURN_MAX: usize = 128;
