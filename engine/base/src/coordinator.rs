@@ -1,5 +1,7 @@
 //! What a coordinator, such as that of consumer groups, asks of the broker that hosts it.
 
+use std::convert::Infallible;
+
 use crate::{ErrorCode, Offset};
 
 /// The host's name for a request; comes back with its response.
@@ -10,10 +12,12 @@ pub struct Ticket(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(pub u64);
 
-/// An action for the host, which performs them in order. `R` is a response.
+/// An action for the host, which performs them in order. `R` is a response, and `O` an action that
+/// only this coordinator has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output<R> {
+pub enum Output<R, O = Infallible> {
     Answer(Ticket, R),
+    Order(O),
     /// Append this batch, and report when it is committed or has failed.
     Append {
         partition: u32,

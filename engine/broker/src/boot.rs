@@ -15,6 +15,7 @@ pub mod set_aside;
 mod tests;
 
 use highwater_base::mutants::mutant;
+use highwater_meta::internal_topics;
 use std::sync::Arc;
 
 use highwater_base::disk::{BootDisk, DiskError};
@@ -262,7 +263,12 @@ pub fn recover_shard(
         group_id_seed: facts.seeds[1],
         compaction_seed: facts.seeds[2] ^ u64::from(core.0),
     });
-    crate::transactions::restored_ends::recover(&mut shard.core, boot, &metadata.restored)?;
+    crate::transactions::restored_ends::recover(
+        &shard.core,
+        &mut shard.policies.guards,
+        boot,
+        &metadata.restored,
+    )?;
     Ok(shard)
 }
 
@@ -445,8 +451,7 @@ impl BootFacts<'_> {
         let controller = ControllerConfig {
             broker_ids: self.identity.brokers().iter().map(|b| b.id).collect(),
             num_partitions: config.num_partitions,
-            offsets_topic_partitions: config.offsets_topic_partitions,
-            transaction_topic_partitions: config.transaction_state_log_num_partitions,
+            internal_partitions: internal_topics::ALL.map(|it| (it.partitions)(config)),
             cores: self.identity.cores,
             is_cluster: self.cluster.is_some(),
             metadata_nodes: self.cluster.as_ref().map_or_else(Vec::new, |cluster| {

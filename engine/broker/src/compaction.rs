@@ -105,9 +105,9 @@ impl Host for Replicas<'_> {
     }
 }
 
-impl Core {
+impl Compaction {
     /// Applies a topic's settings to one of its logs.
-    pub(crate) fn configure_compaction(&mut self, log: LogId, config: &TopicConfig) {
+    pub fn configure(&mut self, core: &mut Core, log: LogId, config: &TopicConfig) {
         let delete_retention_ms = || config.get(keys::DELETE_RETENTION_MS);
         let settings = config.compacts.then(|| Settings {
             delete_retention_ms: delete_retention_ms(),
@@ -117,51 +117,47 @@ impl Core {
             segment_bytes: config.segment_bytes,
             segment_ms: config.segment_ms,
         });
-        self.compaction
-            .cleaner
-            .configure(&mut self.store, log, settings);
-        if let Some(replicator) = &mut self.replicator
-            && (config.compacts || self.store.generation_id(log).is_some())
+        self.cleaner.configure(&mut core.store, log, settings);
+        if let Some(replicator) = &mut core.replicator
+            && (config.compacts || core.store.generation_id(log).is_some())
         {
             replicator.set_delete_retention_ms(log, delete_retention_ms());
         }
     }
 
     /// Asks for a pass over everything that is committed. False if the log is not compacted.
-    pub(crate) fn request_compaction(&mut self, log: LogId, request: Request) -> bool {
+    pub fn request(&mut self, core: &mut Core, log: LogId, request: Request) -> bool {
         if request.accepts_loss
-            && !self.store.awaits_repair(log)
-            && self.compaction.cleaner.settings(log).is_some()
+            && !core.store.awaits_repair(log)
+            && self.cleaner.settings(log).is_some()
         {
-            let event = self.store.abort_transactions_at_holes(log);
-            self.effects.extend(event.map(Effect::Store));
+            let event = core.store.abort_transactions_at_holes(log);
+            core.effects.extend(event.map(Effect::Store));
         }
         // The pass waits for the markers of the transactions that are open at an accepted hole.
-        let accepted = self.store.accepted_loss_end(log).unwrap_or_default();
-        let upto = self.store.stable_end(log).max(accepted);
-        self.compaction
-            .cleaner
-            .request(log, Request { upto, ..request })
+        let accepted = core.store.accepted_loss_end(log).unwrap_or_default();
+        let upto = core.store.stable_end(log).max(accepted);
+        self.cleaner.request(log, Request { upto, ..request })
     }
 
     /// The cleaner may be able to go on.
-    pub(crate) fn wake_cleaner(&mut self, out: &mut Outbox<Message>) {
-        if !std::mem::replace(&mut self.compaction.is_woken, true) {
-            out.mail(self.id, Message::Compact);
+    pub fn wake(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
+        if !std::mem::replace(&mut self.is_woken, true) {
+            out.mail(core.id, Message::Compact);
         }
     }
 
-    /// When [`Core::tick_cleaner`] has something to do.
-    pub(crate) fn cleaner_deadline_ns(&self) -> Option<u64> {
-        let is_idle = self.stop == Stop::Serving && !self.compaction.is_woken;
-        self.compaction.cleaner.deadline_ns().filter(|_| is_idle)
+    /// When [`Compaction::tick`] has something to do.
+    pub fn deadline_ns(&self, core: &Core) -> Option<u64> {
+        let is_idle = core.stop == Stop::Serving && !self.is_woken;
+        self.cleaner.deadline_ns().filter(|_| is_idle)
     }
 
-    pub(crate) fn tick_cleaner(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.compaction.now = now;
-        if let Some(space) = self.node.volume.read() {
+    pub fn tick(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+        self.now = now;
+        if let Some(space) = core.node.volume.read() {
             let headroom = (space.total_bytes / 100 * HEADROOM_PERCENT).min(HEADROOM_BYTES_MAX);
-            self.store.set_draft_space(DraftSpace {
+            core.store.set_draft_space(DraftSpace {
                 spare_bytes: space.usable_bytes.saturating_sub(headroom),
                 reclaiming_bytes: space
                     .usable_bytes
@@ -169,57 +165,48 @@ impl Core {
             });
         }
         if self
-            .cleaner_deadline_ns()
+            .deadline_ns(core)
             .is_some_and(|at_ns| now.reached(at_ns))
         {
-            self.wake_cleaner(out);
+            self.wake(core, out);
         }
     }
 
     /// [`Message::Compact`] has arrived.
-    pub(crate) fn step_cleaner(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.compaction.is_woken = false;
-        if self.stop != Stop::Serving {
+    pub fn step(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+        self.is_woken = false;
+        if core.stop != Stop::Serving {
             return;
         }
-        let Core {
-            logs,
-            replicator,
-            image,
-            store,
-            compaction,
-            ..
-        } = self;
+        let (logs, image) = (&core.logs, &core.image);
+        let (replicator, store) = (&mut core.replicator, &mut core.store);
         let host = Replicas {
             now,
             logs,
             replicator: replicator.as_ref(),
             cluster: &image.cluster,
         };
-        let progress = compaction.cleaner.step(now, store, &host, out.disk());
+        let progress = self.cleaner.step(now, store, &host, out.disk());
         if let Some(replicator) = replicator {
-            let cleaner = &compaction.cleaner;
-            compaction.interim.extend(
-                cleaner
-                    .current()
-                    .filter(|log| !compaction.interim.contains(log)),
-            );
-            compaction.interim.retain(|log| {
+            let cleaner = &self.cleaner;
+            self.interim
+                .extend(cleaner.current().filter(|log| !self.interim.contains(log)));
+            self.interim.retain(|log| {
                 let is_interim = cleaner.has_backlog(*log);
                 replicator.set_interim(*log, is_interim);
                 is_interim
             });
         }
         if let Some((log, report)) = progress.report {
-            self.report_pass(log, &report);
+            Self::report_pass(core, log, &report);
         }
         if progress.goes_on {
-            self.wake_cleaner(out);
+            self.wake(core, out);
         }
     }
 
-    fn report_pass(&self, log: LogId, report: &Report) {
-        let (topic, partition) = self.name_of(log);
+    fn report_pass(core: &Core, log: LogId, report: &Report) {
+        let (topic, partition) = core.name_of(log);
         match report {
             Report::Passed {
                 base,
@@ -238,21 +225,21 @@ impl Core {
     }
 
     /// `None` for a log that is not compacted.
-    pub(crate) fn compaction_figures(&self, log: LogId) -> Option<CompactionFigures> {
-        let now = self.compaction.now;
+    pub fn figures_of(&self, core: &Core, log: LogId) -> Option<CompactionFigures> {
+        let now = self.now;
         let host = Replicas {
             now,
-            logs: &self.logs,
-            replicator: self.replicator.as_ref(),
-            cluster: &self.image.cluster,
+            logs: &core.logs,
+            replicator: core.replicator.as_ref(),
+            cluster: &core.image.cluster,
         };
-        let store: &Store = &self.store;
+        let store: &Store = &core.store;
         let Status {
             percent,
             is_requested,
             obstacle,
             purge_waits_for,
-        } = self.compaction.cleaner.status(now, (store, &host), log)?;
+        } = self.cleaner.status(now, (store, &host), log)?;
         let generation = store.generation(log);
         Some(CompactionFigures {
             compacted_below: generation.map(|it| it.id.base.0),
@@ -267,13 +254,13 @@ impl Core {
     }
 
     /// What this core has compacted and copied.
-    pub(crate) fn cleaner_figures(&self) -> CleanerFigures {
-        let totals = self.compaction.cleaner.totals();
+    pub fn figures(&self, core: &Core) -> CleanerFigures {
+        let totals = self.cleaner.totals();
         CleanerFigures {
             passes: totals.passes,
             read_bytes: totals.read_bytes,
             written_bytes: totals.written_bytes,
-            copied_bytes: self.replicator.as_ref().map_or(0, Replicator::copied_bytes),
+            copied_bytes: core.replicator.as_ref().map_or(0, Replicator::copied_bytes),
         }
     }
 }

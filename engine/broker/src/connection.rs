@@ -11,6 +11,7 @@ use std::sync::Arc;
 use highwater_base::CoreId;
 use highwater_base::disk::FileId;
 use highwater_base::limits::CONNECTION_ANSWER_BYTES_MAX;
+use highwater_meta::internal_topics::InternalTopic;
 use highwater_ops::figures::ClientSoftware;
 use highwater_port::{ConnectionInfo, SendPiece};
 
@@ -127,8 +128,7 @@ pub struct Connection {
     /// From this request on, the next fetch counts as traffic.
     pub weigh_fetch_at: u64,
     /// Requests that coordinators have not answered; a join waits for other members.
-    pub group_requests: Vec<Key>,
-    pub transaction_requests: Vec<Key>,
+    pub coordinator_requests: Vec<(&'static InternalTopic, Key)>,
     /// The core it is about to move to; no further frame is read until it has.
     pub moving_to: Option<CoreId>,
     /// It is not read because too many of its requests are under way.
@@ -198,8 +198,7 @@ impl Connection {
             fetches: Vec::new(),
             subscription: None,
             weigh_fetch_at: 0,
-            group_requests: Vec::new(),
-            transaction_requests: Vec::new(),
+            coordinator_requests: Vec::new(),
             moving_to: None,
             paused: false,
             unsent: false,

@@ -15,63 +15,67 @@ mod writing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use highwater_base::coordinator::{Output, Ticket, WriteId};
 use highwater_base::disk::DiskError;
 use highwater_base::transaction::Claim;
+use highwater_base::transaction::Marker;
+use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{BatchHeader, CoreId, Epoch, ErrorCode, Now, Offset};
-use highwater_meta::{Change, Image, Topic};
+use highwater_meta::change::ChangeOutcome;
+use highwater_meta::config::NodeConfig;
+use highwater_meta::internal_topics::InternalTopic;
+use highwater_meta::{Image, Topic};
 use highwater_port::Outbox;
-use highwater_security::acl::ResourceType;
+use highwater_store::Appended;
 use highwater_store::LogId;
 
-pub use self::corruption::AcceptedLoss;
 use self::loading::Loads;
 use self::pending_writes::PendingWrites;
-use self::requests::Mail;
-use crate::connection::Connection;
+use crate::client_state::Limits;
 use crate::gather::Gathers;
 use crate::log_facts::Tenant;
 use crate::message::{Message, ReplyTo};
+use crate::query::Queries;
 use crate::shard::core::Core;
 use crate::slab::{Key, Slab};
-use crate::transactions::calls::Caller;
+use crate::transactions::guards::Guards;
 
 /// The actions that a coordinator has requested.
-pub type Outputs<C> = Vec<Output<<C as Coordinator>::Response>>;
+pub type Outputs<C> = Vec<Output<<C as Coordinator>::Response, <C as Coordinator>::Order>>;
 
 /// A state machine without I/O that a [`Host`] runs.
-pub trait Coordinator: Debug + Sized {
-    type Request: Debug;
-    type Response: Debug;
-    /// The internal topic, and the change that creates it.
-    const TOPIC: &'static str;
-    const CREATE_TOPIC: Change;
-    /// What its keys are in ACLs.
-    const RESOURCE: ResourceType;
+pub trait Coordinator: Sized + 'static {
+    type Request: Send;
+    type Response: Send;
+    /// The inputs and the outputs that only this coordinator has.
+    type Notice;
+    type Order;
+    const TOPIC: &'static InternalTopic;
 
-    /// Marks the log of a partition as this coordinator's.
-    fn tenant(partition: u32) -> Tenant;
-    fn message(mail: Mail<Self>) -> Message;
-    /// A connection's list of its requests to this coordinator.
-    fn requests_of(connection: &mut Connection) -> &mut Vec<Key>;
-    fn partition_of(key: &str, partitions: u32) -> u32;
+    /// `seed` is fresh randomness.
+    fn create(config: &NodeConfig, limits: &Limits, seed: u64) -> Self;
+    /// The key by which a client's request is routed and authorized.
+    fn key_of(request: &Self::Request) -> &str;
     /// The response to a request whose key has no coordinator on this node.
     fn rejection(request: &Self::Request, error: ErrorCode) -> Self::Response;
-    /// The key of a request that only the latest leader may answer from memory.
-    fn key_to_confirm(request: &Self::Request) -> Option<&str>;
-    /// The partition of such a request that has no key.
-    fn partition_to_confirm(_request: &Self::Request) -> Option<u32> {
+    /// The partition of a request that only the latest leader may answer from memory.
+    fn partition_to_confirm(&self, request: &Self::Request) -> Option<u32>;
+    /// The transaction in which a request writes. The host verifies it first.
+    fn claim_of(_request: &Self::Request) -> Option<&Claim> {
         None
     }
-    /// A request that the coordinator returns, to get it again after a check.
-    fn pop_unconfirmed(&mut self) -> Option<(Ticket, Self::Request)> {
+    /// The write as which the coordinator counts a marker that the broker has appended to its log.
+    fn adopt_marker(&mut self, _partition: u32, _marker: Marker) -> Option<WriteId> {
         None
     }
-    /// The key of a request that writes in a transaction, which has to be verified first.
-    fn claim_of(_request: &Self::Request) -> Option<(&str, &Claim)> {
-        None
+    /// Whether the coordinator wants [`Input::Flush`] in this turn.
+    fn has_unwritten(&self) -> bool {
+        false
     }
+    /// Performs an [`Output::Order`].
+    fn perform(host: &mut Host<Self>, cx: &mut HostContext<'_>, order: Self::Order);
     /// Whether a request writes records that need [`crate::format`].
     fn needs_format(_request: &Self::Request) -> bool {
         false
@@ -79,13 +83,18 @@ pub trait Coordinator: Debug + Sized {
     /// Whether a partition lacks records that its state depends on.
     fn has_lost_records(&self, partition: u32) -> bool;
     fn deadline_ns(&self) -> Option<u64>;
-    fn step(&mut self, now: Now, input: Input<'_, Self::Request>, out: &mut Outputs<Self>);
+    fn step(&mut self, now: Now, input: Input<'_, Self>, out: &mut Outputs<Self>);
 }
 
 /// The input of a coordinator. A leading `u32` is a partition.
-#[derive(Debug)]
-pub enum Input<'a, R> {
-    Request(Ticket, R),
+pub enum Input<'a, C: Coordinator> {
+    Request(Ticket, C::Request),
+    Notice(C::Notice),
+    /// The turn ends.
+    Flush,
+    Metadata(MetadataEvent<'a>, &'a Core),
+    /// The outcome of a [`Message::ChangeFor`].
+    Changed(&'a ChangeOutcome),
     /// The client of a request has disconnected.
     Forget(Ticket),
     Tick,
@@ -125,17 +134,60 @@ pub enum LogEvent {
     StartMoved(Offset),
     Corrupted,
     Repaired,
+    /// The broker has appended the marker of a transaction.
+    Marked(Marker, Appended),
+    /// An operator accepts the loss of records.
+    AcceptLoss(ReplyTo),
 }
 
-/// See the module.
-#[derive(Debug)]
+/// What has happened to the metadata.
+#[derive(Clone, Copy)]
+pub enum MetadataEvent<'a> {
+    /// A topic is new or has grown. With its new logs on this core, by partition.
+    TopicOpened(&'a Topic, &'a [(u32, LogId)]),
+    /// A topic of this name is deleted, or is about to be created.
+    TopicEnded(&'a Arc<str>),
+    Settings,
+    /// The shard has started, or has applied a batch.
+    Applied,
+}
+
+/// What the shard tells the hosts of all coordinators. Each ignores what concerns another.
+#[derive(Clone, Copy)]
+pub enum Event<'a> {
+    Tick,
+    /// The steps at the end of a turn, in order: append, ask the quorum, and send responses to other cores.
+    Flush,
+    Confirm,
+    Send,
+    Log(LogId, LogEvent),
+    /// A read from this offset on has ended.
+    Read(Tenant, Offset, Result<&'a [u8], DiskError>),
+    Metadata(MetadataEvent<'a>),
+    Changed(&'static InternalTopic, &'a ChangeOutcome),
+    /// The client of this request has disconnected.
+    Disconnected(&'static InternalTopic, Key),
+    FormatRaised(bool),
+    Verified(LogId, ProducerEpoch, Result<(), ErrorCode>),
+}
+
+/// What a host borrows for one call.
+pub struct HostContext<'a> {
+    pub now: Now,
+    pub out: &'a mut Outbox<Message>,
+    pub core: &'a mut Core,
+    pub guards: &'a mut Guards,
+    pub queries: &'a mut Queries,
+}
+
+/// Runs one coordinator on one core.
 pub struct Host<C: Coordinator> {
-    pub coordinator: C,
+    coordinator: C,
     outputs: Outputs<C>,
     /// The requests of this core's clients, on whichever core their keys are.
     gathers: Gathers<C::Response>,
     /// The requests that the coordinator has not answered, and an index of them by sender.
-    pending: Slab<requests::Origin>,
+    pending: Slab<requests::Origin<C::Response>>,
     by_sender: BTreeSet<(CoreId, u64, Key)>,
     /// The partitions that this core leads.
     logs: BTreeMap<u32, PendingWrites>,
@@ -143,12 +195,9 @@ pub struct Host<C: Coordinator> {
     /// Requests that wait for a verification, with their logs, and for the format. Connections bound them.
     unverified: Vec<(LogId, Ticket, C::Request)>,
     unformatted: Vec<(Ticket, C::Request)>,
-    /// Responses to calls, which leave at the end of the turn.
-    pub replies: Vec<(Caller, C::Response)>,
     unconfirmed: BTreeMap<u32, read_index::Waiting<C::Request>>,
-    /// Operators' requests to accept a loss, by partition, and their results.
+    /// Operators' requests to accept a loss, by partition.
     accepting: Vec<(u32, ReplyTo)>,
-    accepted: Vec<AcceptedLoss>,
 }
 
 impl<C: Coordinator> Host<C> {
@@ -164,86 +213,128 @@ impl<C: Coordinator> Host<C> {
             loads: Loads::default(),
             unverified: Vec::new(),
             unformatted: Vec::new(),
-            replies: Vec::new(),
             unconfirmed: BTreeMap::new(),
             accepting: Vec::new(),
-            accepted: Vec::new(),
         }
     }
 
-    fn step(&mut self, now: Now, input: Input<'_, C::Request>) {
+    /// Passes one input to the coordinator. Its outputs wait for the next `drive`.
+    pub fn step(&mut self, now: Now, input: Input<'_, C>) {
         self.coordinator.step(now, input, &mut self.outputs);
     }
 
+    /// The state machine, to look at.
+    pub fn coordinator(&self) -> &C {
+        &self.coordinator
+    }
+
+    /// Passes one input to the coordinator, and performs its outputs.
+    pub fn input(&mut self, cx: &mut HostContext<'_>, input: Input<'_, C>) {
+        self.step(cx.now, input);
+        self.drive(cx);
+    }
+
+    /// Every turn has some events, so the checks for those are inlined.
+    #[inline(always)]
+    pub fn on(&mut self, cx: &mut HostContext<'_>, event: Event<'_>) {
+        let own = |tenant| match tenant {
+            Tenant::Coordinator(topic, partition) => (topic == C::TOPIC).then_some(partition),
+            Tenant::Clients | Tenant::Metadata => None,
+        };
+        match event {
+            Event::Tick => self.tick(cx),
+            Event::Flush if self.coordinator.has_unwritten() => self.input(cx, Input::Flush),
+            Event::Confirm if !self.unconfirmed.is_empty() => self.begin_to_confirm(cx),
+            Event::Send => self.end_turn(cx),
+            Event::Log(log, event) if let Some(partition) = own(cx.core.logs[log].tenant) => {
+                self.on_log_event(cx, (partition, log), event)
+            }
+            Event::Read(tenant, from, bytes) if let Some(partition) = own(tenant) => {
+                self.read_done(cx, (partition, from), bytes)
+            }
+            Event::Metadata(event) => {
+                if let MetadataEvent::TopicOpened(topic, logs) = event {
+                    self.open(cx, topic, logs);
+                }
+                self.step(cx.now, Input::Metadata(event, cx.core));
+                self.drive(cx);
+            }
+            Event::Changed(topic, outcome) if topic == C::TOPIC => {
+                self.input(cx, Input::Changed(outcome))
+            }
+            Event::Disconnected(topic, key) if topic == C::TOPIC => self.disconnected(cx, key),
+            Event::FormatRaised(is_raised) => self.format_raised(cx, is_raised),
+            Event::Verified(log, producer, verdict) => self.verified(cx, (log, producer), verdict),
+            Event::Flush
+            | Event::Confirm
+            | Event::Log(..)
+            | Event::Read(..)
+            | Event::Changed(..)
+            | Event::Disconnected(..) => {}
+        }
+    }
+
     /// Claims new logs if they belong to the coordinator's topic.
-    pub fn open(&mut self, core: &mut Core, now: Now, topic: &Topic, logs: &[(u32, LogId)]) {
-        if *topic.name != *C::TOPIC {
+    fn open(&mut self, cx: &mut HostContext<'_>, topic: &Topic, logs: &[(u32, LogId)]) {
+        if *topic.name != *C::TOPIC.name {
             return;
         }
-        self.step(now, Input::Partitions(topic.partitions));
+        self.step(cx.now, Input::Partitions(topic.partitions));
         for (partition, log) in logs {
-            core.logs[*log].tenant = C::tenant(*partition);
+            cx.core.logs[*log].tenant = Tenant::Coordinator(C::TOPIC, *partition);
         }
-        let entry = core
+        let entry = cx
+            .core
             .table
             .by_id(topic.id)
-            .filter(|_| core.cluster.is_none());
+            .filter(|_| cx.core.cluster.is_none());
         for (partition, _) in entry.iter().flat_map(|entry| entry.local_offline()) {
-            self.step(now, Input::Offline(partition));
+            self.step(cx.now, Input::Offline(partition));
         }
     }
 
     /// Handles an event of a log that [`Host::open`] has claimed.
-    pub fn on_log_event(
+    fn on_log_event(
         &mut self,
-        core: &mut Core,
-        now: Now,
+        cx: &mut HostContext<'_>,
         (partition, log): (u32, LogId),
         event: LogEvent,
-        out: &mut Outbox<Message>,
     ) {
         match event {
-            LogEvent::Leads => self.begin_load(now, partition, log),
+            LogEvent::Leads => self.begin_load(cx, partition, log),
+            LogEvent::AcceptLoss(reply_to) => {
+                self.accepting.push((partition, reply_to));
+                self.step(cx.now, Input::AcceptLoss(partition));
+            }
             _ if !self.logs.contains_key(&partition) => return,
-            LogEvent::Resigns => self.resign(now, partition),
-            LogEvent::Confirmed => self.confirmed(now, partition),
-            LogEvent::Committed(offset) => self.committed(core, now, partition, offset, out),
-            LogEvent::Discarded(from, error) => self.discarded(now, partition, from, error),
-            LogEvent::StartMoved(offset) => self.start_moved(core, now, partition, offset),
-            LogEvent::Corrupted => self.corrupted(core, now, partition),
+            LogEvent::Marked(marker, appended) => return self.adopt(partition, marker, &appended),
+            LogEvent::Resigns => self.resign(cx, partition),
+            LogEvent::Confirmed => self.confirmed(cx, partition),
+            LogEvent::Committed(offset) => self.committed(cx, partition, offset),
+            LogEvent::Discarded(from, error) => self.discarded(cx, partition, from, error),
+            LogEvent::StartMoved(offset) => self.start_moved(cx, partition, offset),
+            LogEvent::Corrupted => self.corrupted(cx, partition),
             LogEvent::Repaired if self.coordinator.has_lost_records(partition) => {
-                self.resign(now, partition);
-                self.drive(core, now, out);
-                self.begin_load(now, partition, log);
+                self.resign(cx, partition);
+                self.drive(cx);
+                self.begin_load(cx, partition, log);
             }
             LogEvent::Repaired => {}
         }
-        self.drive(core, now, out);
-        self.start_loads(core, now, out);
+        self.drive(cx);
+        self.start_loads(cx);
     }
 
-    fn resign(&mut self, now: Now, partition: u32) {
+    fn resign(&mut self, cx: &mut HostContext<'_>, partition: u32) {
         self.logs.remove(&partition);
         self.loads.forget(partition);
-        self.finish_accepting(partition, Err(ErrorCode::NotLeaderOrFollower));
-        self.step(now, Input::Resign(partition));
+        self.finish_accepting(cx, partition, Err(ErrorCode::NotLeaderOrFollower));
+        self.step(cx.now, Input::Resign(partition));
         // The coordinator rejects them now.
         let waiting = self.unconfirmed.remove(&partition);
         for (ticket, request) in waiting.into_iter().flat_map(|it| it.requests) {
-            self.step(now, Input::Request(ticket, request));
+            self.step(cx.now, Input::Request(ticket, request));
         }
-    }
-
-    /// Calls the coordinator directly, and performs its outputs.
-    pub fn call(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        out: &mut Outbox<Message>,
-        call: impl FnOnce(&mut C, &mut Outputs<C>),
-    ) {
-        call(&mut self.coordinator, &mut self.outputs);
-        self.drive(core, now, out);
     }
 
     pub fn deadline_ns(&self) -> Option<u64> {
@@ -251,15 +342,14 @@ impl<C: Coordinator> Host<C> {
         deadlines.into_iter().flatten().min()
     }
 
-    pub fn tick(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+    fn tick(&mut self, cx: &mut HostContext<'_>) {
         if self
             .coordinator
             .deadline_ns()
-            .is_some_and(|at_ns| now.reached(at_ns))
+            .is_some_and(|at_ns| cx.now.reached(at_ns))
         {
-            self.step(now, Input::Tick);
-            self.drive(core, now, out);
+            self.input(cx, Input::Tick);
         }
-        self.retry_loads(core, now, out);
+        self.retry_loads(cx);
     }
 }

@@ -5,10 +5,10 @@
 use highwater_base::CoreId;
 use highwater_base::disk::DiskError;
 use highwater_meta::image::Image;
+use highwater_meta::internal_topics;
 use highwater_meta::record::MetadataRecord;
 use highwater_port::Outbox;
 use highwater_security::authorizer::MODE_KEY;
-use highwater_transactions::STATE_TOPIC;
 
 use crate::message::Message;
 use crate::shard::core::Core;
@@ -19,17 +19,22 @@ pub fn is_needed_by(record: &MetadataRecord, image: &Image) -> bool {
         || record.is_of_security()
         || matches!(record, MetadataRecord::BrokerConfig { config, .. }
             if config.iter().any(|it| it.0 == MODE_KEY))
-        || matches!(record, MetadataRecord::Topic { name, .. } if name == STATE_TOPIC)
+        || matches!(record, MetadataRecord::Topic { name, .. } if is_newer_topic(name))
         || may_compact(record, image)
 }
 
 /// The same for all of the metadata.
 pub fn is_needed_in(image: &Image) -> bool {
-    image.topic_by_name(STATE_TOPIC).is_some()
+    image.topics_by_name().any(|it| is_newer_topic(&it.name))
         || image.group_settings.groups().len() > 0
         || image.defaults().compacts
         || image.security.records().next().is_some()
         || image.topics_by_name().any(|topic| topic.config.compacts)
+}
+
+/// Whether a topic is that of a coordinator which earlier releases lack.
+pub fn is_newer_topic(name: &str) -> bool {
+    internal_topics::named(name).is_some_and(|it| it.since.is_some())
 }
 
 /// Whether a record may make a topic compacted.

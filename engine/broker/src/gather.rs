@@ -4,17 +4,17 @@
 //! A request becomes one [`Gather`] on the core of its connection and one message for each other core
 //! that has something to reply. Replies for other cores leave at the end of the turn, one message a
 //! gather: a mailbox holds fewer messages than a request may have queries. `query` gathers from
-//! partitions, `groups` from coordinators.
+//! partitions, `coordinator` from coordinators.
 
 use std::collections::BTreeMap;
 
 use highwater_base::{CoreId, ErrorCode};
 use highwater_port::Outbox;
+use highwater_wire::EncodeError;
 
 use crate::message::{Message, ReplyTo};
 use crate::request::HeldRequest;
 use crate::shard::core::Core;
-use crate::shard::core::Encoder;
 use crate::slab::{Key, Slab};
 
 /// The replies to the queries of one request, in the order of the queries.
@@ -36,6 +36,14 @@ impl<R> Replies<R> {
         replies.map(|reply| reply.as_ref().expect("all replies are in"))
     }
 
+    /// Converts each reply.
+    pub fn map<T>(self, convert: fn(R) -> T) -> Replies<T> {
+        Replies {
+            refused: self.refused,
+            replies: self.replies.into_iter().map(|it| it.map(convert)).collect(),
+        }
+    }
+
     /// The reply to the only query; `None` when everything was refused.
     #[must_use]
     pub fn single(&self) -> Option<&R> {
@@ -44,11 +52,14 @@ impl<R> Replies<R> {
     }
 }
 
+/// Writes the body of a response from all replies.
+pub type Encode<R> =
+    Box<dyn FnOnce(&Core, &HeldRequest, Replies<R>, &mut Vec<u8>) -> Result<(), EncodeError>>;
+
 /// A request that waits for replies.
-#[derive(Debug)]
 pub struct Gather<R> {
     held: HeldRequest,
-    encode: Encoder<Replies<R>>,
+    encode: Encode<R>,
     replies: Replies<R>,
     missing: usize,
     /// Cores that have queries of it.
@@ -58,7 +69,7 @@ pub struct Gather<R> {
 impl<R> Gather<R> {
     /// For a request that waits for `queries` replies; `encode` writes the response from them.
     #[must_use]
-    pub fn new(held: HeldRequest, encode: Encoder<Replies<R>>, queries: usize) -> Gather<R> {
+    pub fn new(held: HeldRequest, encode: Encode<R>, queries: usize) -> Gather<R> {
         Gather {
             held,
             encode,
@@ -97,7 +108,7 @@ impl<R> Gather<R> {
             ..
         } = self;
         core.respond(&held.request, out, |core, bytes| {
-            encode(core, &held, &replies, bytes)
+            encode(core, &held, replies, bytes)
         });
     }
 }
@@ -106,7 +117,6 @@ impl<R> Gather<R> {
 pub type LeavingReplies<R> = ((CoreId, u64), Vec<(u32, R)>);
 
 /// The gathers of one kind, and replies to those of other cores.
-#[derive(Debug)]
 pub struct Gathers<R> {
     open: Slab<Gather<R>>,
     leaving: BTreeMap<(CoreId, u64), Vec<(u32, R)>>,

@@ -51,11 +51,13 @@ impl Shard {
             listed + kept,
             "every subscription is of a fetch or a connection"
         );
-        let listed: usize = connections().map(|one| one.group_requests.len()).sum();
+        let listed: usize = connections()
+            .map(|one| one.coordinator_requests.len())
+            .sum();
         assert_eq!(
-            self.groups.gathers_open(),
+            self.coordinators.gathers_open(),
             listed,
-            "every request about groups is of a connection, and known to it"
+            "every request to a coordinator is of a connection, and known to it"
         );
     }
 

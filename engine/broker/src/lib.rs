@@ -14,12 +14,14 @@ mod balancing;
 pub mod batch_check;
 pub mod boot;
 mod caller;
+mod calls;
 pub mod client_state;
 pub mod cluster;
 mod compaction;
 mod connection;
 mod connections;
 mod coordinator;
+mod coordinators;
 mod counters;
 #[cfg(test)]
 mod durability_tests;

@@ -2,6 +2,7 @@
 
 use highwater_balancer::Peak;
 use highwater_base::Offset;
+use highwater_meta::internal_topics::InternalTopic;
 
 use crate::meters::PartitionMeter;
 
@@ -11,10 +12,8 @@ pub enum Tenant {
     /// Clients only: producers that wait for the disk, consumers that wait for records.
     #[default]
     Clients,
-    /// Clients, and the group coordinator: it is this partition of the log of offsets.
-    Offsets(u32),
-    /// The same for the transaction coordinator.
-    Transactions(u32),
+    /// Clients, and a coordinator: it is this partition of the coordinator's topic.
+    Coordinator(&'static InternalTopic, u32),
     /// The metadata log, which clients never see.
     Metadata,
 }

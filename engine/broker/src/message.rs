@@ -1,5 +1,6 @@
 //! The messages between cores. Everything else about a core is its own.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use highwater_base::limits::MAILBOX_SLOT_BYTES;
@@ -8,6 +9,7 @@ use highwater_base::{
     BatchHeader, CoreId, ErrorCode, NodeId, Offset, SharedSlice, Timestamp, TopicId,
 };
 use highwater_meta::MetadataRecord;
+use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Change, ChangeOutcome};
 use highwater_ops::figures::compaction::CompactionFigures;
 use highwater_store::{DescribedProducer, Hole};
@@ -16,7 +18,6 @@ use highwater_wire::Acks;
 use highwater_wire::produce_response::RecordError;
 
 use crate::connection::Travelling;
-use crate::coordinator::requests::Mail;
 use crate::fetch::mail::FetchMail;
 
 /// One message. Tickets are the sender's keys and come back with the answer.
@@ -27,19 +28,11 @@ pub enum Message {
     /// From core 0: apply this batch of the metadata log.
     Metadata(CommittedBatch),
     /// To core 0: the sender has applied the metadata log up to this offset.
-    MetadataApplied {
-        upto: Offset,
-    },
+    MetadataApplied { upto: Offset },
     /// To core 0: change the metadata.
-    Change {
-        ticket: u64,
-        change: Box<Change>,
-    },
+    Change { ticket: u64, change: Box<Change> },
     /// From core 0: what came of it.
-    ChangeDone {
-        ticket: u64,
-        outcome: ChangeOutcome,
-    },
+    ChangeDone { ticket: u64, outcome: ChangeOutcome },
     /// Append these batches to partitions of the receiving core.
     Produce(Box<Forward>),
     /// The same box with its results, when all batches are stored or rejected.
@@ -47,23 +40,18 @@ pub enum Message {
     /// Between the core of a consumer and the owners of its partitions.
     Fetch(FetchMail),
     /// A file of the receiving core, if it is one, could not be sent from this position.
-    BadRange {
-        path: Arc<str>,
-        position: u64,
-    },
+    BadRange { path: Arc<str>, position: u64 },
     /// Ask partitions of the receiving core something.
-    Query {
-        ticket: u64,
-        parts: Vec<QueryPart>,
-    },
+    Query { ticket: u64, parts: Vec<QueryPart> },
     /// Some of the answers, with the index of the question; every question gets one.
     QueryDone {
         ticket: u64,
         results: Vec<(u32, QueryResult)>,
     },
-    /// Between the group coordinators of two cores.
-    Groups(Mail<highwater_groups::Coordinator>),
-    Transactions(Mail<highwater_transactions::Coordinator>),
+    /// Between the hosts of one coordinator on two cores. The type of the mail tells which coordinator.
+    Coordinator(Box<dyn Any + Send>),
+    /// From this same core: the coordinator of this topic requests a change of the metadata.
+    ChangeFor(&'static InternalTopic, Box<Change>),
     /// A call to the leader of a partition or its reply, with the node that sent it.
     Call(NodeId, Box<Envelope>),
     /// To core 0: see [`crate::format`].

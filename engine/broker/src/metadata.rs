@@ -30,6 +30,8 @@ use highwater_store::LogId;
 use self::changes::Changes;
 use self::controller::NodeMetadata;
 use crate::cluster::discovery::follow_nodes;
+use crate::coordinator::Event;
+use crate::coordinator::MetadataEvent;
 use crate::message::CommittedBatch;
 use crate::message::Message;
 use crate::replicas::throttles::limit_replication;
@@ -132,10 +134,10 @@ impl Metadata {
                 .mail(METADATA_LEADER, Message::MetadataApplied { upto }),
         }
         limit_replication(cx.core);
-        cx.core.redirect_calls();
+        cx.policies.guards.calls.redirect(cx.core);
         logins.with(cx.core, cx.out).follow_metadata();
         cx.policies.quotas.follow_metadata(cx.core, cx.out);
-        cx.groups.follow_acls(cx.core);
+        cx.notify(Event::Metadata(MetadataEvent::Applied));
         follow_nodes(cx.core, cx.now);
         self.changes.publish_settings(cx);
         None

@@ -108,7 +108,7 @@ impl Shard {
         let answer = match &open.question {
             Question::Inspect(question) => match self.inspect(now, question) {
                 Some(found) => Answer::Found(found),
-                None => return self.core.inbox.collector = Some(open),
+                None => return self.owners.inbox.collector = Some(open),
             },
             Question::Core => Answer::Core(Box::new(self.core_figures(now, gauges))),
             Question::Topics {
@@ -140,7 +140,7 @@ impl Shard {
                 groups_max,
                 offsets_max,
                 detail,
-            } => Answer::Groups(self.groups.group_page(
+            } => Answer::Groups(self.coordinators.groups.group_page(
                 self.core.id,
                 after.as_ref(),
                 *groups_max,
@@ -149,7 +149,7 @@ impl Shard {
             )),
             Question::Access { user } => Answer::Access(Box::new(self.core.access_rules(user))),
             Question::Group { group } => {
-                Answer::Group(self.groups.group_figures(self.core.id, group))
+                Answer::Group(self.coordinators.groups.group_figures(self.core.id, group))
             }
             Question::Marks { partitions } => Answer::Marks(
                 partitions
@@ -226,10 +226,10 @@ impl Shard {
             bytes_out: total.bytes_out,
             follower_bytes_out: self.core.meters.follower_bytes_out,
             cold_reads: gauges.counted.bounds.cold_reads,
-            compaction: self.core.cleaner_figures(),
-            transactions: self.transactions.figures(),
+            compaction: self.policies.compaction.figures(&self.core),
+            transactions: self.coordinators.transactions.figures(),
             scrub: scrub_figures(&self.core, repaired.unwrap_or_default()),
-            groups: self.groups.coordinator_figures(),
+            groups: self.coordinators.groups.coordinator_figures(),
             cluster: cluster_figures(&self.core),
         }
     }
@@ -294,7 +294,11 @@ impl Shard {
                 bytes_in: meter.bytes_in,
                 records_out: meter.records_out,
                 bytes_out: meter.bytes_out,
-                compaction: self.core.compaction_figures(log).map(Into::into),
+                compaction: self
+                    .policies
+                    .compaction
+                    .figures_of(&self.core, log)
+                    .map(Into::into),
                 transactions: transaction_figures(&self.core, now, log),
             });
         }
@@ -335,7 +339,7 @@ impl Shard {
             holes: holes.map(|hole| (hole.from, hole.to)).collect(),
             offline: None,
             vouched: !self.core.is_unverified(log),
-            compaction: self.core.compaction_figures(log),
+            compaction: self.policies.compaction.figures_of(&self.core, log),
         }
     }
 

@@ -33,6 +33,7 @@ use crate::batch_check::Refusal;
 use crate::log_map::LogMap;
 use crate::message::{Message, ProduceResult};
 use crate::partition_table::TopicEntry;
+use crate::policies::Policies;
 use crate::produce::answer::{LEADERSHIP_LOST, answer};
 use crate::produce::backlog::Backlog;
 use crate::produce::pending::{PendingProduce, Place, ProduceOrigin};
@@ -193,13 +194,20 @@ impl Produces {
 
     /// Appends a batch, or records why not. False when that has to wait ([`Produces::append_later`]): it
     /// takes long to unpack, is compressed again or finds no memory, or one in front of it does.
-    pub fn append(&mut self, core: &mut Core, now: Now, place: &Place<'_>, records: &[u8]) -> bool {
+    pub fn append(
+        &mut self,
+        core: &mut Core,
+        policies: &mut Policies,
+        now: Now,
+        place: &Place<'_>,
+        records: &[u8],
+    ) -> bool {
         if core.unpacking.holds(place.log) || recompression::target(place.config, records).is_some()
         {
             return false;
         }
         if let Some(header) = place.checked {
-            return self.append_checked(core, now, place, Ok(*header), records);
+            return self.append_checked(core, policies, now, place, Ok(*header), records);
         }
         let checked = core
             .unpacking
@@ -207,7 +215,7 @@ impl Produces {
         let Some(header) = checked.transpose() else {
             return false;
         };
-        self.append_checked(core, now, place, header, records)
+        self.append_checked(core, policies, now, place, header, records)
     }
 
     /// Appends a batch that was checked, with the header that the check made of its own. False when it has
@@ -215,6 +223,7 @@ impl Produces {
     fn append_checked(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         now: Now,
         place: &Place<'_>,
         header: Result<BatchHeader, Refusal>,
@@ -235,7 +244,7 @@ impl Produces {
         let appended = match takes.map_err(Refusal::from).and(header) {
             Ok(header)
                 if header.is_transactional()
-                    && let Some(refusal) = unverified::check(core, place, &header) =>
+                    && let Some(refusal) = unverified::check(core, policies, place, &header) =>
             {
                 Err(refusal)
             }
@@ -271,7 +280,7 @@ impl Produces {
             }
             Err(refusal) => Err(refusal),
         };
-        self.conclude_append(core, now, place, appended, records.len());
+        self.conclude_append(core, policies, now, place, appended, records.len());
         true
     }
 
@@ -280,6 +289,7 @@ impl Produces {
     fn conclude_append(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         now: Now,
         place: &Place<'_>,
         appended: Result<Appended, Refusal>,
@@ -289,7 +299,7 @@ impl Produces {
             Ok(appended) => {
                 core.note_appended(place.log);
                 if place.config.compacts {
-                    self.charge_compaction(core, now, place, bytes);
+                    self.charge_compaction(policies, now, place, bytes);
                 }
                 self.await_stored(core, place, &appended, bytes);
             }
@@ -302,8 +312,18 @@ impl Produces {
     }
 
     /// Notes the pause that a batch for a compacted log has earned its producer.
-    fn charge_compaction(&mut self, core: &mut Core, now: Now, place: &Place<'_>, bytes: usize) {
-        if let Some(until_ns) = core.compaction.cleaner.note_input(now, place.log, bytes) {
+    fn charge_compaction(
+        &mut self,
+        policies: &mut Policies,
+        now: Now,
+        place: &Place<'_>,
+        bytes: usize,
+    ) {
+        if let Some(until_ns) = policies
+            .compaction
+            .cleaner
+            .note_input(now, place.log, bytes)
+        {
             let pending = waiting(&mut self.pending, place.key);
             pending.results[place.index as usize].paused_until_ns = until_ns;
             self.pause(place.key, until_ns);

@@ -22,11 +22,13 @@ use highwater_port::Outbox;
 use highwater_store::LogId;
 use highwater_wire::ApiKey;
 
+use crate::gather::Encode;
 use crate::gather::{Gather, Gathers, Replies};
 use crate::log_map::LogMap;
 use crate::message::ReplyTo;
 use crate::message::{Message, Query, QueryPart, QueryResult};
 use crate::partition_table::Owner;
+use crate::policies::Policies;
 use crate::query::look_up::{Visited, look_up, lookup_failed, visit};
 use crate::query::pending::{PendingLookup, PendingTrim};
 use crate::query::timestamps::{OPERATIONS_THREAD, PendingTimestamps};
@@ -65,7 +67,7 @@ pub enum Command {
 }
 
 /// The queries of a core's clients, and those that its partitions have not answered.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Queries {
     gathers: Gathers<QueryResult>,
     timestamps: Slab<PendingTimestamps>,
@@ -86,6 +88,7 @@ impl Queries {
     pub fn gather(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         held: HeldRequest,
         encode: Encoder<Replies<QueryResult>>,
         mut queries: Vec<TopicQuery>,
@@ -96,6 +99,7 @@ impl Queries {
             let refused = Err(ErrorCode::InvalidRequest);
             queries.iter_mut().for_each(|(topic, ..)| *topic = refused);
         }
+        let encode: Encode<_> = Box::new(move |core, held, all, to| encode(core, held, &all, to));
         let gather = Gather::new(held, encode, queries.len());
         if queries.is_empty() {
             return gather.respond(core, out);
@@ -116,7 +120,7 @@ impl Queries {
             });
             match owner {
                 Err(code) => self.reply(core, reply_to, QueryResult::Error(code), out),
-                Ok((_, Owner::Here(log))) => self.run(core, reply_to, log, &query, out),
+                Ok((_, Owner::Here(log))) => self.run(core, policies, reply_to, log, &query, out),
                 Ok((topic_id, Owner::Offline)) => {
                     let reply = offline(core, topic_id, partition, &query);
                     self.reply(core, reply_to, reply, out);
@@ -144,6 +148,7 @@ impl Queries {
     pub fn run_for(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         from: CoreId,
         ticket: u64,
         parts: &[QueryPart],
@@ -156,7 +161,7 @@ impl Queries {
                 index: part.index,
             };
             match core.owner_of(part.topic_id, part.partition) {
-                Some(Owner::Here(log)) => self.run(core, reply_to, log, &part.query, out),
+                Some(Owner::Here(log)) => self.run(core, policies, reply_to, log, &part.query, out),
                 Some(Owner::Offline) => {
                     let reply = offline(core, part.topic_id, part.partition, &part.query);
                     self.reply(core, reply_to, reply, out);
@@ -172,6 +177,7 @@ impl Queries {
     fn run(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         reply_to: ReplyTo,
         log: LogId,
         query: &Query,
@@ -210,7 +216,7 @@ impl Queries {
                 Ok(()) => epoch_end(core, log, epoch),
             }),
             Query::DeleteRecords { offset } => self.delete_records(core, reply_to, log, offset),
-            Query::Compact { accepts_loss } => Some(compact(core, log, accepts_loss)),
+            Query::Compact { accepts_loss } => Some(compact(core, policies, log, accepts_loss)),
             Query::AcceptLoss => {
                 self.commands.push((reply_to, log, Command::AcceptLoss));
                 None
@@ -220,7 +226,7 @@ impl Queries {
                 None
             }
             Query::Producers => Some(QueryResult::Producers(core.store.describe_producers(log))),
-            Query::LogSize => Some(log_size(core, log)),
+            Query::LogSize => Some(log_size(core, policies, log)),
         };
         if let Some(reply) = reply {
             self.reply(core, reply_to, reply, out);
@@ -487,8 +493,14 @@ fn offline(core: &Core, topic_id: TopicId, partition: i32, query: &Query) -> Que
 }
 
 /// Responds at once, with the offset up to which the pass will go.
-fn compact(core: &mut Core, log: LogId, accepts_loss: bool) -> QueryResult {
-    match core.request_compaction(
+fn compact(
+    core: &mut Core,
+    policies: &mut Policies,
+    log: LogId,
+    accepts_loss: bool,
+) -> QueryResult {
+    match policies.compaction.request(
+        core,
         log,
         Request {
             accepts_loss,
@@ -500,14 +512,14 @@ fn compact(core: &mut Core, log: LogId, accepts_loss: bool) -> QueryResult {
     }
 }
 
-fn log_size(core: &Core, log: LogId) -> QueryResult {
+fn log_size(core: &Core, policies: &mut Policies, log: LogId) -> QueryResult {
     QueryResult::LogSize {
         size_bytes: core.store.size_bytes(log),
         segments: core.store.segments(log).count(),
         log_start: core.log_start(log),
         high_watermark: core.store.committed_end(log),
         holes: core.store.all_holes(log),
-        compaction: core.compaction_figures(log).map(Box::new),
+        compaction: policies.compaction.figures_of(core, log).map(Box::new),
         vouched: !core.is_unverified(log),
     }
 }

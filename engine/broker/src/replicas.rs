@@ -18,6 +18,8 @@ use highwater_meta::image::Effect;
 use highwater_store::segment::partition_directory;
 use highwater_store::{LogId, PartitionKey, PartitionSpec, Quorum, Store};
 
+use crate::coordinator::Event;
+use crate::coordinator::MetadataEvent;
 use crate::log_facts::Tenant;
 use crate::metadata::Applied;
 use crate::partition_table::{Owner, PartitionTable};
@@ -63,7 +65,7 @@ impl Replicas {
     pub(crate) fn apply(&mut self, cx: &mut Context<'_>, applied: Applied) {
         match applied.effect {
             Effect::None => {}
-            Effect::ReconfigureBroker => cx.transactions.configure(cx.core),
+            Effect::ReconfigureBroker => cx.notify(Event::Metadata(MetadataEvent::Settings)),
             Effect::Cluster(record, change) => {
                 self.follow_decision(cx, &record, change, applied.decided_ms);
             }
@@ -93,8 +95,7 @@ impl Replicas {
         if from == 0 {
             reports::ineffective_settings(cx.core, topic);
             // Offsets that were committed for an earlier topic of this name do not apply.
-            cx.groups
-                .topic_deleted(cx.core, cx.now, &topic.name, cx.out);
+            cx.notify(Event::Metadata(MetadataEvent::TopicEnded(&topic.name)));
         }
         let mut logs = Vec::new();
         for partition in from..to {
@@ -135,11 +136,7 @@ impl Replicas {
     fn open(&mut self, cx: &mut Context<'_>, topic: &Topic, logs: &[(u32, LogId)]) {
         logs.iter()
             .for_each(|(_, log)| cx.open_log(*log, Tenant::Clients));
-        cx.groups.open(cx.core, cx.now, topic, logs);
-        cx.transactions.open(cx.core, cx.now, topic, logs);
-        cx.groups
-            .coordinator
-            .set_topic(&topic.name, Some((topic.id, topic.partitions)));
+        cx.notify(Event::Metadata(MetadataEvent::TopicOpened(topic, logs)));
         for &(number, log) in logs {
             let (partition, is_complete) = (topic.partition(number), !self.unverified.remove(&log));
             cx.core.logs[log].is_unverified = !is_complete;
@@ -147,7 +144,9 @@ impl Replicas {
             if !mutant("B48") {
                 cx.core.store.set_config(log, topic.config.log_config());
             }
-            cx.core.configure_compaction(log, &topic.config);
+            cx.policies
+                .compaction
+                .configure(cx.core, log, &topic.config);
             // The ledger is the only authority on the start of a log without other replicas.
             if cx.core.cluster.is_some() && !mutant("B20") {
                 cx.core.keep_from(log, cx.core.image.first_kept(partition));
@@ -177,15 +176,13 @@ impl Replicas {
             }
         }
         cx.core.table.remove(topic.id);
-        cx.groups.coordinator.set_topic(&topic.name, None);
         if let Some(entry) = quarantine.filter(|_| has_data) {
             let note = Note::of(topic).encode();
             cx.core
                 .store
                 .write_note(entry.note_path(), note, cx.out.disk());
         }
-        cx.groups
-            .topic_deleted(cx.core, cx.now, &topic.name, cx.out);
+        cx.notify(Event::Metadata(MetadataEvent::TopicEnded(&topic.name)));
     }
 
     /// The quarantine entry for removed data; `None` if the node keeps none.
@@ -295,19 +292,19 @@ fn reconfigure(cx: &mut Context<'_>, topic: &Topic) {
     cx.core.table.put(&cx.core.image, topic, &[]);
     for (partition, log) in local_logs([topic].into_iter(), &cx.core.table) {
         cx.core.store.set_config(log, topic.config.log_config());
-        cx.core.configure_compaction(log, &topic.config);
+        cx.policies
+            .compaction
+            .configure(cx.core, log, &topic.config);
         cx.replicate(|replicator, step| replicator.reconfigured(step, partition));
     }
 }
 
 fn apply_expirations(cx: &mut Context<'_>) {
-    cx.transactions.configure(cx.core);
+    cx.notify(Event::Metadata(MetadataEvent::Settings));
     let shared = cx.core.image.shared();
     cx.core
         .store
         .set_producer_id_expiration_ms(shared.producer_id_expiration_ms());
-    cx.groups
-        .set_offsets_retention_ms(shared.offsets_retention_ms());
 }
 
 fn topics(cx: &Context<'_>) -> Vec<Topic> {

@@ -17,6 +17,8 @@ use highwater_wire::ApiKey;
 use crate::cluster::discovery;
 use crate::cluster::discovery::follow_nodes;
 use crate::connection::Connection;
+use crate::coordinator::Event;
+use crate::coordinator::MetadataEvent;
 use crate::counters::counters_with;
 use crate::message::Message;
 use crate::offline::announce_offline;
@@ -41,7 +43,7 @@ impl Service for Shard {
             node.start(&mut cx);
         }
         owners.replicas.start(&mut cx);
-        cx.groups.follow_acls(cx.core);
+        cx.notify(Event::Metadata(MetadataEvent::Applied));
         owners
             .metadata
             .changes
@@ -240,10 +242,11 @@ impl Service for Shard {
             self.fetches.drop(key);
         }
         self.fetches.subscriptions.close(state.subscription);
-        self.groups
-            .disconnected(&mut self.core, now, &state.group_requests, out);
-        self.transactions
-            .disconnected(&mut self.core, now, &state.transaction_requests, out);
+        for (topic, key) in state.coordinator_requests {
+            self.split(now, out)
+                .1
+                .notify(Event::Disconnected(topic, key));
+        }
     }
 
     fn on_adopted(
@@ -317,11 +320,10 @@ impl Service for Shard {
         self.fetches
             .expire(&mut self.core, &mut self.policies.quotas, now, out);
         self.produces.expire(&mut self.core, now, out);
-        self.groups.tick(&mut self.core, now, out);
-        self.transactions.tick(&mut self.core, now, out);
-        inquiries::tick(&mut self.core, now);
+        self.split(now, out).1.notify(Event::Tick);
+        inquiries::tick(&self.core, &mut self.policies.guards, now);
         self.core.unpacking.wake(now);
-        self.core.tick_cleaner(now, out);
+        self.policies.compaction.tick(&mut self.core, now, out);
         self.core.connections.close_idle(now, out);
         self.login(out).tick(now);
         self.policies.quotas.tick(&mut self.core, now, out);
@@ -351,12 +353,11 @@ impl Service for Shard {
             self.fetches.next_deadline_ns(),
             self.produces.next_deadline_ns(),
             core.store.next_deadline_ns(),
-            self.groups.deadline_ns(),
-            self.transactions.deadline_ns(),
-            core.calls.deadline_ns(),
-            core.guards.inquiries.deadline_ns(),
+            self.coordinators.deadline_ns(),
+            self.policies.guards.calls.deadline_ns(),
+            self.policies.guards.inquiries.deadline_ns(),
             core.unpacking.deadline_ns(),
-            core.cleaner_deadline_ns(),
+            self.policies.compaction.deadline_ns(core),
             core.stop.deadline_ns(),
             core.connections.deadline_ns(),
             owners.logins.deadline_ns(),
@@ -387,14 +388,14 @@ impl Service for Shard {
             node.end_turn(&mut cx);
         }
         effects::perform_commands(&mut cx);
+        cx.notify(Event::Flush);
         if self.core.replicator.is_some() {
             self.end_cluster_turn(now, out);
         }
         self.fetches
             .end_turn(&mut self.core, &mut self.policies.quotas, now, out);
         self.queries.end_turn(out);
-        self.groups.end_turn(out);
-        self.transactions.end_turn(out);
+        self.split(now, out).1.notify(Event::Send);
         self.core.unpacking.end_turn(self.core.id, out);
         self.core.store.end_turn(now, out.disk());
         self.steering
@@ -477,12 +478,7 @@ impl Shard {
 
     /// Sends this turn's records to the followers, and everything else that other nodes have to get.
     fn end_cluster_turn(&mut self, now: Now, out: &mut Outbox<Message>) {
-        let mut unconfirmed = self.groups.begin_to_confirm();
-        unconfirmed.extend(self.transactions.begin_to_confirm());
-        for log in unconfirmed {
-            self.core
-                .replicate(now, out, |replicator, step| replicator.confirm(step, log));
-        }
+        self.split(now, out).1.notify(Event::Confirm);
         self.replicate(now, out, |replicator, step| replicator.end_turn(step));
         let (owners, mut cx) = self.split(now, out);
         owners.member.end_turn(&mut cx);
@@ -511,7 +507,7 @@ impl Shard {
         message: Message,
         out: &mut Outbox<Message>,
     ) {
-        let (core, fetches, groups) = (&mut self.core, &mut self.fetches, &mut self.groups);
+        let (core, fetches) = (&mut self.core, &mut self.fetches);
         let (queries, policies) = (&mut self.queries, &mut self.policies);
         match message {
             Message::Metadata(batch) => self.owners.metadata.receive(batch),
@@ -528,7 +524,9 @@ impl Shard {
                 let (owners, mut cx) = self.split(now, out);
                 owners.metadata.changes.complete(&mut cx, ticket, &outcome);
             }
-            Message::Produce(forward) => self.produces.append_for(core, now, from, forward, out),
+            Message::Produce(forward) => self
+                .produces
+                .append_for(core, policies, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
             Message::Unpack => core.unpacking.is_scheduled = false,
             Message::Fetch(mail) => {
@@ -536,15 +534,28 @@ impl Shard {
             }
             // It may be a file of another core.
             Message::BadRange { path, position } => drop(core.store.suspect(&path, position)),
-            Message::Query { ticket, parts } => queries.run_for(core, from, ticket, &parts, out),
+            Message::Query { ticket, parts } => {
+                queries.run_for(core, policies, from, ticket, &parts, out)
+            }
             Message::QueryDone { ticket, results } => queries.replied(core, ticket, results, out),
-            Message::Groups(mail) => groups.receive(core, now, from, mail, out),
-            Message::Transactions(mail) => self.transactions.receive(core, now, from, mail, out),
+            Message::Coordinator(mail) => {
+                let mut cx = self.split(now, out).1;
+                let (all, mut cx) = cx.hosts();
+                all.receive(&mut cx, from, mail);
+            }
+            Message::ChangeFor(topic, it) => {
+                self.owners.metadata.changes.request_for(topic, *it, out)
+            }
             Message::Call(node, envelope) => {
                 serving::receive(&mut self.split(now, out).1, node, *envelope)
             }
             Message::RaiseFormat => core.store.raise_format(),
-            Message::FormatRaised(is_raised) => groups.format_raised(core, now, is_raised, out),
+            Message::FormatRaised(is_raised) => {
+                core.is_format_raised |= is_raised;
+                self.split(now, out)
+                    .1
+                    .notify(Event::FormatRaised(is_raised));
+            }
             Message::Offline(partitions) => core.offline.learn(&partitions),
             Message::Counters(counters) => self.counter_report.add(core, *counters, out),
             Message::Replicator(mail) => {
@@ -552,7 +563,7 @@ impl Shard {
             }
             Message::Verified(verified) => self.login(out).verified(now, *verified),
             Message::Charges(report) => policies.quotas.learn_charges(now, &report),
-            Message::Compact => core.step_cleaner(now, out),
+            Message::Compact => policies.compaction.step(core, now, out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
                 unreachable!("it comes from the operations thread, or with a connection")
             }

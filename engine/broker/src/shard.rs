@@ -31,9 +31,9 @@ use self::shutdown::Stop;
 use crate::cluster::Member;
 use crate::compaction::Compaction;
 use crate::connections::Connections;
+use crate::coordinators::Coordinators;
 use crate::counters::CounterReport;
 use crate::fetch::table::Fetches;
-use crate::groups::Groups;
 use crate::identity::NodeIdentity;
 use crate::log_map::LogMap;
 use crate::message::{CoreCounters, Message};
@@ -41,6 +41,7 @@ use crate::metadata::Metadata;
 use crate::metadata::controller::NodeMetadata;
 use crate::meters::Meters;
 use crate::offline::partitions::OfflinePartitions;
+use crate::ops::relay::Inbox;
 use crate::partition_table::PartitionTable;
 use crate::policies::Policies;
 use crate::produce::Produces;
@@ -54,8 +55,6 @@ use crate::security::login::Logins;
 use crate::security::throttle::Quotas;
 use crate::slab::Slab;
 use crate::steering::Steering;
-use crate::transactions::Transactions;
-use crate::transactions::calls::Calls;
 use crate::transactions::guards::Guards;
 use crate::unpacking::line::Unpacking;
 
@@ -66,8 +65,7 @@ pub struct Shard {
     pub(crate) produces: Produces,
     pub(crate) fetches: Fetches,
     pub(crate) queries: Queries,
-    pub(crate) groups: Groups,
-    pub(crate) transactions: Transactions,
+    pub(crate) coordinators: Coordinators,
     pub(crate) owners: Owners,
     pub(crate) steering: Steering,
     pub(crate) counter_report: CounterReport,
@@ -82,6 +80,7 @@ pub(crate) struct Owners {
     pub routing: Routing,
     pub member: Member,
     pub logins: Logins,
+    pub inbox: Inbox,
 }
 
 /// What recovery hands to a new shard.
@@ -115,12 +114,13 @@ impl Shard {
         Shard {
             policies: Policies {
                 quotas: Quotas::default(),
+                guards: Guards::new(parts.group_id_seed),
+                compaction: Compaction::new(config, parts.compaction_seed),
             },
             produces: Produces::new(config.tail_cache_mb << 20),
             fetches: Fetches::new(limits.subscribed_partitions.clone()),
             queries: Queries::default(),
-            groups: Groups::of_node(config, &limits, parts.group_id_seed),
-            transactions: Transactions::with_limits(config, &limits),
+            coordinators: Coordinators::new(config, &limits, parts.group_id_seed),
             core: Core {
                 id: parts.core,
                 cores,
@@ -128,11 +128,7 @@ impl Shard {
                     .as_ref()
                     .map(|_| ClusterView::new(NodeId(config.node_id))),
                 connections: Connections::new(config),
-                compaction: Compaction::new(config, parts.compaction_seed),
                 is_format_raised: false,
-                inbox: Default::default(),
-                calls: Calls::new(parts.group_id_seed),
-                guards: Guards::default(),
                 audit: AuditState::default(),
                 node: parts.node,
                 image: parts.image,
@@ -157,6 +153,7 @@ impl Shard {
                 metadata: Metadata::new(parts.metadata),
                 replicas: parts.replicas,
                 routing: Routing::default(),
+                inbox: Inbox::default(),
                 logins,
                 member: member.unwrap_or_default(),
             },
@@ -191,8 +188,7 @@ impl Shard {
             produces: &mut self.produces,
             fetches: &mut self.fetches,
             queries: &mut self.queries,
-            groups: &mut self.groups,
-            transactions: &mut self.transactions,
+            coordinators: &mut self.coordinators,
         };
         (&mut self.owners, context)
     }

@@ -1,6 +1,7 @@
 //! Steering: a connection whose traffic belongs to another core moves there, between two frames and with
 //! nothing in flight.
 
+use highwater_meta::internal_topics::OFFSETS;
 use highwater_port::{ConnectionId, Outbox};
 
 use crate::connection::Travelling;
@@ -23,7 +24,8 @@ impl Steering {
         let connection = core.connections.get_mut(id);
         let connection = connection.expect("its request has just come");
         // It could not be read until a join is through, and a consumer's heartbeats with it.
-        if !connection.group_requests.is_empty() {
+        let mut requests = connection.coordinator_requests.iter();
+        if requests.any(|(topic, _)| *topic == OFFSETS) {
             return false;
         }
         let Some(target) = connection.steer(core.id) else {

@@ -12,28 +12,32 @@ pub mod markers;
 pub(crate) mod restored_ends;
 pub mod serving;
 
-use highwater_base::coordinator::Ticket;
+use std::sync::Arc;
+
 use highwater_base::partitioning::partition_of_key;
 use highwater_base::{ErrorCode, Now};
+use highwater_meta::Image;
 use highwater_meta::change::Change;
+use highwater_meta::change::Changed;
 use highwater_meta::config::NodeConfig;
 use highwater_meta::config::coordinators::{ID_EXPIRATION, TRANSACTION_TIMEOUT_MAX};
+use highwater_meta::internal_topics;
+use highwater_meta::internal_topics::InternalTopic;
 use highwater_ops::figures::transactions::{TopicTransactions, TransactionFigures};
-use highwater_security::acl::ResourceType;
 use highwater_store::LogId;
 use highwater_transactions::{
-    Config, Coordinator as TransactionCoordinator, EPOCH_MAX, Limits, Output, Request, Response,
-    STATE_TOPIC,
+    Action, Config, Coordinator as TransactionCoordinator, EPOCH_MAX, Filter, Grant, Limits, Order,
+    Output, Record, Request, Response, STATE_TOPIC, State,
 };
 
 use crate::client_state;
-use crate::connection::Connection;
-use crate::coordinator::requests::Mail;
+use crate::coordinator::HostContext;
+use crate::coordinator::MetadataEvent;
+use crate::coordinator::requests::asks;
 use crate::coordinator::{Coordinator, Host, Input};
-use crate::log_facts::Tenant;
 use crate::message::Message;
 use crate::shard::core::Core;
-use crate::slab::Key;
+use crate::transactions::calls::Purpose;
 
 /// About a megabyte, which a new coordinator loads in a few milliseconds.
 const REWRITE_RECORDS_MIN: usize = 5000;
@@ -42,23 +46,8 @@ const REWRITE_RECORDS_MIN: usize = 5000;
 pub type Transactions = Host<TransactionCoordinator>;
 
 impl Transactions {
-    pub fn with_limits(config: &NodeConfig, limits: &client_state::Limits) -> Transactions {
-        let limits = Limits {
-            ids: limits.transactional_ids.clone(),
-            bytes: limits.transactional_id_bytes.clone(),
-        };
-        let config = Config {
-            partitions: config.transaction_state_log_num_partitions,
-            timeout_max_ms: config.transaction_max_timeout_ms,
-            id_expiration_ms: config.transactional_id_expiration_ms,
-            epoch_max: EPOCH_MAX,
-            rewrite_records_min: REWRITE_RECORDS_MIN,
-        };
-        Host::new(TransactionCoordinator::new(config, limits))
-    }
-
     pub fn figures(&self) -> TransactionFigures {
-        let (it, totals) = (&self.coordinator, self.coordinator.totals());
+        let (it, totals) = (self.coordinator(), self.coordinator().totals());
         TransactionFigures {
             ids: it.id_count() as u64,
             committed: totals.committed,
@@ -66,19 +55,6 @@ impl Transactions {
             timed_out: totals.timed_out,
             corrupt_partitions: it.corrupt_partitions().count() as u64,
         }
-    }
-
-    /// Takes the settings in force.
-    pub fn configure(&mut self, core: &Core) {
-        let (node, config) = (&core.node.config, &mut self.coordinator.config);
-        config.timeout_max_ms = core.image.number_in_force(
-            node,
-            TRANSACTION_TIMEOUT_MAX,
-            node.transaction_max_timeout_ms,
-        );
-        config.id_expiration_ms =
-            core.image
-                .number_in_force(node, ID_EXPIRATION, node.transactional_id_expiration_ms);
     }
 }
 
@@ -97,52 +73,71 @@ impl Coordinator for TransactionCoordinator {
     type Request = Request;
     type Response = Response;
 
-    const TOPIC: &'static str = STATE_TOPIC;
-    const CREATE_TOPIC: Change = Change::CreateTransactionTopic;
-    const RESOURCE: ResourceType = ResourceType::TransactionalId;
+    type Notice = Notice;
+    type Order = Order;
+    const TOPIC: &'static InternalTopic = internal_topics::TRANSACTIONS;
 
-    fn tenant(partition: u32) -> Tenant {
-        Tenant::Transactions(partition)
+    fn create(config: &NodeConfig, limits: &client_state::Limits, _seed: u64) -> Self {
+        let limits = Limits {
+            ids: limits.transactional_ids.clone(),
+            bytes: limits.transactional_id_bytes.clone(),
+        };
+        let config = Config {
+            partitions: config.transaction_state_log_num_partitions,
+            timeout_max_ms: config.transaction_max_timeout_ms,
+            id_expiration_ms: config.transactional_id_expiration_ms,
+            epoch_max: EPOCH_MAX,
+            rewrite_records_min: REWRITE_RECORDS_MIN,
+        };
+        TransactionCoordinator::new(config, limits)
     }
 
-    fn message(mail: Mail<Self>) -> Message {
-        Message::Transactions(mail)
-    }
-
-    fn requests_of(connection: &mut Connection) -> &mut Vec<Key> {
-        &mut connection.transaction_requests
-    }
-
-    fn partition_of(id: &str, partitions: u32) -> u32 {
-        partition_of_key(id, partitions)
+    fn key_of(request: &Request) -> &str {
+        match request {
+            Request::One { id, .. } => id,
+            Request::List(_) | Request::Inquire { .. } => "",
+        }
     }
 
     fn rejection(_request: &Request, error: ErrorCode) -> Response {
         Response::Rejected(error)
     }
 
-    fn key_to_confirm(request: &Request) -> Option<&str> {
-        match request {
-            Request::One {
-                id, is_confirmed, ..
-            } => is_confirmed.then_some(id),
-            Request::List(_) | Request::Inquire { .. } => None,
-        }
-    }
-
-    fn partition_to_confirm(request: &Request) -> Option<u32> {
+    fn partition_to_confirm(&self, request: &Request) -> Option<u32> {
         match request {
             Request::Inquire {
                 index,
                 is_confirmed,
                 ..
             } => is_confirmed.then_some(*index),
-            Request::One { .. } | Request::List(_) => None,
+            Request::One {
+                id, is_confirmed, ..
+            } => is_confirmed.then(|| partition_of_key(id, self.config.partitions)),
+            Request::List(_) => None,
         }
     }
 
-    fn pop_unconfirmed(&mut self) -> Option<(Ticket, Request)> {
-        TransactionCoordinator::pop_unconfirmed(self)
+    fn has_unwritten(&self) -> bool {
+        self.has_work()
+    }
+
+    fn perform(host: &mut Transactions, cx: &mut HostContext<'_>, order: Order) {
+        match order {
+            Order::Mark(it) => {
+                let purpose = Purpose::Mark {
+                    id: it.id,
+                    from: it.from,
+                    metadata_end: it.metadata_end,
+                };
+                cx.guards.calls.begin(it.to, it.call, purpose);
+            }
+            Order::Cancel(partition) => cx.guards.calls.cancel_markers_of(partition),
+            Order::Confirm(ticket, request) => host.confirm_first(cx, ticket, request),
+            Order::ProducerIds => {
+                let request = Message::ChangeFor(Self::TOPIC, Box::new(Change::ProducerIds));
+                cx.out.mail(cx.core.id, request);
+            }
+        }
     }
 
     fn has_lost_records(&self, partition: u32) -> bool {
@@ -153,9 +148,22 @@ impl Coordinator for TransactionCoordinator {
         TransactionCoordinator::deadline_ns(self)
     }
 
-    fn step(&mut self, now: Now, input: Input<'_, Request>, out: &mut Vec<Output>) {
+    fn step(&mut self, now: Now, input: Input<'_, Self>, out: &mut Vec<Output>) {
         match input {
             Input::Request(ticket, request) => self.handle(now, ticket, request, out),
+            Input::Notice(Notice::Marked(id)) => self.marked(now, &id, out),
+            Input::Notice(Notice::ShortenCycles(steps)) => {
+                (self.config.epoch_max, self.config.rewrite_records_min) = (steps, steps as usize)
+            }
+            Input::Flush => self.end_turn(now, out),
+            Input::Metadata(MetadataEvent::Settings, core) => configure(&mut self.config, core),
+            Input::Metadata(..) => {}
+            Input::Changed(outcome) => match outcome.first() {
+                Some(&Ok(Changed::ProducerIds { first, count })) => {
+                    self.supply(now, first..first + count, out)
+                }
+                Some(_) | None => self.supply(now, 0..0, out),
+            },
             Input::Forget(ticket) => self.forget(ticket),
             Input::Tick => self.tick(now, out),
             Input::Partitions(partitions) => self.config.partitions = partitions,
@@ -164,15 +172,7 @@ impl Coordinator for TransactionCoordinator {
             Input::Batch(partition, header, batch) => self.load(partition, header, batch),
             Input::Lost(partition, _, to) => self.lose(partition, to),
             Input::Loaded(partition, epoch, image) => {
-                let unclean_epoch = image
-                    .topic_by_name(STATE_TOPIC)
-                    .and_then(|topic| {
-                        image
-                            .cluster
-                            .partition(topic.partition(partition))?
-                            .unclean_epoch
-                    })
-                    .map(|it| it.as_leader_epoch());
+                let unclean_epoch = unclean_epoch(image, partition);
                 self.finish_loading(now, partition, epoch.as_leader_epoch(), unclean_epoch, out);
                 if self.has_lost_records(partition) {
                     tracing::error!(
@@ -207,4 +207,43 @@ impl Coordinator for TransactionCoordinator {
             );
         }
     }
+}
+
+/// Takes the settings in force.
+fn configure(config: &mut Config, core: &Core) {
+    let node = &core.node.config;
+    config.timeout_max_ms = core.image.number_in_force(
+        node,
+        TRANSACTION_TIMEOUT_MAX,
+        node.transaction_max_timeout_ms,
+    );
+    config.id_expiration_ms =
+        core.image
+            .number_in_force(node, ID_EXPIRATION, node.transactional_id_expiration_ms);
+}
+
+/// The inputs that only the transaction coordinator has.
+pub enum Notice {
+    /// One marker of this transactional id is committed, or its topic is deleted.
+    Marked(Arc<str>),
+    /// In simulations: epochs run out, and the log is rewritten, after so many steps.
+    ShortenCycles(i16),
+}
+
+asks! { TransactionCoordinator;
+    Act(id: String, action: Action) = Request::new(&id, action),
+        Result<Grant, ErrorCode> { Response::Granted(it) => Ok(it), Response::Rejected(it) => Err(it) }
+    Describe(id: String) = Request::new(&id, Action::Describe), Result<Box<Record>, ErrorCode> {
+        Response::Described(it) => Ok(it), Response::Rejected(it) => Err(it)
+    }
+    List(filter: Arc<Filter>) = Request::List(filter), Result<Vec<(Arc<str>, i64, State)>, ErrorCode> {
+        Response::Listed(it) => Ok(it), Response::Rejected(it) => Err(it)
+    }
+}
+
+/// The leader epoch of a partition's last unclean election.
+fn unclean_epoch(image: &Image, partition: u32) -> Option<i32> {
+    let partition = image.topic_by_name(STATE_TOPIC)?.partition(partition);
+    let epoch = image.cluster.partition(partition)?.unclean_epoch?;
+    Some(epoch.as_leader_epoch())
 }

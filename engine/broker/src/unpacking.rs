@@ -22,7 +22,10 @@ impl Shard {
             && let Some((first, left)) = core.unpacking.pop()
         {
             let rest = match first {
-                Waiting::Produce(batch) => self.produces.unpack_on(core, now, batch, left, out),
+                Waiting::Produce(batch) => {
+                    self.produces
+                        .unpack_on(core, &mut self.policies, now, batch, left, out)
+                }
                 Waiting::Search(batch) => self.queries.search_on(core, batch, left, out),
             };
             if let Some(rest) = rest {

@@ -10,6 +10,8 @@ use highwater_security::users::User;
 use highwater_wire::answer_text::shortened;
 use serde::{Deserialize, Serialize};
 
+use crate::internal_topics::InternalTopic;
+
 /// Ids and codes of errors as nodes pass changes on to each other.
 mod as_numbers {
     pub mod topic_id {
@@ -168,10 +170,9 @@ pub enum Change {
         validate_only: bool,
     },
     ProducerIds,
-    /// The topic of offsets, unless it exists.
-    CreateOffsetsTopic,
-    /// The same for `__transaction_state`.
-    CreateTransactionTopic,
+    /// A coordinator's topic, unless it exists. Nodes send [`InternalTopic::creation`] for it.
+    #[serde(skip)]
+    CreateInternalTopic(&'static InternalTopic),
     /// Clients delete records, and every later leader has to know.
     DeleteRecords {
         partitions: Vec<Deletion>,
@@ -262,8 +263,7 @@ impl Change {
             Change::ElectUncleanLeaders { partitions }
             | Change::ElectPreferredLeaders { partitions } => partitions.len(),
             Change::ProducerIds
-            | Change::CreateOffsetsTopic
-            | Change::CreateTransactionTopic
+            | Change::CreateInternalTopic(_)
             | Change::DescribeQuorum
             | Change::DescribeBalancer { .. }
             | Change::ReportLoads { .. }

@@ -16,8 +16,6 @@ use std::collections::{BTreeSet, VecDeque};
 use highwater_base::limits::{PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, TopicId};
-use highwater_groups::OFFSETS_TOPIC;
-use highwater_transactions::STATE_TOPIC;
 
 use self::configure::{check_configs, configure_all};
 use self::internal_topics::internal_topic_config;
@@ -70,8 +68,8 @@ pub struct ControllerConfig {
     /// cores in the cores' order.
     pub broker_ids: Vec<i32>,
     pub num_partitions: i32,
-    pub offsets_topic_partitions: u32,
-    pub transaction_topic_partitions: u32,
+    /// In the order of the table of internal topics.
+    pub internal_partitions: [u32; crate::internal_topics::ALL.len()],
     pub cores: usize,
     /// Partitions have replicas on other nodes, and brokers are those that have joined.
     pub is_cluster: bool,
@@ -196,8 +194,7 @@ impl Controller {
                 configure_all(changes, image, &self.broker_ids(image), records)
             }
             Change::Security { entries, .. } => security::decide(entries, image, records),
-            Change::CreateOffsetsTopic => internal(OFFSETS_TOPIC),
-            Change::CreateTransactionTopic => internal(STATE_TOPIC),
+            Change::CreateInternalTopic(topic) => internal(topic.name),
             Change::DeleteRecords { partitions } => partitions
                 .iter()
                 .map(|deletion| delete_records(deletion, image, records))

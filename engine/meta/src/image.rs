@@ -19,7 +19,6 @@ pub use highwater_base::LookupMap;
 use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
 use highwater_base::{CoreId, NodeId, Offset, PartitionIndex, TopicId};
 use highwater_consensus::Partition;
-use highwater_groups::OFFSETS_TOPIC;
 use highwater_membership::{Change, Cluster, Record, core_of_slot};
 
 use super::METADATA_TOPIC;
@@ -41,7 +40,7 @@ pub fn is_topic_name(name: &str) -> bool {
 /// Whether a topic is the broker's own: clients read it and nothing else.
 #[must_use]
 pub fn is_internal(topic: &str) -> bool {
-    topic == OFFSETS_TOPIC || topic == highwater_transactions::STATE_TOPIC
+    crate::internal_topics::named(topic).is_some()
 }
 
 /// A topic's name with `_` for `.`, if it has either: in the names of Kafka's metrics they are the same.

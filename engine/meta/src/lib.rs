@@ -13,6 +13,7 @@ pub mod change;
 pub mod config;
 pub mod controller;
 pub mod image;
+pub mod internal_topics;
 pub mod record;
 
 pub use change::{Change, ChangeError, ChangeOutcome};

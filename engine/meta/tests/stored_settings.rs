@@ -11,8 +11,7 @@ fn apply(image: &mut Image, change: Change) -> bool {
     let config = ControllerConfig {
         broker_ids: vec![1],
         num_partitions: 1,
-        offsets_topic_partitions: 1,
-        transaction_topic_partitions: 50,
+        internal_partitions: [1; _],
         cores: 1,
         is_cluster: false,
         metadata_nodes: Vec::new(),

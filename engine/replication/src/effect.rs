@@ -66,19 +66,8 @@ pub enum Effect {
     Health(Option<HealthCondition>),
     /// A node has responded to this [`crate::Replicator::ask`].
     Answered(NodeId, u64),
-    /// A request from the host of another node. Respond with [`crate::Replicator::reply`].
-    Request {
-        from: NodeId,
-        ticket: u64,
-        body: Vec<u8>,
-    },
     /// Another node has sent this with [`crate::Replicator::call`].
-    Call(NodeId, Vec<u8>),
-    /// The response to a [`crate::Replicator::request`].
-    Reply {
-        ticket: u64,
-        body: Vec<u8>,
-    },
+    Call(NodeId, Channel, Vec<u8>),
     /// No replica has the records of a hole, so the log rejects appends.
     Unrepairable(LogId),
     /// This generation is corrupt wherever it is, and this replica has the records to make a greater one.
@@ -162,4 +151,14 @@ pub enum Mail {
     Report(Box<Report>),
     /// It travels with a connection of another node, which is for the core that gets it.
     Connection,
+}
+
+/// The way that a call takes to another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Channel {
+    /// To any core, with this turn's records.
+    Data,
+    /// From core 0 to core 0. A reply with the same ticket follows, unless [`Effect::Lost`] does.
+    Request(u64),
+    Reply(u64),
 }

@@ -39,6 +39,7 @@ mod validation;
 
 pub use control_plane::doubts::Doubts;
 pub use control_plane::{ControlPlane, ControlPlaneStart};
+pub use effect::Channel;
 pub use effect::{Effect, Mail, Rejection, Step};
 pub use health::{CoreHealth, HealthCondition};
 pub use highwater_gossip::{Liveness, Rumour};

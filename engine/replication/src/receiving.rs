@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use crate::ControlMessage;
+use crate::effect::Channel;
 use crate::outbox::{Sent, ToSend};
 use crate::{Batches, CorruptBatch};
 use highwater_base::mutants::mutant;
@@ -165,6 +166,7 @@ impl Local {
         requests: &mut Requests,
     ) -> Result<(), CorruptBatch> {
         let (peer, node, cores) = (sender.peer, sender.peer.node, self.me.cores);
+        let call = |channel, body: &[u8]| Effect::Call(node, channel, body.to_vec());
         match entry {
             // The connection has begun long since.
             Entry::Hello(_) => {}
@@ -187,15 +189,12 @@ impl Local {
             Entry::Voters(voters) => self.control(step, node, ControlMessage::Voters(voters)),
             Entry::Report(report) => self.control(step, node, ControlMessage::Report(report)),
             Entry::Order(order) => self.control(step, node, ControlMessage::Order(order)),
-            Entry::Call(body) => step.effects.push_back(Effect::Call(node, body.to_vec())),
+            Entry::Call(body) => step.effects.push_back(call(Channel::Data, body)),
             Entry::Request { ticket, body } => {
-                let (from, body) = (node, body.to_vec());
-                step.effects
-                    .push_back(Effect::Request { from, ticket, body });
+                step.effects.push_back(call(Channel::Request(ticket), body))
             }
             Entry::Reply { ticket, body } => {
-                let body = body.to_vec();
-                step.effects.push_back(Effect::Reply { ticket, body });
+                step.effects.push_back(call(Channel::Reply(ticket), body))
             }
             Entry::Message(partition, message) => self.message(step, sender, partition, message),
             Entry::ProducersRequest(partition, offset) => {

@@ -1,6 +1,7 @@
 //! See the crate.
 
 use crate::ControlPlane;
+use crate::effect::Channel;
 use crate::{Limits, Replicas};
 use highwater_base::{CoreId, NodeId, Now, Offset};
 use highwater_consensus::{Incarnation, Partition, QuorumState, VoterSet};
@@ -227,20 +228,19 @@ impl Replicator {
         self.flush(step);
     }
 
-    /// Wants something of the host of another node, on core 0. [`Effect::Reply`] follows with the ticket,
-    /// unless [`Effect::Lost`] does. False when the node cannot be reached.
-    pub fn request(&mut self, node: NodeId, ticket: u64, body: &[u8]) -> bool {
-        let link = self.links.control(node);
-        link.map(|link| link.frame().request(ticket, body))
-            .is_some()
-    }
-
-    /// Sends bytes to some core of a node, with this turn's data. False without a link to it.
-    pub fn call(&mut self, node: NodeId, body: &[u8]) -> bool {
-        self.links
-            .to_any(node)
-            .map(|link| link.frame().call(body))
-            .is_some()
+    /// Sends bytes to the host of another node, which gets an [`Effect::Call`]. False without a link.
+    pub fn call(&mut self, node: NodeId, channel: Channel, body: &[u8]) -> bool {
+        let link = match channel {
+            Channel::Data => self.links.to_any(node),
+            Channel::Request(_) | Channel::Reply(_) => self.links.control(node),
+        };
+        let Some(link) = link else { return false };
+        match channel {
+            Channel::Data => link.frame().call(body),
+            Channel::Request(ticket) => link.frame().request(ticket, body),
+            Channel::Reply(ticket) => link.frame().reply(ticket, body),
+        }
+        true
     }
 
     /// Asks every node that can be reached whether it is there. [`Effect::Answered`] follows from those
@@ -249,13 +249,6 @@ impl Replicator {
         self.links
             .one_each()
             .for_each(|(_, link)| link.frame().ask(question));
-    }
-
-    /// Replies to [`Effect::Request`]. Whoever cannot be reached any more has heard of that.
-    pub fn reply(&mut self, node: NodeId, ticket: u64, body: &[u8]) {
-        if let Some(link) = self.links.control(node) {
-            link.frame().reply(ticket, body);
-        }
     }
 
     /// Starts a ReadIndex check. The replica responds with `Notice::Confirmed` if it is still the latest

@@ -58,6 +58,10 @@ pub enum Order {
     Mark(MarkerOrder),
     /// Drop the calls of this partition. Sent to a later leader, one could end a later transaction.
     Cancel(u32),
+    /// Pass the request in again once the leadership is confirmed.
+    Confirm(Ticket, Request),
+    /// Get a block of producer ids, and call [`Coordinator::supply`].
+    ProducerIds,
 }
 
 /// Counted since the process began.
@@ -81,14 +85,11 @@ pub struct Coordinator {
     unflushed: BTreeSet<u32>,
     /// Requests that wait for markers or producer ids, oldest first.
     held: VecDeque<requests::Held>,
-    unconfirmed: VecDeque<(Ticket, Request)>,
     timeouts: BTreeSet<(u64, Arc<str>)>,
     usage: eviction::Usage,
     sweep_at_ns: u64,
     producer_ids: Range<i64>,
     is_refilling: bool,
-    wants_ids: bool,
-    orders: VecDeque<Order>,
     totals: Totals,
     /// The time and the totals of the last warning about the limits.
     warned: Option<(Now, Totals)>,
@@ -102,24 +103,21 @@ impl Coordinator {
             partitions: BTreeMap::new(),
             unflushed: BTreeSet::new(),
             held: VecDeque::new(),
-            unconfirmed: VecDeque::new(),
             timeouts: BTreeSet::new(),
             usage: eviction::Usage::new(limits),
             sweep_at_ns: 0,
             warned: None,
             producer_ids: 0..0,
             is_refilling: false,
-            wants_ids: false,
-            orders: VecDeque::new(),
             totals: Totals::default(),
         }
     }
 
-    /// Whether [`Coordinator::end_turn`] or [`Coordinator::pop_order`] has something.
+    /// Whether [`Coordinator::end_turn`] has something to write.
     #[must_use]
     #[inline]
     pub fn has_work(&self) -> bool {
-        !self.unflushed.is_empty() || !self.orders.is_empty()
+        !self.unflushed.is_empty()
     }
 
     /// Writes what has changed.
@@ -129,21 +127,6 @@ impl Coordinator {
                 partition.flush(now, out);
             }
         }
-    }
-
-    /// Whether the host has to get a block of producer ids, and call [`Coordinator::supply`].
-    #[inline]
-    pub fn take_id_request(&mut self) -> bool {
-        std::mem::take(&mut self.wants_ids)
-    }
-
-    pub fn pop_order(&mut self) -> Option<Order> {
-        self.orders.pop_front()
-    }
-
-    /// A request that the host has to pass in again after it has confirmed its leadership.
-    pub fn pop_unconfirmed(&mut self) -> Option<(Ticket, Request)> {
-        self.unconfirmed.pop_front()
     }
 
     /// A write is committed at `offset`.

@@ -26,4 +26,4 @@ pub const STATE_TOPIC: &str = "__transaction_state";
 pub const EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// An action for the host.
-pub type Output = highwater_base::coordinator::Output<Response>;
+pub type Output = highwater_base::coordinator::Output<Response, Order>;

@@ -7,12 +7,11 @@
 
 use highwater_base::mutants::mutant;
 use highwater_meta::controller::Controller;
-use highwater_transactions::STATE_TOPIC;
+use highwater_meta::internal_topics;
 use std::collections::BTreeMap;
 
 use highwater_base::TopicId;
 use highwater_base::disk::{BootDisk, DiskError};
-use highwater_groups::OFFSETS_TOPIC;
 use highwater_meta::{Image, METADATA_TOPIC, MetadataRecord, Topic};
 
 use crate::quarantine::{DIRECTORY, DeleteRetention, Entry, Note, Reason};
@@ -94,10 +93,8 @@ pub(super) fn holds(boot: &dyn BootDisk, topic: &str) -> bool {
 
 /// Tells the controller of internal topics that the metadata lacks although their data is in quarantine.
 pub(super) fn note_lost_topics(image: &Image, boot: &dyn BootDisk, controller: &mut Controller) {
-    for (topic, what, state) in [
-        (OFFSETS_TOPIC, "group", "offsets"),
-        (STATE_TOPIC, "transaction", "transactions"),
-    ] {
+    for row in internal_topics::ALL {
+        let (topic, what, state) = (row.name, row.command, row.content);
         if image.topic_by_name(topic).is_none() && holds(boot, topic) {
             tracing::error!(
                 "the metadata log has lost {topic}, whose data is in quarantine, so {what}s are \

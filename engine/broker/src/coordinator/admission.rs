@@ -1,49 +1,42 @@
 //! What a request waits for before its coordinator sees it: the format of the data directory, the
 //! verification of its transaction, and last a ReadIndex check.
 
+use highwater_base::ErrorCode;
 use highwater_base::coordinator::{Output, Ticket};
 use highwater_base::transaction::ProducerEpoch;
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
 use highwater_store::LogId;
 
 use super::{Coordinator, Host};
+use crate::coordinator::HostContext;
 use crate::format;
-use crate::message::Message;
-use crate::shard::core::Core;
 use crate::transactions::guards::Access;
 
 impl<C: Coordinator> Host<C> {
-    pub(super) fn admit(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        ticket: Ticket,
-        request: C::Request,
-        out: &mut Outbox<Message>,
-    ) {
-        if C::needs_format(&request) && !core.is_format_raised {
+    pub(super) fn admit(&mut self, cx: &mut HostContext<'_>, ticket: Ticket, request: C::Request) {
+        if C::needs_format(&request) && !cx.core.is_format_raised {
             if self.unformatted.is_empty() {
-                format::request(out);
+                format::request(cx.out);
             }
             return self.unformatted.push((ticket, request));
         }
-        if let Some((key, claim)) = C::claim_of(&request)
-            && let Some(log) = Self::locate(core, key)
+        if let Some(claim) = C::claim_of(&request)
+            && let Some(log) = cx
+                .core
+                .locate(C::TOPIC, C::key_of(&request))
                 .and_then(|(_, partition)| Some(self.logs.get(&partition)?.log))
         {
-            match core.guard_access(log, claim.producer) {
+            match cx.guards.access(cx.core, log, claim.producer) {
                 Access::Granted => {}
                 Access::Fenced => {
                     return self.reject(ticket, &request, ErrorCode::InvalidProducerEpoch);
                 }
                 Access::Unverified => {
-                    core.verify(now, log, claim.clone());
+                    cx.guards.verify(cx.core, cx.now, log, claim.clone());
                     return self.unverified.push((log, ticket, request));
                 }
             }
         }
-        self.confirm_first(core, now, ticket, request);
+        self.confirm_first(cx, ticket, request);
     }
 
     fn reject(&mut self, ticket: Ticket, request: &C::Request, code: ErrorCode) {
@@ -53,57 +46,44 @@ impl<C: Coordinator> Host<C> {
 
     fn release(
         &mut self,
-        core: &mut Core,
-        now: Now,
+        cx: &mut HostContext<'_>,
         requests: Vec<(Ticket, C::Request)>,
         verdict: Result<(), ErrorCode>,
-        out: &mut Outbox<Message>,
     ) {
         for (ticket, request) in requests {
             match verdict {
-                Ok(()) => self.admit(core, now, ticket, request, out),
+                Ok(()) => self.admit(cx, ticket, request),
                 Err(code) => self.reject(ticket, &request, code),
             }
         }
-        self.drive(core, now, out);
+        self.drive(cx);
     }
 
     /// Core 0 has tried to raise the format.
-    pub fn format_raised(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        is_raised: bool,
-        out: &mut Outbox<Message>,
-    ) {
-        core.is_format_raised |= is_raised;
+    pub(super) fn format_raised(&mut self, cx: &mut HostContext<'_>, is_raised: bool) {
         let requests = std::mem::take(&mut self.unformatted);
         self.release(
-            core,
-            now,
+            cx,
             requests,
             is_raised
                 .then_some(())
                 .ok_or(ErrorCode::CoordinatorNotAvailable),
-            out,
         );
     }
 
     /// A verification has ended.
-    pub fn verified(
+    pub(super) fn verified(
         &mut self,
-        core: &mut Core,
-        now: Now,
+        cx: &mut HostContext<'_>,
         (log, producer): (LogId, ProducerEpoch),
         verdict: Result<(), ErrorCode>,
-        out: &mut Outbox<Message>,
     ) {
         let waiting = self.unverified.extract_if(.., |it| {
-            it.0 == log && C::claim_of(&it.2).is_some_and(|(_, claim)| claim.producer == producer)
+            it.0 == log && C::claim_of(&it.2).is_some_and(|claim| claim.producer == producer)
         });
         let requests = waiting
             .map(|(_, ticket, request)| (ticket, request))
             .collect();
-        self.release(core, now, requests, verdict, out);
+        self.release(cx, requests, verdict);
     }
 }

@@ -9,14 +9,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, Now, Offset};
-use highwater_port::Outbox;
 use highwater_store::{LogId, Lookup};
 
 use super::pending_writes::PendingWrites;
 use super::{Coordinator, Host, Input};
-use crate::message::Message;
+use crate::coordinator::HostContext;
+use crate::log_facts::Tenant;
 use crate::query::pending::PendingRead;
-use crate::shard::core::Core;
 
 /// No further load starts while this many have a read in flight.
 const LOADS_AT_ONCE: usize = 8;
@@ -51,70 +50,64 @@ impl Loads {
 }
 
 impl<C: Coordinator> Host<C> {
-    pub(super) fn begin_load(&mut self, now: Now, partition: u32, log: LogId) {
+    pub(super) fn begin_load(&mut self, cx: &mut HostContext<'_>, partition: u32, log: LogId) {
         self.logs.insert(partition, PendingWrites::new(log));
-        self.step(now, Input::Loading(partition));
+        self.step(cx.now, Input::Loading(partition));
         self.loads.queued.push_back(partition);
     }
 
     /// Loads a partition again after a pause, since the cause may persist.
-    pub(super) fn reload(&mut self, core: &Core, now: Now, partition: u32) {
+    pub(super) fn reload(&mut self, cx: &mut HostContext<'_>, partition: u32) {
         let Some(log) = self.logs.get(&partition).map(|it| it.log) else {
             return;
         };
-        self.resign(now, partition);
-        self.begin_load(now, partition, log);
+        self.resign(cx, partition);
+        self.begin_load(cx, partition, log);
         self.loads.forget(partition);
         self.loads
             .reading
-            .insert(partition, core.store.log_start(log));
-        self.loads.stall(now, partition);
+            .insert(partition, cx.core.store.log_start(log));
+        self.loads.stall(cx.now, partition);
     }
 
-    pub(super) fn start_loads(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+    pub(super) fn start_loads(&mut self, cx: &mut HostContext<'_>) {
         // A partition that waits for a commit or a repair must not hold up the others.
         while self.loads.reading.len() - self.loads.stalled.len() < LOADS_AT_ONCE
             && let Some(partition) = self.loads.queued.pop_front()
         {
-            let from = core.store.log_start(self.logs[&partition].log);
+            let from = cx.core.store.log_start(self.logs[&partition].log);
             self.loads.reading.insert(partition, from);
-            self.load(core, now, partition, out);
+            self.load(cx, partition);
         }
     }
 
-    pub(super) fn retry_loads(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+    pub(super) fn retry_loads(&mut self, cx: &mut HostContext<'_>) {
         if self
             .loads
             .retry_at_ns
-            .take_if(|at_ns| now.reached(*at_ns))
+            .take_if(|at_ns| cx.now.reached(*at_ns))
             .is_some()
         {
             for partition in std::mem::take(&mut self.loads.stalled) {
-                self.load(core, now, partition, out);
+                self.load(cx, partition);
             }
-            self.start_loads(core, now, out);
+            self.start_loads(cx);
         }
     }
 
     /// Reads until the load completes or has to wait.
-    pub(super) fn load(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        partition: u32,
-        out: &mut Outbox<Message>,
-    ) {
+    pub(super) fn load(&mut self, cx: &mut HostContext<'_>, partition: u32) {
         let log = self.logs[&partition].log;
         while let Some(&from) = self.loads.reading.get(&partition) {
-            if from < core.store.log_start(log) {
+            if from < cx.core.store.log_start(log) {
                 // An earlier rewrite has taken effect meanwhile. That is no loss.
-                self.step(now, Input::Loading(partition));
+                self.step(cx.now, Input::Loading(partition));
                 self.loads
                     .reading
-                    .insert(partition, core.store.log_start(log));
+                    .insert(partition, cx.core.store.log_start(log));
                 continue;
             }
-            let store = &mut core.store;
+            let store = &mut cx.core.store;
             let end = match mutant("B57") {
                 true => store.committed_end(log),
                 false => store.log_end(log),
@@ -123,33 +116,32 @@ impl<C: Coordinator> Host<C> {
             let awaits_repair =
                 !store.holes(log).is_empty() && store.awaits_repair(log) && !mutant("B53");
             if awaits_repair || (store.committed_durable_end(log)..end).contains(&from) {
-                return self.loads.stall(now, partition);
+                return self.loads.stall(cx.now, partition);
             }
-            let key = core
-                .reads
-                .insert(PendingRead::Coordinator(C::tenant(partition), from));
-            let lookup = store.read_batches(log, from, key.to_ticket(), out.disk());
+            let key = cx.core.reads.insert(PendingRead::Coordinator(
+                Tenant::Coordinator(C::TOPIC, partition),
+                from,
+            ));
+            let lookup = store.read_batches(log, from, key.to_ticket(), cx.out.disk());
             if matches!(lookup, Lookup::Pending) {
                 return;
             }
-            core.reads.remove(key);
+            cx.core.reads.remove(key);
             match lookup {
-                Lookup::Ready(slice) => self.load_batches(core, now, partition, slice.bytes()),
-                Lookup::Busy | Lookup::Pending => return self.loads.stall(now, partition),
-                Lookup::Empty if self.skip_lost(core, now, partition, from) => {}
-                Lookup::Empty => self.finish_load(core, now, partition, out),
+                Lookup::Ready(slice) => self.load_batches(cx, partition, slice.bytes()),
+                Lookup::Busy | Lookup::Pending => return self.loads.stall(cx.now, partition),
+                Lookup::Empty if self.skip_lost(cx, partition, from) => {}
+                Lookup::Empty => self.finish_load(cx, partition),
             }
         }
     }
 
     /// A read from `from` on has ended.
-    pub fn read_done(
+    pub(super) fn read_done(
         &mut self,
-        core: &mut Core,
-        now: Now,
+        cx: &mut HostContext<'_>,
         (partition, from): (u32, Offset),
         bytes: Result<&[u8], DiskError>,
-        out: &mut Outbox<Message>,
     ) {
         // The read may belong to an earlier leadership.
         if self.loads.reading.get(&partition) != Some(&from)
@@ -159,22 +151,22 @@ impl<C: Coordinator> Host<C> {
         }
         match bytes {
             Ok(bytes) => {
-                self.load_batches(core, now, partition, bytes);
-                self.load(core, now, partition, out);
+                self.load_batches(cx, partition, bytes);
+                self.load(cx, partition);
             }
             Err(error) => {
                 if self.loads.failed.insert(partition) {
                     tracing::error!(%error, partition, "cannot read a partition of {}; its coordinator is \
-                        unavailable until a retry succeeds", C::TOPIC);
+                        unavailable until a retry succeeds", C::TOPIC.name);
                 }
-                self.loads.stall(now, partition);
+                self.loads.stall(cx.now, partition);
             }
         }
-        self.start_loads(core, now, out);
+        self.start_loads(cx);
     }
 
     /// Passes on whole batches, except those before the next offset.
-    fn load_batches(&mut self, core: &Core, now: Now, partition: u32, mut bytes: &[u8]) {
+    fn load_batches(&mut self, cx: &mut HostContext<'_>, partition: u32, mut bytes: &[u8]) {
         let before = self.loads.reading[&partition];
         let mut next = before;
         while let Ok(header) = BatchHeader::parse(bytes)
@@ -186,61 +178,59 @@ impl<C: Coordinator> Host<C> {
                 continue;
             }
             if from > next {
-                self.step(now, Input::Lost(partition, next, from));
+                self.step(cx.now, Input::Lost(partition, next, from));
             }
             next = to;
             match header.verify_crc(batch) {
-                Ok(()) => self.step(now, Input::Batch(partition, &header, batch)),
+                Ok(()) => self.step(cx.now, Input::Batch(partition, &header, batch)),
                 Err(error) => {
-                    tracing::error!(%error, partition, %from, "records of {} are lost", C::TOPIC);
-                    self.step(now, Input::Lost(partition, from, to));
+                    tracing::error!(%error, partition, %from, "records of {} are lost", C::TOPIC.name);
+                    self.step(cx.now, Input::Lost(partition, from, to));
                 }
             }
         }
         self.loads.reading.insert(partition, next);
         if next == before {
-            self.skip_lost(core, now, partition, before);
+            self.skip_lost(cx, partition, before);
         }
     }
 
     /// Skips unreadable records up to the next segment or the end. Returns false at the end.
-    fn skip_lost(&mut self, core: &Core, now: Now, partition: u32, from: Offset) -> bool {
+    fn skip_lost(&mut self, cx: &mut HostContext<'_>, partition: u32, from: Offset) -> bool {
         let log = self.logs[&partition].log;
-        let end = core.store.committed_durable_end(log);
+        let end = cx.core.store.committed_durable_end(log);
         if from >= end {
             return false;
         }
-        let bases = core.store.segments(log).map(|segment| segment.base_offset);
+        let bases = cx
+            .core
+            .store
+            .segments(log)
+            .map(|segment| segment.base_offset);
         let to = bases.filter(|base| *base > from).fold(end, Offset::min);
-        self.step(now, Input::Lost(partition, from, to));
+        self.step(cx.now, Input::Lost(partition, from, to));
         self.loads.reading.insert(partition, to);
         true
     }
 
-    fn finish_load(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        partition: u32,
-        out: &mut Outbox<Message>,
-    ) {
+    fn finish_load(&mut self, cx: &mut HostContext<'_>, partition: u32) {
         let log = self.logs[&partition].log;
         self.loads.forget(partition);
-        if core.is_unverified(log) {
+        if cx.core.is_unverified(log) {
             // The marks were lost, so the log may have had more records.
-            let end = core.store.committed_end(log);
-            self.step(now, Input::Lost(partition, end, end));
+            let end = cx.core.store.committed_end(log);
+            self.step(cx.now, Input::Lost(partition, end, end));
         }
-        core.store.allow_appends_behind_holes(log);
+        cx.core.store.allow_appends_behind_holes(log);
         self.step(
-            now,
-            Input::Loaded(partition, core.store.epoch(log), &core.image),
+            cx.now,
+            Input::Loaded(partition, cx.core.store.epoch(log), &cx.core.image),
         );
-        self.drive(core, now, out);
-        if !core.store.holes(log).is_empty() {
+        self.drive(cx);
+        if !cx.core.store.holes(log).is_empty() {
             // The store may have found the hole after its records were read.
-            self.corrupted(core, now, partition);
-            self.drive(core, now, out);
+            self.corrupted(cx, partition);
+            self.drive(cx);
         }
     }
 }

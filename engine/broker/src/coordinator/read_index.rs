@@ -2,13 +2,11 @@
 //! node learns of it. So a read from memory waits until the quorum confirms this leader. The reads of one
 //! turn share one check, and the limit on requests per connection bounds them.
 
-use highwater_base::Now;
 use highwater_base::coordinator::Ticket;
 use highwater_base::mutants::mutant;
-use highwater_store::LogId;
 
 use super::{Coordinator, Host, Input};
-use crate::shard::core::Core;
+use crate::coordinator::HostContext;
 
 /// The waiting reads of one partition.
 #[derive(Debug)]
@@ -20,18 +18,9 @@ pub(super) struct Waiting<R> {
 
 impl<C: Coordinator> Host<C> {
     /// Passes a request to the coordinator, unless it has to wait for a check.
-    pub(super) fn confirm_first(
-        &mut self,
-        core: &Core,
-        now: Now,
-        ticket: Ticket,
-        request: C::Request,
-    ) {
-        let partition = (core.cluster.is_some() && !mutant("B19")).then(|| {
-            C::partition_to_confirm(&request)
-                .or_else(|| Some(Self::locate(core, C::key_to_confirm(&request)?)?.1))
-        });
-        match partition.flatten() {
+    pub fn confirm_first(&mut self, cx: &mut HostContext<'_>, ticket: Ticket, request: C::Request) {
+        let partition = self.coordinator.partition_to_confirm(&request);
+        match partition.filter(|_| cx.core.cluster.is_some() && !mutant("B19")) {
             Some(partition) if self.logs.contains_key(&partition) => {
                 let (requests, covered) = (Vec::new(), None);
                 let waiting = self
@@ -40,24 +29,23 @@ impl<C: Coordinator> Host<C> {
                     .or_insert(Waiting { requests, covered });
                 waiting.requests.push((ticket, request));
             }
-            Some(_) | None => self.step(now, Input::Request(ticket, request)),
+            Some(_) | None => self.step(cx.now, Input::Request(ticket, request)),
         }
     }
 
-    /// The logs for which a check has to start at the end of this turn.
-    pub fn begin_to_confirm(&mut self) -> Vec<LogId> {
-        let unchecked = self
-            .unconfirmed
-            .iter_mut()
-            .filter(|it| it.1.covered.is_none());
-        let logs = unchecked.map(|(partition, waiting)| {
-            waiting.covered = Some(waiting.requests.len());
-            self.logs[partition].log
-        });
-        logs.collect()
+    /// Starts a check for each partition that has waiting reads and none in flight.
+    pub(super) fn begin_to_confirm(&mut self, cx: &mut HostContext<'_>) {
+        for (partition, waiting) in &mut self.unconfirmed {
+            if waiting.covered.is_none() {
+                waiting.covered = Some(waiting.requests.len());
+                let log = self.logs[partition].log;
+                cx.core
+                    .replicate(cx.now, cx.out, |it, step| it.confirm(step, log));
+            }
+        }
     }
 
-    pub(super) fn confirmed(&mut self, now: Now, partition: u32) {
+    pub(super) fn confirmed(&mut self, cx: &mut HostContext<'_>, partition: u32) {
         let Some(mut waiting) = self.unconfirmed.remove(&partition) else {
             return;
         };
@@ -65,7 +53,7 @@ impl<C: Coordinator> Host<C> {
             .requests
             .drain(..waiting.covered.take().unwrap_or(0))
         {
-            self.step(now, Input::Request(ticket, request));
+            self.step(cx.now, Input::Request(ticket, request));
         }
         if !waiting.requests.is_empty() {
             self.unconfirmed.insert(partition, waiting);
@@ -102,11 +90,15 @@ mod tests {
             }
             node.settle();
             let MemoryHost { service, out, .. } = &mut node.cores[core].host;
+            let mut cx = service.split(node.now, out).1;
             for _ in 0..confirmed {
-                let (groups, core) = (&mut service.groups, &mut service.core);
-                groups.on_log_event(core, node.now, (partition, log), LogEvent::Confirmed, out);
+                cx.notify_coordinator(log, LogEvent::Confirmed);
             }
-            let to_ask = service.groups.begin_to_confirm();
+            let (all, mut cx) = cx.hosts();
+            let covered = |host: &crate::groups::Groups| host.unconfirmed.get(&partition)?.covered;
+            let before = covered(&all.groups);
+            all.groups.begin_to_confirm(&mut cx);
+            let to_ask = Vec::from_iter((covered(&all.groups) != before).then_some(log));
             node.settle();
             let answers = node.answers(0, client, ApiKey::OffsetFetch, FETCH);
             (answers.len(), to_ask)

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use highwater_base::coordinator::Ticket;
-use highwater_base::{CoreId, ErrorCode, Now};
-use highwater_meta::{Change, Topic};
-use highwater_port::Outbox;
+use highwater_base::{CoreId, ErrorCode};
 
 use super::{Coordinator, Host, Input};
+use crate::coordinator::HostContext;
+use crate::gather::Encode;
 use crate::gather::{Gather, Replies};
 use crate::message::{Message, ReplyTo};
 use crate::request::HeldRequest;
@@ -20,7 +20,6 @@ use crate::slab::Key;
 use crate::transactions::calls::Caller;
 
 /// Between the hosts of two cores. A number beside a request or response is its index in the gather.
-#[derive(Debug)]
 pub enum Mail<C: Coordinator> {
     Requests(u64, Vec<(u32, C::Request)>),
     /// Some of the responses; every request gets one.
@@ -30,11 +29,43 @@ pub enum Mail<C: Coordinator> {
 }
 
 /// Who waits for a response.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Origin {
+pub(super) enum Origin<R> {
     Client(ReplyTo),
-    Call(Caller),
+    Call(Caller, fn(&mut HostContext<'_>, Caller, R)),
 }
+
+/// One kind of request to a coordinator. Its type determines that of the response.
+pub trait Ask {
+    type Coordinator: Coordinator;
+    type Response: 'static;
+
+    fn request(self) -> <Self::Coordinator as Coordinator>::Request;
+    fn response(response: <Self::Coordinator as Coordinator>::Response) -> Self::Response;
+}
+
+/// Declares the kinds of request of a coordinator: `Name(fields) = request, Response { conversion }`.
+macro_rules! asks {
+    ($coordinator:ty; $($name:ident($($field:ident: $type:ty),*) = $request:expr,
+        $response:ty { $($pattern:pat => $value:expr),* })*) => {$(
+        pub struct $name($(pub $type),*);
+
+        impl $crate::coordinator::requests::Ask for $name {
+            type Coordinator = $coordinator;
+            type Response = $response;
+
+            fn request(self) -> <$coordinator as Coordinator>::Request {
+                let $name($($field),*) = self;
+                $request
+            }
+
+            fn response(response: <$coordinator as Coordinator>::Response) -> $response {
+                $(if let $pattern = response { return $value; })*
+                unreachable!("a coordinator responds in the kind of the request")
+            }
+        }
+    )*};
+}
+pub(crate) use asks;
 
 /// A client's request that coordinators answer with responses of type `R`.
 #[derive(Debug)]
@@ -46,7 +77,7 @@ pub struct ClientRequest<R> {
 }
 
 /// The core of the coordinator, or why a request does not get there.
-type Route = Result<Permit<CoreId>, ErrorCode>;
+pub type Route = Result<Permit<CoreId>, ErrorCode>;
 
 impl<R> ClientRequest<R> {
     /// A request without such entries.
@@ -61,106 +92,72 @@ impl<R> ClientRequest<R> {
 }
 
 impl<C: Coordinator> Host<C> {
-    /// The change that creates the coordinator's topic, if that does not exist yet.
-    pub fn missing_topic(core: &Core) -> Option<Change> {
-        core.image
-            .topic_by_name(C::TOPIC)
-            .is_none()
-            .then_some(C::CREATE_TOPIC)
-    }
-
-    /// The coordinator's topic and the partition of a key; `None` until the topic is created.
-    pub fn locate<'a>(core: &'a Core, key: &str) -> Option<(&'a Topic, u32)> {
-        let topic = core.image.topic_by_name(C::TOPIC)?;
-        Some((topic, C::partition_of(key, topic.partitions)))
-    }
-
     /// The core of this node that has the partition of a key.
     pub fn core_of(core: &Core, key: &str) -> Result<CoreId, ErrorCode> {
-        let (topic, partition) =
-            Self::locate(core, key).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let (topic, partition) = core
+            .locate(C::TOPIC, key)
+            .ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let owner = core.image.core_of(topic, partition, core.cores);
         owner.ok_or(ErrorCode::NotCoordinator)
     }
 
-    /// Sends each part of a request to the coordinator of its key.
-    pub fn query(
+    /// Sends each part of a request by its route, or without one to the coordinator of its key.
+    pub fn query<A: Ask<Coordinator = C>>(
         &mut self,
-        core: &mut Core,
-        now: Now,
-        request: ClientRequest<C::Response>,
-        parts: Vec<(String, C::Request)>,
-        out: &mut Outbox<Message>,
+        cx: &mut HostContext<'_>,
+        request: ClientRequest<A::Response>,
+        parts: impl Iterator<Item = (Option<Route>, A)>,
     ) {
-        let access = core.access(&request.held.request);
-        let route = |key: &str| Ok(access.to(C::RESOURCE, key)?.at(Self::core_of(core, key)?));
-        let routed = parts.into_iter().map(|(key, part)| (route(&key), part));
-        let routed = routed.collect();
-        self.query_cores(core, now, request, routed, out);
+        let parts = Vec::from_iter(parts.map(|(route, part)| (route, part.request())));
+        let encode: Encode<_> = Box::new(move |core, held, all, bytes| {
+            (request.encode)(core, held, &all.map(A::response), bytes)
+        });
+        let gather = Gather::new(request.held, encode, parts.len());
+        self.scatter(cx, gather.with_refused(request.refused), parts);
     }
 
-    /// The same where the caller knows each core, or why there is none.
-    pub fn query_cores(
+    fn scatter(
         &mut self,
-        core: &mut Core,
-        now: Now,
-        request: ClientRequest<C::Response>,
-        parts: Vec<(Route, C::Request)>,
-        out: &mut Outbox<Message>,
+        cx: &mut HostContext<'_>,
+        mut gather: Gather<C::Response>,
+        parts: Vec<(Option<Route>, C::Request)>,
     ) {
-        let connection = request.held.request.connection;
-        let mut gather =
-            Gather::new(request.held, request.encode, parts.len()).with_refused(request.refused);
+        let request = gather.held().request;
         if parts.is_empty() {
-            return gather.respond(core, out);
+            return gather.respond(cx.core, cx.out);
         }
         let (mut rejections, mut by_core) = (Vec::new(), BTreeMap::<CoreId, Vec<_>>::new());
         for (index, (owner, part)) in (0..).zip(parts) {
-            match owner.map(Permit::place) {
+            let key = C::key_of(&part);
+            let by_key = || {
+                let permit = cx.core.access(&request).to(C::TOPIC.resource, key)?;
+                Ok(permit.at(Self::core_of(cx.core, key)?))
+            };
+            match owner.unwrap_or_else(by_key).map(Permit::place) {
                 Err(code) => rejections.push((index, C::rejection(&part, code))),
                 Ok(owner) => by_core.entry(owner).or_default().push((index, part)),
             }
         }
         gather.cores = by_core.keys().copied().collect();
         let key = self.gathers.open(gather);
-        if let Some(connection) = core.connections.get_mut(connection) {
-            C::requests_of(connection).push(key);
+        if let Some(connection) = cx.core.connections.get_mut(request.connection) {
+            connection.coordinator_requests.push((C::TOPIC, key));
         }
-        self.fill(core, key.to_ticket(), rejections, out);
+        self.fill(cx, key.to_ticket(), rejections);
         for (owner, parts) in by_core {
-            self.send(
-                core,
-                now,
-                owner,
-                Mail::Requests(key.to_ticket(), parts),
-                out,
-            );
+            self.send(cx, owner, Mail::Requests(key.to_ticket(), parts));
         }
     }
 
-    fn send(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        to: CoreId,
-        mail: Mail<C>,
-        out: &mut Outbox<Message>,
-    ) {
-        match to == core.id {
-            true => self.receive(core, now, to, mail, out),
-            false => out.mail(to, C::message(mail)),
+    fn send(&mut self, cx: &mut HostContext<'_>, to: CoreId, mail: Mail<C>) {
+        match to == cx.core.id {
+            true => self.receive(cx, to, mail),
+            false => cx.out.mail(to, Message::Coordinator(Box::new(mail))),
         }
     }
 
     /// Handles mail from the host of a core.
-    pub fn receive(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        from: CoreId,
-        mail: Mail<C>,
-        out: &mut Outbox<Message>,
-    ) {
+    pub fn receive(&mut self, cx: &mut HostContext<'_>, from: CoreId, mail: Mail<C>) {
         match mail {
             Mail::Requests(ticket, parts) => {
                 for (index, request) in parts {
@@ -170,56 +167,54 @@ impl<C: Coordinator> Host<C> {
                         index,
                     }));
                     self.by_sender.insert((from, ticket, key));
-                    self.admit(core, now, Ticket(key.to_ticket()), request, out);
+                    self.admit(cx, Ticket(key.to_ticket()), request);
                 }
-                self.drive(core, now, out);
+                self.drive(cx);
             }
-            Mail::Responses(ticket, responses) => self.fill(core, ticket, responses, out),
+            Mail::Responses(ticket, responses) => self.fill(cx, ticket, responses),
             Mail::Forget(ticket) => {
                 let range =
                     (from, ticket, Key::FIRST)..(from, ticket.saturating_add(1), Key::FIRST);
                 for (.., key) in self.by_sender.extract_if(range, |_| true) {
                     self.pending.remove(key);
                     let input = Input::Forget(Ticket(key.to_ticket()));
-                    self.coordinator.step(now, input, &mut self.outputs);
+                    self.coordinator.step(cx.now, input, &mut self.outputs);
                 }
                 self.gathers.forget_leaving(from, ticket);
             }
         }
     }
 
-    /// Handles the request of another broker. The response appears in `replies`.
+    /// Handles the request of another broker. `reply` gets the response.
     pub fn serve_call(
         &mut self,
-        core: &mut Core,
-        now: Now,
+        cx: &mut HostContext<'_>,
         caller: Caller,
         request: C::Request,
-        out: &mut Outbox<Message>,
+        reply: fn(&mut HostContext<'_>, Caller, C::Response),
     ) {
-        let ticket = Ticket(self.pending.insert(Origin::Call(caller)).to_ticket());
-        self.admit(core, now, ticket, request, out);
-        self.drive(core, now, out);
+        let ticket = Ticket(self.pending.insert(Origin::Call(caller, reply)).to_ticket());
+        self.admit(cx, ticket, request);
+        self.drive(cx);
     }
 
     pub(super) fn respond(
         &mut self,
-        core: &mut Core,
+        cx: &mut HostContext<'_>,
         ticket: Ticket,
         response: C::Response,
-        out: &mut Outbox<Message>,
     ) {
         let key = Key::from_ticket(ticket.0);
         let reply_to = match self.pending.remove(key) {
             Some(Origin::Client(reply_to)) => reply_to,
-            Some(Origin::Call(caller)) => return self.replies.push((caller, response)),
+            Some(Origin::Call(caller, reply)) => return reply(cx, caller, response),
             // The client has disconnected.
             None => return,
         };
         self.by_sender
             .remove(&(reply_to.core, reply_to.ticket, key));
-        match reply_to.core == core.id {
-            true => self.fill(core, reply_to.ticket, [(reply_to.index, response)], out),
+        match reply_to.core == cx.core.id {
+            true => self.fill(cx, reply_to.ticket, [(reply_to.index, response)]),
             false => self.gathers.leave(reply_to, response),
         }
     }
@@ -227,39 +222,36 @@ impl<C: Coordinator> Host<C> {
     /// The last part releases the response to the client.
     fn fill(
         &mut self,
-        core: &mut Core,
+        cx: &mut HostContext<'_>,
         ticket: u64,
         responses: impl IntoIterator<Item = (u32, C::Response)>,
-        out: &mut Outbox<Message>,
     ) {
         if let Some(gather) = self.gathers.fill(ticket, responses) {
-            if let Some(connection) = core.connections.get_mut(gather.held().request.connection) {
-                C::requests_of(connection).retain(|key| key.to_ticket() != ticket);
+            if let Some(connection) = cx
+                .core
+                .connections
+                .get_mut(gather.held().request.connection)
+            {
+                let done = (C::TOPIC, Key::from_ticket(ticket));
+                connection.coordinator_requests.retain(|it| *it != done);
             }
-            gather.respond(core, out);
+            gather.respond(cx.core, cx.out);
         }
     }
 
-    /// Drops the requests of a connection that has closed.
-    pub fn disconnected(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        requests: &[Key],
-        out: &mut Outbox<Message>,
-    ) {
-        for key in requests {
-            let gather = self.gathers.drop(*key);
-            for owner in gather.expect("a connection lists requests that wait").cores {
-                self.send(core, now, owner, Mail::Forget(key.to_ticket()), out);
-            }
+    /// Drops a request of a connection that has closed.
+    pub(super) fn disconnected(&mut self, cx: &mut HostContext<'_>, key: Key) {
+        let gather = self.gathers.drop(key);
+        for owner in gather.expect("a connection lists requests that wait").cores {
+            self.send(cx, owner, Mail::Forget(key.to_ticket()));
         }
     }
 
     /// Sends this turn's responses to other cores.
-    pub fn end_turn(&mut self, out: &mut Outbox<Message>) {
+    #[inline]
+    pub(super) fn end_turn(&mut self, cx: &mut HostContext<'_>) {
         while let Some(((to, ticket), responses)) = self.gathers.pop_leaving() {
-            out.mail(to, C::message(Mail::Responses(ticket, responses)));
+            self.send(cx, to, Mail::Responses(ticket, responses));
         }
     }
 
@@ -278,3 +270,6 @@ impl<C: Coordinator> Host<C> {
         self.pending.len()
     }
 }
+
+/// The responses to the parts of a client's request.
+pub type Responses<A> = Replies<<A as Ask>::Response>;

@@ -4,13 +4,12 @@ use std::collections::VecDeque;
 
 use highwater_base::coordinator::{Output, WriteId};
 use highwater_base::disk::DiskError;
-use highwater_base::{BatchHeader, ErrorCode, Now, Offset};
-use highwater_port::Outbox;
+use highwater_base::transaction::Marker;
+use highwater_base::{ErrorCode, Offset};
 use highwater_store::{AppendError, Appended};
 
 use super::{Coordinator, Host, Input};
-use crate::message::Message;
-use crate::shard::core::Core;
+use crate::coordinator::HostContext;
 
 /// The error that a client gets for a rejected append.
 fn code_of(error: AppendError) -> ErrorCode {
@@ -31,39 +30,36 @@ fn code_of(error: AppendError) -> ErrorCode {
 
 impl<C: Coordinator> Host<C> {
     /// Performs the coordinator's outputs until it has no more.
-    pub(super) fn drive(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
-        while let Some((ticket, request)) = self.coordinator.pop_unconfirmed() {
-            self.confirm_first(core, now, ticket, request);
-        }
+    pub(super) fn drive(&mut self, cx: &mut HostContext<'_>) {
         let mut outputs: VecDeque<_> = self.outputs.drain(..).collect();
         while let Some(output) = outputs.pop_front() {
             match output {
-                Output::Answer(ticket, response) => self.respond(core, ticket, response, out),
+                Output::Answer(ticket, response) => self.respond(cx, ticket, response),
                 Output::Append {
                     partition,
                     write,
                     batch,
                 } => {
-                    if let Err(code) = self.append(core, now, partition, write, &batch) {
+                    if let Err(code) = self.append(cx, partition, write, &batch) {
                         // Later writes to the partition fail with it.
-                        outputs.retain(|it| {
-!matches!(it, Output::Append { partition: of, .. } if *of == partition)
-});
-                        self.step(now, Input::Failed(partition, write, code));
+                        let is_later = |it: &_| matches!(it, Output::Append { partition: of, .. } if *of == partition);
+                        outputs.retain(|it| !is_later(it));
+                        self.step(cx.now, Input::Failed(partition, write, code));
                     }
                 }
-                Output::Reload { partition } => self.reload(core, now, partition),
+                Output::Order(order) => C::perform(self, cx, order),
+                Output::Reload { partition } => self.reload(cx, partition),
                 Output::TruncateBefore { partition, offset } => {
-                    self.truncate(core, partition, offset)
+                    self.truncate(cx, partition, offset)
                 }
                 Output::LossNotAccepted { partition, error } => {
                     tracing::warn!(
                         code = error.kafka_name(),
                         partition,
                         "cannot accept a loss in {}",
-                        C::TOPIC
+                        C::TOPIC.name
                     );
-                    self.finish_accepting(partition, Err(error));
+                    self.finish_accepting(cx, partition, Err(error));
                 }
             }
             outputs.extend(self.outputs.drain(..));
@@ -72,74 +68,65 @@ impl<C: Coordinator> Host<C> {
 
     fn append(
         &mut self,
-        core: &mut Core,
-        now: Now,
+        cx: &mut HostContext<'_>,
         partition: u32,
         write: WriteId,
         batch: &[u8],
     ) -> Result<(), ErrorCode> {
         let writes = self.logs.get_mut(&partition);
         let writes = writes.expect("the coordinator writes to partitions that it leads");
-        let header = BatchHeader::parse(batch).expect("a batch just built is valid");
-        assert_eq!(header.total_bytes(), batch.len(), "it is one batch");
         let log = writes.log;
-        if !core.may_append(log) {
+        if !cx.core.may_append(log) {
             return Err(ErrorCode::NotCoordinator);
         }
-        let appended = core.store.append(log, now, &header, batch, None);
+        let appended = cx.core.append(cx.now, log, batch);
         let appended = appended.map_err(|error| {
             // Clients retry when the cache is full, and there may be many of them.
             match error == AppendError::NoMemory {
-                true => tracing::debug!(%error, partition, "{} rejected a write", C::TOPIC),
-                false => tracing::warn!(%error, partition, "{} rejected a write", C::TOPIC),
+                true => tracing::debug!(%error, partition, "{} rejected a write", C::TOPIC.name),
+                false => tracing::warn!(%error, partition, "{} rejected a write", C::TOPIC.name),
             }
             code_of(error)
         })?;
         writes.push(write, &appended);
-        core.note_appended(log);
-        let records = appended.next_offset.0 - appended.base_offset.0;
-        core.logs[log].meter.count_in(records, batch.len());
-        core.meters.total.count_in(records, batch.len());
         Ok(())
     }
 
-    /// The broker itself has appended a batch that the coordinator counts as this write.
-    pub fn adopt_write(&mut self, partition: u32, write: WriteId, appended: &Appended) {
-        self.logs
-            .get_mut(&partition)
-            .expect("the partition is active")
-            .push(write, appended);
+    pub(super) fn adopt(&mut self, partition: u32, marker: Marker, appended: &Appended) {
+        if let Some(write) = self.coordinator.adopt_marker(partition, marker) {
+            let writes = self.logs.get_mut(&partition);
+            writes.expect("the partition is led").push(write, appended);
+        }
     }
 
-    pub(super) fn committed(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        partition: u32,
-        offset: Offset,
-        out: &mut Outbox<Message>,
-    ) {
+    pub(super) fn committed(&mut self, cx: &mut HostContext<'_>, partition: u32, offset: Offset) {
         while let Some((write, base)) = self
             .logs
             .get_mut(&partition)
             .and_then(|it| it.pop_committed(offset))
         {
-            self.step(now, Input::Committed(partition, write, base));
+            self.step(cx.now, Input::Committed(partition, write, base));
         }
         if self.loads.stalled.remove(&partition) {
-            self.load(core, now, partition, out);
+            self.load(cx, partition);
         }
     }
 
-    pub(super) fn discarded(&mut self, now: Now, partition: u32, from: Offset, error: DiskError) {
+    pub(super) fn discarded(
+        &mut self,
+        cx: &mut HostContext<'_>,
+        partition: u32,
+        from: Offset,
+        error: DiskError,
+    ) {
         if let Some(write) = self
             .logs
             .get_mut(&partition)
             .and_then(|it| it.discard_from(from))
         {
-            tracing::error!(%error, partition, "changes to {} were aborted", C::TOPIC);
+            tracing::error!(%error, partition, "changes to {} were aborted", C::TOPIC.name);
             self.step(
-                now,
+                cx.now,
                 Input::Failed(partition, write, ErrorCode::KafkaStorageError),
             );
         }

@@ -1,30 +1,32 @@
 //! The group coordinator (`highwater_groups`) as a tenant of the coordinator host.
 
+pub mod ask;
 #[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
 pub(crate) mod tests;
 mod topic_access;
 
+use std::convert::Infallible;
+
+use highwater_base::coordinator::WriteId;
 use highwater_base::transaction::Claim;
+use highwater_base::transaction::Marker;
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
     Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupLimits,
     GroupRequest, OFFSETS_TOPIC, Output, offsets_partition,
 };
+use highwater_meta::Image;
 use highwater_meta::config::NodeConfig;
-use highwater_meta::{Change, Image};
-use highwater_port::Outbox;
-use highwater_security::acl::ResourceType;
+use highwater_meta::internal_topics;
+use highwater_meta::internal_topics::InternalTopic;
 
 use crate::client_state::{self, Limits};
-use crate::connection::Connection;
-use crate::coordinator::requests::Mail;
+use crate::coordinator::HostContext;
+use crate::coordinator::MetadataEvent;
 use crate::coordinator::{Coordinator, Host, Input};
-use crate::log_facts::Tenant;
-use crate::message::Message;
 use crate::shard::core::Core;
-use crate::slab::Key;
 
 /// The groups of one core.
 pub type Groups = Host<GroupCoordinator>;
@@ -33,9 +35,14 @@ pub type Groups = Host<GroupCoordinator>;
 /// and its batch has to fit an append window beside those of other partitions.
 const GROUP_BYTES_SHARES: usize = 16;
 
-impl Groups {
-    /// `id_seed` is fresh randomness for member ids.
-    pub fn of_node(config: &NodeConfig, limits: &Limits, id_seed: u64) -> Groups {
+impl Coordinator for GroupCoordinator {
+    type Request = GroupRequest;
+    type Response = GroupAnswer;
+    type Notice = Infallible;
+    type Order = Infallible;
+    const TOPIC: &'static InternalTopic = internal_topics::OFFSETS;
+
+    fn create(config: &NodeConfig, limits: &Limits, id_seed: u64) -> Self {
         let cache_share = (config.tail_cache_mb << 20) / GROUP_BYTES_SHARES;
         let config = GroupConfig {
             offsets_partitions: config.offsets_topic_partitions,
@@ -52,70 +59,35 @@ impl Groups {
             offset_metadata_bytes_max: config.offset_metadata_bytes_max,
             offsets_retention_ms: config.offsets_retention_minutes * 60_000,
         };
-        Host::new(GroupCoordinator::new(config, id_seed))
+        GroupCoordinator::new(config, id_seed)
     }
 
-    pub fn set_offsets_retention_ms(&mut self, offsets_retention_ms: u64) {
-        let config = self.coordinator.config().clone();
-        self.coordinator.set_config(GroupConfig {
-            offsets_retention_ms,
-            ..config
-        });
-    }
-
-    /// Deletes the offsets that were committed for a topic.
-    pub fn topic_deleted(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        topic: &str,
-        out: &mut Outbox<Message>,
-    ) {
-        self.call(core, now, out, |groups, outputs| {
-            groups.topic_deleted(now, topic, outputs)
-        });
-    }
-}
-
-impl Coordinator for GroupCoordinator {
-    type Request = GroupRequest;
-    type Response = GroupAnswer;
-    const TOPIC: &'static str = OFFSETS_TOPIC;
-    const CREATE_TOPIC: Change = Change::CreateOffsetsTopic;
-    const RESOURCE: ResourceType = ResourceType::Group;
-
-    fn tenant(partition: u32) -> Tenant {
-        Tenant::Offsets(partition)
-    }
-
-    fn message(mail: Mail<Self>) -> Message {
-        Message::Groups(mail)
-    }
-
-    fn requests_of(connection: &mut Connection) -> &mut Vec<Key> {
-        &mut connection.group_requests
-    }
-
-    fn partition_of(group: &str, partitions: u32) -> u32 {
-        offsets_partition(group, partitions)
+    fn key_of(request: &GroupRequest) -> &str {
+        request.group()
     }
 
     fn rejection(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
         refusal(request, error)
     }
 
-    fn key_to_confirm(request: &GroupRequest) -> Option<&str> {
-        let GroupRequest::FetchOffsets { group, .. } = request else {
-            return None;
-        };
-        Some(group)
+    fn partition_to_confirm(&self, request: &GroupRequest) -> Option<u32> {
+        matches!(request, GroupRequest::FetchOffsets { .. })
+            .then(|| offsets_partition(request.group(), self.config().offsets_partitions))
     }
 
-    fn claim_of(request: &GroupRequest) -> Option<(&str, &Claim)> {
+    fn claim_of(request: &GroupRequest) -> Option<&Claim> {
         let GroupRequest::CommitInTransaction(claim, _) = request else {
             return None;
         };
-        Some((request.group(), claim))
+        Some(claim)
+    }
+
+    fn adopt_marker(&mut self, partition: u32, marker: Marker) -> Option<WriteId> {
+        self.marker_appended(partition, marker)
+    }
+
+    fn perform(_: &mut Groups, _: &mut HostContext<'_>, order: Infallible) {
+        match order {}
     }
 
     fn needs_format(request: &GroupRequest) -> bool {
@@ -131,9 +103,11 @@ impl Coordinator for GroupCoordinator {
         self.next_deadline_ns()
     }
 
-    fn step(&mut self, now: Now, input: Input<'_, GroupRequest>, out: &mut Vec<Output>) {
+    fn step(&mut self, now: Now, input: Input<'_, Self>, out: &mut Vec<Output>) {
         match input {
             Input::Request(ticket, request) => self.handle(now, ticket, request, out),
+            Input::Flush | Input::Changed(_) => {}
+            Input::Metadata(event, core) => follow_metadata(self, now, event, core, out),
             Input::Forget(ticket) => self.forget(ticket),
             Input::Tick => {
                 self.tick(now, out);
@@ -190,6 +164,29 @@ impl Coordinator for GroupCoordinator {
             },
             Input::StartMoved(partition, offset) => self.log_start_moved(partition, offset),
         }
+    }
+}
+
+fn follow_metadata(
+    groups: &mut GroupCoordinator,
+    now: Now,
+    event: MetadataEvent<'_>,
+    core: &Core,
+    out: &mut Vec<Output>,
+) {
+    match event {
+        MetadataEvent::TopicOpened(it, _) => {
+            groups.set_topic(&it.name, Some((it.id, it.partitions)))
+        }
+        MetadataEvent::TopicEnded(name) => {
+            groups.set_topic(name, None);
+            groups.topic_deleted(now, name, out);
+        }
+        MetadataEvent::Settings => groups.set_config(GroupConfig {
+            offsets_retention_ms: core.image.shared().offsets_retention_ms(),
+            ..groups.config().clone()
+        }),
+        MetadataEvent::Applied => topic_access::follow_acls(groups, core),
     }
 }
 

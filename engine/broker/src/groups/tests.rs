@@ -390,15 +390,34 @@ fn a_client_that_goes_during_its_join_leaves_nothing_behind() {
         node.request(0, client, ApiKey::JoinGroup, JOIN, &join_body(&group));
         node.settle();
         let pending = |node: &TestNode| {
-            let hosts = node.cores.iter().map(|core| &core.host.service.groups);
+            let hosts = node
+                .cores
+                .iter()
+                .map(|core| &core.host.service.coordinators.groups);
             hosts.map(|host| host.requests_indexed()).sum::<usize>()
         };
         assert_eq!(pending(&node), 2);
-        assert_eq!(node.cores[0].host.service.groups.gathers_open(), 1);
+        assert_eq!(
+            node.cores[0]
+                .host
+                .service
+                .coordinators
+                .groups
+                .gathers_open(),
+            1
+        );
         node.disconnect(0, client);
         node.settle();
         assert_eq!(pending(&node), 0);
-        assert_eq!(node.cores[0].host.service.groups.gathers_open(), 0);
+        assert_eq!(
+            node.cores[0]
+                .host
+                .service
+                .coordinators
+                .groups
+                .gathers_open(),
+            0
+        );
         node.pass_ms(10_000);
     }
 }

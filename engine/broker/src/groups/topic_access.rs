@@ -9,7 +9,6 @@ use highwater_groups::{TopicAccess, Viewer};
 use highwater_security::acl::{AclFilter, Operation, ResourceType};
 use highwater_security::authorizer::{Acls, Mode, Subject};
 
-use super::Groups;
 use crate::shard::core::Core;
 
 /// Stands for the hosts that no ACL names. It is reserved, and no client has it.
@@ -50,17 +49,15 @@ impl TopicAccess for Rules {
     }
 }
 
-impl Groups {
-    /// Runs at startup, once the image has the node's mode, and after each batch of metadata.
-    pub fn follow_acls(&mut self, core: &Core) {
-        let known = &core.image.security;
-        self.coordinator.follow_access(known.acl_generation, || {
-            let rules: Box<dyn TopicAccess> = Box::new(Rules {
-                acls: Arc::downgrade(&known.acls),
-                super_users: core.node.config.super_users.clone(),
-                named_hosts: OnceCell::new(),
-            });
-            (known.mode == Mode::Enforce).then_some(rules)
+/// Runs at startup, once the image has the node's mode, and after each batch of metadata.
+pub fn follow_acls(groups: &mut highwater_groups::Coordinator, core: &Core) {
+    let known = &core.image.security;
+    groups.follow_access(known.acl_generation, || {
+        let rules: Box<dyn TopicAccess> = Box::new(Rules {
+            acls: Arc::downgrade(&known.acls),
+            super_users: core.node.config.super_users.clone(),
+            named_hosts: OnceCell::new(),
         });
-    }
+        (known.mode == Mode::Enforce).then_some(rules)
+    });
 }

@@ -4,21 +4,23 @@ use std::sync::Arc;
 
 use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::Change;
 use highwater_meta::change::ChangeOutcome;
+use highwater_meta::internal_topics::OFFSETS;
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
-use highwater_transactions::{Action, Response};
+use highwater_transactions::Action;
 use highwater_wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use highwater_wire::{DecodeError, EncodeError};
 
 use super::transaction_requests::{ask, result_of};
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
-use crate::groups::Groups;
+use crate::coordinator::requests::Responses;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::transactions::Act;
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
@@ -36,18 +38,20 @@ pub(super) fn handle(
         .to(ResourceType::TransactionalId, decoded.transactional_id)
         .and_then(|_| access.to(ResourceType::Group, decoded.group_id));
     if let Ok(permit) = permit
-        && let Some(change) = Groups::missing_topic(&shard.core)
+        && shard.core.image.topic_by_name(OFFSETS.name).is_none()
     {
         shard.owners.metadata.changes.create_internal_topic(
             arrived,
             encode_retry,
-            permit.at(change),
+            permit.at(Change::CreateInternalTopic(OFFSETS)),
             out,
         );
         return Ok(());
     }
-    let action =
-        Groups::locate(&shard.core, decoded.group_id).map(|(topic, partition)| Action::Add {
+    let action = shard
+        .core
+        .locate(OFFSETS, decoded.group_id)
+        .map(|(topic, partition)| Action::Add {
             producer,
             partitions: [(
                 (Arc::clone(&topic.name), topic.id),
@@ -72,7 +76,7 @@ pub(super) fn handle(
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<Response>,
+    replies: &Responses<Act>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let response = AddOffsetsToTxnResponse {

@@ -7,7 +7,7 @@ use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
-use highwater_transactions::{Action, Response, TopicPartitions};
+use highwater_transactions::{Action, TopicPartitions};
 use highwater_wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopicResult,
@@ -17,11 +17,12 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 use super::group_requests::check_group_entries;
 use super::transaction_requests::{ask, result_of};
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::transactions::Act;
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
@@ -73,7 +74,7 @@ pub(super) fn handle(
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<Response>,
+    replies: &Responses<Act>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(AddPartitionsToTxnRequest::parse);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, Now, TopicId};
-use highwater_groups::{DescribedConsumer, GroupAnswer, GroupRequest, by_topic};
+use highwater_groups::{DescribedConsumer, by_topic};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::consumer_group_describe::{
@@ -13,9 +13,10 @@ use highwater_wire::consumer_group_describe::{
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::authorized_operations::if_requested;
-use super::group_requests::{check_group_entries, mismatched};
+use super::group_requests::check_group_entries;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::security::access::Access;
@@ -30,31 +31,18 @@ pub(super) fn handle(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(ConsumerGroupDescribeRequest::parse)?;
     check_group_entries([decoded.group_ids.len()].into_iter())?;
-    let parts = BTreeSet::from_iter(decoded.group_ids)
+    let parts: Vec<_> = BTreeSet::from_iter(decoded.group_ids)
         .into_iter()
-        .map(|id| {
-            (
-                id.to_owned(),
-                GroupRequest::DescribeConsumers {
-                    group: id.to_owned(),
-                },
-            )
-        })
+        .map(|id| ask::DescribeConsumers(id.to_owned()))
         .collect();
-    shard.groups.query(
-        &mut shard.core,
-        now,
-        ClientRequest::new(arrived.hold(), encode),
-        parts,
-        out,
-    );
+    shard.ask(now, ClientRequest::new(arrived.hold(), encode), parts, out);
     Ok(())
 }
 
 fn encode(
     core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::DescribeConsumers>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(ConsumerGroupDescribeRequest::parse);
@@ -66,15 +54,10 @@ fn encode(
             .iter()
             .all(|it| access.sees(ResourceType::Topic, it))
     };
-    let results = Vec::from_iter(replies.iter().map(|it| {
-        let GroupAnswer::DescribeConsumers(result) = it else {
-            mismatched(replies)
-        };
-        match result {
-            Ok(group) if group.members.iter().all(is_visible) => Ok(group),
-            Ok(_) => Err((code, "the group reads a topic that you may not describe")),
-            Err(it) => Err((it.code, &it.message[..])),
-        }
+    let results = Vec::from_iter(replies.iter().map(|result| match result {
+        Ok(group) if group.members.iter().all(is_visible) => Ok(group),
+        Ok(_) => Err((code, "the group reads a topic that you may not describe")),
+        Err(it) => Err((it.code, &it.message[..])),
     }));
     let all = || results.iter().flatten().flat_map(|it| &it.members);
     let lists = Vec::from_iter(all().map(|it| [by_topic(&it.assigned), by_topic(&it.target)]));

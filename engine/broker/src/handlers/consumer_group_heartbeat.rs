@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat (key 68): all of the membership of KIP-848.
 
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{ConsumerHeartbeat, GroupAnswer, GroupRequest, by_topic};
+use highwater_groups::{ConsumerHeartbeat, by_topic};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::consumer_group_heartbeat::{
@@ -10,9 +10,10 @@ use highwater_wire::consumer_group_heartbeat::{
 };
 use highwater_wire::{DecodeError, EncodeError};
 
-use super::group_requests::{answer_of, check_group_entries, mismatched, query_coordinator};
+use super::group_requests::{answer_of, check_group_entries};
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest, Request};
 use crate::shard::Shard;
@@ -79,12 +80,10 @@ pub(super) fn handle(
         session_timeout_ms,
         interval_ms,
     };
-    query_coordinator(
-        shard,
+    shard.ask(
         now,
         request,
-        decoded.group_id,
-        GroupRequest::ConsumerHeartbeat(Box::new(heartbeat)),
+        [ask::ConsumerHeartbeat(Box::new(heartbeat))],
         out,
     );
     Ok(())
@@ -141,12 +140,10 @@ fn reject(
 fn encode(
     core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::ConsumerHeartbeat>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let GroupAnswer::ConsumerHeartbeat(result) = answer_of(replies) else {
-        mismatched(replies)
-    };
+    let result = answer_of(replies);
     let lists = result
         .as_ref()
         .ok()

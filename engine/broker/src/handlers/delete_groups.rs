@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use highwater_base::Now;
-use highwater_groups::{GroupAnswer, GroupRequest};
 use highwater_port::Outbox;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::delete_groups::{
@@ -14,9 +13,10 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 use serde_json::json;
 
 use super::as_code;
-use super::group_requests::{check_group_entries, mismatched};
+use super::group_requests::check_group_entries;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::security::audit::ChangeLog;
@@ -39,41 +39,33 @@ pub(super) fn handle(
     check_group_entries([decoded.groups_names.len()].into_iter())?;
     let access = shard.core.access(&arrived.request);
     let mut log = ChangeLog::of(access);
-    let parts = named(&decoded)
+    let parts: Vec<_> = named(&decoded)
         .into_iter()
         .map(|group| {
             let denial = access.denial(Operation::Delete, ResourceType::Group, group);
             log.add(denial, || json!({"group": group}));
-            let group = group.to_string();
-            (group.clone(), GroupRequest::Delete { group })
+            ask::Delete(group.to_string())
         })
         .collect();
     log.finish();
     let request = ClientRequest::new(arrived.hold(), encode);
-    shard
-        .groups
-        .query(&mut shard.core, now, request, parts, out);
+    shard.ask(now, request, parts, out);
     Ok(())
 }
 
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::Delete>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(DeleteGroupsRequest::parse);
     let results: Vec<DeletableGroupResult<'_>> = named(&decoded)
         .into_iter()
         .zip(replies.iter())
-        .map(|(group_id, answer)| {
-            let GroupAnswer::Delete(code) = answer else {
-                mismatched(replies)
-            };
-            DeletableGroupResult {
-                group_id,
-                error_code: as_code(*code),
-            }
+        .map(|(group_id, code)| DeletableGroupResult {
+            group_id,
+            error_code: as_code(*code),
         })
         .collect();
     let response = DeleteGroupsResponse {

@@ -98,9 +98,14 @@ pub(super) fn handle(
         }
     }
     log.finish();
-    shard
-        .queries
-        .gather(&mut shard.core, arrived.hold(), encode, parts, out);
+    shard.queries.gather(
+        &mut shard.core,
+        &mut shard.policies,
+        arrived.hold(),
+        encode,
+        parts,
+        out,
+    );
     Ok(())
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{DescribedGroup, GroupAnswer, GroupRequest};
+use highwater_groups::DescribedGroup;
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::answer_text::shortened;
@@ -15,9 +15,10 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::as_code;
 use super::authorized_operations::if_requested;
-use super::group_requests::{check_group_entries, mismatched};
+use super::group_requests::check_group_entries;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -35,38 +36,25 @@ pub(super) fn handle(
     let decoded = arrived.decode(DescribeGroupsRequest::parse)?;
     check_group_entries([decoded.groups.len()].into_iter())?;
     let mut named = BTreeSet::new();
-    let parts = decoded
+    let parts: Vec<_> = decoded
         .groups
         .iter()
         .filter(|group| named.insert(*group))
-        .map(|group| {
-            let group = group.to_string();
-            (group.clone(), GroupRequest::Describe { group })
-        })
+        .map(|group| ask::Describe(group.to_string()))
         .collect();
     let request = ClientRequest::new(arrived.hold(), encode);
-    shard
-        .groups
-        .query(&mut shard.core, now, request, parts, out);
+    shard.ask(now, request, parts, out);
     Ok(())
 }
 
 fn encode(
     core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::Describe>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(DescribeGroupsRequest::parse);
-    let found: Vec<&DescribedGroup> = replies
-        .iter()
-        .map(|answer| {
-            let GroupAnswer::Describe(group) = answer else {
-                mismatched(replies)
-            };
-            group
-        })
-        .collect();
+    let found: Vec<&DescribedGroup> = replies.iter().collect();
     let members: Vec<Vec<DescribedGroupMember<'_>>> = found
         .iter()
         .map(|group| {

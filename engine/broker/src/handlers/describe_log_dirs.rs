@@ -64,7 +64,9 @@ pub(super) fn handle(
     wanted.retain(|_, partitions| !partitions.is_empty());
     let (explicit, queries) = queries_of(core, &arrived.request, &wanted);
     let held = arrived.hold_with(explicit);
-    shard.queries.gather(core, held, encode, queries, out);
+    shard
+        .queries
+        .gather(core, &mut shard.policies, held, encode, queries, out);
     Ok(())
 }
 

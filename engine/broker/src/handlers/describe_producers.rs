@@ -42,9 +42,14 @@ pub(super) fn handle(
             queries.push((id, partition, Query::Producers));
         }
     }
-    shard
-        .queries
-        .gather(&mut shard.core, arrived.hold(), encode, queries, out);
+    shard.queries.gather(
+        &mut shard.core,
+        &mut shard.policies,
+        arrived.hold(),
+        encode,
+        queries,
+        out,
+    );
     Ok(())
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use highwater_base::Now;
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
-use highwater_transactions::{Action, Request, Response};
 use highwater_wire::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
@@ -13,11 +12,12 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::group_requests::check_group_entries;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::transactions::Describe;
 
 pub(super) fn handle(
     shard: &mut Shard,
@@ -27,34 +27,26 @@ pub(super) fn handle(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(DescribeTransactionsRequest::parse)?;
     check_group_entries([decoded.transactional_ids.len()].into_iter())?;
-    let parts = BTreeSet::from_iter(decoded.transactional_ids)
+    let parts: Vec<_> = BTreeSet::from_iter(decoded.transactional_ids)
         .into_iter()
-        .map(|id| (id.to_owned(), Request::new(id, Action::Describe)))
+        .map(|id| Describe(id.to_owned()))
         .collect();
-    shard.transactions.query(
-        &mut shard.core,
-        now,
-        ClientRequest::new(arrived.hold(), encode),
-        parts,
-        out,
-    );
+    shard.ask(now, ClientRequest::new(arrived.hold(), encode), parts, out);
     Ok(())
 }
 
 fn encode(
     core: &Core,
     held: &HeldRequest,
-    replies: &Replies<Response>,
+    replies: &Responses<Describe>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(DescribeTransactionsRequest::parse);
-    let records = Vec::from_iter(replies.iter().map(|it| match it {
-        Response::Described(record) => Ok(record),
-        Response::Rejected(code) => Err(code.code()),
-        Response::Granted(_) | Response::Listed(_) | Response::Verdict(_) => {
-            unreachable!("the response to another request")
-        }
-    }));
+    let records = Vec::from_iter(
+        replies
+            .iter()
+            .map(|it| it.as_ref().map_err(|code| code.code())),
+    );
     let lists: Vec<Vec<_>> = records
         .iter()
         .map(|record| {

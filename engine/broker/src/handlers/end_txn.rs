@@ -3,17 +3,18 @@
 use highwater_base::Now;
 use highwater_base::transaction::{Outcome, ProducerEpoch, Protocol};
 use highwater_port::Outbox;
-use highwater_transactions::{Action, Response};
+use highwater_transactions::Action;
 use highwater_wire::end_txn::{EndTxnRequest, EndTxnResponse};
 use highwater_wire::{DecodeError, EncodeError};
 
 use super::transaction_requests::{ask, result_of};
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::transactions::Act;
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
@@ -51,7 +52,7 @@ pub(super) fn handle(
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<Response>,
+    replies: &Responses<Act>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let (error_code, producer) = result_of(held, replies, FENCED_FROM);

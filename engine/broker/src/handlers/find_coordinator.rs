@@ -7,27 +7,26 @@
 //! Java client and librdkafka take as final at once; no code says "unsupported" to both.
 
 use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::Change;
 use highwater_meta::change::ChangeOutcome;
 use highwater_meta::image::Topic;
+use highwater_meta::internal_topics;
+use highwater_meta::internal_topics::InternalTopic;
 use highwater_port::Outbox;
-use highwater_security::acl::ResourceType;
 use highwater_wire::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::group_requests::check_group_entries;
-use crate::groups::Groups;
 use crate::identity::AdvertisedBroker;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest, Request};
 use crate::security::access::Access;
 use crate::shard::Shard;
 use crate::shard::core::Core;
-use crate::transactions::Transactions;
 
-/// Key types: groups, transactional ids (KIP-98), share groups (KIP-932).
-const KEY_GROUP: i8 = 0;
+/// Key types: transactional ids (KIP-98), share groups (KIP-932).
 const KEY_TRANSACTION: i8 = 1;
 const KEY_SHARE: i8 = 2;
 /// First version that names its keys in a list (KIP-699).
@@ -42,17 +41,22 @@ const OFFLINE_MESSAGE: &str =
 const LEADERLESS_MESSAGE: &str = "the coordinator's partition has no leader now";
 const NO_TOPIC_MESSAGE: &str = "the coordinator's topic cannot be created now";
 
-/// Why there is no coordinator for keys of this type, whatever they are.
-fn refusal(core: &Core, key_type: i8) -> Option<(ErrorCode, &'static str)> {
-    match key_type {
-        KEY_GROUP => None,
-        KEY_TRANSACTION if core.has_transactions() => None,
-        KEY_TRANSACTION => Some((
+/// The topic of the coordinator for keys of this type, or why there is none.
+fn topic_of(
+    core: &Core,
+    key_type: i8,
+) -> Result<&'static InternalTopic, (ErrorCode, &'static str)> {
+    match internal_topics::ALL
+        .iter()
+        .find(|it| it.key_type == key_type)
+    {
+        Some(topic) if topic.since <= Some(core.cluster_version()) => Ok(topic),
+        _ if key_type == KEY_TRANSACTION => Err((
             ErrorCode::TransactionalIdAuthorizationFailed,
             TRANSACTION_MESSAGE,
         )),
-        KEY_SHARE => Some((ErrorCode::InvalidRequest, SHARE_MESSAGE)),
-        _ => Some((ErrorCode::InvalidRequest, TYPE_MESSAGE)),
+        _ if key_type == KEY_SHARE => Err((ErrorCode::InvalidRequest, SHARE_MESSAGE)),
+        _ => Err((ErrorCode::InvalidRequest, TYPE_MESSAGE)),
     }
 }
 
@@ -65,29 +69,18 @@ pub(super) fn handle(
     let decoded = arrived.decode(FindCoordinatorRequest::parse)?;
     check_group_entries([decoded.coordinator_keys.len()].into_iter())?;
     let request = arrived.request;
-    let missing = if decoded.key_type == KEY_GROUP {
-        Groups::missing_topic
-    } else {
-        Transactions::missing_topic
-    };
-    if refusal(&shard.core, decoded.key_type).is_none()
-        && let Some(change) = missing(&shard.core)
+    if let Ok(topic) = topic_of(&shard.core, decoded.key_type)
+        && shard.core.image.topic_by_name(topic.name).is_none()
         && let Some(permit) = decoded
             .coordinator_keys
             .iter()
             .chain((request.version < KEYS_FROM).then_some(decoded.key))
-            .find_map(|key| {
-                shard
-                    .core
-                    .access(&request)
-                    .to(resource_of(decoded.key_type), key)
-                    .ok()
-            })
+            .find_map(|key| shard.core.access(&request).to(topic.resource, key).ok())
     {
         shard.owners.metadata.changes.create_internal_topic(
             arrived,
             encode_later,
-            permit.at(change),
+            permit.at(Change::CreateInternalTopic(topic)),
             out,
         );
         return Ok(());
@@ -158,17 +151,11 @@ fn coordinator_of<'a>(
     key: &'a str,
     brokers: &'a [AdvertisedBroker],
 ) -> Coordinator<'a> {
-    let denial = || {
-        access
-            .to(resource_of(key_type), key)
-            .err()
-            .map(|code| (code, code.message()))
-    };
-    let found = match refusal(core, key_type).or_else(denial) {
-        Some(refused) => Err(refused),
-        None if key_type == KEY_GROUP => leader_of(core, Groups::locate(core, key)),
-        None => leader_of(core, Transactions::locate(core, key)),
-    };
+    let found = topic_of(core, key_type).and_then(|topic| {
+        let permit = access.to(topic.resource, key);
+        permit.map_err(|code| (code, code.message()))?;
+        leader_of(core, core.locate(topic, key))
+    });
     let broker = found.and_then(|id| {
         let broker = brokers.iter().find(|broker| broker.id == id);
         broker.ok_or((ErrorCode::CoordinatorNotAvailable, LEADERLESS_MESSAGE))
@@ -192,13 +179,6 @@ fn coordinator_of<'a>(
     }
 }
 
-fn resource_of(key_type: i8) -> ResourceType {
-    if key_type == KEY_GROUP {
-        ResourceType::Group
-    } else {
-        ResourceType::TransactionalId
-    }
-}
 #[cfg(test)]
 mod tests {
     use highwater_groups::OFFSETS_TOPIC;
@@ -213,9 +193,9 @@ mod tests {
     #[test]
     fn only_groups_and_transactions_have_coordinators() {
         let node = TestNode::new(1, &[]);
-        let refusal = |key_type| refusal(&node.cores[0].host.service.core, key_type);
+        let refusal = |key_type| topic_of(&node.cores[0].host.service.core, key_type).err();
         assert_eq!(refusal(KEY_TRANSACTION), None);
-        assert_eq!(refusal(KEY_GROUP), None);
+        assert_eq!(refusal(internal_topics::OFFSETS.key_type), None);
         assert!(refusal(3).is_some() && refusal(KEY_SHARE).is_some());
     }
 
@@ -224,7 +204,7 @@ mod tests {
         let mut node = TestNode::new(2, &[]);
         let keys = ["workers"];
         let request = FindCoordinatorRequest {
-            key_type: KEY_GROUP,
+            key_type: internal_topics::OFFSETS.key_type,
             coordinator_keys: Array::from(&keys),
             ..Default::default()
         };

@@ -2,11 +2,13 @@
 //! coordinators and back.
 
 use highwater_base::Now;
-use highwater_groups::{GroupAnswer, GroupRequest};
 use highwater_port::Outbox;
 use highwater_wire::DecodeError;
 
+use crate::coordinator::requests::Ask;
 use crate::coordinator::requests::ClientRequest;
+use crate::coordinator::requests::Route;
+use crate::coordinators::Listed;
 use crate::gather::Replies;
 use crate::message::Message;
 use crate::shard::Shard;
@@ -14,7 +16,7 @@ use crate::shard::Shard;
 /// Groups, or partitions, in one request. No client comes near it.
 const GROUP_ENTRIES_MAX: usize = 500_000;
 
-/// ThrottledBy the entries of a request, each of which is held several times over until it is answered.
+/// Limits the entries of a request, each of which is held several times over until it is answered.
 pub(super) fn check_group_entries(entries: impl Iterator<Item = usize>) -> Result<(), DecodeError> {
     let found = entries.fold(0usize, usize::saturating_add);
     if found <= GROUP_ENTRIES_MAX {
@@ -27,29 +29,36 @@ pub(super) fn check_group_entries(entries: impl Iterator<Item = usize>) -> Resul
     })
 }
 
-/// Sends a request to the coordinator of a single group.
-pub(super) fn query_coordinator(
-    shard: &mut Shard,
-    now: Now,
-    request: ClientRequest<GroupAnswer>,
-    group: &str,
-    group_request: GroupRequest,
-    out: &mut Outbox<Message>,
-) {
-    let group_request = vec![(group.to_string(), group_request)];
-    shard
-        .groups
-        .query(&mut shard.core, now, request, group_request, out);
+impl Shard {
+    /// Sends each part of a request to the coordinator of its key.
+    pub(crate) fn ask<A: Ask<Coordinator: Listed>>(
+        &mut self,
+        now: Now,
+        request: ClientRequest<A::Response>,
+        parts: impl IntoIterator<Item = A>,
+        out: &mut Outbox<Message>,
+    ) {
+        self.ask_cores(now, request, parts.into_iter().map(|it| (None, it)), out);
+    }
+
+    /// The same where the caller knows the core of a part, or why there is none.
+    pub(super) fn ask_cores<A: Ask<Coordinator: Listed>>(
+        &mut self,
+        now: Now,
+        request: ClientRequest<A::Response>,
+        parts: impl IntoIterator<Item = (impl Into<Option<Route>>, A)>,
+        out: &mut Outbox<Message>,
+    ) {
+        let mut cx = self.split(now, out).1;
+        let (all, mut cx) = cx.hosts();
+        let parts = parts.into_iter().map(|(route, it)| (route.into(), it));
+        A::Coordinator::host(all).query(&mut cx, request, parts);
+    }
 }
 
 /// The answer of the only coordinator that had a request.
-pub(super) fn answer_of(replies: &Replies<GroupAnswer>) -> &GroupAnswer {
+pub(super) fn answer_of<R>(replies: &Replies<R>) -> &R {
     replies.single().expect("there was one request")
-}
-
-/// A coordinator answers each request in its own kind, whatever comes of it.
-pub(super) fn mismatched(replies: &Replies<GroupAnswer>) -> ! {
-    panic!("a coordinator gave the answer to another kind of request: {replies:?}")
 }
 
 #[cfg(test)]

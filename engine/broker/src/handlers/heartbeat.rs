@@ -1,15 +1,16 @@
 //! Heartbeat (key 12): a member lives, and learns whether its group rebalances.
 
 use highwater_base::Now;
-use highwater_groups::{GroupAnswer, GroupRequest, MemberIdentity};
+use highwater_groups::MemberIdentity;
 use highwater_port::Outbox;
 use highwater_wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use highwater_wire::{DecodeError, EncodeError};
 
 use super::as_code;
-use super::group_requests::{answer_of, mismatched, query_coordinator};
+use super::group_requests::answer_of;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -22,26 +23,24 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(HeartbeatRequest::parse)?;
-    let group_request = GroupRequest::Heartbeat(MemberIdentity {
+    let group_request = ask::Heartbeat(MemberIdentity {
         group: decoded.group_id.to_string(),
         generation: decoded.generation_id,
         member: decoded.member_id.to_string(),
         instance: decoded.group_instance_id.map(String::from),
     });
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    query_coordinator(shard, now, request, decoded.group_id, group_request, out);
+    shard.ask(now, request, [group_request], out);
     Ok(())
 }
 
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::Heartbeat>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let GroupAnswer::Heartbeat(code) = answer_of(replies) else {
-        mismatched(replies)
-    };
+    let code = answer_of(replies);
     let response = HeartbeatResponse {
         error_code: as_code(*code),
         ..Default::default()

@@ -3,18 +3,19 @@
 use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
-use highwater_transactions::{Action, Response};
+use highwater_transactions::Action;
 use highwater_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use highwater_wire::{DecodeError, EncodeError};
 
 use super::as_code;
 use super::transaction_requests::{ask, result_of};
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest, Request};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::transactions::Act;
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
@@ -74,7 +75,7 @@ pub(super) fn handle(
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<Response>,
+    replies: &Responses<Act>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let (error_code, producer) = result_of(held, replies, FENCED_FROM);

@@ -1,15 +1,16 @@
 //! JoinGroup (key 11): becoming a member, or staying one, of the group's next generation.
 
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{GroupAnswer, GroupRequest, JoinAnswer, JoinRequest, Protocol};
+use highwater_groups::{JoinAnswer, JoinRequest, Protocol};
 use highwater_port::Outbox;
 use highwater_wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::as_code;
-use super::group_requests::{answer_of, mismatched, query_coordinator};
+use super::group_requests::answer_of;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -31,7 +32,7 @@ pub(super) fn handle(
     let decoded = arrived.decode(JoinGroupRequest::parse)?;
     let connection = shard.core.connections.get(arrived.request.connection);
     let peer = connection.expect("its request has just come").peer;
-    let group_request = GroupRequest::Join(JoinRequest {
+    let group_request = ask::Join(JoinRequest {
         group: decoded.group_id.to_string(),
         member: decoded.member_id.to_string(),
         instance: decoded.group_instance_id.map(String::from),
@@ -57,19 +58,17 @@ pub(super) fn handle(
         reason: decoded.reason.map(String::from),
     });
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    query_coordinator(shard, now, request, decoded.group_id, group_request, out);
+    shard.ask(now, request, [group_request], out);
     Ok(())
 }
 
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::Join>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let GroupAnswer::Join(answer) = answer_of(replies) else {
-        mismatched(replies)
-    };
+    let answer = answer_of(replies);
     let members: Vec<JoinGroupResponseMember<'_>> = answer
         .members
         .iter()

@@ -1,15 +1,16 @@
 //! LeaveGroup (key 13): members go, several at once from version 3 on (KIP-345).
 
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{GroupAnswer, GroupRequest, LeavingMember, LeftMember};
+use highwater_groups::{LeavingMember, LeftMember};
 use highwater_port::Outbox;
 use highwater_wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::as_code;
-use super::group_requests::{answer_of, check_group_entries, mismatched, query_coordinator};
+use super::group_requests::{answer_of, check_group_entries};
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -40,28 +41,19 @@ pub(super) fn handle(
         });
         members.collect()
     };
-    let group_request = GroupRequest::Leave {
-        group: decoded.group_id.to_string(),
-        members,
-    };
+    let group_request = ask::Leave(decoded.group_id.to_string(), members);
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    query_coordinator(shard, now, request, decoded.group_id, group_request, out);
+    shard.ask(now, request, [group_request], out);
     Ok(())
 }
 
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::Leave>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let GroupAnswer::Leave {
-        error,
-        members: left,
-    } = answer_of(replies)
-    else {
-        mismatched(replies)
-    };
+    let (error, left) = answer_of(replies);
     let members: Vec<MemberResponse<'_>> = left
         .iter()
         .map(|member| MemberResponse {

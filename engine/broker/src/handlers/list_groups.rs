@@ -1,16 +1,17 @@
 //! ListGroups (key 16): the groups of all cores.
 
 use highwater_base::{CoreId, ErrorCode, Now};
-use highwater_groups::{GroupAnswer, GroupRequest, OFFSETS_TOPIC};
+use highwater_groups::OFFSETS_TOPIC;
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::as_code;
-use super::group_requests::{check_group_entries, mismatched};
+use super::group_requests::check_group_entries;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -32,13 +33,9 @@ pub(super) fn handle(
         Some(_) => shard.core.cores,
         None => 0,
     };
-    let parts = (0..cores as u16)
+    let parts: Vec<_> = (0..cores as u16)
         .map(|core| {
-            let request = GroupRequest::List {
-                states: texts(decoded.states_filter),
-                types: texts(decoded.types_filter),
-                protocol_types: Vec::new(),
-            };
+            let request = ask::List(texts(decoded.states_filter), texts(decoded.types_filter));
             (
                 Ok(shard
                     .core
@@ -50,28 +47,20 @@ pub(super) fn handle(
         })
         .collect();
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    let core = &mut shard.core;
-    shard.groups.query_cores(core, now, request, parts, out);
+    shard.ask_cores(now, request, parts, out);
     Ok(())
 }
 
 fn encode(
     core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::List>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let (mut groups, mut first_error) = (Vec::new(), ErrorCode::None);
     let access = core.access(&held.request);
     let sees_all = access.has_cluster_alternative();
-    for answer in replies.iter() {
-        let GroupAnswer::List {
-            error,
-            groups: found,
-        } = answer
-        else {
-            mismatched(replies)
-        };
+    for (error, found) in replies.iter() {
         groups.extend(
             found
                 .iter()

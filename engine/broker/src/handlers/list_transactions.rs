@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_base::{CoreId, ErrorCode, Now};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
-use highwater_transactions::{Filter, Request, Response, State};
+use highwater_transactions::{Filter, State};
 use highwater_wire::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
@@ -15,11 +15,12 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::group_requests::check_group_entries;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
 use crate::shard::core::Core;
+use crate::transactions::List;
 
 /// States of Kafka that no transaction has here.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -65,38 +66,32 @@ pub(super) fn handle(
     let cores = (0..shard.core.cores as u16)
         .map(CoreId)
         .filter(|it| shard.core.node.broker_of(*it) == shard.core.node.broker_of(shard.core.id));
-    let parts = cores
+    let parts: Vec<_> = cores
         .map(|core| {
             (
                 error.map_or(
                     Ok(shard.core.access(&arrived.request).to_list().at(core)),
                     Err,
                 ),
-                Request::List(Arc::clone(&filter)),
+                List(Arc::clone(&filter)),
             )
         })
         .collect();
-    shard.transactions.query_cores(
-        &mut shard.core,
-        now,
-        ClientRequest::new(arrived.hold(), encode),
-        parts,
-        out,
-    );
+    shard.ask_cores(now, ClientRequest::new(arrived.hold(), encode), parts, out);
     Ok(())
 }
 
 fn encode(
     core: &Core,
     held: &HeldRequest,
-    replies: &Replies<Response>,
+    replies: &Responses<List>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(ListTransactionsRequest::parse);
     let (mut error_code, mut states) = (0, Vec::new());
     for reply in replies.iter() {
         match reply {
-            Response::Listed(rows) => states.extend(
+            Ok(rows) => states.extend(
                 rows.iter()
                     .filter(|it| {
                         core.access(&held.request)
@@ -108,10 +103,7 @@ fn encode(
                         transaction_state: state.name(),
                     }),
             ),
-            Response::Rejected(code) => error_code = code.code(),
-            Response::Granted(_) | Response::Described(_) | Response::Verdict(_) => {
-                unreachable!("the response to another request")
-            }
+            Err(code) => error_code = code.code(),
         }
     }
     let unknown: Vec<_> = decoded

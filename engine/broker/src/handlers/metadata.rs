@@ -7,6 +7,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_meta::change::{Change, ChangeOutcome, NewTopic};
 use highwater_meta::image::{is_internal, is_topic_name};
+use highwater_meta::internal_topics;
 use highwater_meta::{Image, Topic};
 use highwater_port::{CloseReason, Outbox};
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
@@ -18,6 +19,7 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::authorized_operations::if_requested;
 use super::{CHANGE_ENTRIES_MAX, as_code};
+use crate::format::is_newer_topic;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest, Request};
 use crate::routing::leaders::ReplicaLists;
@@ -237,12 +239,12 @@ fn missing_topics<'a>(
     let names: BTreeSet<&str> = topics
         .filter(|topic| topic.topic_id == TopicId::ZERO)
         .filter_map(|topic| topic.name)
-        // Only a transactional producer creates this one, since it changes the format.
-        .filter(|name| is_topic_name(name) && *name != highwater_transactions::STATE_TOPIC)
+        // Only a client of its coordinator creates such a topic, since it changes the format.
+        .filter(|name| is_topic_name(name) && !is_newer_topic(name))
         .filter(|name| image.topic_by_name(name).is_none())
         .collect();
-    if names.contains(highwater_groups::OFFSETS_TOPIC) {
-        return Some(Change::CreateOffsetsTopic);
+    if let Some(topic) = names.iter().find_map(|name| internal_topics::named(name)) {
+        return Some(Change::CreateInternalTopic(topic));
     }
     let topics: Vec<NewTopic> = names
         .into_iter()
@@ -433,7 +435,7 @@ mod tests {
         let requested = [by_name("new"), by_name(OFFSETS_TOPIC)];
         assert_eq!(
             missing_topics(&image(), requested.into_iter()),
-            Some(Change::CreateOffsetsTopic)
+            Some(Change::CreateInternalTopic(internal_topics::OFFSETS))
         );
     }
 

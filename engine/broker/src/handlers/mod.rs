@@ -74,7 +74,7 @@ use crate::shard::core::Encoder;
 /// full of them would take gigabytes.
 pub(crate) const CHANGE_ENTRIES_MAX: usize = 500_000;
 
-/// ThrottledBy the entries of a request for a change. No client comes near the bound; beyond it even an
+/// Limits the entries of a request for a change. No client comes near the bound; beyond it even an
 /// answer with a row for each would be too much.
 fn check_entries(entries: impl Iterator<Item = usize>) -> Result<(), DecodeError> {
     let found = entries.fold(0usize, usize::saturating_add);

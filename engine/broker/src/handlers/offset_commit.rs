@@ -6,9 +6,7 @@
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{
-    CommitRequest, CommittedOffset, GroupAnswer, GroupRequest, MemberIdentity, PartitionResults,
-};
+use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity, PartitionResults};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::offset_commit::{
@@ -19,9 +17,10 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 use serde_json::json;
 
 use super::as_code;
-use super::group_requests::{check_group_entries, mismatched};
+use super::group_requests::check_group_entries;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::partition_table::TopicEntry;
 use crate::request::{Arrived, HeldRequest};
@@ -81,12 +80,9 @@ pub(super) fn handle(
             instance: decoded.group_instance_id.map(String::from),
         };
         let commit = CommitRequest { identity, offsets };
-        (group, GroupRequest::Commit(commit))
+        ask::Commit(commit)
     });
-    let parts = group_request.into_iter().collect();
-    shard
-        .groups
-        .query(&mut shard.core, now, request, parts, out);
+    shard.ask(now, request, group_request, out);
     Ok(())
 }
 
@@ -119,15 +115,11 @@ fn committable(
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::Commit>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(OffsetCommitRequest::parse);
-    let results: &[PartitionResults] = match replies.single() {
-        None => &[],
-        Some(GroupAnswer::Commit(results)) => results,
-        Some(_) => mismatched(replies),
-    };
+    let results = replies.single().map_or(&[][..], |it| it);
     let known = |code| {
         if code == ErrorCode::GroupIdNotFound && held.request.version < UNKNOWN_GROUP_FROM {
             ErrorCode::IllegalGeneration

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{GroupAnswer, GroupRequest, PartitionResults};
 use highwater_port::Outbox;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::offset_delete::{
@@ -14,10 +13,12 @@ use highwater_wire::{Array, DecodeError, EncodeError};
 use serde_json::json;
 
 use super::as_code;
-use super::group_requests::{check_group_entries, mismatched};
+use super::group_requests::check_group_entries;
 use super::offset_commit::merged;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
+use crate::handlers::group_requests::answer_of;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::security::audit::ChangeLog;
@@ -59,24 +60,19 @@ pub(super) fn handle(
     log.finish();
     let group = decoded.group_id.to_string();
     // The coordinator checks the group even if no partition is valid.
-    let parts = vec![(group.clone(), GroupRequest::DeleteOffsets { group, topics })];
-    shard
-        .groups
-        .query(&mut shard.core, now, request, parts, out);
+    let parts = [ask::DeleteOffsets(group, topics)];
+    shard.ask(now, request, parts, out);
     Ok(())
 }
 
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::DeleteOffsets>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(OffsetDeleteRequest::parse);
-    let (error, results): (ErrorCode, &[PartitionResults]) = match replies.single() {
-        Some(GroupAnswer::DeleteOffsets { error, topics }) => (*error, topics),
-        Some(_) | None => mismatched(replies),
-    };
+    let &(error, ref results) = answer_of(replies);
     let mut codes = merged(&replies.refused, results);
     let partitions: Vec<Vec<OffsetDeleteResponsePartition>> = decoded
         .topics

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now, TopicId};
-use highwater_groups::{CommittedOffset, FetchedOffset, GroupAnswer, GroupOffsets, GroupRequest};
+use highwater_groups::{CommittedOffset, FetchedOffset, GroupOffsets};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::offset_fetch::{
@@ -16,10 +16,11 @@ use highwater_wire::offset_fetch::{
 use highwater_wire::{Array, DecodeError, EncodeError};
 
 use super::as_code;
-use super::group_requests::{check_group_entries, mismatched};
+use super::group_requests::check_group_entries;
 use super::offset_commit::TOPIC_ID_FROM;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest, Request};
 use crate::shard::Shard;
@@ -133,25 +134,23 @@ pub(super) fn handle(
             }
             known
         });
-        let fetch = GroupRequest::FetchOffsets {
-            group: requested.group.to_string(),
-            member: requested.member.to_string(),
-            member_epoch: requested.member_epoch,
+        let fetch = ask::FetchOffsets(
+            requested.group.to_string(),
+            requested.member.to_string(),
+            requested.member_epoch,
             topics,
-            require_stable: decoded.require_stable,
-        };
-        parts.push((requested.group.to_string(), fetch));
+            decoded.require_stable,
+        );
+        parts.push(fetch);
     }
-    shard
-        .groups
-        .query(&mut shard.core, now, request, parts, out);
+    shard.ask(now, request, parts, out);
     Ok(())
 }
 
 fn encode(
     core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::FetchOffsets>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(OffsetFetchRequest::parse);
@@ -159,12 +158,7 @@ fn encode(
     let groups: Vec<GroupRow<'_>> = requested_groups(held.request.version, &decoded)
         .into_iter()
         .zip(replies.iter())
-        .map(|(requested, answer)| {
-            let GroupAnswer::FetchOffsets(found) = answer else {
-                mismatched(replies)
-            };
-            group_row(core, &held.request, requested, found, &mut refused)
-        })
+        .map(|(requested, found)| group_row(core, &held.request, requested, found, &mut refused))
         .collect();
     match (held.request.version < GROUPS_FROM, &groups[..]) {
         (true, [group]) => encode_group(group, held.request.version, bytes),

@@ -34,9 +34,14 @@ pub(super) fn handle(
             parts.push((id, partition.partition, query));
         }
     }
-    shard
-        .queries
-        .gather(&mut shard.core, arrived.hold(), encode, parts, out);
+    shard.queries.gather(
+        &mut shard.core,
+        &mut shard.policies,
+        arrived.hold(),
+        encode,
+        parts,
+        out,
+    );
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduce
 use crate::connection::Answer;
 use crate::message::{Message, ProducePart, ProduceResult};
 use crate::partition_table::{Owner, TopicEntry};
+use crate::policies::Policies;
 use crate::produce::Produces;
 use crate::produce::pending::{PendingProduce, Place, TopicSpan, topic_hash};
 use crate::produce::rejections::{Sequenced, Stream};
@@ -31,7 +32,7 @@ pub(super) fn handle(
     out: &mut Outbox<Message>,
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(ProduceRequest::parse)?;
-    let Shard { core, produces, .. } = shard;
+    let (core, produces) = (&mut shard.core, &mut shard.produces);
     let request = arrived.request;
     let known_acks = Acks::from_code(decoded.acks);
     let acks = known_acks.unwrap_or(Acks::All);
@@ -48,6 +49,7 @@ pub(super) fn handle(
     let cannot_retry = acks == Acks::None;
     let mut walk = Walk {
         core,
+        policies: &mut shard.policies,
         produces,
         now,
         arrived,
@@ -106,6 +108,7 @@ fn rejection(
 /// A request on its way through its partitions.
 struct Walk<'a> {
     core: &'a mut Core,
+    policies: &'a mut Policies,
     produces: &'a mut Produces,
     now: Now,
     arrived: &'a Arrived<'a>,
@@ -174,12 +177,16 @@ impl Walk<'_> {
                     let part = self.part(index, &entry, partition, is_oldest);
                     self.produces.append_part(
                         self.core,
+                        self.policies,
                         self.now,
                         (key, index, log),
                         config,
                         &part,
                     );
-                } else if !self.produces.append(self.core, self.now, &place, records) {
+                } else if !self
+                    .produces
+                    .append(self.core, self.policies, self.now, &place, records)
+                {
                     let part = self.part(index, &entry, partition, is_oldest);
                     self.produces.append_later(self.core, key, index, log, part);
                 }

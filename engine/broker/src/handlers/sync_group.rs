@@ -1,17 +1,18 @@
 //! SyncGroup (key 14): the leader hands in the assignments, every member gets its own.
 
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{GroupAnswer, GroupRequest, MemberIdentity, SyncRequest};
+use highwater_groups::{MemberIdentity, SyncRequest};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use highwater_wire::{DecodeError, EncodeError};
 
 use super::as_code;
-use super::group_requests::{answer_of, check_group_entries, mismatched};
+use super::group_requests::{answer_of, check_group_entries};
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
 use crate::groups::Groups;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -28,7 +29,7 @@ pub(super) fn handle(
 ) -> Result<(), DecodeError> {
     let decoded = arrived.decode(SyncGroupRequest::parse)?;
     check_group_entries([decoded.assignments.len()].into_iter())?;
-    let group_request = GroupRequest::Sync(SyncRequest {
+    let group_request = ask::Sync(SyncRequest {
         identity: MemberIdentity {
             group: decoded.group_id.to_string(),
             generation: decoded.generation_id,
@@ -56,22 +57,17 @@ pub(super) fn handle(
             }
         });
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    let (core, group_request) = (&mut shard.core, vec![(owner, group_request)]);
-    shard
-        .groups
-        .query_cores(core, now, request, group_request, out);
+    shard.ask_cores(now, request, [(owner, group_request)], out);
     Ok(())
 }
 
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::Sync>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let GroupAnswer::Sync(answer) = answer_of(replies) else {
-        mismatched(replies)
-    };
+    let answer = answer_of(replies);
     let response = SyncGroupResponse {
         error_code: as_code(answer.error),
         protocol_type: answer.protocol_type.as_deref(),

@@ -4,20 +4,22 @@ use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
-use highwater_transactions::{Action, Request, Response};
+use highwater_transactions::Action;
 
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::handlers::group_requests::answer_of;
 use crate::message::Message;
 use crate::request::HeldRequest;
 use crate::shard::Shard;
+use crate::transactions::Act;
 use crate::transactions::Transactions;
 
 /// Sends an action to the coordinator of a transactional id.
 pub(super) fn ask(
     shard: &mut Shard,
     now: Now,
-    request: ClientRequest<Response>,
+    request: ClientRequest<Result<highwater_transactions::Grant, ErrorCode>>,
     (id, action): (&str, Result<Action, ErrorCode>),
     out: &mut Outbox<Message>,
 ) {
@@ -29,19 +31,17 @@ pub(super) fn ask(
         action.as_ref().map_err(|code| *code)?;
         Ok(permit.at(Transactions::core_of(&shard.core, id)?))
     });
-    let parts = vec![(core, Request::new(id, action.unwrap_or(Action::Describe)))];
-    shard
-        .transactions
-        .query_cores(&mut shard.core, now, request, parts, out);
+    let parts = [(core, Act(id.to_owned(), action.unwrap_or(Action::Describe)))];
+    shard.ask_cores(now, request, parts, out);
 }
 
 /// The error code and the producer for the response. Its API knows PRODUCER_FENCED from `fenced_from` on.
 pub(super) fn result_of(
     held: &HeldRequest,
-    replies: &Replies<Response>,
+    replies: &Responses<Act>,
     fenced_from: i16,
 ) -> (i16, ProducerEpoch) {
-    match replies.single().expect("there was one request").grant() {
+    match *answer_of(replies) {
         Ok(grant) => (0, grant.producer),
         Err(ErrorCode::ProducerFenced) if held.request.version < fenced_from => {
             (ErrorCode::InvalidProducerEpoch.code(), ProducerEpoch::NONE)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_base::transaction::{Claim, ProducerEpoch, Protocol};
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::{CommitRequest, CommittedOffset, GroupAnswer, GroupRequest, MemberIdentity};
+use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::txn_offset_commit::{
@@ -13,10 +13,11 @@ use highwater_wire::txn_offset_commit::{
 };
 use highwater_wire::{Array, DecodeError, EncodeError};
 
-use super::group_requests::{check_group_entries, mismatched};
+use super::group_requests::check_group_entries;
 use super::offset_commit::merged;
 use crate::coordinator::requests::ClientRequest;
-use crate::gather::Replies;
+use crate::coordinator::requests::Responses;
+use crate::groups::ask;
 use crate::message::Message;
 use crate::request::{Arrived, HeldRequest};
 use crate::shard::Shard;
@@ -80,30 +81,20 @@ pub(super) fn handle(
         producer,
         protocol: Protocol::of(arrived.request.version, V2_FROM),
     };
-    let part = (!offsets.is_empty()).then(|| {
-        (
-            identity.group.clone(),
-            GroupRequest::CommitInTransaction(claim, CommitRequest { identity, offsets }),
-        )
-    });
-    shard
-        .groups
-        .query(&mut shard.core, now, request, Vec::from_iter(part), out);
+    let part = (!offsets.is_empty())
+        .then(|| ask::CommitInTransaction(claim, CommitRequest { identity, offsets }));
+    shard.ask(now, request, part, out);
     Ok(())
 }
 
 fn encode(
     _core: &Core,
     held: &HeldRequest,
-    replies: &Replies<GroupAnswer>,
+    replies: &Responses<ask::CommitInTransaction>,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
     let decoded = held.decode(TxnOffsetCommitRequest::parse);
-    let results = match replies.single() {
-        None => &[][..],
-        Some(GroupAnswer::Commit(results)) => results,
-        Some(_) => mismatched(replies),
-    };
+    let results = replies.single().map_or(&[][..], |it| it);
     let mut codes =
         merged(&replies.refused, results).map(|code| match (code, held.request.version) {
             (ErrorCode::ProducerFenced, _) => ErrorCode::InvalidProducerEpoch,

@@ -62,9 +62,14 @@ pub(super) fn handle(
         }
     }
     log.finish();
-    shard
-        .queries
-        .gather(&mut shard.core, arrived.hold(), encode, queries, out);
+    shard.queries.gather(
+        &mut shard.core,
+        &mut shard.policies,
+        arrived.hold(),
+        encode,
+        queries,
+        out,
+    );
     Ok(())
 }
 

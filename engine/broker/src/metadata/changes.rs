@@ -4,12 +4,14 @@ use highwater_base::Offset;
 use highwater_base::mutants::mutant;
 use highwater_meta::METADATA_LEADER;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion, SecurityChange};
+use highwater_meta::internal_topics::InternalTopic;
 use highwater_port::Outbox;
 use highwater_security::Nonces;
 
 use super::producer_ids::{ProducerIds, Responder};
 use super::shared_settings::Publication;
 use crate::balancing::loads::LoadReports;
+use crate::coordinator::Event;
 use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::request::{Arrived, HeldRequest, Request};
@@ -32,8 +34,7 @@ enum Pending {
     Unconfirmed(HeldRequest, Encoder<ChangeOutcome>, Screening, Change),
     FirstUser,
     ProducerIds,
-    /// A block of producer ids for the transaction coordinator.
-    CoordinatorIds,
+    Coordinator(&'static InternalTopic),
     /// This node's shared settings.
     Publication,
     Loads,
@@ -102,6 +103,16 @@ impl Changes {
         } else {
             self.send(Pending::Client(held, encode, screening), change, out);
         }
+    }
+
+    /// Requests a change for the coordinator of a topic.
+    pub fn request_for(
+        &mut self,
+        topic: &'static InternalTopic,
+        change: Change,
+        out: &mut Outbox<Message>,
+    ) {
+        self.send(Pending::Coordinator(topic), change, out);
     }
 
     /// Creates a coordinator's topic for a client that may use the coordinator. `encode` gets no results.
@@ -185,9 +196,6 @@ impl Changes {
     /// Records this turn's deletions in the metadata, so that every later leader knows them.
     #[inline]
     pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
-        if cx.transactions.coordinator.take_id_request() {
-            self.send(Pending::CoordinatorIds, Change::ProducerIds, cx.out);
-        }
         if let Some(partitions) = cx.queries.take_deletions() {
             let pending = Pending::Deletions(partitions.clone());
             self.send(pending, Change::DeleteRecords { partitions }, cx.out);
@@ -227,18 +235,7 @@ impl Changes {
                     }
                 }
             }
-            Pending::CoordinatorIds => {
-                let (now, ids) = (
-                    cx.now,
-                    match outcome.first() {
-                        Some(Ok(Changed::ProducerIds { first, count })) => *first..first + count,
-                        Some(_) | None => 0..0,
-                    },
-                );
-                cx.transactions.call(cx.core, now, cx.out, |it, outputs| {
-                    it.supply(now, ids, outputs)
-                });
-            }
+            Pending::Coordinator(topic) => cx.notify(Event::Changed(topic, outcome)),
             Pending::Loads => self.loads.is_in_flight = false,
             Pending::Publication => {
                 if self.publication.complete(cx, outcome) {

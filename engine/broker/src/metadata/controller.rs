@@ -15,7 +15,7 @@ use highwater_meta::{Controller, METADATA_LEADER, MetadataRecord};
 use highwater_store::AppendError;
 
 use super::admin;
-use super::forwarding::{self, Forwarding, OUTCOME_UNKNOWN, respond};
+use super::forwarding::{Forwarding, OUTCOME_UNKNOWN, respond};
 use super::log::{MetadataLog, RETRY_MS};
 use super::snapshots::Snapshots;
 use crate::balancing::{self, Balancing};
@@ -294,13 +294,6 @@ impl NodeMetadata {
         }
         for (origin, change) in queued {
             self.forwarding.forward(cx, origin, change);
-        }
-    }
-
-    /// Another node has forwarded a change.
-    pub(crate) fn serve(&mut self, cx: &mut Context<'_>, from: NodeId, ticket: u64, body: &[u8]) {
-        if let Some((origin, change)) = forwarding::decode_request(cx, from, ticket, body) {
-            self.submit(cx, origin, change);
         }
     }
 }

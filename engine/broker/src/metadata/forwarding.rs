@@ -1,4 +1,4 @@
-//! Forwards changes to the active controller, as JSON. The client gets its response once every core of
+//! Forwards changes to the active controller. The client gets its response once every core of
 //! this node has applied the result.
 //!
 //! A change waits while there is no controller. If the connection to the controller is lost, the change may
@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use highwater_base::{ErrorCode, NodeId, Offset};
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Changed, Origin};
-use serde::{Deserialize, Serialize};
 
+use crate::calls::NodeCall;
+use crate::calls::Reply;
 use crate::message::Message;
 use crate::shard::context::Context;
 
@@ -22,15 +23,6 @@ const NO_CONTROLLER: &str = "no controller is available, because a majority of t
      voters is unreachable; `highwater cluster status` shows which nodes are down";
 pub(super) const OUTCOME_UNKNOWN: &str = "lost the connection to the controller; the change may have \
      been applied, so check before retrying";
-
-/// The response to a forwarded change. Its names are part of the peer protocol.
-#[derive(Debug, Serialize, Deserialize)]
-enum Reply {
-    /// The node is not the controller, and has done nothing.
-    NotHere,
-    /// The outcome, valid for a node that has applied the metadata log up to `upto`.
-    Done { upto: i64, outcome: ChangeOutcome },
-}
 
 #[derive(Debug)]
 struct Pending {
@@ -69,7 +61,7 @@ impl Forwarding {
     /// Takes a change that this node cannot decide. One from another node goes back there.
     pub fn forward(&mut self, cx: &mut Context<'_>, origin: Origin, change: Change) {
         if let Some(node) = origin.node {
-            return reply(cx, node, origin.ticket, &Reply::NotHere);
+            return reply(cx, node, origin.ticket, Reply::NotHere);
         }
         let until_ns = cx.now.plus_ms(TIMEOUT_MS);
         self.unsent.push(Pending {
@@ -83,14 +75,12 @@ impl Forwarding {
     /// Sends the waiting changes, if the controller is known and reachable.
     pub fn send(&mut self, cx: &mut Context<'_>) {
         self.retry_at_ns = cx.now.plus_ms(RETRY_MS);
-        let replicator = cx.core.replicator_mut();
-        let Some(node) = replicator.controller() else {
+        let Some(node) = cx.core.replicator_mut().controller() else {
             return;
         };
         for pending in std::mem::take(&mut self.unsent) {
-            let body = serde_json::to_vec(&pending.change).expect("a change is data");
             self.last_ticket += 1;
-            match replicator.request(node, self.last_ticket, &body) {
+            match NodeCall::Change(self.last_ticket, pending.change.clone()).send(cx.core, node) {
                 true => drop(self.sent.insert(self.last_ticket, (node, pending))),
                 false => self.unsent.push(pending),
             }
@@ -128,11 +118,11 @@ impl Forwarding {
     }
 
     /// Handles the controller's response.
-    pub fn receive(&mut self, cx: &mut Context<'_>, ticket: u64, body: &[u8]) {
+    pub fn receive(&mut self, cx: &mut Context<'_>, ticket: u64, reply: Result<Reply, String>) {
         let Some((_, pending)) = self.sent.remove(&ticket) else {
             return;
         };
-        match serde_json::from_slice(body) {
+        match reply {
             Ok(Reply::NotHere) => self.unsent.push(pending),
             Ok(Reply::Done { outcome, .. }) if !is_response_to(&pending.change, &outcome) => {
                 let message = "the controller's response does not fit the change";
@@ -159,41 +149,19 @@ impl Forwarding {
     }
 }
 
-/// Decodes a change that another node has forwarded, or rejects it.
-pub(super) fn decode_request(
-    cx: &mut Context<'_>,
-    node: NodeId,
-    ticket: u64,
-    body: &[u8],
-) -> Option<(Origin, Change)> {
-    let change = serde_json::from_slice(body).inspect_err(|error| {
-        // The error's text could quote a credential.
-        tracing::error!(
-            column = error.column(),
-            node = node.0,
-            "cannot decode a change that another node \
-            forwarded; check that the nodes run the same version"
-        );
-        reply(cx, node, ticket, &Reply::NotHere);
-    });
-    let (node, core) = (Some(node), cx.core.id);
-    Some((Origin { node, core, ticket }, change.ok()?))
-}
-
 /// Sends an outcome to its origin. Another node holds it until it has applied the log up to `upto`.
 pub(super) fn respond(cx: &mut Context<'_>, origin: Origin, upto: Offset, outcome: ChangeOutcome) {
     let (ticket, upto) = (origin.ticket, upto.0);
     match origin.node {
-        Some(node) => reply(cx, node, ticket, &Reply::Done { upto, outcome }),
+        Some(node) => reply(cx, node, ticket, Reply::Done { upto, outcome }),
         None => cx
             .out
             .mail(origin.core, Message::ChangeDone { ticket, outcome }),
     }
 }
 
-fn reply(cx: &mut Context<'_>, node: NodeId, ticket: u64, reply: &Reply) {
-    let body = serde_json::to_vec(reply).expect("a reply is data");
-    cx.core.replicator_mut().reply(node, ticket, &body);
+fn reply(cx: &mut Context<'_>, node: NodeId, ticket: u64, reply: Reply) {
+    NodeCall::Changed(ticket, reply).send(cx.core, node);
 }
 
 /// Whether an outcome has one result for each entry, and producer ids that can be handed out.
@@ -214,8 +182,7 @@ fn is_idempotent(change: &Change) -> bool {
         | Change::DescribeQuorum
         | Change::DescribeBalancer { .. }
         | Change::ReportLoads { .. }
-        | Change::CreateOffsetsTopic
-        | Change::CreateTransactionTopic
+        | Change::CreateInternalTopic(_)
         | Change::DeleteRecords { .. }
         | Change::ElectPreferredLeaders { .. }
         | Change::Unregister { .. }
@@ -229,6 +196,3 @@ fn is_idempotent(change: &Change) -> bool {
         Change::DeleteTopics { .. } => false,
     }
 }
-
-#[cfg(test)]
-mod tests;

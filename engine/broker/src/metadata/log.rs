@@ -112,15 +112,8 @@ impl MetadataLog {
         cx: &mut Context<'_>,
         records: &[MetadataRecord],
     ) -> Result<Offset, AppendError> {
-        assert!(cx.core.may_append(self.id), "only its leader appends");
         let batch = encode_batch(records, cx.now.wall_ms);
-        let header = BatchHeader::parse(&batch).expect("a batch just built is valid");
-        let appended = cx
-            .core
-            .store
-            .append(self.id, cx.now, &header, &batch, None)?;
-        cx.core.note_appended(self.id);
-        Ok(appended.next_offset)
+        Ok(cx.core.append(cx.now, self.id, &batch)?.next_offset)
     }
 
     /// This node has won an election. If a hole reaches past the committed end, it cannot send its log, and

@@ -46,7 +46,7 @@ impl Shard {
     /// The memory of this core's groups.
     #[must_use]
     pub fn group_memory(&self) -> &highwater_groups::GroupMemory {
-        &self.groups.coordinator.memory
+        &self.coordinators.groups.coordinator().memory
     }
 
     /// All of them.
@@ -54,9 +54,9 @@ impl Shard {
         let mut bounds = self.process_bounds(gauges);
         bounds.extend(self.connection_bounds(gauges));
         bounds.extend(self.memory_bounds(gauges));
-        bounds.extend(self.groups.group_bounds());
+        bounds.extend(self.coordinators.groups.group_bounds());
         let memory = self.core.store.producer_memory();
-        let coordinator = &self.transactions.coordinator;
+        let coordinator = self.coordinators.transactions.coordinator();
         let [ids, id_bytes] = coordinator.allowances();
         bounds.extend([
             met(

@@ -17,7 +17,7 @@ const OFFSETS_PER_GROUP: usize = 8;
 impl Groups {
     /// The coordinator's own numbers.
     pub(super) fn coordinator_figures(&self) -> CoordinatorFigures {
-        let coordinator = &self.coordinator;
+        let coordinator = self.coordinator();
         let counters = coordinator.counters();
         let (mut damaged, mut uncertain) = (0, 0);
         for damage in coordinator.damaged_partitions() {
@@ -46,7 +46,7 @@ impl Groups {
 
     /// The bounds on groups. The largest group is not looked for: there may be a million.
     pub(super) fn group_bounds(&self) -> Vec<BoundFigure> {
-        let coordinator = &self.coordinator;
+        let coordinator = self.coordinator();
         let limits = coordinator.config();
         let bound = |name, limit: usize, used: Option<usize>| BoundFigure {
             name,
@@ -85,7 +85,7 @@ impl Groups {
         let after = after.map(|place| (place.partition, place.group.as_str()));
         let mut page = GroupsPage::default();
         let (mut looked_at, mut offsets) = (0, 0);
-        for view in self.coordinator.groups_after(after) {
+        for view in self.coordinator().groups_after(after) {
             let summary = view.summary();
             *page.states.entry(summary.state.name()).or_default() += 1;
             if detail != GroupDetail::Counts {
@@ -109,7 +109,7 @@ impl Groups {
     pub(super) fn names(&self, after: Option<&GroupPlace>, topic: Option<&str>) -> Found {
         let (mut names, mut work) = (Vec::new(), 0);
         for view in self
-            .coordinator
+            .coordinator()
             .groups_after(after.map(|it| (it.partition, &it.group[..])))
         {
             let group = view.summary().group;
@@ -136,7 +136,7 @@ impl Groups {
 
     /// One group, if this core coordinates it.
     pub(super) fn group_figures(&self, core: CoreId, group: &str) -> Option<GroupFigures> {
-        let view = self.coordinator.group_named(group)?;
+        let view = self.coordinator().group_named(group)?;
         Some(Self::figures_of(core, view, GroupDetail::Members))
     }
 

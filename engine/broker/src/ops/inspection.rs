@@ -39,13 +39,14 @@ impl Shard {
                     .filter_map(|it| Some(self.share_of(now, core.image.topic_by_name(it)?)))
                     .collect(),
             ),
-            Inspect::GroupNames(after, topic) => {
-                self.groups.names(after.as_ref(), topic.as_deref())
-            }
+            Inspect::GroupNames(after, topic) => self
+                .coordinators
+                .groups
+                .names(after.as_ref(), topic.as_deref()),
             Inspect::Relay(node, bytes) => {
                 Found::Relay(relay_to(&mut self.core, NodeId(*node), bytes))
             }
-            Inspect::Inbox => self.core.inbox.pop()?,
+            Inspect::Inbox => self.owners.inbox.pop()?,
         })
     }
 }

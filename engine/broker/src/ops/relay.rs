@@ -6,10 +6,9 @@ use highwater_base::NodeId;
 use highwater_ops::inspection::{Found, RELAYED_BYTES_MAX};
 use highwater_ops::{Answer, OpenQuestion};
 
+use crate::calls::NodeCall;
 use crate::shard::core::Core;
 
-/// The calls of transactions begin with the number of a core, which is never this.
-pub const PREFIX: &[u8] = &[0xff; 2];
 const WAITING_MAX: usize = 128;
 
 /// Messages that the console has not collected, or its request for the next one.
@@ -20,9 +19,9 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    pub fn push(&mut self, from: NodeId, bytes: &[u8]) {
+    pub fn push(&mut self, from: NodeId, bytes: Vec<u8>) {
         if bytes.len() <= RELAYED_BYTES_MAX && self.waiting.len() < WAITING_MAX {
-            let message = Found::Inbox(from.0, bytes.to_vec());
+            let message = Found::Inbox(from.0, bytes);
             match self.collector.take() {
                 Some(question) => question.answer(Answer::Found(message)),
                 None => self.waiting.push_back(message),
@@ -39,8 +38,5 @@ impl Inbox {
 pub(super) fn relay_to(core: &mut Core, node: NodeId, bytes: &[u8]) -> bool {
     core.stop.is_active()
         && core.has_transactions()
-        && core
-            .replicator
-            .as_mut()
-            .is_some_and(|it| it.call(node, &[PREFIX, bytes].concat()))
+        && NodeCall::Console(bytes.to_vec()).send(core, node)
 }

@@ -9,6 +9,7 @@ use super::{Produces, waiting};
 use crate::message::{Forward, Message, ProducePart, ProduceResult};
 use crate::partition_table::Owner;
 use crate::per_core::PerCore;
+use crate::policies::Policies;
 use crate::shard::core::Core;
 use crate::slab::Key;
 
@@ -76,6 +77,7 @@ impl Produces {
     pub fn append_for(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         now: Now,
         from: CoreId,
         mut forward: Box<Forward>,
@@ -98,7 +100,7 @@ impl Produces {
             };
             match entry.owner(part.partition, core.cores) {
                 Some(Owner::Here(log)) => {
-                    self.append_part(core, now, (key, index, log), &entry.config, part)
+                    self.append_part(core, policies, now, (key, index, log), &entry.config, part)
                 }
                 Some(Owner::Offline) => self.refuse_offline(key, index, &entry, part.partition),
                 Some(Owner::Elsewhere(_) | Owner::OtherNode) | None => {

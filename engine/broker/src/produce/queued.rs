@@ -10,6 +10,7 @@ use super::pending::Place;
 use crate::batch_check::{BatchCheck, Refusal};
 use crate::message::{Message, ProducePart};
 use crate::partition_table::Owner;
+use crate::policies::Policies;
 use crate::produce::recompression;
 use crate::shard::core::Core;
 use crate::slab::Key;
@@ -43,6 +44,7 @@ impl Produces {
     pub fn unpack_on(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         now: Now,
         mut waiting: WaitingProduce,
         bytes_max: usize,
@@ -91,7 +93,7 @@ impl Produces {
             has_transactional_id: part.transactional_id.is_some(),
             checked: part.checked.as_ref(),
         };
-        if !self.append_checked(core, now, &place, header, records) {
+        if !self.append_checked(core, policies, now, &place, header, records) {
             return Some(Waiting::Produce(waiting));
         }
         self.backlog.remove(records.len());

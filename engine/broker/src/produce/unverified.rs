@@ -16,6 +16,7 @@ use super::Produces;
 use super::pending::Place;
 use crate::batch_check::Refusal;
 use crate::message::{Message, ProducePart};
+use crate::policies::Policies;
 use crate::shard::core::Core;
 use crate::slab::Key;
 use crate::transactions::guards::Access;
@@ -28,19 +29,28 @@ const V2_FROM: i16 = 12;
 pub(super) type Unverified = BTreeMap<(LogId, ProducerEpoch), Vec<(Key, u32, ProducePart)>>;
 
 /// Why a transactional batch may not be appended now. A marker may have passed it since its verification.
-pub(super) fn check(core: &Core, place: &Place<'_>, header: &BatchHeader) -> Option<Refusal> {
+pub(super) fn check(
+    core: &Core,
+    policies: &mut Policies,
+    place: &Place<'_>,
+    header: &BatchHeader,
+) -> Option<Refusal> {
     if !place.has_transactional_id {
         return Some(Refusal::new(
             ErrorCode::TransactionalIdAuthorizationFailed,
             "a transactional batch needs a request with a transactional id",
         ));
     }
-    (core.guard_access(place.log, ProducerEpoch::of(header)) == Access::Unverified).then(|| {
-        Refusal::new(
-            ErrorCode::NotEnoughReplicas,
-            "the transaction ended while the batch was being checked",
-        )
-    })
+    (policies
+        .guards
+        .access(core, place.log, ProducerEpoch::of(header))
+        == Access::Unverified)
+        .then(|| {
+            Refusal::new(
+                ErrorCode::NotEnoughReplicas,
+                "the transaction ended while the batch was being checked",
+            )
+        })
 }
 
 #[expect(
@@ -82,6 +92,7 @@ impl Produces {
     pub fn append_part(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         now: Now,
         (key, index, log): (Key, u32, LogId),
         config: &TopicConfig,
@@ -96,9 +107,10 @@ impl Produces {
             && header.producer_epoch >= 0
             && core.check_leads(log).is_ok()
             && let producer = ProducerEpoch::of(&header)
-            && core.guard_access(log, producer) == Access::Unverified
+            && policies.guards.access(core, log, producer) == Access::Unverified
         {
-            core.verify(
+            policies.guards.verify(
+                core,
                 now,
                 log,
                 Claim {
@@ -124,7 +136,7 @@ impl Produces {
             has_transactional_id: part.transactional_id.is_some(),
             checked: part.checked.as_ref(),
         };
-        if !self.append(core, now, &place, records) {
+        if !self.append(core, policies, now, &place, records) {
             self.append_later(core, key, index, log, part.clone());
         }
     }
@@ -133,6 +145,7 @@ impl Produces {
     pub fn verified(
         &mut self,
         core: &mut Core,
+        policies: &mut Policies,
         now: Now,
         (log, producer): (LogId, ProducerEpoch),
         verdict: Result<(), ErrorCode>,
@@ -150,7 +163,7 @@ impl Produces {
                 (None, _) => self.refuse(key, index, ErrorCode::NotLeaderOrFollower.into()),
                 (Some(_), Err(code)) => self.refuse(key, index, refusal_of(code, part.version)),
                 (Some(entry), Ok(())) => {
-                    self.append_part(core, now, (key, index, log), &entry.config, &part)
+                    self.append_part(core, policies, now, (key, index, log), &entry.config, &part)
                 }
             }
             self.finish(core, key, out);

@@ -37,7 +37,7 @@ pub fn on_notice(cx: &mut Context<'_>, log: LogId, notice: &Notice) {
 
 pub(super) fn begin(cx: &mut Context<'_>, log: LogId) {
     if cx
-        .core
+        .policies
         .guards
         .are_of_other_epoch(log, cx.core.store.epoch(log))
     {

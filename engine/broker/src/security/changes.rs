@@ -3,7 +3,6 @@
 
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
-use highwater_groups::OFFSETS_TOPIC;
 use highwater_meta::change::{Changed, ConfigChange, ConfigTarget, SecurityChange, TopicRef};
 use highwater_meta::config::broker::Layer;
 use highwater_meta::config::shared::PUBLISHED;
@@ -237,15 +236,14 @@ impl Screening {
             Change::Finalize { version, .. } => it.single(json!({"version": version})),
             Change::Unregister { broker } => it.single(json!({"broker": broker.to_string()})),
             Change::DescribeQuorum | Change::DescribeBalancer { .. } => it.single(Value::Null),
-            Change::CreateOffsetsTopic => it.retain(
-                &mut vec![OFFSETS_TOPIC],
+            Change::CreateInternalTopic(topic) => it.retain(
+                &mut vec![topic.name],
                 |it| json!({"topic": it}),
                 |it| creation(it),
             ),
-            Change::CreateTransactionTopic
-            | Change::ProducerIds
-            | Change::DeleteRecords { .. }
-            | Change::ReportLoads { .. } => unreachable!("only the node requests {change:?}"),
+            Change::ProducerIds | Change::DeleteRecords { .. } | Change::ReportLoads { .. } => {
+                unreachable!("only the node requests {change:?}")
+            }
         }
     }
 

@@ -1,15 +1,21 @@
 //! Routes one effect to the owners and parts that it concerns. Nothing here takes from the queue.
 
 use highwater_base::ErrorCode;
+use highwater_base::NodeId;
 use highwater_base::Offset;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_compaction::READ_TICKET;
 use highwater_membership::Change;
+use highwater_meta::change::Origin;
 use highwater_meta::image;
+use highwater_replication::Channel;
 use highwater_replication::Effect;
 use highwater_store::{LogId, StoreEvent};
 
+use crate::calls::NodeCall;
+use crate::calls::Reply;
+use crate::coordinator::Event;
 use crate::coordinator::LogEvent;
 use crate::fetch::damage::report_damage;
 use crate::format;
@@ -47,14 +53,9 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
             }
             metadata.node().queue((&record).into())
         }
-        Effect::Request { from, ticket, body } => metadata.node().serve(cx, from, ticket, &body),
-        Effect::Reply { ticket, body } => metadata.node().forwarding.receive(cx, ticket, &body),
-        Effect::Call(node, bytes) => match bytes.strip_prefix(crate::ops::relay::PREFIX) {
-            Some(message) => cx.core.inbox.push(node, message),
-            None => serving::receive_bytes(cx, node, &bytes),
-        },
+        Effect::Call(from, channel, bytes) => handle_call(owners, cx, from, channel, &bytes),
         Effect::Reached(node) => {
-            cx.core.calls.resend_to(node);
+            cx.policies.guards.calls.resend_to(node);
             cx.core.cluster_view().reach(node);
             metadata
                 .node
@@ -76,7 +77,7 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
             reports::unrepairable(cx.core, log);
             cx.fetches.touch(log);
         }
-        Effect::Recompact(log, corrupt) => cx.core.compaction.cleaner.replace(log, corrupt),
+        Effect::Recompact(log, corrupt) => cx.policies.compaction.cleaner.replace(log, corrupt),
         Effect::NotCopied(log, error) => reports::not_copied(cx.core, log, error),
         Effect::Outvoted(log) => owners.member.rebuild(cx, log),
         Effect::Health(condition) => reports::health(condition),
@@ -93,6 +94,37 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
         Effect::Rejected(rejection) => reports::rejected(&rejection),
         Effect::PeerRejected(why) => tracing::warn!(%why, "a node was rejected"),
         Effect::Fence(_) | Effect::ResendReports => {}
+    }
+}
+
+fn handle_call(
+    owners: &mut Owners,
+    cx: &mut Context<'_>,
+    from: NodeId,
+    channel: Channel,
+    bytes: &[u8],
+) {
+    let metadata = &mut owners.metadata;
+    match NodeCall::decode(channel, bytes) {
+        Ok(NodeCall::Change(ticket, change)) => {
+            let (node, core) = (Some(from), cx.core.id);
+            metadata
+                .node()
+                .submit(cx, Origin { node, core, ticket }, change);
+        }
+        Ok(NodeCall::Changed(ticket, it)) => metadata.node().forwarding.receive(cx, ticket, Ok(it)),
+        Ok(NodeCall::Transaction(envelope)) => serving::route(cx, from, envelope),
+        Ok(NodeCall::Console(part)) => owners.inbox.push(from, part),
+        Err(error) => {
+            tracing::warn!(%error, node = from.0, "rejected an invalid call; compare the nodes' versions");
+            match channel {
+                Channel::Request(it) => {
+                    NodeCall::Changed(it, Reply::NotHere).send(cx.core, from);
+                }
+                Channel::Reply(it) => metadata.node().forwarding.receive(cx, it, Err(error)),
+                Channel::Data => {}
+            }
+        }
     }
 }
 
@@ -190,20 +222,20 @@ fn start_moved(cx: &mut Context<'_>, log: LogId, offset: Offset) {
 }
 
 fn handle_compaction_event(cx: &mut Context<'_>, event: StoreEvent) {
-    let compaction = &mut cx.core.compaction;
+    let compaction = &mut cx.policies.compaction;
     if let StoreEvent::LookupRead { result, .. } = event {
         compaction.cleaner.take_read(result);
     } else if !cx.core.is_format_raised {
         // A replica may copy a generation of a topic that is no longer compacted.
         format::request(cx.out);
     }
-    cx.core.wake_cleaner(cx.out);
+    cx.policies.compaction.wake(cx.core, cx.out);
 }
 
 /// More of a partition is durable or committed.
 fn advanced(cx: &mut Context<'_>, log: LogId, stored: Stored) {
     leadership::confirm(cx, log);
-    cx.core.compaction.cleaner.pace.note_busy(cx.now);
+    cx.policies.compaction.cleaner.pace.note_busy(cx.now);
     cx.core.delete_unkept(log);
     cx.produces.acknowledge(cx.core, log, stored, cx.out);
     let committed = if mutant("B17") {
@@ -225,16 +257,7 @@ fn read_done(
     let read = cx.core.reads.remove(Key::from_ticket(ticket));
     match read.expect("somebody waits for every read") {
         PendingRead::Time(pending) => cx.queries.lookup_read(cx.core, pending, bytes, cx.out),
-        PendingRead::Coordinator(Tenant::Offsets(partition), from) => {
-            cx.groups
-                .read_done(cx.core, cx.now, (partition, from), bytes, cx.out);
-        }
-        PendingRead::Coordinator(Tenant::Transactions(partition), from) => cx
-            .transactions
-            .read_done(cx.core, cx.now, (partition, from), bytes, cx.out),
-        PendingRead::Coordinator(Tenant::Clients | Tenant::Metadata, _) => {
-            unreachable!("no coordinator")
-        }
+        PendingRead::Coordinator(tenant, from) => cx.notify(Event::Read(tenant, from, bytes)),
         PendingRead::Metadata => {
             for batch in owners.metadata.node().log.read_done(cx, bytes) {
                 owners.metadata.receive(batch);
@@ -254,24 +277,12 @@ pub(super) fn perform_commands(cx: &mut Context<'_>) {
                 cx.out,
             ),
             (Command::Abort(marker), _) => markers::abort_for_operator(cx, log, marker, reply_to),
-            (Command::AcceptLoss, Tenant::Offsets(partition)) => cx
-                .groups
-                .accept_loss(cx.core, cx.now, partition, reply_to, cx.out),
-            (Command::AcceptLoss, Tenant::Transactions(partition)) => {
-                cx.transactions
-                    .accept_loss(cx.core, cx.now, partition, reply_to, cx.out);
-                serving::end_turn(cx);
+            (Command::AcceptLoss, Tenant::Coordinator(..)) => {
+                cx.notify_coordinator(log, LogEvent::AcceptLoss(reply_to))
             }
             (Command::AcceptLoss, Tenant::Clients | Tenant::Metadata) => cx
                 .queries
                 .await_log_start(cx.core, reply_to, Err(ErrorCode::PolicyViolation), cx.out),
         }
-    }
-    while let Some((reply_to, start)) = cx
-        .groups
-        .pop_accepted()
-        .or_else(|| cx.transactions.pop_accepted())
-    {
-        cx.queries.await_log_start(cx.core, reply_to, start, cx.out);
     }
 }

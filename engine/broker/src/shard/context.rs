@@ -6,16 +6,18 @@ use highwater_replication::{Replicator, Step};
 use highwater_store::LogId;
 
 use super::core::Core;
+use crate::coordinator::Event;
+use crate::coordinator::HostContext;
 use crate::coordinator::LogEvent;
+use crate::coordinators::Coordinators;
 use crate::fetch::table::Fetches;
-use crate::groups::Groups;
 use crate::log_facts::LogFacts;
 use crate::log_facts::Tenant;
 use crate::message::Message;
 use crate::policies::Policies;
 use crate::produce::Produces;
 use crate::query::Queries;
-use crate::transactions::{Transactions, inquiries};
+use crate::transactions::inquiries;
 
 /// See the module.
 pub struct Context<'a> {
@@ -26,8 +28,7 @@ pub struct Context<'a> {
     pub produces: &'a mut Produces,
     pub fetches: &'a mut Fetches,
     pub queries: &'a mut Queries,
-    pub groups: &'a mut Groups,
-    pub transactions: &'a mut Transactions,
+    pub coordinators: &'a mut Coordinators,
 }
 
 impl Context<'_> {
@@ -56,7 +57,7 @@ impl Context<'_> {
     pub fn close_log(&mut self, log: LogId) {
         assert_ne!(self.core.logs[log].tenant, Tenant::Metadata);
         self.replicate(|replicator, _| replicator.close(log));
-        self.core
+        self.policies
             .compaction
             .cleaner
             .configure(&mut self.core.store, log, None);
@@ -70,22 +71,30 @@ impl Context<'_> {
     #[inline]
     pub fn notify_coordinator(&mut self, log: LogId, event: LogEvent) {
         if let LogEvent::Leads = event {
-            inquiries::inherit(self.core, self.now, log);
+            inquiries::inherit(self.core, &mut self.policies.guards, self.now, log);
         }
-        match self.core.logs[log].tenant {
-            Tenant::Offsets(partition) => {
-                let place = (partition, log);
-                self.groups
-                    .on_log_event(self.core, self.now, place, event, self.out);
-            }
-            Tenant::Transactions(partition) => self.transactions.on_log_event(
-                self.core,
-                self.now,
-                (partition, log),
-                event,
-                self.out,
-            ),
-            Tenant::Clients | Tenant::Metadata => {}
+        if let Tenant::Coordinator(..) = self.core.logs[log].tenant {
+            self.notify(Event::Log(log, event));
         }
+    }
+
+    /// Passes an event to all coordinators.
+    #[inline(always)]
+    pub fn notify(&mut self, event: Event<'_>) {
+        let (all, mut cx) = self.hosts();
+        all.on(&mut cx, event);
+    }
+
+    /// The coordinators, and what their hosts borrow.
+    #[inline]
+    pub fn hosts(&mut self) -> (&mut Coordinators, HostContext<'_>) {
+        let context = HostContext {
+            now: self.now,
+            out: self.out,
+            core: self.core,
+            guards: &mut self.policies.guards,
+            queries: self.queries,
+        };
+        (self.coordinators, context)
     }
 }

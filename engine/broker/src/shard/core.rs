@@ -2,25 +2,31 @@
 
 use std::collections::VecDeque;
 
+use highwater_base::BatchHeader;
 use highwater_base::mutants::mutant;
+use highwater_base::partitioning::partition_of_key;
 use highwater_base::{CoreId, Epoch, ErrorCode, NodeId, Now, Offset, TopicId};
 use highwater_gossip::discovery::Voter;
 use highwater_meta::Image;
+use highwater_meta::Topic;
+use highwater_meta::internal_topics::InternalTopic;
 use highwater_port::ConnectionId;
 use highwater_port::ConnectionInfo;
 use highwater_port::{CloseReason, Outbox, SendPiece};
 use highwater_replication::{ControlPlane, Effect, Replicator, Step};
+use highwater_store::AppendError;
+use highwater_store::Appended;
 use highwater_store::{LogId, Store};
 use highwater_wire::EncodeError;
 
 use super::shutdown::Stop;
 use crate::caller::Throttle;
-use crate::compaction::Compaction;
 use crate::connection::Answer;
 use crate::connections::Connections;
 use crate::identity::NodeIdentity;
 use crate::log_facts::Leadership;
 use crate::log_facts::LogFacts;
+use crate::log_facts::Tenant;
 use crate::log_map::LogMap;
 use crate::message::{CoreCounters, Message};
 use crate::meters::Meters;
@@ -31,8 +37,6 @@ use crate::request::{HeldRequest, Request};
 use crate::routing::view::ClusterView;
 use crate::security::audit::AuditState;
 use crate::slab::Slab;
-use crate::transactions::calls::Calls;
-use crate::transactions::guards::Guards;
 use crate::unpacking::line::Unpacking;
 
 /// Leader epoch of a partition before any election: a single node never changes it.
@@ -72,12 +76,8 @@ pub struct Core {
     pub reads: Slab<PendingRead>,
     pub connections: Connections,
     pub unpacking: Unpacking,
-    pub compaction: Compaction,
     /// See [`crate::format`].
     pub is_format_raised: bool,
-    pub calls: Calls,
-    pub(crate) inbox: crate::ops::relay::Inbox,
-    pub guards: Guards,
     pub audit: AuditState,
     pub meters: Meters,
     pub counters: CoreCounters,
@@ -105,6 +105,12 @@ impl Core {
     #[must_use]
     pub fn owner_of(&self, topic_id: TopicId, partition: i32) -> Option<Owner> {
         self.table.by_id(topic_id)?.owner(partition, self.cores)
+    }
+
+    /// A coordinator's topic and the partition of a key; `None` until the topic is created.
+    pub fn locate(&self, topic: &InternalTopic, key: &str) -> Option<(&Topic, u32)> {
+        let topic = self.image.topic_by_name(topic.name)?;
+        Some((topic, partition_of_key(key, topic.partitions)))
     }
 
     /// Clients write and read a log only where it is led.
@@ -157,6 +163,24 @@ impl Core {
         if let Some(replicator) = &mut self.replicator {
             replicator.appended(log);
         }
+    }
+
+    /// Appends a batch that the broker has built. The caller has checked [`Core::may_append`].
+    ///
+    /// # Errors
+    /// The store has rejected the batch.
+    pub fn append(&mut self, now: Now, log: LogId, batch: &[u8]) -> Result<Appended, AppendError> {
+        assert!(self.may_append(log), "only its leader appends");
+        let header = BatchHeader::parse(batch).expect("a batch just built is valid");
+        assert_eq!(header.total_bytes(), batch.len(), "it is one batch");
+        let appended = self.store.append(log, now, &header, batch, None)?;
+        self.note_appended(log);
+        if self.logs[log].tenant != Tenant::Metadata {
+            let records = appended.next_offset.0 - appended.base_offset.0;
+            self.logs[log].meter.count_in(records, batch.len());
+            self.meters.total.count_in(records, batch.len());
+        }
+        Ok(appended)
     }
 
     /// Calls the replicator, which queues its effects. `None` on a standalone node, and once the store is

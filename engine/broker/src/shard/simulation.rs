@@ -2,33 +2,42 @@
 
 use highwater_base::{NodeId, Now};
 use highwater_port::Outbox;
+use highwater_replication::Channel;
 
 use super::Shard;
+use crate::coordinator::Input;
 use crate::message::Message;
-use crate::transactions::serving;
+use crate::transactions::Notice;
 
 impl Shard {
     /// Epochs run out, and `__transaction_state` is rewritten, after so many steps.
     pub fn shorten_transaction_cycles(&mut self, steps: i16) {
-        let config = &mut self.transactions.coordinator.config;
-        (config.epoch_max, config.rewrite_records_min) = (steps, steps as usize);
+        let notice = Input::Notice(Notice::ShortenCycles(steps));
+        self.coordinators.transactions.step(Now::default(), notice);
     }
 
     /// The memory of the transactional ids that this core coordinates.
     #[must_use]
     pub fn transactional_id_bytes(&self) -> usize {
-        self.transactions.coordinator.bytes()
+        self.coordinators.transactions.coordinator().bytes()
     }
 
     /// From now on calls and replies are kept instead of sent. Returns those kept, with their destinations.
     pub fn intercept_calls(&mut self) -> Vec<(NodeId, Vec<u8>)> {
-        std::mem::take(self.core.calls.intercepted.get_or_insert_default())
+        std::mem::take(
+            self.policies
+                .guards
+                .calls
+                .intercepted
+                .get_or_insert_default(),
+        )
     }
 
     /// Whether [`Shard::intercept_calls`] would return anything.
     #[must_use]
     pub fn has_intercepted_calls(&self) -> bool {
-        self.core
+        self.policies
+            .guards
             .calls
             .intercepted
             .as_ref()
@@ -44,7 +53,8 @@ impl Shard {
         out: &mut Outbox<Message>,
     ) {
         if self.core.stop.is_active() && !self.core.is_joining() {
-            serving::receive_bytes(&mut self.split(now, out).1, from, bytes);
+            let call = highwater_replication::Effect::Call(from, Channel::Data, bytes.to_vec());
+            self.core.effects.push_back(call);
             self.drain(now, out);
         }
     }

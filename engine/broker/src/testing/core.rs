@@ -6,6 +6,7 @@ use std::sync::Arc;
 use highwater_base::disk::{DiskOperation, DiskRequest, DiskToken, FileId};
 use highwater_base::{CoreId, Now};
 use highwater_meta::controller::ControllerConfig;
+use highwater_meta::internal_topics;
 use highwater_meta::{Controller, Image};
 use highwater_port::{Command, ConnectionId, Input, MemoryHost, SendPiece, Service};
 use highwater_sim_disk::SimDisk;
@@ -46,10 +47,15 @@ pub(crate) struct TestCore {
 
 fn node_metadata(node: &NodeIdentity, store: &Store, log: LogId) -> NodeMetadata {
     let config = ControllerConfig {
-        transaction_topic_partitions: 2,
         broker_ids: node.brokers().iter().map(|broker| broker.id).collect(),
         num_partitions: node.config.num_partitions,
-        offsets_topic_partitions: node.config.offsets_topic_partitions,
+        internal_partitions: internal_topics::ALL.map(|it| {
+            if it == internal_topics::OFFSETS {
+                node.config.offsets_topic_partitions
+            } else {
+                2
+            }
+        }),
         cores: node.cores,
         is_cluster: false,
         metadata_nodes: Vec::new(),

@@ -15,6 +15,7 @@ use highwater_store::LogId;
 use highwater_transactions::call::{Address, Body, Call, Envelope};
 
 use super::inquiries::Asked;
+use crate::calls::NodeCall;
 use crate::message::Message;
 use crate::shard::core::{Core, INITIAL_EPOCH};
 
@@ -68,7 +69,6 @@ pub struct Calls {
     /// Time and ticket.
     due: BTreeSet<(u64, u64)>,
     next_ticket: u64,
-    encoded: Vec<u8>,
     /// In simulations: envelopes with their destinations, which the simulator delivers as it likes.
     pub intercepted: Option<Vec<(NodeId, Vec<u8>)>>,
 }
@@ -80,7 +80,6 @@ impl Calls {
             outstanding: BTreeMap::new(),
             due: BTreeSet::new(),
             next_ticket: seed / 2,
-            encoded: Vec::new(),
             intercepted: None,
         }
     }
@@ -112,24 +111,24 @@ impl Calls {
         }
     }
 
-    pub(super) fn next_due(&self, now: Now) -> Option<(u64, Address, &Purpose)> {
+    pub fn next_due(&self, now: Now) -> Option<(u64, Address, &Purpose)> {
         let (_, ticket) = self.due.first().filter(|it| now.reached(it.0))?;
         self.outstanding
             .get(ticket)
             .map(|it| (*ticket, it.to, &it.purpose))
     }
 
-    pub(super) fn purpose(&self, ticket: u64) -> Option<&Purpose> {
+    pub fn purpose(&self, ticket: u64) -> Option<&Purpose> {
         self.outstanding.get(&ticket).map(|it| &it.purpose)
     }
 
-    pub(super) fn end(&mut self, ticket: u64) -> Option<Purpose> {
+    pub fn end(&mut self, ticket: u64) -> Option<Purpose> {
         let ended = self.outstanding.remove(&ticket)?;
         self.due.remove(&(ended.due_ns, ticket));
         Some(ended.purpose)
     }
 
-    pub(super) fn back_off(&mut self, now: Now, ticket: u64) {
+    pub fn back_off(&mut self, now: Now, ticket: u64) {
         if let Some(call) = self.outstanding.get_mut(&ticket) {
             call.backoff_ms = BACKOFF_MS_MAX.min(2 * call.backoff_ms);
             let at_ns = now.plus_ms(call.backoff_ms);
@@ -137,7 +136,7 @@ impl Calls {
         }
     }
 
-    pub(super) fn cancel_markers_of(&mut self, partition: u32) {
+    pub fn cancel_markers_of(&mut self, partition: u32) {
         for ticket in
             self.tickets(|it| matches!(it.purpose, Purpose::Mark { from, .. } if from == partition))
         {
@@ -169,44 +168,31 @@ impl Calls {
             .remove(&(std::mem::replace(&mut call.due_ns, at_ns), ticket));
         self.due.insert((at_ns, ticket));
     }
-}
-
-impl Core {
-    fn leader_of(&self, (topic, partition): Address) -> Option<(NodeId, i32)> {
-        if self.cluster.is_none() {
-            return Some((self.node_id(), INITIAL_EPOCH.as_leader_epoch()));
-        }
-        let placed = self
-            .image
-            .cluster
-            .partition((topic, PartitionIndex(partition)))?;
-        Some((placed.leader?.node, placed.epoch.as_leader_epoch()))
-    }
 
     /// The metadata has changed.
-    pub fn redirect_calls(&mut self) {
-        for ticket in self.calls.tickets(|it| it.sent_to != self.leader_of(it.to)) {
-            self.calls.set_due(ticket, 0);
+    pub fn redirect(&mut self, core: &mut Core) {
+        for ticket in self.tickets(|it| it.sent_to != leader_of(core, it.to)) {
+            self.set_due(ticket, 0);
         }
     }
 
-    pub(super) fn send_call(&mut self, now: Now, ticket: u64, out: &mut Outbox<Message>) {
-        let Outstanding { to, ref call, .. } = self.calls.outstanding[&ticket];
-        let (leader, call, core) = (self.leader_of(to), call.clone(), self.id);
-        self.calls
-            .outstanding
+    pub fn send(&mut self, core: &mut Core, now: Now, ticket: u64, out: &mut Outbox<Message>) {
+        let Outstanding { to, ref call, .. } = self.outstanding[&ticket];
+        let (leader, call, from) = (leader_of(core, to), call.clone(), core.id);
+        self.outstanding
             .entry(ticket)
             .and_modify(|it| it.sent_to = leader);
-        let due_ns = match self.calls.outstanding[&ticket].purpose {
+        let due_ns = match self.outstanding[&ticket].purpose {
             // An earlier release logs each inquiry and never replies.
             Purpose::Inquire { until_ns, .. } => until_ns,
             Purpose::Verify { .. } | Purpose::Mark { .. } => now.plus_ms(SILENCE_MS),
         };
         match leader.is_some_and(|(node, leader_epoch)| {
             self.transmit(
+                core,
                 node,
                 Envelope {
-                    core,
+                    core: from,
                     ticket,
                     body: Body::Call {
                         to,
@@ -217,58 +203,76 @@ impl Core {
                 out,
             )
         }) {
-            true => self.calls.set_due(ticket, due_ns),
-            false => self.calls.back_off(now, ticket),
+            true => self.set_due(ticket, due_ns),
+            false => self.back_off(now, ticket),
         }
     }
 
-    pub(super) fn reply_to_call(
+    pub fn reply(
         &mut self,
-        Caller { node, core, ticket }: Caller,
+        core: &mut Core,
+        caller: Caller,
         body: Body,
         out: &mut Outbox<Message>,
     ) {
-        self.transmit(node, Envelope { core, ticket, body }, out);
-    }
-
-    /// The core of this node that an envelope is for; this one if there is no such core.
-    pub(super) fn destination(&self, envelope: &Envelope) -> CoreId {
-        let core = match envelope.body {
-            Body::Call {
-                to: (topic, partition),
-                ..
-            } => self
-                .image
-                .topic(topic)
-                .filter(|it| (partition as u32) < it.partitions)
-                .and_then(|it| self.image.core_of(it, partition as u32, self.cores)),
-            Body::Reply(_) | Body::Verdict(_) => Some(envelope.core),
+        let envelope = Envelope {
+            core: caller.core,
+            ticket: caller.ticket,
+            body,
         };
-        core.filter(|it| usize::from(it.0) < self.cores)
-            .unwrap_or(self.id)
+        self.transmit(core, caller.node, envelope, out);
     }
 
-    fn transmit(&mut self, node: NodeId, envelope: Envelope, out: &mut Outbox<Message>) -> bool {
-        if !self.stop.is_active() {
+    fn transmit(
+        &mut self,
+        core: &mut Core,
+        node: NodeId,
+        envelope: Envelope,
+        out: &mut Outbox<Message>,
+    ) -> bool {
+        if !core.stop.is_active() {
             return false;
         }
-        if let Some(intercepted) = &mut self.calls.intercepted {
-            let mut bytes = Vec::new();
-            envelope.encode(&mut bytes);
-            intercepted.push((node, bytes));
+        if let Some(intercepted) = &mut self.intercepted {
+            intercepted.push((node, NodeCall::Transaction(envelope).encode().1));
             return true;
         }
-        if node == self.node_id() {
+        if node == core.node_id() {
             out.mail(
-                self.destination(&envelope),
+                destination(core, &envelope),
                 Message::Call(node, Box::new(envelope)),
             );
             return true;
         }
-        self.calls.encoded.clear();
-        envelope.encode(&mut self.calls.encoded);
-        self.replicator
-            .as_mut()
-            .is_some_and(|it| it.call(node, &self.calls.encoded))
+        NodeCall::Transaction(envelope).send(core, node)
     }
+}
+
+fn leader_of(core: &Core, (topic, partition): Address) -> Option<(NodeId, i32)> {
+    if core.cluster.is_none() {
+        return Some((core.node_id(), INITIAL_EPOCH.as_leader_epoch()));
+    }
+    let placed = core
+        .image
+        .cluster
+        .partition((topic, PartitionIndex(partition)))?;
+    Some((placed.leader?.node, placed.epoch.as_leader_epoch()))
+}
+
+/// The core of this node that an envelope is for; this one if there is no such core.
+pub fn destination(core: &Core, envelope: &Envelope) -> CoreId {
+    let owner = match envelope.body {
+        Body::Call {
+            to: (topic, partition),
+            ..
+        } => core
+            .image
+            .topic(topic)
+            .filter(|it| (partition as u32) < it.partitions)
+            .and_then(|it| core.image.core_of(it, partition as u32, core.cores)),
+        Body::Reply(_) | Body::Verdict(_) => Some(envelope.core),
+    };
+    owner
+        .filter(|it| usize::from(it.0) < core.cores)
+        .unwrap_or(core.id)
 }

@@ -4,17 +4,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use highwater_base::Offset;
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Claim, ProducerEpoch};
 use highwater_base::{Epoch, ErrorCode, Now, TopicId};
+use highwater_meta::internal_topics::TRANSACTIONS;
 use highwater_store::LogId;
 use highwater_transactions::call::Call;
 use highwater_transactions::guard::{Guard, Stamp};
 
-use super::Transactions;
-use super::calls::Purpose;
+use super::calls::{Caller, Calls, Purpose};
 use super::inquiries::{self, Inquiries};
-use super::markers::Uncommitted;
+use crate::message::ReplyTo;
 use crate::shard::core::Core;
 
 /// How long writes wait for a verification: longer than a failover, and than the coordinator holds a call.
@@ -38,54 +39,72 @@ struct Entry {
     tickets: BTreeMap<i16, u64>,
 }
 
-/// See the module.
-#[derive(Debug, Default)]
+/// Who gets the result of a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sender {
+    Coordinator(Caller),
+    Operator(ReplyTo),
+    /// This leader, which asks again if the marker is lost.
+    Leader,
+}
+
+/// A marker that is appended and not committed yet.
+#[derive(Debug)]
+pub struct Uncommitted {
+    pub end: Offset,
+    pub sender: Sender,
+}
+
+/// What the partition leaders of one core know of transactions in progress.
+#[derive(Debug)]
 pub struct Guards {
+    pub calls: Calls,
     entries: BTreeMap<(LogId, i64), Entry>,
-    pub(super) markers: BTreeMap<LogId, VecDeque<Uncommitted>>,
+    pub markers: BTreeMap<LogId, VecDeque<Uncommitted>>,
     pub inquiries: Inquiries,
 }
 
 impl Guards {
+    pub fn new(seed: u64) -> Guards {
+        Guards {
+            calls: Calls::new(seed),
+            entries: BTreeMap::new(),
+            markers: BTreeMap::new(),
+            inquiries: Inquiries::default(),
+        }
+    }
+
     pub fn are_of_other_epoch(&self, log: LogId, epoch: Epoch) -> bool {
         self.entries
             .range((log, i64::MIN)..=(log, i64::MAX))
             .any(|it| it.1.leader_epoch != epoch)
     }
 
-    pub(super) fn has_producers(&self, log: LogId) -> bool {
+    pub fn has_producers(&self, log: LogId) -> bool {
         let mut entries = self.entries.range((log, i64::MIN)..=(log, i64::MAX));
         entries.next().is_some()
     }
 
-    pub(super) fn coordinator_of(&self, log: LogId, producer_id: i64) -> Option<u32> {
+    pub fn coordinator_of(&self, log: LogId, producer_id: i64) -> Option<u32> {
         self.entries.get(&(log, producer_id))?.coordinator
     }
 
     /// Returns the verifications that wait.
-    pub(super) fn forget(&mut self, log: LogId) -> Vec<u64> {
+    pub fn forget(&mut self, log: LogId) -> Vec<u64> {
         self.inquiries.forget(log);
         self.entries
             .extract_if((log, i64::MIN)..=(log, i64::MAX), |_, _| true)
             .flat_map(|it| it.1.tickets.into_values())
             .collect()
     }
-}
 
-impl Core {
-    pub fn guard_access(&self, log: LogId, producer: ProducerEpoch) -> Access {
-        let status = self.store.producer_status(log, producer.id);
-        let verified = || {
-            self.guards
-                .entries
-                .get(&(log, producer.id))?
-                .guard
-                .verified()
-        };
+    pub fn access(&self, core: &Core, log: LogId, producer: ProducerEpoch) -> Access {
+        let status = core.store.producer_status(log, producer.id);
+        let verified = || self.entries.get(&(log, producer.id))?.guard.verified();
         if producer.epoch < status.epoch {
             Access::Fenced
         } else if status.open_epoch.is_some()
-            && inquiries::is_suspect(self, log, producer.id)
+            && inquiries::is_suspect(core, self, log, producer.id)
             && !mutant("T40")
         {
             Access::Unverified
@@ -100,19 +119,20 @@ impl Core {
     }
 
     /// Asks the coordinator, unless that is under way.
-    pub fn verify(&mut self, now: Now, log: LogId, claim: Claim) {
+    pub fn verify(&mut self, core: &Core, now: Now, log: LogId, claim: Claim) {
         let producer = claim.producer;
-        if self.with_guard(log, producer.id, |entry, _| {
+        if self.with_guard(core, log, producer.id, |entry, _| {
             entry.tickets.contains_key(&producer.epoch)
         }) {
             return;
         }
-        let to = Transactions::locate(self, &claim.transactional_id)
+        let to = core
+            .locate(TRANSACTIONS, &claim.transactional_id)
             .map_or((TopicId::ZERO, 0), |(topic, partition)| {
                 (topic.id, partition as i32)
             });
-        self.guards.inquiries.watch(now, log);
-        let key = self.store.key(log).expect("the log is led here");
+        self.inquiries.watch(now, log);
+        let key = core.store.key(log).expect("the log is led here");
         let call = Call::Verify {
             claim,
             partition: (key.topic_id, key.partition.0),
@@ -126,22 +146,23 @@ impl Core {
                 until_ns: now.plus_ms(VERIFICATION_MS),
             },
         );
-        self.with_guard(log, producer.id, |entry, _| {
+        self.with_guard(core, log, producer.id, |entry, _| {
             entry.coordinator = Some(to.1 as u32);
             entry.tickets.insert(producer.epoch, ticket)
         });
     }
 
     /// The verdict for the writes that have waited for this result.
-    pub(super) fn conclude_verification(
+    pub fn conclude_verification(
         &mut self,
+        core: &Core,
         log: LogId,
         producer: ProducerEpoch,
         result: Result<Stamp, ErrorCode>,
     ) -> Result<(), ErrorCode> {
         let may_write =
-            self.check_leads(log).is_ok() && !inquiries::is_suspect(self, log, producer.id);
-        self.with_guard(log, producer.id, |entry, logged_epoch| {
+            core.check_leads(log).is_ok() && !inquiries::is_suspect(core, self, log, producer.id);
+        self.with_guard(core, log, producer.id, |entry, logged_epoch| {
             entry.tickets.remove(&producer.epoch);
             let counts = result.map(|stamp| {
                 may_write && entry.guard.verify(stamp, producer.epoch, logged_epoch)
@@ -153,29 +174,35 @@ impl Core {
     }
 
     /// Whether a marker is not a late one.
-    pub(super) fn admit_marker(&mut self, log: LogId, producer_id: i64, stamp: Stamp) -> bool {
-        self.with_guard(log, producer_id, |entry, logged_epoch| {
+    pub fn admit_marker(
+        &mut self,
+        core: &Core,
+        log: LogId,
+        producer_id: i64,
+        stamp: Stamp,
+    ) -> bool {
+        self.with_guard(core, log, producer_id, |entry, logged_epoch| {
             entry.guard.mark(stamp, logged_epoch)
         })
     }
 
     /// A marker has ended the transaction. The next batch needs a verification even after an operator's.
-    pub(super) fn release_guard(&mut self, log: LogId, producer_id: i64) {
-        self.with_guard(log, producer_id, |entry, _| entry.guard.revoke());
+    pub fn release_guard(&mut self, core: &Core, log: LogId, producer_id: i64) {
+        self.with_guard(core, log, producer_id, |entry, _| entry.guard.revoke());
     }
 
     fn with_guard<R>(
         &mut self,
+        core: &Core,
         log: LogId,
         producer_id: i64,
         act: impl FnOnce(&mut Entry, i32) -> R,
     ) -> R {
         let (status, leader_epoch) = (
-            self.store.producer_status(log, producer_id),
-            self.store.epoch(log),
+            core.store.producer_status(log, producer_id),
+            core.store.epoch(log),
         );
         let entry = self
-            .guards
             .entries
             .entry((log, producer_id))
             .or_insert_with(|| Entry {
@@ -185,7 +212,7 @@ impl Core {
         let result = act(entry, status.coordinator_epoch);
         let is_open = status.open_epoch.is_some() && entry.guard != Guard::default();
         if entry.tickets.is_empty() && entry.guard.verified().is_none() && !is_open {
-            self.guards.entries.remove(&(log, producer_id));
+            self.entries.remove(&(log, producer_id));
         }
         result
     }

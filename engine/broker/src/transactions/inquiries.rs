@@ -17,11 +17,10 @@ use highwater_transactions::STATE_TOPIC;
 use highwater_transactions::call::{Call, Inquiry, Verdict};
 
 use super::calls::Purpose;
-use super::markers;
 use crate::log_facts::Leadership;
 use crate::log_facts::Tenant;
-use crate::shard::context::Context;
 use crate::shard::core::Core;
+use crate::transactions::guards::Guards;
 
 /// Between two visits of a log, and between two inquiries about one transaction.
 const INTERVAL_MS: u64 = 5000;
@@ -71,7 +70,7 @@ pub struct Inquiries {
     visits: BTreeSet<(u64, LogId)>,
     calls: usize,
     /// See [`super::restored_ends`].
-    pub(super) restored_ends: BTreeMap<PartitionKey, Offset>,
+    pub restored_ends: BTreeMap<PartitionKey, Offset>,
 }
 
 impl Inquiries {
@@ -81,13 +80,13 @@ impl Inquiries {
     }
 
     /// A transaction may begin in a log.
-    pub(super) fn watch(&mut self, now: Now, log: LogId) {
+    pub fn watch(&mut self, now: Now, log: LogId) {
         if !self.logs.contains_key(&log) {
             self.schedule(log, now.plus_ms(INTERVAL_MS));
         }
     }
 
-    pub(super) fn forget(&mut self, log: LogId) {
+    pub fn forget(&mut self, log: LogId) {
         if let Some(watched) = self.logs.remove(&log) {
             self.visits.remove(&(watched.visit_at_ns, log));
         }
@@ -103,31 +102,31 @@ impl Inquiries {
 }
 
 /// This node has become the leader of a log, and inherits its open transactions.
-pub fn inherit(core: &mut Core, now: Now, log: LogId) {
-    core.guards.inquiries.forget(log);
-    if !may_have_transactions(core, log) {
+pub fn inherit(core: &Core, guards: &mut Guards, now: Now, log: LogId) {
+    guards.inquiries.forget(log);
+    if !may_have_transactions(core, guards, log) {
         return;
     }
-    let (store, inquiries) = (&core.store, &mut core.guards.inquiries);
+    let (store, inquiries) = (&core.store, &mut guards.inquiries);
     let restored_end = store
         .key(log)
         .and_then(|key| inquiries.restored_ends.get(&key).copied());
     inquiries.schedule(log, now.monotonic_ns).restored_end = restored_end.unwrap_or_default();
 }
 
-fn may_have_transactions(core: &Core, log: LogId) -> bool {
-    core.guards.has_producers(log)
+fn may_have_transactions(core: &Core, guards: &Guards, log: LogId) -> bool {
+    guards.has_producers(log)
         || core.store.unreplayed_end(log).is_some()
         || !core.store.unmarked_transactions(log).is_empty()
 }
 
 /// Whether a producer has a suspect transaction open in a log.
-pub(super) fn is_suspect(core: &Core, log: LogId, producer_id: i64) -> bool {
-    suspicion(core, log, producer_id).is_some()
+pub fn is_suspect(core: &Core, guards: &Guards, log: LogId, producer_id: i64) -> bool {
+    suspicion(core, guards, log, producer_id).is_some()
 }
 
-fn suspicion(core: &Core, log: LogId, producer_id: i64) -> Option<Suspicion> {
-    let watched = core.guards.inquiries.logs.get(&log);
+fn suspicion(core: &Core, guards: &Guards, log: LogId, producer_id: i64) -> Option<Suspicion> {
+    let watched = guards.inquiries.logs.get(&log);
     let lost_at = unclean_election_offset(core, log)
         .or(watched.map(|it| it.restored_end))
         .unwrap_or_default();
@@ -173,28 +172,26 @@ fn lost_end(core: &Core, log: LogId) -> Option<Offset> {
 }
 
 /// Visits the logs that are due.
-pub fn tick(core: &mut Core, now: Now) {
+pub fn tick(core: &Core, guards: &mut Guards, now: Now) {
     for _ in 0..VISITS_PER_TURN_MAX {
-        match core.guards.inquiries.visits.first() {
-            Some(&(at_ns, log)) if now.reached(at_ns) => visit(core, now, log),
+        match guards.inquiries.visits.first() {
+            Some(&(at_ns, log)) if now.reached(at_ns) => visit(core, guards, now, log),
             _ => return,
         }
     }
 }
 
-fn visit(core: &mut Core, now: Now, log: LogId) {
+fn visit(core: &Core, guards: &mut Guards, now: Now, log: LogId) {
     if core.logs[log].leadership != Leadership::Leads
         || !core.stop.is_active()
-        || !may_have_transactions(core, log)
+        || !may_have_transactions(core, guards, log)
         || mutant("T30")
     {
-        return core.guards.inquiries.forget(log);
+        return guards.inquiries.forget(log);
     }
     if core.store.unreplayed_end(log).is_some() && core.store.awaits_repair(log) {
         // The repair may bring markers.
-        core.guards
-            .inquiries
-            .schedule(log, now.plus_ms(INTERVAL_MS));
+        guards.inquiries.schedule(log, now.plus_ms(INTERVAL_MS));
         return;
     }
     let key = core.store.key(log).expect("the log is led here");
@@ -202,10 +199,9 @@ fn visit(core: &mut Core, now: Now, log: LogId) {
     let mut next_ns = now.plus_ms(INTERVAL_MS);
     for (producer_id, it) in core.store.unmarked_transactions(log) {
         // The transaction may have lost records, so all its partitions must abort.
-        let is_suspect =
-            is_suspect(core, log, producer_id) || Some(it.first_offset) < lost_end(core, log);
-        let known = core
-            .guards
+        let is_suspect = is_suspect(core, guards, log, producer_id)
+            || Some(it.first_offset) < lost_end(core, log);
+        let known = guards
             .inquiries
             .logs
             .get_mut(&log)
@@ -215,25 +211,32 @@ fn visit(core: &mut Core, now: Now, log: LogId) {
             first_offset: it.first_offset,
             is_orphan: false,
             ask_at_ns: now.plus_ms(if is_suspect { 0 } else { INTERVAL_MS }),
-            coordinator: core.guards.coordinator_of(log, producer_id),
+            coordinator: guards.coordinator_of(log, producer_id),
             tickets: BTreeSet::new(),
         });
-        if now.reached(watched.ask_at_ns) && core.guards.inquiries.calls < CALLS_MAX {
+        if now.reached(watched.ask_at_ns) && guards.inquiries.calls < CALLS_MAX {
             let inquiry = Inquiry {
                 producer: it.producer,
                 partition: (key.topic_id, key.partition.0),
                 is_suspect,
             };
-            ask(core, now, log, inquiry, &mut watched);
+            ask(core, guards, now, log, inquiry, &mut watched);
         }
         next_ns = next_ns.min(watched.ask_at_ns);
         transactions.insert(producer_id, watched);
     }
     let next_ns = next_ns.max(now.plus_ms(POSTPONE_MS));
-    core.guards.inquiries.schedule(log, next_ns).transactions = transactions;
+    guards.inquiries.schedule(log, next_ns).transactions = transactions;
 }
 
-fn ask(core: &mut Core, now: Now, log: LogId, inquiry: Inquiry, watched: &mut Watched) {
+fn ask(
+    core: &Core,
+    guards: &mut Guards,
+    now: Now,
+    log: LogId,
+    inquiry: Inquiry,
+    watched: &mut Watched,
+) {
     watched.ask_at_ns = now.plus_ms(if inquiry.is_suspect {
         TIMEOUT_MS
     } else {
@@ -255,50 +258,54 @@ fn ask(core: &mut Core, now: Now, log: LogId, inquiry: Inquiry, watched: &mut Wa
             },
             until_ns: now.plus_ms(TIMEOUT_MS),
         };
-        core.calls.begin(
+        guards.calls.begin(
             (topic.id, coordinator as i32),
             Call::Inquire(inquiry),
             purpose,
         )
     });
     watched.tickets = tickets.collect();
-    core.guards.inquiries.calls += watched.tickets.len();
+    guards.inquiries.calls += watched.tickets.len();
 }
 
 /// One call of an inquiry.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked {
-    log: LogId,
-    inquiry: Inquiry,
+    pub log: LogId,
+    pub inquiry: Inquiry,
     coordinator: u32,
 }
 
-/// A call has ended; without a verdict if it has timed out.
-pub(super) fn conclude(cx: &mut Context<'_>, ticket: u64, asked: Asked, verdict: Option<Verdict>) {
+/// A call has ended; without a verdict if it has timed out. Returns the outcome that the leader has to mark.
+pub fn conclude(
+    core: &Core,
+    guards: &mut Guards,
+    now: Now,
+    (ticket, asked): (u64, Asked),
+    verdict: Option<Verdict>,
+) -> Option<Outcome> {
     let (log, producer) = (asked.log, asked.inquiry.producer);
-    let inquiries = &mut cx.core.guards.inquiries;
+    let inquiries = &mut guards.inquiries;
     inquiries.calls -= 1;
     let watched = inquiries
         .logs
         .get_mut(&log)
         .and_then(|it| it.transactions.get_mut(&producer.id));
-    let Some((watched, verdict)) = watched.zip(verdict) else {
-        return;
-    };
-    if !watched.tickets.remove(&ticket) || cx.core.logs[log].leadership != Leadership::Leads {
-        return;
+    let (watched, verdict) = watched.zip(verdict)?;
+    if !watched.tickets.remove(&ticket) || core.logs[log].leadership != Leadership::Leads {
+        return None;
     }
-    let open = cx.core.store.unmarked_transaction(log, producer.id);
+    let open = core.store.unmarked_transaction(log, producer.id);
     if open.is_none_or(|it| it.first_offset != watched.first_offset) {
-        return;
+        return None;
     }
     if verdict != Verdict::Unknown {
         watched.coordinator = Some(asked.coordinator);
         watched.tickets.clear();
     }
     let outcome = match verdict {
-        Verdict::Open => return,
-        Verdict::Unknown if !watched.tickets.is_empty() => return,
+        Verdict::Open => return None,
+        Verdict::Unknown if !watched.tickets.is_empty() => return None,
         // A client can name any transactional id, so only all coordinators together prove it unknown.
         Verdict::Unknown if watched.coordinator.take().is_some() => None,
         // The producer's next transaction may have joined this one since the verdict.
@@ -311,14 +318,14 @@ pub(super) fn conclude(cx: &mut Context<'_>, ticket: u64, asked: Asked, verdict:
     };
     let Some(outcome) = outcome else {
         watched.ask_at_ns = 0;
-        inquiries.schedule(log, cx.now.monotonic_ns);
-        return;
+        inquiries.schedule(log, now.monotonic_ns);
+        return None;
     };
-    match suspicion(cx.core, log, producer.id) {
-        Some(Suspicion::Loss) => markers::end_suspect(cx, log, producer, outcome),
-        Some(Suspicion::Orphan) => markers::end_suspect(cx, log, producer, Outcome::Abort),
+    match suspicion(core, guards, log, producer.id) {
+        Some(Suspicion::Loss) => Some(outcome),
+        Some(Suspicion::Orphan) => Some(Outcome::Abort),
         // A hole may hide the marker, and only the operator accepts its loss.
-        None => {}
+        None => None,
     }
 }
 

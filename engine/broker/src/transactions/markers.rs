@@ -1,7 +1,7 @@
 //! Appends markers, and reports each to its sender when it is committed.
 
 use highwater_base::mutants::mutant;
-use highwater_base::transaction::{MARKER_BYTES, Marker, Outcome, ProducerEpoch};
+use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{ErrorCode, Offset};
 use highwater_store::LogId;
 use highwater_transactions::call::Body;
@@ -9,23 +9,11 @@ use highwater_transactions::guard::Stamp;
 
 use super::calls::Caller;
 use super::inquiries;
-use crate::log_facts::Tenant;
+use crate::coordinator::LogEvent;
 use crate::message::{QueryResult, ReplyTo};
 use crate::shard::context::Context;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sender {
-    Coordinator(Caller),
-    Operator(ReplyTo),
-    /// This leader, which asks again if the marker is lost.
-    Leader,
-}
-
-#[derive(Debug)]
-pub struct Uncommitted {
-    end: Offset,
-    sender: Sender,
-}
+use crate::transactions::guards::Sender;
+use crate::transactions::guards::Uncommitted;
 
 /// A coordinator's marker is appended even where nothing is open, because it carries both epochs.
 pub(super) fn mark(
@@ -36,7 +24,7 @@ pub(super) fn mark(
 ) {
     let (sender, producer) = (Sender::Coordinator(caller), marker.producer);
     if cx
-        .core
+        .policies
         .guards
         .markers
         .get(&log)
@@ -44,11 +32,15 @@ pub(super) fn mark(
     {
         // A repetition; the reply follows.
     } else if marker.outcome == Outcome::Commit
-        && inquiries::is_suspect(cx.core, log, producer.id)
+        && inquiries::is_suspect(cx.core, &cx.policies.guards, log, producer.id)
         && !mutant("T31")
     {
         reply(cx, sender, Err(ErrorCode::ConcurrentTransactions));
-    } else if !cx.core.admit_marker(log, producer.id, stamp) {
+    } else if !cx
+        .policies
+        .guards
+        .admit_marker(cx.core, log, producer.id, stamp)
+    {
         reply(cx, sender, Err(ErrorCode::TransactionCoordinatorFenced));
     } else if producer.epoch < cx.core.store.producer_status(log, producer.id).epoch {
         // No batch of a later epoch is appended while the transaction is open.
@@ -127,15 +119,14 @@ fn append(cx: &mut Context<'_>, log: LogId, marker: Marker, sender: Sender) {
     if cx.core.check_leads(log).is_err() || !cx.core.may_append(log) {
         return reply(cx, sender, Err(ErrorCode::NotLeaderOrFollower));
     }
-    let (header, batch) = marker.encode(cx.now.wall_ms);
-    let Ok(appended) = cx.core.store.append(log, cx.now, &header, &batch, None) else {
+    let (_, batch) = marker.encode(cx.now.wall_ms);
+    let Ok(appended) = cx.core.append(cx.now, log, &batch) else {
         return reply(cx, sender, Err(ErrorCode::KafkaStorageError));
     };
-    cx.core.note_appended(log);
-    cx.core.logs[log].meter.count_in(1, MARKER_BYTES);
-    cx.core.meters.total.count_in(1, MARKER_BYTES);
-    cx.core.release_guard(log, marker.producer.id);
-    cx.core
+    cx.policies
+        .guards
+        .release_guard(cx.core, log, marker.producer.id);
+    cx.policies
         .guards
         .markers
         .entry(log)
@@ -144,22 +135,18 @@ fn append(cx: &mut Context<'_>, log: LogId, marker: Marker, sender: Sender) {
             end: appended.next_offset,
             sender,
         });
-    if let Tenant::Offsets(partition) = cx.core.logs[log].tenant
-        && let Some(write) = cx.groups.coordinator.marker_appended(partition, marker)
-    {
-        cx.groups.adopt_write(partition, write, &appended);
-    }
+    cx.notify_coordinator(log, LogEvent::Marked(marker, appended));
 }
 
 /// The log is committed up to an offset.
 #[inline]
 pub fn acknowledge(cx: &mut Context<'_>, log: LogId, committed: Offset) {
-    while !cx.core.guards.markers.is_empty()
-        && let Some(markers) = cx.core.guards.markers.get_mut(&log)
+    while !cx.policies.guards.markers.is_empty()
+        && let Some(markers) = cx.policies.guards.markers.get_mut(&log)
         && let Some(marker) = markers.pop_front_if(|it| it.end <= committed)
     {
         if markers.is_empty() {
-            cx.core.guards.markers.remove(&log);
+            cx.policies.guards.markers.remove(&log);
         }
         reply(cx, marker.sender, Ok(()));
     }
@@ -167,14 +154,15 @@ pub fn acknowledge(cx: &mut Context<'_>, log: LogId, committed: Offset) {
 
 /// The uncommitted markers of a log may be lost.
 pub fn fail(cx: &mut Context<'_>, log: LogId, code: ErrorCode) {
-    for marker in cx.core.guards.markers.remove(&log).unwrap_or_default() {
+    for marker in cx.policies.guards.markers.remove(&log).unwrap_or_default() {
         reply(cx, marker.sender, Err(code));
     }
 }
 
 fn reply(cx: &mut Context<'_>, sender: Sender, result: Result<(), ErrorCode>) {
     match sender {
-        Sender::Coordinator(caller) => cx.core.reply_to_call(
+        Sender::Coordinator(caller) => cx.policies.guards.calls.reply(
+            cx.core,
             caller,
             Body::Reply(result.map(|()| Stamp::default())),
             cx.out,

@@ -9,6 +9,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Offset, TopicId};
 
 use crate::shard::core::Core;
+use crate::transactions::guards::Guards;
 
 const DIRECTORY: &str = "restored";
 
@@ -18,7 +19,8 @@ const DIRECTORY: &str = "restored";
 /// # Errors
 /// A message that names the path.
 pub fn recover(
-    core: &mut Core,
+    core: &Core,
+    guards: &mut Guards,
     boot: &mut dyn BootDisk,
     restored: &[TopicId],
 ) -> Result<(), String> {
@@ -37,7 +39,7 @@ pub fn recover(
             let end = end.map_err(|error| {
                 format!("{directory}: {error}; free or repair the disk, and start again")
             })?;
-            core.guards
+            guards
                 .inquiries
                 .restored_ends
                 .extend(core.store.key(log).zip(end));

@@ -5,27 +5,31 @@ use std::sync::Arc;
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Claim, Marker, Protocol};
 use highwater_base::{ErrorCode, NodeId};
+use highwater_meta::internal_topics::TRANSACTIONS;
 use highwater_store::LogId;
-use highwater_transactions::call::{Address, Body, Call, Envelope};
+use highwater_transactions::call::{Address, Body, Call, Envelope, Verdict};
 use highwater_transactions::guard::Stamp;
-use highwater_transactions::{Action, MarkerOrder, Order, Request, Response};
+use highwater_transactions::{Action, Request, Response};
 
 use super::calls::{Caller, Purpose};
 use super::{inquiries, markers};
+use crate::coordinator::Event;
+use crate::coordinator::HostContext;
+use crate::coordinator::Input;
 use crate::log_facts::Tenant;
 use crate::message::Message;
 use crate::partition_table::Owner;
 use crate::shard::context::Context;
+use crate::transactions::Notice;
+use crate::transactions::calls::destination;
+use crate::transactions::inquiries::Asked;
 
 /// Calls sent in one turn; a mailbox holds fewer messages than a transaction has partitions.
 const CALLS_PER_TURN_MAX: usize = 128;
 
 #[inline]
 pub fn end_turn(cx: &mut Context<'_>) {
-    if cx.transactions.coordinator.has_work()
-        || !cx.transactions.replies.is_empty()
-        || cx.core.calls.deadline_ns().is_some()
-    {
+    if cx.policies.guards.calls.deadline_ns().is_some() {
         send(cx);
     }
 }
@@ -34,9 +38,8 @@ pub fn end_turn(cx: &mut Context<'_>) {
 fn send(cx: &mut Context<'_>) {
     let now = cx.now;
     for _ in 0..CALLS_PER_TURN_MAX {
-        take_orders(cx);
         let image = &cx.core.image;
-        match cx.core.calls.next_due(now) {
+        match cx.policies.guards.calls.next_due(now) {
             None => break,
             Some((
                 ticket,
@@ -54,59 +57,30 @@ fn send(cx: &mut Context<'_>) {
             {
                 conclude(cx, ticket, Ok(Stamp::default()))
             }
-            Some((ticket, ..)) => cx.core.send_call(now, ticket, cx.out),
+            Some((ticket, ..)) => cx.policies.guards.calls.send(cx.core, now, ticket, cx.out),
         }
-    }
-    cx.transactions.call(cx.core, now, cx.out, |it, outputs| {
-        it.end_turn(now, outputs)
-    });
-    take_orders(cx);
-    for (caller, response) in cx.transactions.replies.drain(..) {
-        let body = if let Response::Verdict(verdict) = response {
-            Body::Verdict(verdict)
-        } else {
-            Body::Reply(response.grant().map(|it| it.stamp))
-        };
-        cx.core.reply_to_call(caller, body, cx.out);
     }
 }
 
-fn take_orders(cx: &mut Context<'_>) {
-    while let Some(order) = cx.transactions.coordinator.pop_order() {
-        match order {
-            Order::Mark(MarkerOrder {
-                id,
-                from,
-                to,
-                metadata_end,
-                call,
-            }) => drop(cx.core.calls.begin(
-                to,
-                call,
-                Purpose::Mark {
-                    id,
-                    from,
-                    metadata_end,
-                },
-            )),
-            Order::Cancel(partition) => cx.core.calls.cancel_markers_of(partition),
-        }
-    }
+fn reply(cx: &mut HostContext<'_>, caller: Caller, response: Response) {
+    let body = if let Response::Verdict(verdict) = response {
+        Body::Verdict(verdict)
+    } else {
+        Body::Reply(response.grant().map(|it| it.stamp))
+    };
+    cx.guards.calls.reply(cx.core, caller, body, cx.out);
 }
 
 /// An envelope has come over a link.
-pub fn receive_bytes(cx: &mut Context<'_>, node: NodeId, bytes: &[u8]) {
-    match Envelope::decode(bytes).map(|it| (cx.core.destination(&it), it)) {
-        Ok((core, envelope)) if core == cx.core.id => receive(cx, node, envelope),
-        Ok((core, envelope)) => cx.out.mail(core, Message::Call(node, Box::new(envelope))),
-        Err(error) => tracing::warn!(%error, node = node.0, "rejected an invalid call"),
+pub fn route(cx: &mut Context<'_>, node: NodeId, envelope: Envelope) {
+    match destination(cx.core, &envelope) {
+        core if core == cx.core.id => receive(cx, node, envelope),
+        core => cx.out.mail(core, Message::Call(node, Box::new(envelope))),
     }
 }
 
 /// An envelope has reached the core that it is for.
 pub fn receive(cx: &mut Context<'_>, node: NodeId, Envelope { core, ticket, body }: Envelope) {
-    // The call may have been cancelled in this turn.
-    take_orders(cx);
     match body {
         Body::Call {
             to,
@@ -115,21 +89,27 @@ pub fn receive(cx: &mut Context<'_>, node: NodeId, Envelope { core, ticket, body
         } => {
             let caller = Caller { node, core, ticket };
             if let Err(code) = perform(cx, caller, (to, leader_epoch), call) {
-                cx.core
-                    .reply_to_call(caller, Body::Reply(Err(code)), cx.out);
+                cx.policies
+                    .guards
+                    .calls
+                    .reply(cx.core, caller, Body::Reply(Err(code)), cx.out);
             }
         }
         Body::Reply(Err(code))
             if !is_verdict(code)
-                || matches!(cx.core.calls.purpose(ticket), Some(Purpose::Mark { .. })) =>
+                || matches!(
+                    cx.policies.guards.calls.purpose(ticket),
+                    Some(Purpose::Mark { .. })
+                ) =>
         {
-            cx.core.calls.back_off(cx.now, ticket)
+            cx.policies.guards.calls.back_off(cx.now, ticket)
         }
         Body::Reply(result) => conclude(cx, ticket, result),
         Body::Verdict(verdict) => {
-            if let Some(&Purpose::Inquire { asked, .. }) = cx.core.calls.purpose(ticket) {
-                cx.core.calls.end(ticket);
-                inquiries::conclude(cx, ticket, asked, Some(verdict));
+            if let Some(&Purpose::Inquire { asked, .. }) = cx.policies.guards.calls.purpose(ticket)
+            {
+                cx.policies.guards.calls.end(ticket);
+                conclude_inquiry(cx, ticket, asked, Some(verdict));
             }
         }
     }
@@ -164,14 +144,18 @@ fn perform(
     if cx.core.store.epoch(log).as_leader_epoch() != leader_epoch && !mutant("T13") {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
-    match (call, cx.core.logs[log].tenant) {
+    let coordinated = match cx.core.logs[log].tenant {
+        Tenant::Coordinator(topic, index) => (topic == TRANSACTIONS).then_some(index),
+        Tenant::Clients | Tenant::Metadata => None,
+    };
+    match (call, coordinated) {
         (
             Call::Mark {
                 producer,
                 outcome,
                 stamp,
             },
-            Tenant::Clients | Tenant::Offsets(_),
+            None,
         ) => markers::mark(
             cx,
             log,
@@ -185,17 +169,15 @@ fn perform(
             ),
             caller,
         ),
-        (Call::Verify { claim, partition }, Tenant::Transactions(_)) => {
-            verify(cx, caller, &claim, partition)?
-        }
-        (Call::Inquire(inquiry), Tenant::Transactions(index)) => {
+        (Call::Verify { claim, partition }, Some(_)) => verify(cx, caller, &claim, partition)?,
+        (Call::Inquire(inquiry), Some(index)) => {
             let request = Request::Inquire {
                 index,
                 inquiry,
                 is_confirmed: false,
             };
-            cx.transactions
-                .serve_call(cx.core, cx.now, caller, request, cx.out);
+            let (all, mut cx) = cx.hosts();
+            all.transactions.serve_call(&mut cx, caller, request, reply);
         }
         (Call::Mark { .. } | Call::Verify { .. } | Call::Inquire(_), _) => {
             return Err(ErrorCode::InvalidRequest);
@@ -230,27 +212,29 @@ fn verify(
         },
     };
     let request = Request::new(&claim.transactional_id, action);
-    cx.transactions
-        .serve_call(cx.core, cx.now, caller, request, cx.out);
+    let (all, mut cx) = cx.hosts();
+    all.transactions.serve_call(&mut cx, caller, request, reply);
     Ok(())
 }
 
 fn conclude(cx: &mut Context<'_>, ticket: u64, result: Result<Stamp, ErrorCode>) {
     let now = cx.now;
-    match cx.core.calls.end(ticket) {
+    match cx.policies.guards.calls.end(ticket) {
         Some(Purpose::Mark { id, .. }) => {
-            cx.transactions.call(cx.core, now, cx.out, |it, outputs| {
-                it.marked(now, &id, outputs)
-            })
+            let (all, mut cx) = cx.hosts();
+            all.transactions
+                .input(&mut cx, Input::Notice(Notice::Marked(id)));
         }
         Some(Purpose::Verify { log, producer, .. }) => {
-            let verdict = cx.core.conclude_verification(log, producer, result);
+            let verdict = cx
+                .policies
+                .guards
+                .conclude_verification(cx.core, log, producer, result);
             cx.produces
-                .verified(cx.core, now, (log, producer), verdict, cx.out);
-            cx.groups
-                .verified(cx.core, now, (log, producer), verdict, cx.out);
+                .verified(cx.core, cx.policies, now, (log, producer), verdict, cx.out);
+            cx.notify(Event::Verified(log, producer, verdict));
         }
-        Some(Purpose::Inquire { asked, .. }) => inquiries::conclude(cx, ticket, asked, None),
+        Some(Purpose::Inquire { asked, .. }) => conclude_inquiry(cx, ticket, asked, None),
         None => {}
     }
 }
@@ -258,8 +242,15 @@ fn conclude(cx: &mut Context<'_>, ticket: u64, result: Result<Stamp, ErrorCode>)
 /// The log has a new leader epoch, or is about to be dropped.
 pub fn forget_log(cx: &mut Context<'_>, log: LogId) {
     markers::fail(cx, log, ErrorCode::NotLeaderOrFollower);
-    for ticket in cx.core.guards.forget(log) {
+    for ticket in cx.policies.guards.forget(log) {
         conclude(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable));
+    }
+}
+
+fn conclude_inquiry(cx: &mut Context<'_>, ticket: u64, asked: Asked, verdict: Option<Verdict>) {
+    let guards = &mut cx.policies.guards;
+    if let Some(outcome) = inquiries::conclude(cx.core, guards, cx.now, (ticket, asked), verdict) {
+        markers::end_suspect(cx, asked.log, asked.inquiry.producer, outcome);
     }
 }
 

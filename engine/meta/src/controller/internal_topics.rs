@@ -1,12 +1,12 @@
 //! The topics of the coordinators. Each is created when the first client needs it.
 
 use highwater_base::ErrorCode;
-use highwater_groups::OFFSETS_TOPIC;
 
 use super::placement::Wanted;
 use super::{ChangeError, Changed, Controller, refuse};
 use crate::config::topic::OFFSETS_TOPIC_CONFIG;
 use crate::image::Image;
+use crate::internal_topics::ALL;
 use crate::record::MetadataRecord;
 
 impl Controller {
@@ -17,11 +17,8 @@ impl Controller {
     }
 
     pub(super) fn internal_partitions(&self, name: &str) -> u32 {
-        if name == OFFSETS_TOPIC {
-            self.config.offsets_topic_partitions
-        } else {
-            self.config.transaction_topic_partitions
-        }
+        let row = ALL.iter().position(|it| it.name == name);
+        self.config.internal_partitions[row.expect("the topic is internal")]
     }
 
     pub(super) fn create_internal_topic(

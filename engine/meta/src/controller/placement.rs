@@ -307,8 +307,7 @@ mod tests {
         let config = ControllerConfig {
             broker_ids: vec![1],
             num_partitions: 1,
-            offsets_topic_partitions: 50,
-            transaction_topic_partitions: 50,
+            internal_partitions: [50; _],
             cores: 1,
             is_cluster: true,
             metadata_nodes: Vec::new(),
@@ -434,10 +433,15 @@ mod tests {
         controller.config.metadata_nodes = vec![1, 2];
         let mut is_done = |change| run(&mut controller, &mut image, change)[0].is_ok();
         assert!(!is_done(create("a", -1, &[])));
-        assert!(!is_done(Change::CreateOffsetsTopic));
+        assert!(!is_done(Change::CreateInternalTopic(
+            crate::internal_topics::OFFSETS
+        )));
         assert!(is_done(create("manual", -1, &[&[2, 1]])));
         assert!(is_done(set_default("2")));
-        assert!(is_done(create("a", -1, &[])) && is_done(Change::CreateOffsetsTopic));
+        assert!(
+            is_done(create("a", -1, &[]))
+                && is_done(Change::CreateInternalTopic(crate::internal_topics::OFFSETS))
+        );
         for topic in ["a", "manual", highwater_groups::OFFSETS_TOPIC] {
             assert_eq!(voters(&image, topic, 0).len(), 2, "{topic}");
         }
@@ -450,7 +454,9 @@ mod tests {
         assert!(!is_done(set_default("-2")));
         assert!(is_done(set_default("4")) && !is_done(create("a", -1, &[])));
         assert!(is_done(set_default("1")) && is_done(create("a", -1, &[])));
-        assert!(is_done(Change::CreateOffsetsTopic));
+        assert!(is_done(Change::CreateInternalTopic(
+            crate::internal_topics::OFFSETS
+        )));
         assert_eq!(voters(&image, "a", 0).len(), 1);
         assert_eq!(voters(&image, highwater_groups::OFFSETS_TOPIC, 0).len(), 3);
     }

@@ -18,8 +18,7 @@ fn controller_of(broker_ids: &[i32]) -> (Controller, Image) {
     let config = ControllerConfig {
         broker_ids: broker_ids.to_vec(),
         num_partitions: 4,
-        offsets_topic_partitions: 50,
-        transaction_topic_partitions: 50,
+        internal_partitions: [50; _],
         cores: 2,
         is_cluster: false,
         metadata_nodes: Vec::new(),
@@ -163,7 +162,11 @@ fn an_administrator_may_create_the_topic_of_offsets() {
         };
         assert_eq!((made, log.retention_ms), (partitions, -1));
         // The coordinator, which needs the topic later, finds it there.
-        let outcome = run(&mut controller, &mut image, Change::CreateOffsetsTopic);
+        let outcome = run(
+            &mut controller,
+            &mut image,
+            Change::CreateInternalTopic(crate::internal_topics::OFFSETS),
+        );
         assert_eq!(outcome, [Ok(Changed::Done)]);
         assert_eq!(
             image.topic_by_name(OFFSETS_TOPIC).map(|it| it.partitions),
@@ -177,7 +180,11 @@ fn an_administrator_may_create_the_topic_of_offsets() {
 fn a_lost_topic_of_offsets_is_created_by_an_operator_and_by_nobody_else() {
     let (mut controller, mut image) = controller();
     controller.note_lost_topic(highwater_groups::OFFSETS_TOPIC);
-    let outcome = run(&mut controller, &mut image, Change::CreateOffsetsTopic);
+    let outcome = run(
+        &mut controller,
+        &mut image,
+        Change::CreateInternalTopic(crate::internal_topics::OFFSETS),
+    );
     assert_eq!(code(&outcome[0]), ErrorCode::CoordinatorNotAvailable);
     assert_eq!(image.topic_count(), 0);
     let outcome = run(
@@ -186,7 +193,11 @@ fn a_lost_topic_of_offsets_is_created_by_an_operator_and_by_nobody_else() {
         create(vec![new_topic(OFFSETS_TOPIC, -1)]),
     );
     assert_eq!(code(&outcome[0]), ErrorCode::None);
-    let outcome = run(&mut controller, &mut image, Change::CreateOffsetsTopic);
+    let outcome = run(
+        &mut controller,
+        &mut image,
+        Change::CreateInternalTopic(crate::internal_topics::OFFSETS),
+    );
     assert_eq!(outcome, [Ok(Changed::Done)]);
 }
 
@@ -194,7 +205,11 @@ fn a_lost_topic_of_offsets_is_created_by_an_operator_and_by_nobody_else() {
 fn the_topic_of_offsets_is_created_once_and_cannot_be_changed_by_clients() {
     let (mut controller, mut image) = controller();
     for _ in 0..2 {
-        let outcome = run(&mut controller, &mut image, Change::CreateOffsetsTopic);
+        let outcome = run(
+            &mut controller,
+            &mut image,
+            Change::CreateInternalTopic(crate::internal_topics::OFFSETS),
+        );
         assert_eq!(outcome, [Ok(Changed::Done)]);
         let topic = image.topic_by_name(OFFSETS_TOPIC).expect("created");
         assert_eq!((topic.partitions, topic.config.retention_ms), (50, -1));

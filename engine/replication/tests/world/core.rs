@@ -158,7 +158,9 @@ impl Core {
 
     fn heed(&mut self, now: Now, effect: Effect, out: &mut Outbox<Message>) {
         match effect {
-            Effect::Call(..) => unreachable!("this host makes no calls"),
+            Effect::Call(_, highwater_replication::Channel::Data, _) => {
+                unreachable!("this host makes no calls")
+            }
             Effect::Store(event) => self.stored(now, &event, out),
             Effect::Replica(log, Notice::Leads(epoch)) => {
                 let partition = self.partition(log);
@@ -185,8 +187,7 @@ impl Core {
             | Effect::PeerRejected(_)
             | Effect::Outvoted(_)
             | Effect::Answered(..)
-            | Effect::Request { .. }
-            | Effect::Reply { .. }
+            | Effect::Call(..)
                 if self.has_faulty_peers => {}
             Effect::Replica(log, Notice::Conflict { leader, at }) => {
                 panic!("{leader:?} lacks what {log:?} has committed from {at} on")
@@ -200,7 +201,7 @@ impl Core {
             Effect::Replica(_, Notice::Confirmed) => panic!("nobody asks for it"),
             Effect::Recompact { .. } | Effect::NotCopied { .. } => panic!("no log is compacted"),
             Effect::Replica(..) | Effect::Fence(_) | Effect::ResendReports => {}
-            Effect::Answered(..) | Effect::Request { .. } | Effect::Reply { .. } => {
+            Effect::Answered(..) | Effect::Call(..) => {
                 panic!("nobody asks for anything")
             }
             Effect::Rejected(_) | Effect::CorruptionReported { .. } => {

@@ -107,8 +107,8 @@ impl Coordinator {
             },
         );
         for ((_, topic), numbers) in &record.partitions {
-            self.orders.extend(numbers.iter().map(|number| {
-                Order::Mark(MarkerOrder {
+            out.extend(numbers.iter().map(|number| {
+                Output::Order(Order::Mark(MarkerOrder {
                     id: Arc::clone(id),
                     from,
                     to: (*topic, *number),
@@ -118,7 +118,7 @@ impl Coordinator {
                         outcome,
                         stamp,
                     },
-                })
+                }))
             }));
         }
         if *entry.markers_missing.insert(record.partition_count()) == 0 {

@@ -15,7 +15,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::transaction::Outcome;
 use highwater_base::{ErrorCode, Now};
 
-use super::Coordinator;
+use super::{Coordinator, Order};
 use crate::Output;
 use crate::call::{Inquiry, Verdict};
 use crate::record::{Record, State};
@@ -54,7 +54,7 @@ impl Coordinator {
                 inquiry,
                 is_confirmed: true,
             };
-            self.unconfirmed.push_back((ticket, request));
+            out.push(Output::Order(Order::Confirm(ticket, request)));
         } else if let Some(id) = known.map(|(id, _)| Arc::clone(id)) {
             let record = &mut self.entry_mut(&id).expect("it is indexed").record;
             let outcome = if is_covered && record.state == State::Ongoing {

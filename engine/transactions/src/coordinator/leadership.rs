@@ -112,7 +112,7 @@ impl Coordinator {
                 .into_tickets()
                 .map(|it| Output::Answer(it, Response::Rejected(ErrorCode::NotCoordinator))),
         );
-        self.orders.push_back(Order::Cancel(index));
+        out.push(Output::Order(Order::Cancel(index)));
         let partitions = self.config.partitions;
         self.retry_held(now, |id| partition_of_key(id, partitions) == index, out);
     }

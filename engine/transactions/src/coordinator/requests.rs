@@ -13,7 +13,7 @@ use highwater_base::limits::TRANSACTIONAL_ID_BYTES_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now};
 
-use super::Coordinator;
+use super::{Coordinator, Order};
 use crate::Output;
 use crate::guard::Stamp;
 use crate::partition::Partition;
@@ -82,7 +82,7 @@ impl Coordinator {
                 self.send_markers(now, &id, out);
             }
         }
-        self.order_producer_ids();
+        self.order_producer_ids(out);
         match applied {
             Ok(Applied::Fenced) | Err(WAIT) if self.held.len() < HELD_MAX => {
                 self.held.push_back(Held {
@@ -102,14 +102,14 @@ impl Coordinator {
             Ok(Applied::Unchanged) | Err(_) if is_confirmed => {
                 self.respond(ticket, &id, applied.map(|_| &action), out)
             }
-            Ok(Applied::Unchanged) | Err(_) => self.unconfirmed.push_back((
+            Ok(Applied::Unchanged) | Err(_) => out.push(Output::Order(Order::Confirm(
                 ticket,
                 Request::One {
                     id,
                     action,
                     is_confirmed: true,
                 },
-            )),
+            ))),
         }
     }
 
@@ -155,9 +155,9 @@ impl Coordinator {
     }
 
     /// The next id is at hand before a transaction exhausts its epochs.
-    fn order_producer_ids(&mut self) {
+    fn order_producer_ids(&mut self, out: &mut Vec<Output>) {
         if self.producer_ids.is_empty() && !std::mem::replace(&mut self.is_refilling, true) {
-            self.wants_ids = true;
+            out.push(Output::Order(Order::ProducerIds));
         }
     }
 

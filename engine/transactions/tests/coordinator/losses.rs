@@ -125,7 +125,7 @@ fn a_stale_decision_commits_no_later_transaction() {
         let (mut host, first) = Host::open();
         host.end(first, Outcome::Commit, protocol);
         host.elect_uncleanly();
-        let Some(Order::Mark(order)) = host.it.pop_order() else {
+        let Some(Order::Mark(order)) = host.orders.pop_front() else {
             panic!("no marker")
         };
         let Call::Mark {

@@ -34,6 +34,8 @@ struct Host {
     writing: VecDeque<(WriteId, Vec<u8>)>,
     log: Vec<(Offset, Vec<u8>)>,
     responses: Vec<Response>,
+    unconfirmed: VecDeque<(Ticket, Request)>,
+    orders: VecDeque<Order>,
 }
 
 impl Host {
@@ -61,6 +63,8 @@ impl Host {
             writing: VecDeque::new(),
             log: Vec::new(),
             responses: Vec::new(),
+            unconfirmed: VecDeque::new(),
+            orders: VecDeque::new(),
         };
         host.it.supply(host.now, 0..1000, &mut host.out);
         host.reload(None);
@@ -89,6 +93,10 @@ impl Host {
         for output in self.out.drain(..) {
             match output {
                 Output::Answer(_, response) => self.responses.push(response),
+                Output::Order(Order::Confirm(ticket, request)) => {
+                    self.unconfirmed.push_back((ticket, request))
+                }
+                Output::Order(order) => self.orders.push_back(order),
                 Output::Append { write, batch, .. } => self.writing.push_back((write, batch)),
                 Output::TruncateBefore { offset, .. } => self.log.retain(|it| it.0 >= offset),
                 Output::Reload { .. } | Output::LossNotAccepted { .. } => {
@@ -106,7 +114,7 @@ impl Host {
 
     /// Confirms the leadership and commits all writes.
     fn commit(&mut self) {
-        while let Some((ticket, request)) = self.it.pop_unconfirmed() {
+        while let Some((ticket, request)) = self.unconfirmed.pop_front() {
             self.it.handle(self.now, ticket, request, &mut self.out);
         }
         self.turn();
@@ -139,7 +147,9 @@ impl Host {
     }
 
     fn markers(&mut self) -> usize {
-        std::iter::from_fn(|| self.it.pop_order())
+        self.turn();
+        self.orders
+            .drain(..)
             .filter(|it| matches!(it, Order::Mark(_)))
             .count()
     }

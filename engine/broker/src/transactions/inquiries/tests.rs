@@ -7,6 +7,8 @@ use highwater_port::MemoryHost;
 use highwater_transactions::{Action, Request};
 
 use super::*;
+use crate::coordinator::Input;
+use crate::shard::Shard;
 use crate::testing::{TestNode, batch};
 use crate::transactions::calls::Caller;
 use crate::transactions::guards::Access;
@@ -15,6 +17,10 @@ use crate::transactions::restored_ends;
 const PRODUCER: ProducerEpoch = ProducerEpoch::new(7, 0);
 
 /// A standalone node with one V1 producer.
+fn guards_of(shard: &mut Shard) -> (&Core, &mut Guards) {
+    (&shard.core, &mut shard.policies.guards)
+}
+
 struct Scene {
     node: TestNode,
     log: LogId,
@@ -28,10 +34,14 @@ impl Scene {
         let now = node.now;
         let shard = node.shard(0);
         let topic = shard.core.topic_id_of("orders").expect("it exists");
+        let ids = vec![Ok(highwater_meta::change::Changed::ProducerIds {
+            first: PRODUCER.id,
+            count: 100,
+        })];
         shard
+            .coordinators
             .transactions
-            .coordinator
-            .supply(now, PRODUCER.id..100, &mut Vec::new());
+            .step(now, Input::Changed(&ids));
         let mut scene = Scene { node, log, topic };
         scene.request(Action::Init {
             timeout_ms: 900_000,
@@ -48,9 +58,10 @@ impl Scene {
             ticket: 0,
         };
         let request = Request::new("billing", action);
-        service
-            .transactions
-            .serve_call(&mut service.core, self.node.now, caller, request, out);
+        let mut cx = service.split(self.node.now, out).1;
+        let (all, mut cx) = cx.hosts();
+        all.transactions
+            .serve_call(&mut cx, caller, request, |_, _, _| ());
         self.node.settle();
     }
 
@@ -84,7 +95,8 @@ impl Scene {
         let _sealed = header.seal(&mut bytes);
         self.node.append("orders", 0, &bytes);
         let now = self.node.now;
-        inherit(&mut self.node.shard(0).core, now, self.log);
+        let (core, guards) = guards_of(self.node.shard(0));
+        inherit(core, guards, now, self.log);
     }
 
     /// The topic is restored without the marker of a transaction.
@@ -100,9 +112,9 @@ impl Scene {
     /// The part of a startup that concerns restored topics.
     fn recover(&mut self, restored: &[TopicId]) {
         let test = &mut self.node.cores[0];
-        let core = &mut test.host.service.core;
-        restored_ends::recover(core, &mut test.disk, restored).expect("the disk works");
-        inherit(core, self.node.now, self.log);
+        let (core, guards) = guards_of(&mut test.host.service);
+        restored_ends::recover(core, guards, &mut test.disk, restored).expect("the disk works");
+        inherit(core, guards, self.node.now, self.log);
     }
 
     /// The outcome of the record after so much time; `None` while it is open.
@@ -134,16 +146,26 @@ fn a_later_commit_does_not_expose_a_restored_record() {
     scene.begin();
     scene.end(Outcome::Commit);
     assert_eq!(scene.outcome_after_ms(500), Some(Outcome::Abort));
-    assert_eq!(scene.node.shard(0).transactions.figures().committed, 1);
+    assert_eq!(
+        scene
+            .node
+            .shard(0)
+            .coordinators
+            .transactions
+            .figures()
+            .committed,
+        1
+    );
 }
 
 #[test]
 fn no_batch_joins_a_suspect_transaction() {
     let mut scene = Scene::restored_after(Outcome::Abort);
-    let core = &mut scene.node.shard(0).core;
-    assert_eq!(core.guard_access(scene.log, PRODUCER), Access::Unverified);
+    let (core, guards) = guards_of(scene.node.shard(0));
+    assert_eq!(guards.access(core, scene.log, PRODUCER), Access::Unverified);
     assert!(
-        core.conclude_verification(scene.log, PRODUCER, Ok(Default::default()))
+        guards
+            .conclude_verification(core, scene.log, PRODUCER, Ok(Default::default()))
             .is_err()
     );
 }
@@ -157,7 +179,7 @@ fn a_transaction_that_no_coordinator_has_open_is_aborted() {
             scene.outcome_after_ms(3 * INTERVAL_MS),
             Some(Outcome::Abort)
         );
-        let inquiries = &scene.node.shard(0).core.guards.inquiries;
+        let inquiries = &scene.node.shard(0).policies.guards.inquiries;
         assert_eq!((inquiries.deadline_ns(), inquiries.calls), (None, 0));
     }
 }
@@ -171,9 +193,9 @@ fn a_long_transaction_commits_after_its_coordinator_was_unavailable() {
     scene
         .node
         .shard(0)
+        .coordinators
         .transactions
-        .coordinator
-        .set_offline(own);
+        .step(Now::default(), Input::Offline(own));
     assert_eq!(scene.outcome_after_ms(4 * INTERVAL_MS), None);
     scene.node.restart();
     assert_eq!(scene.outcome_after_ms(4 * INTERVAL_MS), None);
@@ -201,5 +223,6 @@ fn a_transaction_that_began_after_the_restore_is_not_suspect_after_a_crash() {
     scene.inherit_record(later);
     scene.node.restart();
     scene.recover(&[]);
-    assert!(!is_suspect(&scene.node.shard(0).core, scene.log, later.id));
+    let (core, guards) = guards_of(scene.node.shard(0));
+    assert!(!is_suspect(core, guards, scene.log, later.id));
 }

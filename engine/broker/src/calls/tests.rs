@@ -1,7 +1,6 @@
 //! Changes and their outcomes cross the wire under their Rust names. Release 1dc8713 reads and writes this
 //! JSON, so renaming a variant or a field must fail here.
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::*;
@@ -18,6 +17,7 @@ const CHANGES: &str = r#"[
             "operations": [["k", "Append", "v"], ["k", "Subtract", "v"], ["k", {"Unknown": 9}, null]]}]}},
     "ProducerIds",
     "CreateOffsetsTopic",
+    "CreateTransactionTopic",
     {"DeleteRecords": {"partitions": [{"topic_id": TOPIC_ID, "partition": 0, "before": 5}]}},
     {"ElectPreferredLeaders": {"partitions": [["t", 0]]}},
     {"ElectUncleanLeaders": {"partitions": [["t", 0]]}},
@@ -41,20 +41,39 @@ const REPLIES: &str = r#"["NotHere", {"Done": {"upto": 7, "outcome": [
     {"Err": {"code": 3, "message": "m"}}
 ]}}]"#;
 
-fn round_trip<T: Serialize + DeserializeOwned>(text: &str) -> Vec<T> {
+/// Returns how many calls the list has.
+fn round_trip(channel: Channel, text: &str) -> usize {
     let text = text.replace("TOPIC_ID", &format!("{:?}", [7; 16]));
-    let decoded: Vec<T> = serde_json::from_str(&text).expect("the names are known");
-    let json: Value = serde_json::from_str(&text).expect("it is JSON");
-    assert_eq!(serde_json::to_value(&decoded).expect("it is data"), json);
-    decoded
+    let list: Vec<Value> = serde_json::from_str(&text).expect("it is JSON");
+    for value in &list {
+        let call = NodeCall::decode(channel, &json(value)).expect("the names are known");
+        let (used, bytes) = call.encode();
+        let again: Value = serde_json::from_slice(&bytes).expect("it is JSON");
+        assert_eq!((used, &again), (channel, value));
+    }
+    list.len()
+}
+
+#[test]
+fn console_messages_keep_their_prefix() {
+    let (channel, bytes) = NodeCall::Console(vec![1]).encode();
+    assert_eq!((channel, &bytes[..]), (Channel::Data, &[0xff, 0xff, 1][..]));
+    assert!(matches!(NodeCall::decode(channel, &bytes), Ok(NodeCall::Console(it)) if it == [1]));
+}
+
+#[test]
+fn an_invalid_change_is_not_quoted() {
+    let error =
+        NodeCall::decode(Channel::Request(1), br#"{"secret": 1}"#).expect_err("it is invalid");
+    assert_eq!(error, "invalid change at column 9");
 }
 
 #[test]
 fn changes_keep_their_names_on_the_wire() {
-    assert_eq!(round_trip::<Change>(CHANGES).len(), 13);
+    assert_eq!(round_trip(Channel::Request(9), CHANGES), 14);
 }
 
 #[test]
 fn outcomes_keep_their_names_on_the_wire() {
-    assert_eq!(round_trip::<Reply>(REPLIES).len(), 2);
+    assert_eq!(round_trip(Channel::Reply(9), REPLIES), 2);
 }
