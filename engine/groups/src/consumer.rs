@@ -10,7 +10,7 @@
 pub(crate) mod access;
 mod assigning;
 mod assignors;
-mod classic;
+pub(crate) mod classic;
 mod heartbeat;
 mod hosting;
 mod member;
@@ -35,11 +35,11 @@ use crate::turn::Turn;
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
-    epoch: i32,
+    pub epoch: i32,
     /// The group epoch for which the targets were computed.
     assignment_epoch: i32,
     /// When the group epoch was last raised.
-    changed_ms: Timestamp,
+    pub changed_ms: Timestamp,
     /// Of the subscribed topics, and the version of all topics in which that was last checked.
     topics_hash: i64,
     topics_version: Option<u64>,

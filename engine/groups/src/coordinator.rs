@@ -16,16 +16,18 @@ use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, Now, Offset};
 
 use crate::answer::{GroupAnswer, JoinAnswer};
+use crate::classic::Classic;
 use crate::consumer::topics::Topics;
 use crate::expiry::Sweep;
 use crate::group::Group;
 use crate::memory::GroupMemory;
 use crate::offsets_partition;
-use crate::partition::{Partition, PendingWrite, Phase, Records};
+use crate::partition::{Partition, PendingWrite, Records};
 use crate::port::{GroupConfig, Outbox, Output, Ticket, WriteId};
 use crate::request::GroupRequest;
 use crate::timers::Timers;
 use crate::turn::{Action, Gate, GroupCounters, Turn};
+use highwater_base::coordinator::Phase;
 
 /// Groups whose deadlines are looked at in one tick; the others follow in the next.
 const FIRED_PER_TICK_MAX: usize = 1000;
@@ -87,7 +89,7 @@ impl Coordinator {
         self.count_memory();
         for group in groups.values() {
             self.timers.disarm(partition, group);
-            for member in group.members.values() {
+            for (_, member) in group.classic_members() {
                 if let Some(ticket) = member.join {
                     self.answer(ticket, GroupAnswer::join_failed("", error), out);
                 }
@@ -96,7 +98,7 @@ impl Coordinator {
                 }
             }
         }
-        for write in writes {
+        for (_, write) in writes {
             match write.gate {
                 Gate::Answer(ticket, mut answer) => {
                     answer.fail(error);
@@ -124,12 +126,10 @@ impl Coordinator {
         let group = request.group().to_owned();
         let index = offsets_partition(&group, self.config.offsets_partitions);
         let phase = self.partitions.get(&index).map(|here| here.phase);
-        let refusal = match phase {
-            _ if group.is_empty() && request.needs_group_id() => Some(ErrorCode::InvalidGroupId),
-            None | Some(Phase::Absent) => Some(ErrorCode::NotCoordinator),
-            Some(Phase::Loading) => Some(ErrorCode::CoordinatorLoadInProgress),
-            Some(Phase::Unavailable) => Some(ErrorCode::CoordinatorNotAvailable),
-            Some(Phase::Active) => None,
+        let refusal = if group.is_empty() && request.needs_group_id() {
+            Some(ErrorCode::InvalidGroupId)
+        } else {
+            phase.unwrap_or_default().check_active().err()
         };
         match refusal {
             Some(error) => self.answer(ticket, GroupAnswer::refusal(&request, error), out),
@@ -278,11 +278,10 @@ impl Coordinator {
         let Some(here) = self.partitions.get_mut(&partition) else {
             return;
         };
+        if let Some(snapshot) = &mut here.snapshot {
+            snapshot.rewrite.commit(write, base_offset);
+        }
         for settled in here.settle(write) {
-            let is_part = settled.id == write && matches!(settled.gate, Gate::Snapshot);
-            if let (true, Some(here)) = (is_part, self.partitions.get_mut(&partition)) {
-                here.note_snapshot_offset(write, base_offset);
-            }
             self.open_gate(now, partition, settled, out);
         }
         if let Some(here) = self.partitions.get_mut(&partition) {
@@ -291,7 +290,13 @@ impl Coordinator {
         self.count_memory();
     }
 
-    fn open_gate(&mut self, now: Now, index: u32, settled: PendingWrite, out: &mut Outbox) {
+    fn open_gate(
+        &mut self,
+        now: Now,
+        index: u32,
+        (write, settled): (WriteId, PendingWrite),
+        out: &mut Outbox,
+    ) {
         match settled.gate {
             Gate::None => {}
             Gate::Answer(ticket, answer) => {
@@ -311,17 +316,17 @@ impl Coordinator {
                 group,
                 generation,
                 assignments,
-            } => self.step(now, index, &group, out, |group, turn| {
+            } => self.step_classic(now, index, &group, out, |group, turn| {
                 group.assignment_durable(turn, generation, assignments);
             }),
             Gate::Replaced { group, replaced } => {
-                self.step(now, index, &group, out, |group, turn| {
+                self.step_classic(now, index, &group, out, |group, turn| {
                     group.replacement_durable(turn, &replaced);
                 });
             }
             Gate::Snapshot => {
                 if let Some(here) = self.partitions.get_mut(&index) {
-                    let is_complete = here.continue_snapshot(now, settled.id, out);
+                    let is_complete = here.continue_snapshot(now, write, out);
                     self.counters.snapshots += u64::from(is_complete);
                 }
             }
@@ -370,11 +375,11 @@ impl Coordinator {
                 }
                 Gate::Assignment {
                     group, generation, ..
-                } => self.step(now, partition, &group, out, |group, turn| {
+                } => self.step_classic(now, partition, &group, out, |group, turn| {
                     group.assignment_failed(turn, generation, error);
                 }),
                 Gate::Replaced { group, replaced } => {
-                    self.step(now, partition, &group, out, |group, turn| {
+                    self.step_classic(now, partition, &group, out, |group, turn| {
                         group.replacement_failed(turn, &replaced, error);
                     });
                 }
@@ -442,6 +447,7 @@ impl Coordinator {
             } else {
                 self.config.group_bytes_max
             },
+            record: group.record.clone(),
             topics: &self.topics,
             ids: &mut self.ids,
             counters: &mut self.counters,
@@ -471,6 +477,22 @@ impl Coordinator {
             }
         }
         self.remove_if_gone(index, &id);
+    }
+
+    /// The same, unless the group has changed its protocol meanwhile.
+    pub(crate) fn step_classic(
+        &mut self,
+        now: Now,
+        index: u32,
+        id: &str,
+        out: &mut Outbox,
+        act: impl FnOnce(&mut Classic, &mut Turn<'_>),
+    ) {
+        self.step(now, index, id, out, |group, turn| {
+            if let Some(classic) = group.classic_mut() {
+                act(classic, turn);
+            }
+        });
     }
 
     pub(crate) fn remove_if_gone(&mut self, index: u32, id: &Arc<str>) {

@@ -34,16 +34,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use highwater_base::coordinator::Loss;
 use highwater_base::{ErrorCode, Now, Offset};
 
+use crate::classic::Classic;
+use crate::classic::GroupState;
 use crate::coordinator::Coordinator;
-use crate::group::{Group, GroupState};
-use crate::partition::{Partition, Phase, RecordKey, Records};
+use crate::group::Group;
+use crate::partition::{Partition, RecordKey, Records};
 use crate::port::{Outbox, Output};
 use crate::turn::Gate;
-
-/// Ranges that are kept apart; further ones extend the last.
-const RANGES_KEPT: usize = 64;
+use highwater_base::coordinator::Phase;
 
 /// OffsetFetch's error for an uncertain key.
 pub(crate) const UNCERTAIN: ErrorCode = ErrorCode::UnstableOffsetCommit;
@@ -53,37 +54,31 @@ pub(crate) const INCOMPLETE: ErrorCode = ErrorCode::KafkaStorageError;
 /// The damage of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Damage {
-    /// Ranges of the log that are lost, ascending.
-    lost: Vec<(Offset, Offset)>,
-    /// Keys with a record behind the last of them.
+    loss: Loss,
+    /// Keys with a record behind the last lost range.
     certain: BTreeSet<RecordKey>,
     /// Keys whose last record is not understood.
     unreadable: BTreeSet<RecordKey>,
-    /// An operator takes what is known for what there is.
-    pub accepted: bool,
 }
 
 impl Damage {
     /// Everything between two offsets is lost.
     fn lose(&mut self, from: Offset, to: Offset) {
         self.certain.clear();
-        let is_full = self.lost.len() >= RANGES_KEPT;
-        match self.lost.last_mut() {
-            Some(last) if last.1 >= from || is_full => last.1 = last.1.max(to),
-            _ => self.lost.push((from, to)),
-        }
+        self.loss.add(from, to);
     }
 
     /// A record of this key is the last there can be.
     fn note_last(&mut self, key: RecordKey) {
         self.unreadable.remove(&key);
-        if !self.lost.is_empty() {
+        if !self.loss.ranges.is_empty() {
             self.certain.insert(key);
         }
     }
 
     pub(crate) fn is_uncertain(&self, key: &RecordKey) -> bool {
-        self.unreadable.contains(key) || (!self.lost.is_empty() && !self.certain.contains(key))
+        self.unreadable.contains(key)
+            || (!self.loss.ranges.is_empty() && !self.certain.contains(key))
     }
 }
 
@@ -131,13 +126,14 @@ impl Partition {
     /// Whether groups may exist that are not known here.
     pub(crate) fn may_lack_groups(&self) -> bool {
         let damage = self.damage.as_ref();
-        self.phase == Phase::Unavailable || damage.is_some_and(|damage| !damage.lost.is_empty())
+        self.phase == Phase::Unavailable
+            || damage.is_some_and(|damage| !damage.loss.ranges.is_empty())
     }
 
     /// Whether nothing may be done to the log that would decide about what is uncertain.
     pub(crate) fn is_undecided(&self) -> bool {
         let damage = self.damage.as_ref();
-        damage.is_some_and(|damage| !damage.accepted)
+        damage.is_some_and(|damage| !damage.loss.is_accepted)
     }
 
     fn uncertain_offsets(&self) -> usize {
@@ -163,12 +159,12 @@ impl Partition {
     pub(crate) fn dissolve_uncertain_groups(&mut self, now: Now, out: &mut Outbox) {
         let groups = self.groups.values();
         let uncertain: Vec<Arc<str>> = groups
-            .filter(|group| !group.members.is_empty())
+            .filter(|group| group.classic_members().next().is_some())
             .filter(|group| self.is_uncertain(&RecordKey::Group(Arc::clone(&group.id))))
             .map(|group| Arc::clone(&group.id))
             .collect();
         for id in uncertain {
-            let Some(group) = self.groups.get_mut(&id) else {
+            let Some(group) = self.groups.get_mut(&id).and_then(|it| it.classic_mut()) else {
                 continue;
             };
             group.dissolve(now);
@@ -179,7 +175,7 @@ impl Partition {
     }
 }
 
-impl Group {
+impl Classic {
     /// Removes all members without notice: their next request fails, and they join again.
     fn dissolve(&mut self, now: Now) {
         let members: Vec<String> = self.members.keys().cloned().collect();
@@ -233,18 +229,12 @@ impl Coordinator {
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
         let here = self.partitions.get_mut(&partition);
-        let Some(here) = here.filter(|here| here.phase != Phase::Absent) else {
-            return Err(ErrorCode::NotCoordinator);
-        };
-        match here.phase {
-            Phase::Loading => return Err(ErrorCode::CoordinatorLoadInProgress),
-            Phase::Unavailable => return Err(ErrorCode::CoordinatorNotAvailable),
-            Phase::Absent | Phase::Active => {}
-        }
+        let here = here.ok_or(ErrorCode::NotCoordinator)?;
+        here.phase.check_active()?;
         let Some(damage) = &mut here.damage else {
             return Err(ErrorCode::PolicyViolation);
         };
-        if !std::mem::replace(&mut damage.accepted, true) {
+        if !std::mem::replace(&mut damage.loss.is_accepted, true) {
             here.begin_snapshot(now, out);
         }
         Ok(())
@@ -255,13 +245,7 @@ impl Coordinator {
         let Some(here) = self.partitions.get_mut(&partition) else {
             return;
         };
-        let is_over = here.damage.as_ref().is_some_and(|damage| {
-            let last = damage.lost.last();
-            damage.accepted && last.is_none_or(|(_, to)| *to <= offset)
-        });
-        if is_over {
-            here.damage = None;
-        }
+        here.damage.take_if(|it| it.loss.is_over(offset));
     }
 
     /// Partitions with damage, by number.
@@ -269,7 +253,7 @@ impl Coordinator {
         self.partitions.values().filter_map(|here| {
             here.damage.as_ref().map(|damage| DamagedPartition {
                 partition: here.index,
-                lost: &damage.lost,
+                lost: &damage.loss.ranges,
                 uncertain_offsets: here.uncertain_offsets(),
             })
         })
@@ -286,8 +270,12 @@ impl Coordinator {
 impl Partition {
     /// A snapshot was given up. Where it was to end damage, the operator's request has failed.
     pub(crate) fn loss_not_accepted(&mut self, error: ErrorCode, out: &mut Outbox) {
-        if let Some(damage) = self.damage.as_mut().filter(|damage| damage.accepted) {
-            damage.accepted = false;
+        if let Some(damage) = self
+            .damage
+            .as_mut()
+            .filter(|damage| damage.loss.is_accepted)
+        {
+            damage.loss.is_accepted = false;
             out.push(Output::LossNotAccepted {
                 partition: self.index,
                 error,

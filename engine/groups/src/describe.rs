@@ -7,12 +7,15 @@ use std::sync::Arc;
 use highwater_base::ErrorCode;
 
 use crate::answer::{DescribedGroup, GroupAnswer, ListedGroup};
+use crate::classic::GroupState;
 use crate::coordinator::Coordinator;
 use crate::damage::INCOMPLETE;
-use crate::group::{Group, GroupState};
+use crate::group::Group;
+use crate::group::Membership;
 use crate::offsets_partition;
-use crate::partition::{Partition, Phase, RecordKey};
+use crate::partition::{Partition, RecordKey};
 use crate::turn::GroupCounters;
+use highwater_base::coordinator::Phase;
 
 /// One group in short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,12 +71,12 @@ impl<'a> GroupView<'a> {
             group: &group.id,
             state: group.shown_state().0,
             state_name: group.shown_state().1,
-            protocol_type: group.protocol_type.as_deref().unwrap_or_default(),
-            members: group
-                .consumers
-                .as_ref()
-                .map_or(group.members.len(), |it| it.member_count()),
-            generation: group.generation,
+            protocol_type: group.protocol_type().unwrap_or_default(),
+            members: match &group.membership {
+                Membership::Classic(it) => it.members.len(),
+                Membership::Consumer(it, _) => it.member_count(),
+            },
+            generation: group.generation(),
             offsets: group.offsets.values().map(BTreeMap::len).sum(),
         }
     }
@@ -81,15 +84,19 @@ impl<'a> GroupView<'a> {
     /// Its members by id.
     pub fn members(&self) -> impl Iterator<Item = MemberSummary<'a>> + use<'a> {
         self.group
-            .members
-            .iter()
+            .classic_members()
             .map(|(id, member)| MemberSummary {
                 member: id,
                 instance: member.instance.as_deref(),
                 client_id: &member.client_id,
                 client_host: &member.client_host,
             })
-            .chain(self.group.consumers.iter().flat_map(|it| it.summaries()))
+            .chain(
+                self.group
+                    .consumers()
+                    .into_iter()
+                    .flat_map(|it| it.summaries()),
+            )
     }
 
     /// Its committed offsets that readers may see.
@@ -116,16 +123,16 @@ impl<'a> GroupView<'a> {
 
 impl Group {
     fn shown_state(&self) -> (GroupState, &'static str) {
-        self.consumers
-            .as_ref()
-            .map_or((self.state, self.state.name()), |it| it.state())
+        match &self.membership {
+            Membership::Classic(it) => (it.state, it.state.name()),
+            Membership::Consumer(it, _) => it.state(),
+        }
     }
 
     fn type_name(&self) -> &'static str {
-        if self.consumers.is_some() {
-            "consumer"
-        } else {
-            "classic"
+        match self.membership {
+            Membership::Classic(_) => "classic",
+            Membership::Consumer(..) => "consumer",
         }
     }
 }
@@ -211,14 +218,14 @@ impl Coordinator {
             ErrorCode::None
         };
         let groups = self.known_groups().filter(|group| {
-            let protocol_type = group.protocol_type.as_deref().unwrap_or_default();
+            let protocol_type = group.protocol_type().unwrap_or_default();
             passes(states, group.shown_state().1)
                 && passes(types, group.type_name())
                 && passes(protocol_types, protocol_type)
         });
         let groups = groups.map(|group| ListedGroup {
             group: group.id.to_string(),
-            protocol_type: group.protocol_type.clone().unwrap_or_default(),
+            protocol_type: group.protocol_type().unwrap_or_default().to_owned(),
             state: group.shown_state().1,
             group_type: group.type_name(),
         });
@@ -231,7 +238,9 @@ impl Coordinator {
     pub(crate) fn describe(&self, index: u32, id: &str) -> DescribedGroup {
         let here = self.partitions.get(&index);
         let group = here.and_then(|here| here.groups.get(id));
-        let Some(group) = group.filter(|group| !group.is_unknown() && group.consumers.is_none())
+        let Some(group) = group
+            .filter(|group| !group.is_unknown())
+            .and_then(|it| it.classic())
         else {
             if here.is_some_and(Partition::may_lack_groups) {
                 return DescribedGroup::without_members(id, "", INCOMPLETE);

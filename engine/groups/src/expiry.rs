@@ -11,13 +11,15 @@ use std::sync::Arc;
 use highwater_base::Now;
 use highwater_base::mutants::mutant;
 
+use crate::classic::GroupState;
 use crate::coordinator::Coordinator;
-use crate::group::{Group, GroupState};
+use crate::group::Group;
 use crate::log_records::StoredOffset;
-use crate::partition::{Partition, Phase, RecordKey, Records};
+use crate::partition::{Partition, RecordKey, Records};
 use crate::port::Outbox;
 use crate::transactional::PendingOffsets;
 use crate::turn::Gate;
+use highwater_base::coordinator::Phase;
 
 /// Between two rounds over all groups.
 const ROUND_INTERVAL_MS: u64 = 60 * 1000;
@@ -128,7 +130,10 @@ impl Coordinator {
         let all_gone = group.expire(now, retention_ms, budget, pending, &mut records)
             && pending.keys_of(id).next().is_none();
         self.counters.offsets_expired += records.count() as u64;
-        if all_gone && group.record.latest().is_some() && group.pending_joins.is_empty() {
+        if all_gone
+            && group.record.latest().is_some()
+            && group.classic().is_none_or(|it| it.pending_joins.is_empty())
+        {
             records.group(id, None);
         }
         if all_gone {
@@ -158,7 +163,7 @@ impl Group {
             .values()
             .flat_map(|it| it.values())
             .filter_map(|it| it.latest());
-        if self.state != GroupState::Empty
+        if self.state() != GroupState::Empty
             && !stored.any(|it| self.has_expired(now, retention_ms, it))
         {
             return false;
@@ -166,7 +171,7 @@ impl Group {
         let Some(subscribed) = self.topics_in_use() else {
             return false;
         };
-        let mut all_gone = self.state == GroupState::Empty;
+        let mut all_gone = self.state() == GroupState::Empty;
         let unused = self
             .offsets
             .iter()
@@ -196,9 +201,9 @@ impl Group {
 
     /// The topics whose offsets do not expire; `None` for all.
     fn topics_in_use(&self) -> Option<BTreeSet<&str>> {
-        match self.state {
+        match self.state() {
             GroupState::Empty => Some(BTreeSet::new()),
-            GroupState::Stable if self.protocol_type.as_deref() == Some("consumer") => {
+            GroupState::Stable if self.protocol_type() == Some("consumer") => {
                 self.subscribed_topics()
             }
             GroupState::Stable
@@ -211,10 +216,10 @@ impl Group {
         if stored.expire_timestamp >= 0 {
             return now.wall_ms >= stored.expire_timestamp;
         }
-        let had_members = self.protocol_type.is_some() && self.state_timestamp >= 0;
-        let since = if had_members && self.state == GroupState::Empty {
+        let had_members = self.protocol_type().is_some() && self.state_timestamp() >= 0;
+        let since = if had_members && self.state() == GroupState::Empty {
             // A commit after that, of an administrator for example, starts the time anew.
-            self.state_timestamp.max(stored.commit_timestamp)
+            self.state_timestamp().max(stored.commit_timestamp)
         } else {
             stored.commit_timestamp
         };

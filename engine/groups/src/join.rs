@@ -4,7 +4,7 @@ use highwater_base::ErrorCode;
 use highwater_base::prng::Prng;
 
 use crate::answer::{JoinAnswer, SyncAnswer};
-use crate::group::{Group, GroupState, Replaced};
+use crate::classic::{Classic, GroupState, Replaced};
 use crate::member::Member;
 use crate::port::Ticket;
 use crate::request::{JoinRequest, Protocol};
@@ -36,7 +36,7 @@ fn protocol_bytes(protocols: &[Protocol]) -> usize {
     sizes.sum()
 }
 
-impl Group {
+impl Classic {
     /// Decides about a join; the answer may come much later.
     pub(crate) fn join(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: &JoinRequest) {
         if let Err(error) = self.admits(turn, request) {

@@ -14,6 +14,7 @@
 #![cfg_attr(not(test), deny(clippy::wildcard_enum_match_arm))]
 
 mod answer;
+mod classic;
 mod consumer;
 mod coordinator;
 mod damage;
@@ -42,6 +43,7 @@ pub use answer::{
     DescribedGroup, DescribedMember, FetchedOffset, GroupAnswer, GroupOffsets, JoinAnswer,
     JoinedMember, LeftMember, ListedGroup, PartitionResults, SyncAnswer,
 };
+pub use classic::GroupState;
 pub use consumer::access::{TopicAccess, Viewer};
 pub use consumer::messages::{
     ConsumerHeartbeat, ConsumerHeartbeatAnswer, DescribedConsumer, DescribedConsumerGroup,
@@ -52,7 +54,6 @@ pub use consumer::topics::{Partitions, by_topic};
 pub use coordinator::Coordinator;
 pub use damage::DamagedPartition;
 pub use describe::{CommittedEntry, GroupSummary, GroupView, MemberSummary};
-pub use group::GroupState;
 pub use highwater_base::partitioning::partition_of_key as offsets_partition;
 pub use log_records::decode_key as decode_log_key;
 pub use log_records::{Key as LogKey, StoredGroup, StoredMember, StoredOffset};

@@ -12,11 +12,12 @@ use highwater_wire::records::{Record, RecordIterator};
 
 use crate::coordinator::Coordinator;
 use crate::log_records::{Key, StoredGroup, StoredOffset, decode_key};
-use crate::partition::{Partition, Phase, RecordKey};
+use crate::partition::{Partition, RecordKey};
 use crate::port::Outbox;
 use crate::slot::Slot;
 use crate::transactional::Transactional;
 use crate::turn::Gate;
+use highwater_base::coordinator::Phase;
 
 /// Largest batch of the log, unpacked. Own batches are never packed.
 const UNPACKED_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -100,10 +101,10 @@ impl Coordinator {
             }
         }
         let groups = here.groups.iter();
-        let with_members = groups.filter(|(_, group)| !group.members.is_empty());
+        let with_members = groups.filter(|(_, group)| group.classic_members().next().is_some());
         let ids: Vec<Arc<str>> = with_members.map(|(id, _)| Arc::clone(id)).collect();
         for id in ids {
-            self.step(now, partition, &id, out, |group, turn| {
+            self.step_classic(now, partition, &id, out, |group, turn| {
                 let members: Vec<String> = group.members.keys().cloned().collect();
                 for member in members {
                     group.renew_session(turn.now, &member);

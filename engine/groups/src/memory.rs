@@ -13,13 +13,15 @@ use std::sync::Arc;
 use highwater_base::allowance::{Allowance, NodeLimit};
 use highwater_base::mutants::mutant;
 
+use crate::classic::Classic;
 use crate::coordinator::Coordinator;
 use crate::group::Group;
+use crate::group::Membership;
 use crate::log_records::StoredOffset;
 use crate::member::Member;
-use crate::partition::Phase;
 use crate::request::CommitRequest;
 use crate::slot::Slot;
+use highwater_base::coordinator::Phase;
 
 /// The allocator's header and rounding, and the counts of an `Arc`.
 pub(crate) const ALLOCATION_BYTES: usize = 32;
@@ -98,48 +100,50 @@ pub(crate) fn record_bytes(key: &[u8], slot: &Slot<Arc<[u8]>>) -> usize {
     usize::from(!slot.is_vacant()) * (key.len() + value + 2 * ALLOCATION_BYTES)
 }
 
-impl Group {
-    /// Frees empty tables, and returns the heap bytes of the group, in constant time. Offsets and records
-    /// of KIP-848 are counted where they change.
-    pub(crate) fn measure(&mut self) -> usize {
+impl Classic {
+    fn measure(&mut self) -> usize {
         free_if_empty(&mut self.members);
         free_if_empty(&mut self.instances);
         free_if_empty(&mut self.pending_joins);
         free_if_empty(&mut self.supported);
-        free_if_empty(&mut self.offsets);
-        free_if_empty(&mut self.consumer_records);
         if self.pending_syncs.is_empty() {
             self.pending_syncs = BTreeSet::new();
         }
         let named = |len: usize| tree_bytes::<(String, String)>(len) + len * MEMBER_ID_BYTES;
-        let texts = [&self.protocol_type, &self.protocol, &self.leader]
+        let texts = [&self.protocol_type, &self.protocol, &self.leader];
+        let texts = texts.into_iter().flatten();
+        texts.map(|it| it.len() + ALLOCATION_BYTES).sum::<usize>()
+            + tree_bytes::<(String, Member)>(self.members.len())
+            + self.members.len() * 8 * ALLOCATION_BYTES
+            + self.bytes
+            + named(self.instances.len())
+            + named(self.pending_joins.len())
+            + named(self.pending_syncs.len())
+            + named(self.supported.len())
+    }
+}
+
+impl Group {
+    /// Frees empty tables, and returns the heap bytes of the group, in constant time. Offsets and records
+    /// of KIP-848 are counted where they change.
+    pub(crate) fn measure(&mut self) -> usize {
+        free_if_empty(&mut self.offsets);
+        free_if_empty(&mut self.consumer_records);
+        let texts = [self.id.len()]
             .into_iter()
-            .flatten();
-        let texts = texts
-            .map(String::len)
-            .chain([self.id.len()])
             .chain(self.record.latest().map(|it| it.len()));
         // Its entries in the partition's tables and in the timers.
         let entries = 128 + 48 * self.offsets.len();
         size_of::<Group>()
             + entries
             + texts.map(|len| len + ALLOCATION_BYTES).sum::<usize>()
-            + tree_bytes::<(String, Member)>(self.members.len())
-            + self.members.len() * 8 * ALLOCATION_BYTES
-            + self.bytes
-            + [
-                self.instances.len(),
-                self.pending_joins.len(),
-                self.pending_syncs.len(),
-                self.supported.len(),
-            ]
-            .map(named)
-            .iter()
-            .sum::<usize>()
             + tree_bytes::<(Arc<str>, BTreeMap<i32, usize>)>(self.offsets.len())
             + self.offsets.len() * tree_bytes::<(i32, usize)>(1)
             + tree_bytes::<(Arc<[u8]>, Slot<Arc<[u8]>>)>(self.consumer_records.len())
-            + self.consumers.as_mut().map_or(0, |it| it.measure())
+            + match &mut self.membership {
+                Membership::Classic(it) => it.measure(),
+                Membership::Consumer(it, _) => it.measure(),
+            }
     }
 
     /// Whether a commit stores more than it replaces.

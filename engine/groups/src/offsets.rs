@@ -9,16 +9,19 @@ use std::sync::Arc;
 use highwater_base::{ErrorCode, Now};
 
 use crate::answer::{FetchedOffset, GroupAnswer, GroupOffsets, PartitionResults};
+use crate::classic::GroupState;
 use crate::coordinator::Coordinator;
 use crate::damage::{INCOMPLETE, UNCERTAIN};
-use crate::group::{Group, GroupState, Offsets};
+use crate::group::Group;
+use crate::group::Offsets;
 use crate::log_records::StoredOffset;
-use crate::partition::{Partition, Phase, RecordKey, Records};
+use crate::partition::{Partition, RecordKey, Records};
 use crate::port::{Outbox, Ticket};
 use crate::request::{CommitRequest, CommittedOffset};
 use crate::slot::Slot;
 use crate::transactional::validate_member;
 use crate::turn::Gate;
+use highwater_base::coordinator::Phase;
 
 /// Largest batch of the log of offsets that a commit may make.
 const COMMIT_BYTES_MAX: usize = 1024 * 1024;
@@ -43,7 +46,7 @@ impl Coordinator {
             return self.answer(ticket, answer, out);
         }
         let id = Arc::from(request.identity.group.as_str());
-        self.step(now, index, &id, out, |group, turn| {
+        self.step_classic(now, index, &id, out, |group, turn| {
             if matches!(
                 group.state,
                 GroupState::Stable | GroupState::PreparingRebalance
@@ -116,7 +119,7 @@ impl Coordinator {
         let here = self.partitions.get(&index);
         let group = here.and_then(|here| here.groups.get(id));
         if let Some(Err(error)) = group
-            .and_then(|it| it.consumers.as_ref())
+            .and_then(|it| it.consumers())
             .map(|it| it.validate_fetch(member))
         {
             return GroupOffsets {
@@ -196,7 +199,7 @@ impl Coordinator {
         let here = self.partitions.get_mut(&index);
         let group = here.as_ref().and_then(|here| here.groups.get(id));
         let error = match group {
-            Some(group) if group.state != GroupState::Empty => ErrorCode::NonEmptyGroup,
+            Some(group) if group.state() != GroupState::Empty => ErrorCode::NonEmptyGroup,
             Some(group) if !group.is_unknown() => ErrorCode::None,
             _ => missing_group(here.as_deref()),
         };
@@ -208,7 +211,9 @@ impl Coordinator {
             return self.answer(ticket, answer, out);
         };
         // Ids that were given out are of a group that is no more.
-        group.pending_joins.clear();
+        if let Some(classic) = group.classic_mut() {
+            classic.pending_joins.clear();
+        }
         let mut records = group.offset_tombstones(now, |_| true);
         if let (Some(last), Some(_)) = (records.last_mut(), group.record.latest()) {
             last.group(&group.id, None);
@@ -316,11 +321,11 @@ impl Group {
         missing: ErrorCode,
         is_uncertain: impl Fn(&RecordKey) -> bool,
     ) -> Result<(Records, Vec<PartitionResults>), ErrorCode> {
-        let is_consumer = self.protocol_type.as_deref() == Some("consumer");
+        let is_consumer = self.protocol_type() == Some("consumer");
         if self.is_unknown() {
             return Err(missing);
         }
-        if self.state != GroupState::Empty && !is_consumer {
+        if self.state() != GroupState::Empty && !is_consumer {
             return Err(ErrorCode::NonEmptyGroup);
         }
         let subscribed = self.subscribed_topics();
@@ -328,7 +333,7 @@ impl Group {
         let mut results = Vec::with_capacity(topics.len());
         for (topic, partitions) in topics {
             let is_subscribed = subscribed.as_ref().is_none_or(|all| all.contains(&*topic));
-            let error = if is_subscribed && self.state != GroupState::Empty {
+            let error = if is_subscribed && self.state() != GroupState::Empty {
                 ErrorCode::GroupSubscribedToTopic
             } else {
                 ErrorCode::None

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use highwater_base::coordinator::{Phase, Writes};
 use highwater_base::transaction::{MARKER_BYTES, Marker, ProducerEpoch};
 use highwater_base::{Offset, Timestamp};
 use highwater_wire::records::RecordBatchBuilder;
@@ -19,16 +20,6 @@ use crate::slot::Slot;
 use crate::snapshot::Snapshot;
 use crate::transactional::{PendingOffsets, Transactional};
 use crate::turn::Gate;
-
-/// Whether a partition's groups can be served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
-    Absent,
-    Loading,
-    Active,
-    /// Its log cannot be read.
-    Unavailable,
-}
 
 /// A key of the log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,14 +135,13 @@ impl Records {
 /// A write that is not durable yet.
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
-    pub id: WriteId,
     pub keys: Vec<RecordKey>,
     pub gate: Gate,
     pub transactional: Option<Transactional>,
 }
 
 /// One partition.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Partition {
     pub index: u32,
     pub phase: Phase,
@@ -159,8 +149,7 @@ pub(crate) struct Partition {
     /// The memory of `groups` and `topics`.
     pub heap_bytes: usize,
     topics: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-    writes: VecDeque<PendingWrite>,
-    next_write: u64,
+    writes: Writes<PendingWrite>,
     /// Bytes appended since the last snapshot began, its own not counted.
     pub appended_bytes: u64,
     /// What the live records took when they were last counted.
@@ -177,34 +166,23 @@ impl Partition {
     pub(crate) fn new(index: u32) -> Partition {
         Partition {
             index,
-            phase: Phase::Absent,
-            groups: BTreeMap::new(),
-            heap_bytes: 0,
-            topics: BTreeMap::new(),
-            writes: VecDeque::new(),
-            next_write: 0,
-            appended_bytes: 0,
-            live_bytes: 0,
-            snapshot: None,
-            past_topics: BTreeSet::new(),
-            damage: None,
-            pending_offsets: PendingOffsets::default(),
+            ..Partition::default()
         }
     }
 
     /// Forgets everything but the number of the next write.
-    pub(crate) fn reset(&mut self, phase: Phase) -> VecDeque<PendingWrite> {
-        let writes = std::mem::take(&mut self.writes);
+    pub(crate) fn reset(&mut self, phase: Phase) -> VecDeque<(WriteId, PendingWrite)> {
+        let writes = std::mem::take(&mut self.writes.pending);
         *self = Partition {
             phase,
-            next_write: self.next_write,
+            writes: std::mem::take(&mut self.writes),
             ..Partition::new(self.index)
         };
         writes
     }
 
     pub(crate) fn pending_writes(&self) -> usize {
-        self.writes.len()
+        self.writes.pending.len()
     }
 
     /// The group, made if there is none.
@@ -310,8 +288,7 @@ impl Partition {
 
     /// Sends records on their way.
     pub(crate) fn append(&mut self, records: Records, gate: Gate, out: &mut Outbox) -> WriteId {
-        let id = WriteId(self.next_write);
-        self.next_write += 1;
+        let id = self.writes.next_id();
         let mut keys = Vec::with_capacity(records.changes.len());
         let mut pending = Vec::new();
         for (key, value) in records.changes {
@@ -330,8 +307,7 @@ impl Partition {
         if !matches!(gate, Gate::Snapshot) {
             self.appended_bytes += batch.len() as u64;
         }
-        self.writes.push_back(PendingWrite {
-            id,
+        self.writes.push(PendingWrite {
             keys,
             gate,
             transactional,
@@ -346,27 +322,23 @@ impl Partition {
 
     /// The host has appended a marker.
     pub(crate) fn note_marker(&mut self, marker: Marker) -> WriteId {
-        let id = WriteId(self.next_write);
-        self.next_write += 1;
         self.appended_bytes += MARKER_BYTES as u64;
-        self.writes.push_back(PendingWrite {
-            id,
+        self.writes.push(PendingWrite {
             keys: Vec::new(),
             gate: Gate::None,
             transactional: Some(Transactional::Marker(marker)),
-        });
-        id
+        })
     }
 
     /// Adds a gate to the last write under way, of which there must be one.
     pub(crate) fn gate_on_last_write(&mut self, gate: Gate) {
-        let id = self.writes.back().expect("a write is under way").id;
-        self.writes.push_back(PendingWrite {
-            id,
+        let (id, _) = self.writes.pending.back().expect("a write is under way");
+        let waiting = PendingWrite {
             keys: Vec::new(),
             gate,
             transactional: None,
-        });
+        };
+        self.writes.pending.push_back((*id, waiting));
     }
 
     fn note_change(&mut self, id: WriteId, key: &RecordKey, value: Value) {
@@ -392,14 +364,11 @@ impl Partition {
     }
 
     /// The writes up to this one are durable. Returns them for their gates.
-    pub(crate) fn settle(&mut self, write: WriteId) -> Vec<PendingWrite> {
+    pub(crate) fn settle(&mut self, write: WriteId) -> Vec<(WriteId, PendingWrite)> {
         let mut settled = Vec::new();
-        while self.writes.front().is_some_and(|front| front.id <= write) {
-            let Some(mut pending) = self.writes.pop_front() else {
-                break;
-            };
+        while let Some((id, mut pending)) = self.writes.pop_committed(write) {
             for key in &pending.keys {
-                self.update_slot(key, SlotUpdate::Settle(pending.id));
+                self.update_slot(key, SlotUpdate::Settle(id));
                 self.note_last(|| key.clone());
                 self.pending_offsets.supersede(key);
             }
@@ -407,17 +376,14 @@ impl Partition {
                 self.pending_offsets.end_write(&transactional);
                 self.apply_transactional(transactional);
             }
-            settled.push(pending);
+            settled.push((id, pending));
         }
         settled
     }
 
     /// This write and all later ones are given up. Returns them, the last first.
     pub(crate) fn give_up(&mut self, write: WriteId) -> Vec<PendingWrite> {
-        let mut given_up = Vec::new();
-        while self.writes.back().is_some_and(|back| back.id >= write) {
-            given_up.extend(self.writes.pop_back());
-        }
+        let given_up = Vec::from_iter(std::iter::from_fn(|| self.writes.pop_failed(write)));
         for pending in &given_up {
             pending
                 .transactional
@@ -476,14 +442,6 @@ impl Partition {
             }
         }
         bytes as u64
-    }
-
-    /// Notes where the first write of a snapshot landed. Its later writes do not count, nor do
-    /// those of a snapshot that was given up for another.
-    pub(crate) fn note_snapshot_offset(&mut self, write: WriteId, base_offset: Offset) {
-        if let Some(snapshot) = self.snapshot.as_mut().filter(|it| it.in_flight == write) {
-            snapshot.first_offset.get_or_insert(base_offset);
-        }
     }
 }
 

@@ -1,19 +1,22 @@
 //! The phases of a rebalance: all members join, the leader assigns, all get their assignment; and
 //! what happens when a member does not take part in time.
 
+use std::sync::Arc;
+
 use highwater_base::{ErrorCode, Now};
 
 use crate::answer::{JoinAnswer, SyncAnswer};
-use crate::group::{Group, GroupState, JoinDeadline};
+use crate::classic::{Classic, GroupState, JoinDeadline};
 use crate::log_records::{StoredGroup, StoredMember};
 use crate::member::Standing;
+use crate::slot::Slot;
 use crate::turn::{Gate, Turn};
 
 /// When no member of a group has rejoined in time (all are static), how long at least until it is
 /// looked at again.
 const RETRY_MS_MIN: u64 = 100;
 
-impl Group {
+impl Classic {
     /// Starts a rebalance where the state allows it, else looks whether the running one is complete.
     pub(crate) fn rebalance_or_complete(&mut self, turn: &mut Turn<'_>) {
         if self.state == GroupState::PreparingRebalance {
@@ -148,7 +151,7 @@ impl Group {
         let at_ns = turn.now.plus_ms(self.rebalance_timeout_ms());
         self.sync_deadline_ns = Some(at_ns);
         self.wake_by(at_ns);
-        match self.record_with_new_ids() {
+        match self.record_with_new_ids(&turn.record) {
             Some(value) => turn.write(value, Gate::Joins(answers)),
             None => {
                 for (ticket, answer) in answers {
@@ -162,11 +165,11 @@ impl Group {
     /// under a new id. A coordinator that read the old id would fence the member that has got the
     /// new one, which ends the client. `None` if no record that can be read back holds a replaced
     /// id.
-    fn record_with_new_ids(&self) -> Option<Vec<u8>> {
+    fn record_with_new_ids(&self, record: &Slot<Arc<[u8]>>) -> Option<Vec<u8>> {
         if self.instances.is_empty() {
             return None;
         }
-        let survivors = self.record.survivors();
+        let survivors = record.survivors();
         let mut stored = survivors.filter_map(|record| StoredGroup::decode(record).ok());
         let is_replaced = |member: &StoredMember| {
             let id = self.current_id(member);
@@ -175,7 +178,7 @@ impl Group {
         if !stored.any(|stored| stored.members.iter().any(is_replaced)) {
             return None;
         }
-        let mut stored = StoredGroup::decode(self.record.latest()?).ok()?;
+        let mut stored = StoredGroup::decode(record.latest()?).ok()?;
         for member in &mut stored.members {
             let Some(id) = self.current_id(member) else {
                 continue;
@@ -242,10 +245,6 @@ impl Group {
 
     /// Does what is due.
     pub(crate) fn fire(&mut self, turn: &mut Turn<'_>) {
-        if self.consumers.is_some() {
-            self.wake_ns = u64::MAX;
-            return self.step_consumers(turn, |consumers, turn| consumers.fire(turn));
-        }
         self.expire_pending_joins(turn);
         self.expire_sessions(turn);
         let due = self

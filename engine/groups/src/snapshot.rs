@@ -9,6 +9,7 @@
 //! A key with a pending transactional offset is left out: its old value would win over that offset, and
 //! the deletion would take the offset's record. It is written after the marker, and the deletion waits.
 
+use highwater_base::coordinator::Rewrite;
 use highwater_base::mutants::mutant;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -33,8 +34,9 @@ const APPENDED_BYTES_MIN: u64 = 1024 * 1024;
 const APPENDED_PER_LIVE: u64 = 4;
 
 /// How far a snapshot has come: what was written last.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 enum Cursor {
+    #[default]
     Start,
     Record(Arc<str>),
     Consumer(Arc<str>, Arc<[u8]>),
@@ -62,15 +64,13 @@ impl Cursor {
 }
 
 /// A snapshot under way.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Snapshot {
     cursor: Cursor,
-    /// Where its first part landed.
-    pub first_offset: Option<Offset>,
+    pub rewrite: Rewrite,
     bytes: u64,
     /// What had been appended when it began, and is still there until it ends.
     replaces_bytes: u64,
-    pub in_flight: WriteId,
     is_last: bool,
     /// Keys that had a pending offset when a part was made.
     left_out: BTreeSet<RecordKey>,
@@ -113,20 +113,10 @@ impl Partition {
     fn write_part(&mut self, records: Records, cursor: Cursor, is_last: bool, out: &mut Outbox) {
         let bytes = records.bytes() as u64;
         let in_flight = self.append(records, Gate::Snapshot, out);
-        let mut former = self.snapshot.take();
-        let left_out = former
-            .as_mut()
-            .map(|it| std::mem::take(&mut it.left_out))
-            .unwrap_or_default();
-        self.snapshot = Some(Snapshot {
-            cursor,
-            first_offset: former.as_ref().and_then(|s| s.first_offset),
-            bytes: former.as_ref().map_or(0, |s| s.bytes) + bytes,
-            replaces_bytes: former.map_or(0, |s| s.replaces_bytes),
-            in_flight,
-            is_last,
-            left_out,
-        });
+        let snapshot = self.snapshot.get_or_insert_default();
+        (snapshot.cursor, snapshot.is_last) = (cursor, is_last);
+        snapshot.rewrite.in_flight = Some(in_flight);
+        snapshot.bytes += bytes;
     }
 
     /// A part was made without the keys that have pending offsets.
@@ -143,7 +133,7 @@ impl Partition {
         let Some(snapshot) = self
             .snapshot
             .as_mut()
-            .filter(|it| it.first_offset.is_some())
+            .filter(|it| it.rewrite.first_offset.is_some())
         else {
             return;
         };
@@ -184,7 +174,7 @@ impl Partition {
         let Some(snapshot) = &self.snapshot else {
             return false;
         };
-        if snapshot.in_flight != write {
+        if snapshot.rewrite.in_flight != Some(write) {
             return false;
         }
         if !snapshot.is_last && !mutant("G04") {
@@ -202,13 +192,7 @@ impl Partition {
             return false;
         };
         self.live_bytes = snapshot.bytes;
-        let Some(offset) = snapshot.first_offset else {
-            return false;
-        };
-        out.push(Output::TruncateBefore {
-            partition: self.index,
-            offset,
-        });
+        out.push(snapshot.rewrite.finish(self.index));
         true
     }
 

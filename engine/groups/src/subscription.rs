@@ -19,12 +19,12 @@ fn topics<'a>(metadata: &'a [u8], into: &mut BTreeSet<&'a str>) -> Result<(), De
 impl Group {
     /// The topics its members subscribe to; `None` if that is not known, which counts as all.
     pub(crate) fn subscribed_topics(&self) -> Option<BTreeSet<&str>> {
-        if let Some(consumers) = &self.consumers {
+        if let Some(consumers) = self.consumers() {
             return Some(consumers.subscribed_among(self.offsets.keys().map(|it| &**it)));
         }
-        let protocol = self.protocol.as_deref();
+        let protocol = self.classic()?.protocol.as_deref();
         let mut subscribed = BTreeSet::new();
-        for member in self.members.values() {
+        for (_, member) in self.classic_members() {
             topics(member.metadata(protocol?), &mut subscribed).ok()?;
         }
         Some(subscribed)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use highwater_base::ErrorCode;
 
 use crate::answer::{GroupAnswer, LeftMember, SyncAnswer};
-use crate::group::{Group, GroupState};
+use crate::classic::{Classic, GroupState};
 use crate::port::Ticket;
 use crate::request::{LeavingMember, MemberIdentity, SyncRequest};
 use crate::turn::{Gate, Turn, write_error};
@@ -13,7 +13,7 @@ use crate::turn::{Gate, Turn, write_error};
 /// Assignments by member id.
 type Assignments = Vec<(String, Vec<u8>)>;
 
-impl Group {
+impl Classic {
     fn validate_identity(&self, identity: &MemberIdentity) -> Result<(), ErrorCode> {
         self.validate_member(&identity.member, identity.instance.as_deref())?;
         if identity.generation == self.generation {
@@ -190,9 +190,6 @@ impl Group {
 
     /// Whether the member of this identity may commit offsets.
     pub(crate) fn validate_commit(&self, identity: &MemberIdentity) -> Result<(), ErrorCode> {
-        if let Some(consumers) = &self.consumers {
-            return consumers.validate_commit(identity);
-        }
         let is_simple = identity.generation < 0;
         if is_simple && self.state == GroupState::Empty {
             return Ok(());

@@ -17,15 +17,15 @@ pub(crate) struct Timers {
 impl Timers {
     /// Moves the entry of a group to an earlier deadline, if it has one.
     pub(crate) fn arm(&mut self, partition: u32, group: &mut Group) {
-        if group.armed_ns.is_some_and(|armed| armed <= group.wake_ns) {
+        if group.armed_ns.is_some_and(|armed| armed <= group.wake_ns()) {
             return;
         }
         self.disarm(partition, group);
         group.armed_ns = None;
-        if group.wake_ns < u64::MAX {
-            let entry = (group.wake_ns, partition, Arc::clone(&group.id));
+        if group.wake_ns() < u64::MAX {
+            let entry = (group.wake_ns(), partition, Arc::clone(&group.id));
             self.entries.insert(entry);
-            group.armed_ns = Some(group.wake_ns);
+            group.armed_ns = Some(group.wake_ns());
         }
     }
 

@@ -10,8 +10,9 @@ use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Marker, Outcome};
 
 use crate::group::Group;
-use crate::partition::{Partition, Phase, RecordKey, Records};
+use crate::partition::{Partition, RecordKey, Records};
 use crate::{Coordinator, MemberIdentity, StoredOffset, WriteId};
+use highwater_base::coordinator::Phase;
 
 /// A transactional batch.
 #[derive(Debug)]

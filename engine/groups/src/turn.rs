@@ -9,10 +9,11 @@ use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, Now};
 
 use crate::answer::{GroupAnswer, JoinAnswer, SyncAnswer};
+use crate::classic::Replaced;
 use crate::consumer::topics::Topics;
-use crate::group::Replaced;
 use crate::partition::Records;
 use crate::port::{GroupConfig, Ticket};
+use crate::slot::Slot;
 
 /// What a write holds back until it is durable.
 #[derive(Debug)]
@@ -80,6 +81,8 @@ pub(crate) struct Turn<'a> {
     pub config: &'a GroupConfig,
     /// The size up to which joins may grow the members of a group now.
     pub group_bytes_max: usize,
+    /// The group's record of the classic protocol.
+    pub record: Slot<Arc<[u8]>>,
     pub topics: &'a Topics,
     pub ids: &'a mut Prng,
     pub counters: &'a mut GroupCounters,

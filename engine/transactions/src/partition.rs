@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use highwater_base::coordinator::{Ticket, WriteId};
+use highwater_base::coordinator::{Loss, Phase, Rewrite, Ticket, WriteId, Writes};
 use highwater_base::record_batch::{BatchHeader, HEADER_BYTES};
 use highwater_base::{ErrorCode, Now, Offset};
 use highwater_wire::records::{RecordBatchBuilder, RecordIterator};
@@ -24,28 +24,12 @@ pub(crate) const IDS_PER_STEP: usize = 256;
 /// A write is issued before the turn ends once its ids have so many partitions.
 const WRITE_PARTITIONS_ENOUGH: usize = 2000;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
-    #[default]
-    Loading,
-    Active,
-    /// The log cannot be read, or lacks records that may have decided a transaction.
-    Unavailable,
-}
-
 /// One batch, and the responses that wait for it.
 #[derive(Debug, Default)]
 pub(crate) struct Write {
     pub ids: BTreeSet<Arc<str>>,
     pub responses: Vec<(Ticket, Response)>,
     partitions: usize,
-}
-
-#[derive(Debug)]
-struct Rewrite {
-    last_id: Option<Arc<str>>,
-    write: WriteId,
-    first_offset: Option<Offset>,
 }
 
 #[derive(Debug, Default)]
@@ -58,15 +42,14 @@ pub(crate) struct Partition {
     pub entries: Ids,
     /// Ids were evicted while no tombstones could be written.
     pub needs_rewrite: bool,
-    /// The end of the last records that are lost.
-    pub lost_upto: Option<Offset>,
-    /// The next write, and those that are issued. Their ids count up from `committed_writes`.
+    pub loss: Loss,
+    /// The next write, and those that are issued.
     next: Write,
-    issued: VecDeque<Write>,
-    committed_writes: u64,
+    issued: Writes<Write>,
     /// Records in the log.
     records: usize,
-    rewrite: Option<Rewrite>,
+    /// With the id that it has written last.
+    rewrite: Option<(Rewrite, Option<Arc<str>>)>,
 }
 
 impl Partition {
@@ -75,14 +58,6 @@ impl Partition {
             index,
             phase,
             ..Partition::default()
-        }
-    }
-
-    pub fn check_active(&self) -> Result<(), ErrorCode> {
-        match self.phase {
-            Phase::Active => Ok(()),
-            Phase::Loading => Err(ErrorCode::CoordinatorLoadInProgress),
-            Phase::Unavailable => Err(ErrorCode::CoordinatorNotAvailable),
         }
     }
 
@@ -101,19 +76,17 @@ impl Partition {
                     entry.loaded_epoch = header.partition_leader_epoch;
                 }
                 Ok((id, None)) => self.entries.remove(id),
-                Err(_) => self.lost_upto = Some(header.next_offset()),
+                Err(_) => self
+                    .loss
+                    .add(Offset(header.base_offset), header.next_offset()),
             }
             self.records += 1;
         }
     }
 
-    fn next_id(&self) -> WriteId {
-        WriteId(self.committed_writes + self.issued.len() as u64)
-    }
-
     /// Has the id's record written, or a tombstone if it has none.
     pub fn write(&mut self, id: &Arc<str>) {
-        let (write, is_new) = (self.next_id(), self.next.ids.insert(Arc::clone(id)));
+        let (write, is_new) = (self.issued.next_id(), self.next.ids.insert(Arc::clone(id)));
         self.next.partitions += usize::from(is_new);
         if let Some(entry) = self.entries.get_mut(id) {
             entry.write = Some(write);
@@ -126,13 +99,9 @@ impl Partition {
     }
 
     pub fn respond_after(&mut self, write: WriteId, ticket: Ticket, response: Response) {
-        let issued = self
-            .issued
-            .get_mut((write.0 - self.committed_writes) as usize);
-        issued
-            .unwrap_or(&mut self.next)
-            .responses
-            .push((ticket, response));
+        let issued = self.issued.pending.iter_mut().rfind(|it| it.0 == write);
+        let write = issued.map_or(&mut self.next, |(_, write)| write);
+        write.responses.push((ticket, response));
     }
 
     /// Issues the next write, unless it is empty.
@@ -145,20 +114,18 @@ impl Partition {
             let value = self.entries.get(id).map(|it| it.record.encode());
             batch.append(now.wall_ms, Some(&encode_key(id)), value.as_deref(), &[]);
         }
+        self.records += self.next.ids.len();
         out.push(Output::Append {
             partition: self.index,
-            write: self.next_id(),
+            write: self.issued.push(std::mem::take(&mut self.next)),
             batch: batch.finish(),
         });
-        self.records += self.next.ids.len();
-        self.issued.push_back(std::mem::take(&mut self.next));
     }
 
     /// The oldest write is committed.
     pub fn commit(&mut self, id: WriteId, offset: Offset) -> Write {
-        assert_eq!(id.0, self.committed_writes, "writes commit in order");
-        self.committed_writes += 1;
-        let write = self.issued.pop_front().expect("it was issued");
+        let (oldest, write) = self.issued.pop_committed(id).expect("it was issued");
+        assert_eq!(oldest, id, "writes commit in order");
         for key in &write.ids {
             if let Some(entry) = self.entries.get_mut(key).filter(|it| it.write == Some(id)) {
                 (entry.write, entry.offset) = (None, offset);
@@ -169,8 +136,8 @@ impl Partition {
 
     /// The requests that wait for writes.
     pub fn into_tickets(self) -> impl Iterator<Item = Ticket> {
-        self.issued
-            .into_iter()
+        let issued = self.issued.pending.into_iter().map(|(_, write)| write);
+        issued
             .chain([self.next])
             .flat_map(|it| it.responses)
             .map(|it| it.0)
@@ -181,11 +148,8 @@ impl Partition {
         self.records = 0;
         self.needs_rewrite = false;
         self.write(&Arc::from(""));
-        self.rewrite = Some(Rewrite {
-            last_id: None,
-            write: self.next_id(),
-            first_offset: None,
-        });
+        let (rewrite, _) = self.rewrite.insert(Default::default());
+        rewrite.in_flight = Some(self.issued.next_id());
     }
 
     /// After a commit: writes the next part of a rewrite, ends it, or begins one that is due.
@@ -200,28 +164,25 @@ impl Partition {
         {
             self.begin_rewrite();
         }
-        let Some(mut rewrite) = self.rewrite.take_if(|it| it.write == committed.0) else {
+        let due = self
+            .rewrite
+            .take_if(|(it, _)| it.commit(committed.0, committed.1));
+        let Some((mut rewrite, mut last_id)) = due else {
             return;
         };
-        let offset = *rewrite.first_offset.get_or_insert(committed.1);
-        let rest = self.entries.after(rewrite.last_id.as_deref());
+        let rest = self.entries.after(last_id.as_deref());
         let ids = Vec::from_iter(rest.take(IDS_PER_STEP).cloned());
         if ids.is_empty() {
-            return out.push(Output::TruncateBefore {
-                partition: self.index,
-                offset,
-            });
+            return out.push(rewrite.finish(self.index));
         }
         for id in ids {
             self.write(&id);
-            rewrite.last_id = Some(id);
+            last_id = Some(id);
             if self.is_write_full() {
                 break;
             }
         }
-        self.rewrite = Some(Rewrite {
-            write: self.next_id(),
-            ..rewrite
-        });
+        rewrite.in_flight = Some(self.issued.next_id());
+        self.rewrite = Some((rewrite, last_id));
     }
 }

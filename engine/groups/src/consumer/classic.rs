@@ -11,7 +11,7 @@ use highwater_wire::{DecodeError, Reader};
 use super::ConsumerGroup;
 use super::member::{Member, Profile, Subscription};
 use super::topics::{Partitions, Topics, by_topic};
-use crate::group::Group;
+use crate::classic::Classic;
 use crate::join::member_id;
 use crate::turn::Turn;
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
     StoredMember, SyncAnswer,
 };
 
-pub(super) const PROTOCOL_TYPE: &str = "consumer";
+pub(crate) const PROTOCOL_TYPE: &str = "consumer";
 
 /// Leaves out topics that do not exist.
 fn read_partitions(reader: &mut Reader<'_>, topics: &Topics) -> Result<Partitions, DecodeError> {
@@ -97,7 +97,7 @@ fn encode_assignment(partitions: &Partitions, topics: &Topics) -> Vec<u8> {
 
 impl ConsumerGroup {
     /// `None` unless all members are consumers with standard assignors.
-    pub(super) fn from_classic(turn: &Turn<'_>, classic: &Group) -> Option<ConsumerGroup> {
+    pub(super) fn from_classic(turn: &Turn<'_>, classic: &Classic) -> Option<ConsumerGroup> {
         let mut group = ConsumerGroup::new(turn.now, classic.generation.max(1));
         for (id, old) in &classic.members {
             classic

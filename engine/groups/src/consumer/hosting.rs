@@ -12,6 +12,7 @@ use super::member::Member;
 use super::messages::{ConsumerHeartbeat, ConsumerHeartbeatAnswer, Rejection};
 use super::{ConsumerGroup, records};
 use crate::group::Group;
+use crate::group::Membership;
 use crate::partition::{PendingWrite, RecordKey, Records};
 use crate::turn::{Action, Turn};
 use crate::{
@@ -29,7 +30,9 @@ impl Group {
         turn: &mut Turn<'_>,
         step: impl FnOnce(&mut ConsumerGroup, &mut Turn<'_>) -> R,
     ) -> R {
-        let consumers = self.consumers.as_mut().expect("the group speaks KIP-848");
+        let Membership::Consumer(consumers, wake_ns) = &mut self.membership else {
+            unreachable!("the group speaks KIP-848")
+        };
         let result = step(consumers, turn);
         if !consumers.unsaved.is_empty()
             && !consumers.members.is_empty()
@@ -60,19 +63,28 @@ impl Group {
             }
             turn.actions.push(Action::Write(batch));
         }
-        self.state = if consumers.members.is_empty() {
-            GroupState::Empty
-        } else {
-            GroupState::Stable
-        };
-        (self.generation, self.state_timestamp) = (consumers.epoch, consumers.changed_ms);
-        self.wake_ns = self.wake_ns.min(consumers.wake_ns(turn.now));
+        *wake_ns = consumers.wake_ns(turn.now).min(*wake_ns);
         result
+    }
+
+    /// Does what is due.
+    pub(crate) fn fire(&mut self, turn: &mut Turn<'_>) {
+        match &mut self.membership {
+            Membership::Classic(classic) => classic.fire(turn),
+            Membership::Consumer(_, wake_ns) => {
+                *wake_ns = u64::MAX;
+                self.step_consumers(turn, |consumers, turn| consumers.fire(turn));
+            }
+        }
     }
 
     /// Forgets the consumers, and adds tombstones for their records.
     pub(crate) fn remove_consumers(&mut self, batch: &mut Records) {
-        self.consumers = None;
+        if let Some(last) = self.consumers().map(|it| (it.epoch, it.changed_ms)) {
+            let classic = self.become_classic(None);
+            (classic.generation, classic.state_timestamp) = last;
+            classic.protocol_type = Some(PROTOCOL_TYPE.to_owned());
+        }
         for (key, _) in self
             .consumer_records
             .iter()
@@ -84,7 +96,7 @@ impl Group {
 
     /// Replaces all members. Classic ones that wait for a response join again.
     fn replace_members(&mut self, turn: &mut Turn<'_>, classic: Option<StoredGroup>) {
-        for (id, member) in &self.members {
+        for (id, member) in self.classic_members() {
             member.join.into_iter().for_each(|it| {
                 turn.join(it, JoinAnswer::failed(id, ErrorCode::RebalanceInProgress))
             });
@@ -93,26 +105,24 @@ impl Group {
                 .into_iter()
                 .for_each(|it| turn.sync(it, SyncAnswer::failed(ErrorCode::RebalanceInProgress)));
         }
-        self.become_classic(classic);
-        Vec::from_iter(self.members.keys().cloned())
-            .iter()
-            .for_each(|id| self.renew_session(turn.now, id));
-        if !self.members.is_empty() {
-            self.prepare_rebalance(turn);
+        let classic = self.become_classic(classic);
+        for id in Vec::from_iter(classic.members.keys().cloned()) {
+            classic.renew_session(turn.now, &id);
+        }
+        if !classic.members.is_empty() {
+            classic.prepare_rebalance(turn);
         }
     }
 
     fn adopt(&mut self, turn: &mut Turn<'_>, consumers: ConsumerGroup) {
         self.replace_members(turn, None);
-        (self.consumers, self.protocol_type) =
-            (Some(Box::new(consumers)), Some(PROTOCOL_TYPE.to_owned()));
+        self.membership = Membership::Consumer(Box::new(consumers), u64::MAX);
         self.step_consumers(turn, |_, _| ());
     }
 
     fn convert_to_classic(&mut self, turn: &mut Turn<'_>) {
         let stored = self
-            .consumers
-            .as_ref()
+            .consumers()
             .expect("the group speaks KIP-848")
             .to_classic(turn);
         let mut batch = Records::at(turn.now.wall_ms);
@@ -150,15 +160,15 @@ impl Group {
         turn: &mut Turn<'_>,
         request: &ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatAnswer, Rejection> {
-        if self.consumers.is_some() {
+        let Some(classic) = self.classic() else {
             return self.step_consumers(turn, |it, turn| it.heartbeat(turn, request));
-        }
+        };
         if request.epoch != 0 {
             return Err(ErrorCode::UnknownMemberId.into());
         }
         let why = "the group has classic members that are no consumers or use a custom assignor; \
                    stop them first";
-        let mut consumers = ConsumerGroup::from_classic(turn, self)
+        let mut consumers = ConsumerGroup::from_classic(turn, classic)
             .ok_or(Rejection::new(ErrorCode::GroupIdNotFound, why))?;
         let answer = consumers.heartbeat(turn, request)?;
         self.adopt(turn, consumers);
@@ -166,15 +176,11 @@ impl Group {
     }
 
     pub(crate) fn join_any(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: &JoinRequest) {
-        if self
-            .consumers
-            .as_ref()
-            .is_some_and(|it| it.members.is_empty())
-        {
+        if self.consumers().is_some_and(|it| it.members.is_empty()) {
             self.convert_to_classic(turn);
         }
-        if self.consumers.is_none() {
-            return self.join(turn, ticket, request);
+        if let Some(classic) = self.classic_mut() {
+            return classic.join(turn, ticket, request);
         }
         let answer = self.step_consumers(turn, |it, turn| it.classic_join(turn, request));
         turn.actions.push(Action::AnswerCommitted(
@@ -186,8 +192,8 @@ impl Group {
     }
 
     pub(crate) fn sync_any(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: SyncRequest) {
-        if self.consumers.is_none() {
-            return self.sync(turn, ticket, request);
+        if let Some(classic) = self.classic_mut() {
+            return classic.sync(turn, ticket, request);
         }
         let answer = self.step_consumers(turn, |it, turn| it.classic_sync(turn, &request.identity));
         turn.actions.push(Action::AnswerCommitted(
@@ -202,9 +208,9 @@ impl Group {
         ticket: Ticket,
         identity: &MemberIdentity,
     ) {
-        let code = match self.consumers {
-            None => self.heartbeat(turn, identity),
-            Some(_) => self
+        let code = match self.classic_mut() {
+            Some(classic) => classic.heartbeat(turn, identity),
+            None => self
                 .step_consumers(turn, |it, turn| it.classic_heartbeat(turn, identity))
                 .err()
                 .unwrap_or(ErrorCode::None),
@@ -218,8 +224,8 @@ impl Group {
         ticket: Ticket,
         members: Vec<LeavingMember>,
     ) {
-        if self.consumers.is_none() {
-            return self.leave(turn, ticket, members);
+        if let Some(classic) = self.classic_mut() {
+            return classic.leave(turn, ticket, members);
         }
         let members = self.step_consumers(turn, |it, turn| {
             members

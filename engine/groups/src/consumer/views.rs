@@ -76,7 +76,7 @@ impl Coordinator {
             .groups
             .get(id)
             .filter(|it| !it.is_unknown())
-            .map(|it| &it.consumers)
+            .map(|it| it.consumers())
         {
             Some(Some(group)) => group,
             Some(None) => {

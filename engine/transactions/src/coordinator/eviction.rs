@@ -7,8 +7,9 @@ use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now, Timestamp};
 
 use super::{Coordinator, Totals};
-use crate::partition::{IDS_PER_STEP, Phase};
+use crate::partition::IDS_PER_STEP;
 use crate::request::Action;
+use highwater_base::coordinator::Phase;
 
 /// Between two sweeps: normally, while other cores may need room, and while ids are left to remove.
 const SWEEP_MS: u64 = 10_000;

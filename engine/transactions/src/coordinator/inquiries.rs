@@ -43,7 +43,7 @@ impl Coordinator {
             .partitions
             .get(&index)
             .ok_or(ErrorCode::NotCoordinator)?;
-        partition.check_active()?;
+        partition.phase.check_active()?;
         let known = partition.entries.of_producer(inquiry.producer.id);
         let is_covered = known.is_some_and(|(_, entry)| covers(&entry.record, inquiry));
         if is_covered && !inquiry.is_suspect {

@@ -10,8 +10,9 @@ use highwater_base::{ErrorCode, Now, Offset};
 use super::{Coordinator, Order};
 use crate::Output;
 use crate::ids::Entry;
-use crate::partition::{IDS_PER_STEP, Partition, Phase};
+use crate::partition::{IDS_PER_STEP, Partition};
 use crate::request::Response;
+use highwater_base::coordinator::Phase;
 
 impl Coordinator {
     pub fn begin_loading(&mut self, index: u32) {
@@ -38,7 +39,7 @@ impl Coordinator {
 
     /// Records that end at `to` cannot be read.
     pub fn lose(&mut self, index: u32, to: Offset) {
-        self.partition_mut(index).lost_upto = Some(to);
+        self.partition_mut(index).loss.add(to, to);
     }
 
     /// With lost records the partition serves nothing and aborts nothing: they may have decided a commit.
@@ -54,7 +55,7 @@ impl Coordinator {
         let partition = self.partition_mut(index);
         (partition.leader_epoch, partition.phase) = (leader_epoch, Phase::Unavailable);
         partition.unclean_epoch = unclean_epoch;
-        if partition.lost_upto.is_none() || mutant("T21") {
+        if partition.loss.end().is_none() || mutant("T21") {
             self.activate(now, index, out);
         }
     }
@@ -63,7 +64,7 @@ impl Coordinator {
     fn retire_stale_ids(&mut self, now: Now, index: u32, out: &mut Vec<Output>) {
         let partition = &self.partitions[&index];
         let is_stale = |entry: &Entry| {
-            Some(entry.offset) < partition.lost_upto
+            Some(entry.offset) < partition.loss.end()
                 || Some(entry.loaded_epoch) < partition.unclean_epoch
         };
         let stale = partition
@@ -121,7 +122,7 @@ impl Coordinator {
     pub fn corrupt_partitions(&self) -> impl Iterator<Item = u32> {
         self.partitions
             .values()
-            .filter(|it| it.lost_upto.is_some())
+            .filter(|it| it.loss.end().is_some())
             .map(|it| it.index)
     }
 
@@ -151,24 +152,23 @@ impl Coordinator {
             .partitions
             .get_mut(&index)
             .ok_or(ErrorCode::NotCoordinator)?;
-        match (partition.phase, partition.lost_upto) {
-            (Phase::Loading, _) => return Err(ErrorCode::CoordinatorLoadInProgress),
+        match (partition.phase, partition.loss.end()) {
+            (phase @ (Phase::Absent | Phase::Loading), _) => return phase.check_active(),
             (_, None) => return Err(ErrorCode::PolicyViolation),
             (Phase::Active, Some(_)) => {}
             (Phase::Unavailable, Some(_)) => self.activate(now, index, out),
         }
+        self.partition_mut(index).loss.is_accepted = true;
         self.rewrite(index);
         Ok(())
     }
 
     /// The log durably starts at `start`.
     pub fn start_moved(&mut self, index: u32, start: Offset) {
-        if let Some(partition) = self
-            .partitions
-            .get_mut(&index)
-            .filter(|it| it.phase == Phase::Active)
+        if let Some(partition) = self.partitions.get_mut(&index)
+            && partition.loss.is_over(start)
         {
-            partition.lost_upto.take_if(|upto| *upto <= start);
+            partition.loss = Default::default();
         }
     }
 }

@@ -171,7 +171,10 @@ impl Coordinator {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
         let partition = self.partitions.get(&self.index_of(id));
-        partition.ok_or(ErrorCode::NotCoordinator)?.check_active()
+        partition
+            .ok_or(ErrorCode::NotCoordinator)?
+            .phase
+            .check_active()
     }
 
     fn apply(&mut self, now: Now, id: &Arc<str>, action: &Action) -> Result<Applied, ErrorCode> {
@@ -251,7 +254,7 @@ impl Coordinator {
     fn list(&self, now: Now, filter: &Filter) -> Result<Response, ErrorCode> {
         self.partitions
             .values()
-            .try_for_each(Partition::check_active)?;
+            .try_for_each(|it| it.phase.check_active())?;
         let entries = self
             .partitions
             .values()
