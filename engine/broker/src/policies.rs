@@ -1,8 +1,12 @@
 //! The features that a request consults on its way. Each owns its state, and borrows `Core`.
 
-use crate::compaction::Compaction;
-use crate::security::throttle::Quotas;
-use crate::transactions::guards::Guards;
+pub mod compaction;
+pub mod guards;
+pub mod quotas;
+
+use crate::policies::compaction::Compaction;
+use crate::policies::guards::Guards;
+use crate::policies::quotas::Quotas;
 
 /// The policies of one core.
 pub struct Policies {

@@ -1,20 +1,18 @@
 //! The shard: one core's share of the broker, a state machine that the reactor steps.
 //!
-//! It has four layers, and each calls only those below it:
-//!
-//! 1. `service` routes inputs and effects; `handlers` has one file per API.
-//! 2. The owners: [`Metadata`], [`Replicas`], [`Routing`] and [`Member`]. They borrow a [`Context`].
-//! 3. The parts that hold requests: [`Produces`], [`Fetches`], [`Queries`] and the coordinators.
-//! 4. [`Core`]: the store, the image, the connections and the replicator.
-//!
+//! This is the top layer: `service` routes inputs and effects, and `handlers` has one file per API.
 //! Shards share nothing and exchange messages (`message`).
 
-pub mod context;
-pub mod core;
+mod admission;
+pub mod boot;
+mod handlers;
 mod inspection;
+mod invariants;
+mod ops;
+mod service;
 pub mod shared_limits;
-pub mod shutdown;
 mod simulation;
+mod unpacking;
 
 use std::collections::VecDeque;
 
@@ -25,38 +23,37 @@ use highwater_port::Outbox;
 use highwater_replication::Replicator;
 use highwater_store::{Store, StoreEvent};
 
-use self::context::Context;
-use self::core::Core;
-use self::shutdown::Stop;
-use crate::cluster::Member;
-use crate::compaction::Compaction;
-use crate::connections::Connections;
-use crate::coordinators::Coordinators;
-use crate::counters::CounterReport;
-use crate::fetch::table::Fetches;
-use crate::identity::NodeIdentity;
-use crate::log_map::LogMap;
-use crate::message::{CoreCounters, Message};
-use crate::metadata::Metadata;
-use crate::metadata::controller::NodeMetadata;
-use crate::meters::Meters;
-use crate::offline::partitions::OfflinePartitions;
-use crate::ops::relay::Inbox;
-use crate::partition_table::PartitionTable;
+use crate::base::cluster_view::ClusterView;
+use crate::base::connections::Connections;
+use crate::base::identity::NodeIdentity;
+use crate::base::log_map::LogMap;
+use crate::base::message::{CoreCounters, Message};
+use crate::base::meters::Meters;
+use crate::base::offline::OfflinePartitions;
+use crate::base::partition_table::PartitionTable;
+use crate::base::shutdown::Stop;
+use crate::base::slab::Slab;
+use crate::base::unpacking::Unpacking;
+use crate::core::Core;
+use crate::core::audit::AuditState;
+use crate::owners::cluster::Member;
+use crate::owners::counters::CounterReport;
+use crate::owners::logins::{Login, Logins};
+use crate::owners::metadata::Metadata;
+use crate::owners::metadata::controller::NodeMetadata;
+use crate::owners::relay::Inbox;
+use crate::owners::replicas::Replicas;
+use crate::owners::routing::Routing;
+use crate::parts::context::Context;
+use crate::parts::coordinators::Coordinators;
+use crate::parts::fetch::table::Fetches;
+use crate::parts::produce::Produces;
+use crate::parts::query::Queries;
+use crate::parts::steering::Steering;
 use crate::policies::Policies;
-use crate::produce::Produces;
-use crate::query::Queries;
-use crate::replicas::Replicas;
-use crate::routing::Routing;
-use crate::routing::view::ClusterView;
-use crate::security::audit::AuditState;
-use crate::security::login::Login;
-use crate::security::login::Logins;
-use crate::security::throttle::Quotas;
-use crate::slab::Slab;
-use crate::steering::Steering;
-use crate::transactions::guards::Guards;
-use crate::unpacking::line::Unpacking;
+use crate::policies::compaction::Compaction;
+use crate::policies::guards::Guards;
+use crate::policies::quotas::Quotas;
 
 /// One core's share of the broker.
 pub struct Shard {
@@ -73,7 +70,7 @@ pub struct Shard {
     pub(crate) events: Vec<StoreEvent>,
 }
 
-/// The second layer.
+/// The state of the layer `owners`.
 pub(crate) struct Owners {
     pub metadata: Metadata,
     pub replicas: Replicas,

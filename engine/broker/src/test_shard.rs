@@ -14,12 +14,12 @@ use highwater_port::{Command, Outbox, Service, VolumeGauge};
 use highwater_store::{LedgerImage, LogId, MarksLedger, Store, StoreConfig};
 use highwater_wire::records::RecordBatchBuilder;
 
-use crate::identity::NodeIdentity;
-use crate::log_facts::Leadership;
-use crate::message::{Message, Query, QueryPart};
-use crate::partition_table::{Owner, PartitionTable};
-use crate::replicas::Replicas;
-use crate::routing::view::ClusterView;
+use crate::base::cluster_view::ClusterView;
+use crate::base::identity::NodeIdentity;
+use crate::base::log_facts::Leadership;
+use crate::base::message::{Message, Query, QueryPart};
+use crate::base::partition_table::{Owner, PartitionTable};
+use crate::owners::replicas::Replicas;
 use crate::shard::{Shard, ShardParts};
 use crate::testing::{apply, disk};
 

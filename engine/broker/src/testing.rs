@@ -24,12 +24,12 @@ use highwater_wire::produce::{
 };
 use highwater_wire::{ApiKey, Array};
 
-use crate::boot::{metadata_spec, read_metadata};
-use crate::identity::NodeIdentity;
-use crate::message::Message;
-use crate::metadata::Applied;
-use crate::partition_table::Owner;
+use crate::base::identity::NodeIdentity;
+use crate::base::message::Message;
+use crate::base::partition_table::Owner;
+use crate::owners::metadata::Applied;
 use crate::shard::Shard;
+use crate::shard::boot::{metadata_spec, read_metadata};
 use crate::testing::core::TestCore;
 
 const TURNS_MAX: usize = 10_000;

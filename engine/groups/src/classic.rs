@@ -13,12 +13,10 @@ use std::sync::Arc;
 use highwater_base::{ErrorCode, Now, Timestamp};
 
 use crate::answer::{JoinAnswer, JoinedMember};
-use crate::consumer::ConsumerGroup;
-use crate::log_records::{StoredGroup, StoredOffset};
+use crate::log_records::StoredGroup;
 use crate::member::Member;
 use crate::port::Ticket;
 use crate::request::{JoinRequest, Protocol};
-use crate::slot::Slot;
 
 /// Kafka's states. A group that is `Dead` is one that does not exist here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

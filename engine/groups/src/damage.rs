@@ -37,10 +37,8 @@ use std::sync::Arc;
 use highwater_base::coordinator::Loss;
 use highwater_base::{ErrorCode, Now, Offset};
 
-use crate::classic::Classic;
-use crate::classic::GroupState;
+use crate::classic::{Classic, GroupState};
 use crate::coordinator::Coordinator;
-use crate::group::Group;
 use crate::partition::{Partition, RecordKey, Records};
 use crate::port::{Outbox, Output};
 use crate::turn::Gate;

@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_base::ErrorCode;
-use highwater_base::Timestamp;
+use highwater_base::{ErrorCode, Timestamp};
 
-use crate::classic::Classic;
-use crate::classic::GroupState;
+use crate::classic::{Classic, GroupState};
 use crate::consumer::ConsumerGroup;
 use crate::consumer::classic::PROTOCOL_TYPE;
-use crate::log_records::StoredGroup;
-use crate::log_records::StoredOffset;
+use crate::log_records::{StoredGroup, StoredOffset};
 use crate::request::MemberIdentity;
 use crate::slot::Slot;
 

@@ -55,8 +55,9 @@ pub use coordinator::Coordinator;
 pub use damage::DamagedPartition;
 pub use describe::{CommittedEntry, GroupSummary, GroupView, MemberSummary};
 pub use highwater_base::partitioning::partition_of_key as offsets_partition;
-pub use log_records::decode_key as decode_log_key;
-pub use log_records::{Key as LogKey, StoredGroup, StoredMember, StoredOffset};
+pub use log_records::{
+    Key as LogKey, StoredGroup, StoredMember, StoredOffset, decode_key as decode_log_key,
+};
 pub use memory::{GroupLimits, GroupMemory};
 pub use port::{GroupConfig, Outbox, Output, Ticket, WriteId};
 pub use request::{

@@ -15,8 +15,7 @@ use highwater_base::mutants::mutant;
 
 use crate::classic::Classic;
 use crate::coordinator::Coordinator;
-use crate::group::Group;
-use crate::group::Membership;
+use crate::group::{Group, Membership};
 use crate::log_records::StoredOffset;
 use crate::member::Member;
 use crate::request::CommitRequest;

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use highwater_base::Timestamp;
 use highwater_base::coordinator::{Phase, Writes};
 use highwater_base::transaction::{MARKER_BYTES, Marker, ProducerEpoch};
-use highwater_base::{Offset, Timestamp};
 use highwater_wire::records::RecordBatchBuilder;
 
 use crate::damage::Damage;

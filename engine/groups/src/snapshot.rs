@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use highwater_base::{Now, Offset};
+use highwater_base::Now;
 
 use crate::group::Group;
 use crate::log_records::{StoredOffset, group_key, offset_key};
 use crate::partition::{Partition, RecordKey, Records};
-use crate::port::{Outbox, Output, WriteId};
+use crate::port::{Outbox, WriteId};
 use crate::transactional::PendingOffsets;
 use crate::turn::Gate;
 

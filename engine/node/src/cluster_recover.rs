@@ -1,5 +1,5 @@
 //! `highwater cluster recover`: reports what a stopped node has, and makes it the only node of its cluster.
-//! `highwater_broker::cluster::recovery` has the mechanism.
+//! `highwater_broker::boot::recovery` has the mechanism.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use clap::Args;
 use highwater_base::disk::BootDisk;
 use highwater_base::{DiskId, Epoch, NodeId};
+use highwater_broker::boot::recovery::{Survivor, make_only_voter, marked_end};
 use highwater_broker::cluster::copying::COPY_PATH;
-use highwater_broker::cluster::recovery::{Survivor, make_only_voter, marked_end};
 use highwater_gossip::discovery::Voter;
 use highwater_reactor::{OsBootDisk, lock_data_dir};
 use highwater_security::acl::{Acl, AclFilter};

@@ -4,12 +4,12 @@
 //! that depends on a change leaves before that write is committed. After a failed write the partition is
 //! loaded again. The log stays short because all records are written again from time to time.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use highwater_base::coordinator::{Loss, Phase, Rewrite, Ticket, WriteId, Writes};
 use highwater_base::record_batch::{BatchHeader, HEADER_BYTES};
-use highwater_base::{ErrorCode, Now, Offset};
+use highwater_base::{Now, Offset};
 use highwater_wire::records::{RecordBatchBuilder, RecordIterator};
 
 use crate::Output;

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod mutants;
+pub mod structure;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -59,7 +59,7 @@ impl Shard {
     /// The partitions that have a replica on this core.
     #[must_use]
     pub fn replicated_logs(&self) -> Vec<(Partition, LogId)> {
-        crate::replicas::local_logs(self.core.image.topics_by_name(), &self.core.table)
+        crate::owners::replicas::local_logs(self.core.image.topics_by_name(), &self.core.table)
     }
 
     /// On core 0: the start of the metadata log.

@@ -5,9 +5,9 @@ use highwater_port::Outbox;
 use highwater_replication::Channel;
 
 use super::Shard;
-use crate::coordinator::Input;
-use crate::message::Message;
-use crate::transactions::Notice;
+use crate::base::message::Message;
+use crate::parts::coordinators::transactions::Notice;
+use crate::parts::host::Input;
 
 impl Shard {
     /// Epochs run out, and `__transaction_state` is rewritten, after so many steps.

@@ -6,21 +6,20 @@ use std::sync::Arc;
 use highwater_base::disk::{DiskOperation, DiskRequest, DiskToken, FileId};
 use highwater_base::{CoreId, Now};
 use highwater_meta::controller::ControllerConfig;
-use highwater_meta::internal_topics;
-use highwater_meta::{Controller, Image};
+use highwater_meta::{Controller, Image, internal_topics};
 use highwater_port::{Command, ConnectionId, Input, MemoryHost, SendPiece, Service};
 use highwater_sim_disk::SimDisk;
 use highwater_store::{LedgerImage, LogId, MarksLedger, Quorum, Store, StoreConfig};
 
-use crate::boot::metadata_spec;
-use crate::identity::NodeIdentity;
-use crate::message::Message;
-use crate::metadata::controller::NodeMetadata;
-use crate::metadata::log::MetadataLog;
-use crate::metadata::snapshots::METADATA_RECORDS_MAX;
-use crate::partition_table::PartitionTable;
-use crate::quarantine::{DeleteRetention, Removals};
-use crate::replicas::{Replicas, lead, partition_spec};
+use crate::base::identity::NodeIdentity;
+use crate::base::message::Message;
+use crate::base::partition_table::PartitionTable;
+use crate::base::quarantine::{DeleteRetention, Removals};
+use crate::owners::metadata::controller::NodeMetadata;
+use crate::owners::metadata::log::MetadataLog;
+use crate::owners::metadata::snapshots::METADATA_RECORDS_MAX;
+use crate::owners::replicas::{Replicas, lead, partition_spec};
+use crate::shard::boot::metadata_spec;
 use crate::shard::{Shard, ShardParts};
 
 /// Files of other cores have ids from here on; this disk does not know them.

@@ -11,13 +11,12 @@ use super::classic::PROTOCOL_TYPE;
 use super::member::Member;
 use super::messages::{ConsumerHeartbeat, ConsumerHeartbeatAnswer, Rejection};
 use super::{ConsumerGroup, records};
-use crate::group::Group;
-use crate::group::Membership;
+use crate::group::{Group, Membership};
 use crate::partition::{PendingWrite, RecordKey, Records};
 use crate::turn::{Action, Turn};
 use crate::{
-    Coordinator, GroupAnswer, GroupState, JoinAnswer, JoinRequest, LeavingMember, MemberIdentity,
-    Outbox, StoredGroup, SyncAnswer, SyncRequest, Ticket,
+    Coordinator, GroupAnswer, JoinAnswer, JoinRequest, LeavingMember, MemberIdentity, Outbox,
+    StoredGroup, SyncAnswer, SyncRequest, Ticket,
 };
 
 /// After a failed write, a group's timers do not cause another one for so long.

@@ -3,7 +3,7 @@
 
 use highwater_base::prng::Prng;
 use highwater_base::{DiskId, Epoch};
-use highwater_broker::cluster::recovery::{Survivor, make_only_voter};
+use highwater_broker::boot::recovery::{Survivor, make_only_voter};
 use highwater_meta::METADATA_TOPIC;
 use highwater_sim_disk::SimDisk;
 use highwater_sim_disk::fate::Fate;

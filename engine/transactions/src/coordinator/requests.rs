@@ -16,7 +16,6 @@ use highwater_base::{ErrorCode, Now};
 use super::{Coordinator, Order};
 use crate::Output;
 use crate::guard::Stamp;
-use crate::partition::Partition;
 use crate::record::Record;
 use crate::request::{Action, Filter, Grant, Request, Response};
 use crate::rules::{Applied, Rules, WAIT};

@@ -1,0 +1,29 @@
+//! The lowest layer: tables, and the types that messages and connections carry. It does not know `Core`.
+
+pub mod apis;
+pub mod batch_check;
+pub mod caller;
+pub mod client_state;
+pub mod cluster_view;
+pub mod connection;
+pub mod connections;
+pub mod fetch;
+pub mod identity;
+pub mod log_facts;
+pub mod log_map;
+pub mod memory_budget;
+pub mod message;
+pub mod meters;
+pub mod offline;
+pub mod partition_table;
+pub mod per_core;
+pub mod quarantine;
+pub mod reads;
+pub mod recompression;
+pub mod rejections;
+pub mod request;
+pub mod request_order;
+pub mod shutdown;
+pub mod slab;
+pub mod timestamp_lookup;
+pub mod unpacking;

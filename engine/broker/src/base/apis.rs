@@ -1,0 +1,274 @@
+//! The Kafka APIs, one row each. `net/wire/schema` has their messages and versions.
+
+use highwater_base::ErrorCode;
+use highwater_membership::version;
+use highwater_security::acl::{Operation, ResourceType};
+use highwater_wire::{ApiKey, EncodeError};
+
+use crate::base::request_order::State;
+
+/// Passes the table to a macro. A row has the API's function in `handlers`, and the fields of [`Api`].
+/// Only `handlers` resolves the function, so that lower layers can use the rest.
+#[rustfmt::skip]
+macro_rules! with_apis {
+    ($user:ident) => { $user! {
+        AddOffsetsToTxn: add_offsets_to_txn::handle {
+            reads [Topics, Transactions] changes [Transactions]
+            needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS
+        }
+        AddPartitionsToTxn: add_partitions_to_txn::handle {
+            reads [Topics, Transactions] changes [Transactions] needs [Write TransactionalId, Write Topic]
+            since TRANSACTIONS
+        }
+        AlterClientQuotas: client_quotas::handle_alter {
+            reads [Topics] changes [Topics] needs [AlterConfigs Cluster]
+        }
+        AlterConfigs: alter_configs::handle {
+            reads [Topics] changes [Topics]
+            needs [AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster]
+        }
+        AlterPartitionReassignments: partition_reassignments::handle_alter {
+            reads [Topics] changes [Topics] needs [Alter Cluster]
+            denied InHandler alter_partition_reassignments::AlterPartitionReassignmentsResponse
+        }
+        AlterReplicaLogDirs: alter_replica_log_dirs::handle {
+            reads [Topics] changes [] needs [Alter Cluster]
+        }
+        AlterUserScramCredentials: scram_credentials::handle_alter {
+            reads [Topics] changes [Topics] needs [Alter Cluster]
+        }
+        ApiVersions: api_versions::handle {
+            reads [] changes [] needs []
+        }
+        ConsumerGroupDescribe: consumer_group_describe::handle {
+            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since TRANSACTIONS
+        }
+        ConsumerGroupHeartbeat: consumer_group_heartbeat::handle {
+            reads [] changes [] needs [Read Group, Describe Topic] since TRANSACTIONS
+        }
+        CreateAcls: acls::handle_create {
+            reads [Topics] changes [Topics] needs [Alter Cluster]
+        }
+        CreatePartitions: create_partitions::handle {
+            reads [Topics] changes [Topics] needs [Alter Topic]
+        }
+        CreateTopics: create_topics::handle {
+            reads [Topics] changes [Topics] needs [Create Topic]
+        }
+        DeleteAcls: acls::handle_delete {
+            reads [Topics] changes [Topics] needs [Alter Cluster]
+        }
+        DeleteGroups: delete_groups::handle {
+            reads [Topics, Groups] changes [Groups] needs [Delete Group]
+        }
+        DeleteRecords: delete_records::handle {
+            reads [Topics, Records] changes [Records] needs [Delete Topic]
+        }
+        DeleteTopics: delete_topics::handle {
+            reads [Topics] changes [Topics] needs [Delete Topic] or [Delete Cluster]
+        }
+        DescribeAcls: acls::handle_describe {
+            reads [Topics] changes [] needs [Describe Cluster]
+            denied AtAdmission describe_acls::DescribeAclsResponse
+        }
+        DescribeClientQuotas: client_quotas::handle_describe {
+            reads [Topics] changes [] needs [DescribeConfigs Cluster]
+            denied AtAdmission describe_client_quotas::DescribeClientQuotasResponse
+        }
+        DescribeCluster: describe_cluster::handle {
+            reads [Topics] changes [] needs []
+        }
+        DescribeConfigs: describe_configs::handle {
+            reads [Topics] changes []
+            needs [DescribeConfigs Topic, DescribeConfigs Group, DescribeConfigs Cluster]
+        }
+        DescribeGroups: describe_groups::handle {
+            reads [Topics, Groups] changes [] needs [Describe Group]
+        }
+        DescribeLogDirs: describe_log_dirs::handle {
+            reads [Topics, Records] changes [] needs [Describe Cluster]
+            denied AtAdmission describe_log_dirs::DescribeLogDirsResponse
+        }
+        DescribeProducers: describe_producers::handle {
+            reads [Topics, Records] changes [] needs [Read Topic] since TRANSACTIONS
+        }
+        DescribeQuorum: describe_quorum::handle {
+            reads [Topics] changes [] needs [Describe Cluster]
+            denied AtAdmission describe_quorum::DescribeQuorumResponse
+        }
+        DescribeTopicPartitions: describe_topic_partitions::handle {
+            reads [Topics] changes [] needs [Describe Topic]
+        }
+        DescribeTransactions: describe_transactions::handle {
+            reads [Topics, Transactions] changes [] needs [Describe TransactionalId] since TRANSACTIONS
+        }
+        DescribeUserScramCredentials: scram_credentials::handle_describe {
+            reads [Topics] changes [] needs [Describe Cluster]
+            denied AtAdmission describe_user_scram_credentials::DescribeUserScramCredentialsResponse
+        }
+        ElectLeaders: elect_leaders::handle {
+            reads [Topics] changes [Topics] needs [Alter Cluster]
+        }
+        EndTxn: end_txn::handle {
+            reads [Topics, Records, Groups, Transactions] changes [Transactions]
+            needs [Write TransactionalId] since TRANSACTIONS
+        }
+        Fetch: fetch::handle {
+            reads [Topics, Records] changes [] needs [Read Topic]
+        }
+        FindCoordinator: find_coordinator::handle {
+            reads [Topics] changes [Topics] needs [Describe Group, Describe TransactionalId]
+        }
+        Heartbeat: heartbeat::handle {
+            reads [] changes [] needs [Read Group]
+        }
+        IncrementalAlterConfigs: alter_configs::handle_incremental {
+            reads [Topics] changes [Topics]
+            needs [AlterConfigs Topic, AlterConfigs Group, AlterConfigs Cluster]
+        }
+        InitProducerId: init_producer_id::handle {
+            reads [Topics, Transactions] changes [Transactions]
+            needs [Write TransactionalId, IdempotentWrite Cluster]
+        }
+        JoinGroup: join_group::handle {
+            reads [] changes [] needs [Read Group]
+        }
+        LeaveGroup: leave_group::handle {
+            reads [] changes [Groups] needs [Read Group]
+        }
+        ListConfigResources: list_config_resources::handle {
+            reads [Topics] changes [] needs [DescribeConfigs Cluster]
+            denied AtAdmission list_config_resources::ListConfigResourcesResponse
+        }
+        ListGroups: list_groups::handle {
+            reads [Topics, Groups] changes [] needs [Describe Group] or [Describe Cluster]
+        }
+        ListOffsets: list_offsets::handle {
+            reads [Topics, Records] changes [] needs [Describe Topic]
+        }
+        ListPartitionReassignments: partition_reassignments::handle_list {
+            reads [Topics] changes [] needs [Describe Cluster]
+            denied AtAdmission list_partition_reassignments::ListPartitionReassignmentsResponse
+        }
+        ListTransactions: list_transactions::handle {
+            reads [Topics, Transactions] changes [] needs [Describe TransactionalId] since TRANSACTIONS
+        }
+        Metadata: metadata::handle {
+            reads [Topics] changes [Topics] needs [Describe Topic]
+        }
+        OffsetCommit: offset_commit::handle {
+            reads [Topics] changes [Groups] needs [Read Group, Read Topic]
+        }
+        OffsetDelete: offset_delete::handle {
+            reads [Topics, Groups] changes [Groups] needs [Delete Group, Read Topic]
+        }
+        OffsetFetch: offset_fetch::handle {
+            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic]
+        }
+        OffsetForLeaderEpoch: offset_for_leader_epoch::handle {
+            reads [Topics, Records] changes [] needs [Describe Topic] or [ClusterAction Cluster]
+        }
+        Produce: produce::handle {
+            reads [Topics] changes [Records] needs [Write TransactionalId, Write Topic]
+        }
+        SaslAuthenticate: sasl::handle_authenticate {
+            reads [] changes [] needs []
+        }
+        SaslHandshake: sasl::handle_handshake {
+            reads [] changes [] needs []
+        }
+        SyncGroup: sync_group::handle {
+            reads [] changes [] needs [Read Group]
+        }
+        TxnOffsetCommit: txn_offset_commit::handle {
+            reads [Topics, Transactions] changes [Groups]
+            needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS
+        }
+        UnregisterBroker: unregister_broker::handle {
+            reads [Topics] changes [Topics] needs [Alter Cluster]
+            denied InHandler unregister_broker::UnregisterBrokerResponse
+        }
+        UpdateFeatures: update_features::handle {
+            reads [Topics] changes [Topics] needs [Alter Cluster]
+            denied InHandler update_features::UpdateFeaturesResponse
+        }
+        WriteTxnMarkers: write_txn_markers::handle {
+            reads [Topics, Records] changes [Records] needs [Alter Cluster] or [ClusterAction Cluster]
+            since TRANSACTIONS
+        }
+    } };
+}
+pub(crate) use with_apis;
+
+/// The rules for the requests of one API.
+pub(crate) struct Api {
+    /// A request waits while an earlier one of its connection changes any of this.
+    pub reads: &'static [State],
+    /// The state in which a request's change is visible by the time of its response.
+    pub changes: Option<State>,
+    /// The rights, as in Kafka. A type of resource that is not listed needs the operation that is listed
+    /// for the cluster. Without one, it is out of reach.
+    pub needs: &'static [(ResourceType, Operation)],
+    /// An operation on the cluster that Kafka accepts in place of `needs`.
+    pub or_on_cluster: Option<Operation>,
+    /// The first cluster version that offers the API, unless all do.
+    pub since: Option<u16>,
+    /// `None` if the response has no error code for a whole request. The handler then denies each entry.
+    pub denial: Option<Denial>,
+}
+
+/// The response to a request that lacks its right on the cluster.
+#[derive(Clone, Copy)]
+pub(crate) struct Denial {
+    pub check: Check,
+    pub encode: fn(i16, &mut Vec<u8>) -> Result<(), EncodeError>,
+}
+
+/// Where the right on the cluster is checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Check {
+    AtAdmission,
+    /// The handler calls `is_change_denied`, because the audit log needs the decoded request.
+    InHandler,
+}
+
+macro_rules! optional {
+    () => {
+        None
+    };
+    ($value:expr) => {
+        Some($value)
+    };
+}
+
+macro_rules! define_rules {
+    ($($key:ident: $_handler:path {
+        reads [$($read:ident),*] changes [$($changed:ident)?] needs [$($operation:ident $resource:ident),*]
+        $(or [$alternative:ident Cluster])? $(since $version:ident)?
+        $(denied $check:ident $module:ident::$response:ident)?
+    })*) => {
+        impl Api {
+            /// The row of an API.
+            #[inline]
+            pub fn of(key: ApiKey) -> &'static Api {
+                match key {
+                    $(ApiKey::$key => const { &Api {
+                        reads: &[$(State::$read),*],
+                        changes: optional!($(State::$changed)?),
+                        needs: &[$((ResourceType::$resource, Operation::$operation)),*],
+                        or_on_cluster: optional!($(Operation::$alternative)?),
+                        since: optional!($(version::$version)?),
+                        denial: optional!($(Denial {
+                            check: Check::$check,
+                            encode: |version, bytes| highwater_wire::$module::$response {
+                                error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+                                ..Default::default()
+                            }.encode(version, bytes),
+                        })?),
+                    } },)*
+                }
+            }
+        }
+    };
+}
+with_apis!(define_rules);

@@ -1,0 +1,125 @@
+//! What every shard knows of its node, and how clients see it: as one broker, or a broker a core.
+
+use std::sync::Arc;
+
+use highwater_base::{ClusterId, CoreId};
+use highwater_meta::config::listeners::PLAINTEXT;
+use highwater_meta::config::{Advertise, NodeConfig};
+use highwater_port::VolumeGauge;
+use highwater_security::Secret;
+use highwater_security::audit::AuditLog;
+use highwater_security::principal_rules::PrincipalRules;
+use highwater_security::sasl::Mechanism;
+use highwater_security::token::TokenVerifier;
+use highwater_security::users::User;
+
+/// What every shard of a node knows of the node.
+#[derive(Clone, Debug)]
+pub struct NodeIdentity {
+    pub cluster_id: ClusterId,
+    pub config: Arc<NodeConfig>,
+    /// Host and port that clients get.
+    pub advertised: (String, u16),
+    pub cores: usize,
+    /// Size of the volume that the data directory is on.
+    pub volume: VolumeGauge,
+    pub security: Arc<NodeSecurity>,
+    /// How much state of clients all cores hold.
+    pub client_state: crate::base::client_state::Totals,
+}
+
+/// A broker as clients see it: the node, or in direct mode one of its cores.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdvertisedBroker {
+    pub id: i32,
+    pub host: String,
+    pub port: u16,
+    pub rack: Option<String>,
+}
+
+impl NodeIdentity {
+    fn direct_cores(&self) -> usize {
+        self.cores.min(self.config.direct_cores_max).max(1)
+    }
+
+    /// The brokers that clients see.
+    #[must_use]
+    pub fn brokers(&self) -> Vec<AdvertisedBroker> {
+        let (host, port) = &self.advertised;
+        match self.config.advertise {
+            Advertise::Node => vec![AdvertisedBroker {
+                id: self.config.node_id,
+                host: host.clone(),
+                port: *port,
+                rack: None,
+            }],
+            Advertise::Core => (0..self.direct_cores())
+                .map(|core| AdvertisedBroker {
+                    id: self.broker_of(CoreId(core as u16)),
+                    host: host.clone(),
+                    port: port.saturating_add(1 + core as u16),
+                    rack: None,
+                })
+                .collect(),
+        }
+    }
+
+    /// The broker id that leads the partitions of a core.
+    #[must_use]
+    pub fn broker_of(&self, core: CoreId) -> i32 {
+        match self.config.advertise {
+            Advertise::Node => self.config.node_id,
+            Advertise::Core => {
+                let shown = usize::from(core.0) % self.direct_cores();
+                self.config.node_id * 1000 + shown as i32
+            }
+        }
+    }
+
+    /// The broker that clients send administrative requests to; any takes them.
+    #[must_use]
+    pub fn controller_id(&self) -> i32 {
+        self.broker_of(CoreId(0))
+    }
+}
+
+/// One listener for clients.
+#[derive(Clone, Debug)]
+pub struct Listener {
+    pub name: String,
+    /// Empty without SASL.
+    pub mechanisms: Vec<Mechanism>,
+    /// `None` for the first listener, whose address is the node's.
+    pub advertised: Option<(String, u16)>,
+}
+
+/// What a node has loaded at its start. The default is one open listener.
+#[derive(Clone, Debug)]
+pub struct NodeSecurity {
+    /// In the order of `ConnectionInfo::listener`.
+    pub listeners: Vec<Listener>,
+    /// Nonces derive from it.
+    pub secret: Secret,
+    pub principal_rules: PrincipalRules,
+    pub tokens: Arc<TokenVerifier>,
+    pub first_user: Option<User>,
+    pub audit: Option<Arc<dyn AuditLog>>,
+}
+
+impl Default for NodeSecurity {
+    fn default() -> NodeSecurity {
+        let listener = Listener {
+            name: PLAINTEXT.into(),
+            mechanisms: Vec::new(),
+            advertised: None,
+        };
+        NodeSecurity {
+            listeners: vec![listener],
+            secret: Secret::default(),
+            principal_rules: PrincipalRules::default(),
+            tokens: Arc::default(),
+            first_user: None,
+            audit: None,
+        }
+    }
+}

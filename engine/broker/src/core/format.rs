@@ -1,0 +1,74 @@
+//! When the data directory gets the format that earlier releases reject: before its first compacted topic,
+//! transaction, group of KIP-848, user, ACL or quota. They would serve aborted records, drop the records of
+//! such groups, and ignore the ACLs.
+
+use highwater_base::CoreId;
+use highwater_base::disk::DiskError;
+use highwater_meta::image::Image;
+use highwater_meta::internal_topics;
+use highwater_meta::record::MetadataRecord;
+use highwater_port::Outbox;
+use highwater_security::authorizer::MODE_KEY;
+
+use crate::base::message::Message;
+use crate::core::Core;
+
+/// Whether a record of the metadata needs the format.
+pub fn is_needed_by(record: &MetadataRecord, image: &Image) -> bool {
+    matches!(record, MetadataRecord::GroupConfig { .. })
+        || record.is_of_security()
+        || matches!(record, MetadataRecord::BrokerConfig { config, .. }
+            if config.iter().any(|it| it.0 == MODE_KEY))
+        || matches!(record, MetadataRecord::Topic { name, .. } if is_newer_topic(name))
+        || may_compact(record, image)
+}
+
+/// The same for all of the metadata.
+pub fn is_needed_in(image: &Image) -> bool {
+    image.topics_by_name().any(|it| is_newer_topic(&it.name))
+        || image.group_settings.groups().len() > 0
+        || image.defaults().compacts
+        || image.security.records().next().is_some()
+        || image.topics_by_name().any(|topic| topic.config.compacts)
+}
+
+/// Whether a topic is that of a coordinator which earlier releases lack.
+pub fn is_newer_topic(name: &str) -> bool {
+    internal_topics::named(name).is_some_and(|it| it.since.is_some())
+}
+
+/// Whether a record may make a topic compacted.
+fn may_compact(record: &MetadataRecord, image: &Image) -> bool {
+    let config = if let MetadataRecord::Topic { name, config, .. } = record {
+        (!highwater_meta::image::is_internal(name)).then_some(config)
+    } else if let MetadataRecord::TopicConfig { topic_id, config } = record {
+        let topic = image.topic(highwater_base::TopicId(*topic_id));
+        topic
+            .is_none_or(|it| !highwater_meta::image::is_internal(&it.name))
+            .then_some(config)
+    } else if let MetadataRecord::BrokerConfig { config, .. } = record {
+        Some(config)
+    } else {
+        None
+    };
+    let mut values = config.into_iter().flatten().map(|(_, value)| value);
+    values.any(|value| {
+        value
+            .split(|it: char| !it.is_alphanumeric())
+            .any(|word| word == "compact")
+    })
+}
+
+/// Only core 0 writes the superblock. Every core gets [`Message::FormatRaised`].
+pub fn request(out: &mut Outbox<Message>) {
+    out.mail(CoreId(0), Message::RaiseFormat);
+}
+
+/// On core 0: the write has ended.
+pub fn announce(core: &Core, result: Result<(), DiskError>, out: &mut Outbox<Message>) {
+    if let Err(error) = result {
+        tracing::error!(%error, "cannot update the superblock; retrying");
+    }
+    (0..core.cores as u16)
+        .for_each(|to| out.mail(CoreId(to), Message::FormatRaised(result.is_ok())));
+}

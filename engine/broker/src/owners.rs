@@ -1,0 +1,13 @@
+//! The features that react to metadata, peers and timers. Each owns its state, and borrows a `Context`.
+
+pub mod balancing;
+pub mod cluster;
+pub mod counters;
+pub mod logins;
+pub mod metadata;
+pub mod offline;
+pub mod relay;
+pub mod replicas;
+pub mod routing;
+pub mod scrubbing;
+pub mod transactions;

@@ -1,0 +1,290 @@
+//! One walk over all partitions, in slices. It collects the layout for a plan, and handles what needs none.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::task::Poll;
+
+use highwater_balancer::{Disk, INTERNAL_REPLICAS, Layout, Move, NodeState};
+use highwater_base::NodeId;
+use highwater_base::mutants::mutant;
+use highwater_consensus::{Assignment, Partition};
+use highwater_membership::Record;
+use highwater_meta::image::is_internal;
+use highwater_meta::{Image, MetadataRecord};
+
+use super::loads::KnownLoad;
+use super::moves::{ids, reassignment};
+use crate::core::Core;
+
+const SLICE_PARTITIONS: usize = 128;
+const BLOCKERS_MAX: usize = 1_000;
+
+/// The numbers count partitions.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// No node has changed since.
+    pub is_current: bool,
+    pub moving: usize,
+    /// With a move that was cancelled because its destination is full.
+    pub overflowing: usize,
+    /// Led by another replica than the preferred one, which is in sync.
+    pub misled: usize,
+    /// The same, but the preferred one is on a node in `Survey::held`.
+    pub held: usize,
+    /// With a replica on a node that is being replaced.
+    pub lost_replicas: usize,
+    /// Those of them that cannot elect a leader without that node.
+    pub blockers: Vec<(String, i32)>,
+    /// Waiting for the replacement of a replica.
+    pub short: usize,
+    /// The removed nodes that they wait for.
+    pub vacancies: BTreeSet<NodeId>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// It gets the partitions only if `plans`.
+    pub layout: Layout,
+    pub plans: bool,
+    /// Whether replicas are taken off the nodes that are being replaced.
+    pub vacates: bool,
+    /// Whether leadership goes back to the preferred replicas.
+    pub transfers: bool,
+    /// The nodes that it does not go back to yet.
+    pub held: BTreeSet<NodeId>,
+    /// Whether absent nodes have been waited for long enough.
+    pub gives_up: bool,
+    pub next: Option<Partition>,
+    pub findings: Findings,
+    pub refills: VecDeque<Move>,
+}
+
+/// Adds a partition to a layout.
+pub(super) fn describe(
+    image: &Image,
+    partition: Partition,
+    assignment: &Assignment,
+    loads: &BTreeMap<Partition, KnownLoad>,
+    layout: &mut Layout,
+) {
+    let topic = name_of(image, partition);
+    let load = loads.get(&partition).copied().unwrap_or_default();
+    let grows = is_internal(topic)
+        && !assignment.is_pinned
+        && layout.active_nodes().count() >= INTERNAL_REPLICAS;
+    let described = highwater_balancer::Partition {
+        index: partition.1.0,
+        replicas: ids(&assignment.target.nodes),
+        factor: assignment
+            .target
+            .factor()
+            .max(if grows { INTERNAL_REPLICAS } else { 1 }),
+        core_slot: image.cluster.core_slot(partition).unwrap_or_default(),
+        bytes: load.bytes,
+        peak_bytes: load.peak.bytes(),
+        traffic: load.traffic.unwrap_or(0),
+        is_pinned: assignment.is_pinned,
+    };
+    layout.push(topic, described);
+}
+
+fn name_of(image: &Image, partition: Partition) -> &str {
+    image.topic(partition.0).map_or("", |it| &it.name)
+}
+
+impl Survey {
+    /// Looks at the next slice, and forgets the loads of deleted partitions in it.
+    pub fn step(
+        &mut self,
+        core: &Core,
+        loads: &mut BTreeMap<Partition, KnownLoad>,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Poll<()> {
+        let (image, first) = (&core.image, self.next.unwrap_or_default());
+        let mut partitions = image.cluster.partitions_from(first);
+        for (partition, assignment) in partitions.by_ref().take(SLICE_PARTITIONS) {
+            self.findings.moving += usize::from(!assignment.former.is_empty());
+            if assignment
+                .replicas()
+                .any(|it| self.is(it, NodeState::Replacing))
+            {
+                self.vacate(image, partition, assignment, records);
+            } else if !assignment.target.restores.is_empty() {
+                self.refill(image, partition, assignment);
+            } else if assignment.is_automatic {
+                self.cancel_if_stuck(partition, assignment, records);
+            } else {
+                self.restore_leader(core, partition, assignment, records);
+            }
+            if self.plans {
+                describe(image, partition, assignment, loads, &mut self.layout);
+            }
+        }
+        self.next = partitions.next().map(|it| it.0);
+        let slice = (
+            Bound::Included(first),
+            self.next.map_or(Bound::Unbounded, Bound::Excluded),
+        );
+        let deleted = loads.extract_if(slice, |it, _| image.topic(it.0).is_none());
+        deleted.take(8 * SLICE_PARTITIONS).for_each(drop);
+        self.next.map_or(Poll::Ready(()), |_| Poll::Pending)
+    }
+
+    fn is(&self, node: NodeId, state: NodeState) -> bool {
+        self.layout.state_of(node.0) == Some(state)
+    }
+
+    /// Takes a lost replica out of its partition, and notes that it is to be refilled.
+    fn vacate(
+        &mut self,
+        image: &Image,
+        partition: Partition,
+        known: &Assignment,
+        records: &mut Vec<MetadataRecord>,
+    ) {
+        self.findings.lost_replicas += 1;
+        let survives = |node: &NodeId| !self.is(*node, NodeState::Replacing);
+        let [nodes, voters] = [&known.target.nodes, known.quorum.voters()]
+            .map(|it| Vec::from_iter(it.iter().copied().filter(survives)));
+        let has_leader = known
+            .leader
+            .is_some_and(|it| voters.contains(&it.node) && image.cluster.is_current(it));
+        if !has_leader && voters.len() < known.quorum.election_size() && !mutant("B59") {
+            if self.findings.blockers.len() < BLOCKERS_MAX {
+                self.findings
+                    .blockers
+                    .push((name_of(image, partition).to_owned(), partition.1.0));
+            }
+        } else if self.vacates && nodes != known.target.nodes {
+            let restores = if known.target.factor() > known.target.nodes.len() {
+                &known.target.restores
+            } else {
+                &known.target.nodes
+            };
+            let nodes = if nodes.is_empty() { voters } else { nodes };
+            records.extend(reassignment(partition, known, nodes, restores));
+        }
+    }
+
+    /// Gives a lost replica to the node that has replaced its own, or after a while to any other.
+    fn refill(&mut self, image: &Image, partition: Partition, known: &Assignment) {
+        let (target, mut nodes) = (&known.target, known.target.nodes.clone());
+        self.findings.short += 1;
+        for (at, lost) in target
+            .restores
+            .iter()
+            .enumerate()
+            .filter(|it| !target.nodes.contains(it.1))
+        {
+            let state = self.layout.state_of(lost.0);
+            self.findings
+                .vacancies
+                .extend(state.is_none().then_some(lost));
+            let successor = match state {
+                Some(NodeState::Active | NodeState::Maintenance) => Some(*lost),
+                _ => self.substitute(&nodes).filter(|_| self.gives_up),
+            };
+            if let Some(node) =
+                successor.filter(|it| nodes.len() < target.factor() && !nodes.contains(it))
+            {
+                nodes.insert(at.min(nodes.len()), node);
+            }
+        }
+        if nodes != target.nodes {
+            let topic = name_of(image, partition).to_owned();
+            self.refills.push_back(Move {
+                topic,
+                partition: partition.1.0,
+                from: ids(&target.nodes),
+                to: ids(&nodes),
+                bytes: 0,
+            });
+        }
+    }
+
+    /// An active node with free space, in a rack that has few of these replicas. Equal ones take turns.
+    fn substitute(&self, replicas: &[NodeId]) -> Option<NodeId> {
+        let holders = self
+            .layout
+            .nodes
+            .iter()
+            .filter(|it| replicas.contains(&NodeId(it.id)));
+        let free = Vec::from_iter(
+            self.layout
+                .active_nodes()
+                .filter(|it| !replicas.contains(&NodeId(it.id))),
+        );
+        let in_turn = free
+            .iter()
+            .cycle()
+            .skip(self.refills.len().checked_rem(free.len())?)
+            .take(free.len());
+        let best = in_turn.min_by_key(|it| {
+            let rack_mates = holders
+                .clone()
+                .filter(|holder| it.rack.is_some() && holder.rack == it.rack)
+                .count();
+            (it.spare_bytes() == 0, rack_mates)
+        });
+        best.map(|it| NodeId(it.id))
+    }
+
+    /// A move to a node that stays down or unhealthy would never end. A move to a full disk would also harm
+    /// the other replicas there, so it ends at once, unless it raises the replication factor.
+    fn cancel_if_stuck(
+        &mut self,
+        partition: Partition,
+        known: &Assignment,
+        records: &mut Vec<MetadataRecord>,
+    ) {
+        let is_stuck = |it| {
+            known.is_arriving(it)
+                && (self.is(it, NodeState::Down) || self.is(it, NodeState::Unhealthy))
+        };
+        let is_full = |it: NodeId| {
+            known.is_arriving(it) && self.layout.disk_of(it.0).is_some_and(Disk::is_full)
+        };
+        let overflows = known.target.nodes.len() == known.former.len()
+            && known.replicas().any(is_full)
+            && !mutant("B73");
+        if (overflows || self.gives_up && known.replicas().any(is_stuck))
+            && known.former.iter().all(|it| known.has_replica(*it))
+        {
+            self.findings.overflowing += usize::from(overflows);
+            records.extend(reassignment(partition, known, known.former.clone(), &[]));
+        }
+    }
+
+    fn restore_leader(
+        &mut self,
+        core: &Core,
+        partition: Partition,
+        known: &Assignment,
+        records: &mut Vec<MetadataRecord>,
+    ) {
+        let Some(preferred) = known.target.nodes.first().copied() else {
+            return;
+        };
+        if !known.is_pinned
+            && known.leader.is_some_and(|it| it.node != preferred)
+            && known.quorum.voters().first() == Some(&preferred)
+            && self.is(preferred, NodeState::Active)
+            && core
+                .cluster
+                .as_ref()
+                .is_some_and(|it| it.is_in_sync(preferred, partition, known))
+        {
+            if self.held.contains(&preferred) {
+                self.findings.held += 1;
+                return;
+            }
+            self.findings.misled += 1;
+            let transfer = Record::TransferLeadership {
+                partition,
+                epoch: known.epoch,
+            };
+            records.extend(self.transfers.then(|| (&transfer).into()));
+        }
+    }
+}

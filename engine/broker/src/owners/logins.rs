@@ -1,0 +1,512 @@
+//! How a connection gets its principal: anonymously, from its certificate, or by SASL.
+//!
+//! ```text
+//! Idle ──SaslHandshake──> Chosen ──SaslAuthenticate──> Scram or Verifying ──> Idle, with a principal
+//!                                                                        └──> Failed ──delay──> closed
+//! ```
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{CoreId, ErrorCode, Now};
+use highwater_port::{
+    CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo, Outbox, Principal,
+};
+use highwater_security::audit::{Entry, Event};
+use highwater_security::authorizer::Subject;
+use highwater_security::sasl::{Mechanism, decode_bearer, decode_plain};
+use highwater_security::scram::{Server, WRONG_PASSWORD};
+use highwater_security::token::NO_KEYS;
+use highwater_security::{ANONYMOUS, Nonces, Secret};
+use highwater_wire::sasl_authenticate::SaslAuthenticateResponse;
+use highwater_wire::sasl_handshake::SaslHandshakeResponse;
+use highwater_wire::{ApiKey, Array};
+
+use crate::base::caller::{Exchange, Verified};
+use crate::base::identity::NodeSecurity;
+use crate::base::message::Message;
+use crate::base::request::{Admission, Request};
+use crate::core::Core;
+
+/// Slows the guessing of passwords down.
+const FAILURE_DELAY_MS: u64 = 100;
+/// Passwords and tokens of one core that wait for verification.
+const VERIFYING_MAX: usize = 1024;
+/// The reader limits only the first login of a connection.
+const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// The logins in progress on one core.
+#[derive(Debug)]
+pub struct Logins {
+    pub nonces: Nonces,
+    /// When a connection gets its delayed rejection.
+    timers: BTreeSet<(u64, ConnectionId)>,
+    /// Passwords and tokens that are with other threads.
+    verifying: usize,
+    user_generation: u64,
+    logged_conflict: Option<String>,
+}
+
+impl Logins {
+    pub fn new(node: &NodeSecurity, core: CoreId) -> Logins {
+        Logins {
+            nonces: Nonces::new(node.secret.clone(), core.0),
+            timers: BTreeSet::new(),
+            verifying: 0,
+            user_generation: 0,
+            logged_conflict: None,
+        }
+    }
+
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.timers.first().map(|(at_ns, _)| *at_ns)
+    }
+
+    pub fn with<'a>(&'a mut self, core: &'a mut Core, out: &'a mut Outbox<Message>) -> Login<'a> {
+        let state = self;
+        Login { state, core, out }
+    }
+}
+
+/// [`Logins`], with what it borrows for one call.
+pub struct Login<'a> {
+    state: &'a mut Logins,
+    core: &'a mut Core,
+    out: &'a mut Outbox<Message>,
+}
+
+impl Login<'_> {
+    /// Gives a connection its principal, and has the host count it for that principal's share of the node.
+    pub fn log_in(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
+        let named = (principal != ANONYMOUS).then(|| Principal {
+            name: principal.as_str().into(),
+            is_super: self.core.node.config.super_users.contains(&principal),
+        });
+        self.out.logged_in(id, named);
+        self.set_subject(id, principal, valid_until_ns);
+    }
+
+    fn set_subject(&mut self, id: ConnectionId, principal: String, valid_until_ns: u64) {
+        let connection = self
+            .core
+            .connections
+            .get_mut(id)
+            .expect("the connection is being served");
+        connection.caller.subject = Some(Arc::new(Subject::new(
+            principal,
+            connection.peer,
+            &self.core.node.config.super_users,
+        )));
+        connection.caller.valid_until_ns = valid_until_ns;
+    }
+
+    fn note_login(
+        &self,
+        id: ConnectionId,
+        principal: &str,
+        mechanism: &str,
+        failure: Option<&str>,
+    ) {
+        let mut counts = self.core.audit.counts.borrow_mut();
+        counts.logins += u64::from(failure.is_none());
+        counts.failed_logins += u64::from(failure.is_some());
+        let event = failure.map_or(Event::Login { mechanism }, |reason| Event::LoginFailed {
+            mechanism,
+            reason,
+        });
+        self.core.audit(id, principal, event);
+    }
+
+    /// Nothing more is admitted, though frames may arrive until the socket is closed.
+    fn end_login(&mut self, id: ConnectionId, why: &str) {
+        let caller = self.core.caller(id);
+        (caller.exchange, caller.valid_until_ns, caller.subject) = (Exchange::Closed, 0, None);
+        caller.verdicts.take();
+        self.out.close(id, CloseReason::of(CloseKind::Login, why));
+    }
+
+    /// A client has connected.
+    pub fn greet(&mut self, id: ConnectionId, info: &ConnectionInfo) {
+        self.core.caller(id).listener = self.core.listener_index(info);
+        if self.core.listener_of(id).mechanisms.is_empty() {
+            self.set_subject(id, ANONYMOUS.into(), u64::MAX);
+        }
+    }
+
+    /// On a SASL listener a certificate only admits the connection, as in Kafka.
+    pub fn certify(&mut self, id: ConnectionId, subject: &str) {
+        match self.core.node.security.principal_rules.apply(subject) {
+            _ if !self.core.listener_of(id).mechanisms.is_empty() => {}
+            Some(user) => {
+                self.note_login(id, &format!("User:{user}"), "TLS", None);
+                self.log_in(id, format!("User:{user}"), u64::MAX);
+            }
+            None => {
+                let why = "no rule of tls_principal_rules gives a name for the certificate";
+                self.note_login(id, subject, "TLS", Some(why));
+                self.end_login(id, why);
+            }
+        }
+    }
+
+    /// Decides about a frame of a connection without a valid login. `None` admits it as a request.
+    #[cold]
+    pub fn admit_stranger(
+        &mut self,
+        now: Now,
+        id: ConnectionId,
+        frame: &[u8],
+    ) -> Result<Option<Admission>, CloseReason> {
+        let connection = self
+            .core
+            .connections
+            .get_mut(id)
+            .expect("the connection is being served");
+        if let Exchange::Verifying | Exchange::Failed(..) | Exchange::Closed =
+            connection.caller.exchange
+        {
+            connection.caller.is_deferred = true;
+            return Ok(Some(Admission::NotYet));
+        }
+        if connection.caller.is_raw {
+            let request = Request {
+                connection: id,
+                sequence: connection.open_slot(None),
+                api_key: ApiKey::SaslAuthenticate,
+                version: 0,
+                correlation_id: 0,
+            };
+            self.authenticate(now, request, frame);
+            return Ok(Some(Admission::Begun));
+        }
+        let admitted = [
+            ApiKey::ApiVersions,
+            ApiKey::SaslHandshake,
+            ApiKey::SaslAuthenticate,
+        ];
+        let why = match connection.caller.subject {
+            _ if admitted
+                .iter()
+                .any(|api| frame.starts_with(&(*api as i16).to_be_bytes()))
+                || mutant("A15") =>
+            {
+                return Ok(None);
+            }
+            None => {
+                "a request came before the login; this listener needs SASL in security.protocol"
+            }
+            Some(_) => "the session has expired, and the client has not authenticated again",
+        };
+        Err(CloseReason::of(CloseKind::Login, why))
+    }
+
+    /// Serves SaslHandshake.
+    pub fn choose_mechanism(&mut self, request: &Request, name: &str) {
+        let id = request.connection;
+        let offered = self.core.listener_of(id).mechanisms.clone();
+        let caller = self.core.caller(id);
+        let is_in_order = matches!(caller.exchange, Exchange::Idle)
+            && (caller.subject.is_none() || request.version > 0);
+        let code = match offered
+            .iter()
+            .find(|it| it.name() == name && caller.mechanism.is_none_or(|first| first == **it))
+        {
+            _ if offered.is_empty() || !is_in_order => ErrorCode::IllegalSaslState,
+            None => ErrorCode::UnsupportedSaslMechanism,
+            Some(&it) => {
+                (caller.exchange, caller.mechanism, caller.is_raw) =
+                    (Exchange::Chosen(it), Some(it), request.version == 0);
+                ErrorCode::None
+            }
+        };
+        let names = Vec::from_iter(offered.iter().map(|it| it.name()));
+        let response = SaslHandshakeResponse {
+            error_code: code.code(),
+            mechanisms: Array::from(&names),
+        };
+        self.core.respond(request, self.out, |_, bytes| {
+            response.encode(request.version, bytes)
+        });
+        if code != ErrorCode::None && !offered.is_empty() {
+            self.note_login(
+                id,
+                "",
+                Mechanism::named(name).map_or("", Mechanism::name),
+                Some(code.message()),
+            );
+            self.end_login(id, code.message());
+        }
+    }
+
+    fn reply(&mut self, request: &Request, result: Result<(&str, u64), (ErrorCode, &str)>) {
+        let ((message, lifetime_ms), error) = (result.unwrap_or_default(), result.err());
+        if !self.core.caller(request.connection).is_raw {
+            let response = SaslAuthenticateResponse {
+                error_code: error.map_or(0, |it| it.0.code()),
+                error_message: error.map(|it| it.1),
+                auth_bytes: message.as_bytes(),
+                session_lifetime_ms: lifetime_ms as i64,
+            };
+            self.core.respond(request, self.out, |_, bytes| {
+                response.encode(request.version, bytes)
+            });
+        } else if error.is_none() {
+            self.core.complete_bytes(
+                request,
+                [&(message.len() as u32).to_be_bytes(), message.as_bytes()].concat(),
+                self.out,
+            );
+        }
+    }
+
+    /// Serves SaslAuthenticate.
+    pub fn authenticate(&mut self, now: Now, request: Request, message: &[u8]) {
+        let id = request.connection;
+        if self.core.listener_of(id).mechanisms.is_empty() {
+            return self.reply(
+                &request,
+                Err((ErrorCode::IllegalSaslState, "this listener has no SASL")),
+            );
+        }
+        let mut verified = Verified {
+            request,
+            user: String::new(),
+            result: Err(WRONG_PASSWORD),
+            credential: None,
+            lifetime_ms: None,
+        };
+        match std::mem::replace(&mut self.core.caller(id).exchange, Exchange::Verifying) {
+            Exchange::Idle | Exchange::Verifying | Exchange::Failed(..) | Exchange::Closed => {
+                let why = "SaslAuthenticate must follow SaslHandshake or a challenge";
+                self.reply(&request, Err((ErrorCode::IllegalSaslState, why)));
+                return self.end_login(id, why);
+            }
+            _ if message.len() > MESSAGE_BYTES_MAX => {
+                verified.result = Err("the SASL message exceeds 64 KiB")
+            }
+            Exchange::Chosen(Mechanism::Scram(hash)) => {
+                let random = self.state.nonces.generate();
+                match Server::begin(message, &random, |user| {
+                    self.core.credential_or_decoy(user, Some(hash))
+                }) {
+                    Ok((server, challenge)) => {
+                        self.core.caller(id).exchange = Exchange::Scram(Box::new(server));
+                        return self.reply(&request, Ok((&challenge, 0)));
+                    }
+                    Err(why) => verified.result = Err(why),
+                }
+            }
+            Exchange::Scram(server) => {
+                (verified.result, verified.user, verified.credential) =
+                    (server.finish(message), server.user, Some(server.credential))
+            }
+            // Clients treat a failed login as final, but retry after a lost connection.
+            Exchange::Chosen(_) if self.state.verifying >= VERIFYING_MAX => {
+                return self.end_login(id, "too many logins wait for verification");
+            }
+            Exchange::Chosen(Mechanism::Plain) => match decode_plain(message) {
+                Ok((user, password)) => {
+                    return self.verify_password(Verified { user, ..verified }, password);
+                }
+                Err(why) => verified.result = Err(why),
+            },
+            Exchange::Chosen(Mechanism::OauthBearer) => {
+                return self.verify_token(now, verified, Secret::new(message));
+            }
+        }
+        self.conclude(now, verified);
+    }
+
+    fn verify_password(&mut self, verified: Verified, password: Secret) {
+        let credential = self.core.credential_or_decoy(&verified.user, None);
+        self.state.verifying += 1;
+        self.out.offload(move || {
+            let result = credential
+                .accepts(&password)
+                .then(String::new)
+                .ok_or(WRONG_PASSWORD);
+            Message::Verified(Box::new(Verified {
+                result,
+                credential: Some(credential),
+                ..verified
+            }))
+        });
+    }
+
+    fn verify_token(&mut self, now: Now, mut verified: Verified, message: Secret) {
+        let tokens = Arc::clone(&self.core.node.security.tokens);
+        self.state.verifying += 1;
+        self.out.offload(move || {
+            let found = decode_bearer(message.expose())
+                .and_then(|(id, token)| tokens.verify(&token, id.as_deref(), now.wall_ms));
+            verified.result = found.map(|(user, left_ms)| {
+                (verified.user, verified.lifetime_ms) = (user, Some(left_ms.min(u32::MAX.into())));
+                String::new()
+            });
+            Message::Verified(Box::new(verified))
+        });
+    }
+
+    /// Another thread has checked a password or a token.
+    pub fn verified(&mut self, now: Now, verified: Verified) {
+        self.state.verifying -= 1;
+        if self
+            .core
+            .connections
+            .get(verified.request.connection)
+            .is_some_and(|it| matches!(it.caller.exchange, Exchange::Verifying))
+        {
+            self.conclude(now, verified);
+        }
+    }
+
+    fn conclude(&mut self, now: Now, verified: Verified) {
+        let Verified {
+            request,
+            user,
+            result,
+            credential,
+            lifetime_ms,
+        } = verified;
+        let (id, principal) = (request.connection, format!("User:{user}"));
+        if result == Err(NO_KEYS) {
+            // Clients treat a failed login as final, but retry after a lost connection.
+            return self.end_login(id, NO_KEYS);
+        }
+        if crate::core::freshness::excludes(self.core, &principal) {
+            return self.end_login(id, highwater_ops::access::CUT_OFF);
+        }
+        let is_stale =
+            credential.is_some_and(|it| it != self.core.credential_or_decoy(&user, Some(it.hash)));
+        let caller = self.core.caller(id);
+        let mechanism = caller.mechanism.expect("a handshake has chosen it");
+        let result = result.and_then(|message| match &caller.subject {
+            _ if is_stale && !mutant("A16") => Err("the password changed during the login"),
+            Some(first) if first.principal != principal && !mutant("A17") => {
+                Err("a connection cannot change its principal")
+            }
+            Some(_) | None => Ok(message),
+        });
+        self.note_login(
+            id,
+            if user.is_empty() { "" } else { &principal },
+            mechanism.name(),
+            result.as_ref().err().copied(),
+        );
+        match result {
+            Ok(message) => {
+                let configured = Some(self.core.node.config.connections_max_reauth_ms.into())
+                    .filter(|ms| *ms > 0);
+                let lifetime_ms = lifetime_ms.into_iter().chain(configured).min();
+                self.log_in(
+                    id,
+                    principal,
+                    lifetime_ms.map_or(u64::MAX, |ms| now.plus_ms(ms)),
+                );
+                self.reply(&request, Ok((&message, lifetime_ms.unwrap_or(0))));
+                let caller = self.core.caller(id);
+                (caller.exchange, caller.is_raw) = (Exchange::Idle, false);
+                self.core.resume_deferred(id, self.out);
+            }
+            Err(why) => {
+                // Why a token fails tells nothing about users or passwords.
+                let (caller, told) = (
+                    self.core.caller(id),
+                    if mechanism == Mechanism::OauthBearer {
+                        why
+                    } else {
+                        WRONG_PASSWORD
+                    },
+                );
+                (caller.exchange, caller.valid_until_ns) = (Exchange::Failed(request, told), 0);
+                self.state
+                    .timers
+                    .insert((now.plus_ms(FAILURE_DELAY_MS), id));
+            }
+        }
+    }
+
+    fn send_login_failure(&mut self, id: ConnectionId) {
+        if let Some(&Exchange::Failed(request, why)) =
+            self.core.connections.get(id).map(|it| &it.caller.exchange)
+        {
+            self.reply(&request, Err((ErrorCode::SaslAuthenticationFailed, why)));
+            self.end_login(id, why);
+        }
+    }
+
+    /// Closes a connection if the credential of its login is gone.
+    pub fn close_if_deleted(&mut self, id: ConnectionId) {
+        let caller = self.core.caller(id);
+        let (subject, hash) = match (caller.subject.clone(), caller.mechanism) {
+            (Some(subject), Some(Mechanism::Scram(hash))) => (subject, Some(hash)),
+            (Some(subject), Some(Mechanism::Plain)) => (subject, None),
+            _ => return,
+        };
+        if self
+            .core
+            .image
+            .security
+            .users
+            .find(
+                subject.user(),
+                hash,
+                self.core.node.security.first_user.as_ref(),
+            )
+            .is_none()
+            && !mutant("A18")
+        {
+            self.end_login(id, "its user was deleted");
+        }
+    }
+
+    pub fn tick(&mut self, now: Now) {
+        while let Some(&(at_ns, id)) = self.state.timers.first()
+            && now.reached(at_ns)
+        {
+            self.state.timers.pop_first();
+            self.send_login_failure(id);
+            self.core.resume_deferred(id, self.out);
+        }
+    }
+
+    /// Runs at startup and after each batch of metadata.
+    pub fn follow_metadata(&mut self) {
+        if self.core.id == CoreId(0) && !self.core.is_joining() {
+            let conflict = self.core.image.mode_conflict();
+            if conflict != self.state.logged_conflict
+                && let Some(detail) = conflict.as_deref()
+            {
+                tracing::warn!(detail, "the authorization settings conflict");
+            }
+            self.state.logged_conflict = conflict;
+        }
+        let generation = self.core.image.security.user_generation;
+        if std::mem::replace(&mut self.state.user_generation, generation) != generation {
+            for id in Vec::from_iter(self.core.connections.iter().map(|it| it.0)) {
+                self.close_if_deleted(id);
+            }
+        }
+    }
+}
+
+pub(crate) fn note_failed_handshake(core: &Core, info: &ConnectionInfo, reason: &str) {
+    core.audit.counts.borrow_mut().failed_logins += 1;
+    let listener = match info.class {
+        ConnectionClass::Client => &core.node.security.listeners[core.listener_index(info)].name,
+        ConnectionClass::Peer => "peers",
+    };
+    if let Some(log) = &core.node.security.audit {
+        log.record(&Entry {
+            event: Event::LoginFailed {
+                mechanism: "TLS",
+                reason,
+            },
+            principal: "",
+            address: info.peer.ip(),
+            listener,
+            client: "",
+        });
+    }
+}

@@ -1,0 +1,145 @@
+//! The metadata, by one path on a standalone node and in a cluster.
+//!
+//! ```text
+//!  any core   changes ──Change──▶ controller ──▶ log: append, commit, read back    core 0
+//!                ▲                  │    ▲                  │
+//!                └────ChangeDone────┘    └──── applied ─────┤
+//!  every core                       Metadata::apply_next ◀──┘
+//! ```
+//! A core mails core 0 even when it is core 0, so no change completes inside the call that requests it. In
+//! a cluster, a node that is not the active controller forwards changes to it (`forwarding`).
+
+mod admin;
+pub mod changes;
+pub mod controller;
+mod forwarding;
+pub mod log;
+pub mod objects;
+mod producer_ids;
+pub mod screening;
+mod shared_settings;
+pub mod snapshots;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+
+use highwater_base::{Offset, Timestamp};
+use highwater_meta::image::Effect;
+use highwater_meta::{Image, METADATA_LEADER, MetadataRecord};
+use highwater_store::LogId;
+
+use self::changes::Changes;
+use self::controller::NodeMetadata;
+use crate::base::message::{CommittedBatch, Message};
+use crate::owners::cluster::discovery::follow_nodes;
+use crate::owners::logins::Logins;
+use crate::owners::replicas::throttles::limit_replication;
+use crate::parts::context::Context;
+use crate::parts::host::{Event, MetadataEvent};
+
+/// What one record has changed in the image.
+#[derive(Debug)]
+pub(crate) struct Applied {
+    pub effect: Effect,
+    pub decided_ms: Timestamp,
+    /// The defaults of all topics may have changed.
+    pub changes_settings: bool,
+}
+
+impl Applied {
+    /// Applies the record at `offset`.
+    pub fn of(
+        image: &mut Image,
+        offset: u64,
+        record: &MetadataRecord,
+        decided_ms: Timestamp,
+    ) -> Applied {
+        let settings_version = image.settings_version();
+        Applied {
+            effect: image.apply_at(offset, record),
+            decided_ms,
+            changes_settings: image.settings_version() != settings_version,
+        }
+    }
+}
+
+/// One core's share of the metadata.
+#[derive(Debug)]
+pub(crate) struct Metadata {
+    pub changes: Changes,
+    /// At most one read of the log, because `service` empties it before the next input.
+    unapplied: VecDeque<CommittedBatch>,
+    /// How many records of the first batch are applied.
+    position: usize,
+    /// Only on core 0.
+    pub node: Option<NodeMetadata>,
+}
+
+impl Metadata {
+    pub fn new(node: Option<NodeMetadata>) -> Metadata {
+        Metadata {
+            changes: Changes::default(),
+            unapplied: VecDeque::new(),
+            position: 0,
+            node,
+        }
+    }
+
+    /// Core 0's share, for input that only core 0 gets.
+    pub fn node(&mut self) -> &mut NodeMetadata {
+        self.node.as_mut().expect("core 0 has the metadata log")
+    }
+
+    /// On core 0: the metadata log.
+    pub fn log_id(&self) -> Option<LogId> {
+        self.node.as_ref().map(|node| node.log.id)
+    }
+
+    /// Core 0 has sent a batch.
+    pub fn receive(&mut self, batch: CommittedBatch) {
+        self.unapplied.push_back(batch);
+    }
+
+    /// Whether [`Metadata::apply_next`] has work.
+    #[inline]
+    pub fn has_unapplied(&self) -> bool {
+        !self.unapplied.is_empty() || self.node.as_ref().is_some_and(|it| it.log.has_unread())
+    }
+
+    /// Does one step: reads committed batches, applies one record to the image, or completes a batch.
+    pub fn apply_next(&mut self, cx: &mut Context<'_>, logins: &mut Logins) -> Option<Applied> {
+        let Some(batch) = self.unapplied.front() else {
+            let batches = self.node().log.read(cx);
+            self.unapplied.extend(batches);
+            return None;
+        };
+        let offset = batch.first + self.position as u64;
+        if let Some(record) = batch.records.get(self.position) {
+            self.position += 1;
+            return Some(Applied::of(
+                &mut cx.core.image,
+                offset,
+                record,
+                batch.decided_ms,
+            ));
+        }
+        self.unapplied.pop_front();
+        self.position = 0;
+        let upto = Offset(offset as i64);
+        match &mut self.node {
+            Some(node) => node.applied_by(cx, METADATA_LEADER, upto),
+            None => cx
+                .out
+                .mail(METADATA_LEADER, Message::MetadataApplied { upto }),
+        }
+        limit_replication(cx.core);
+        cx.policies.guards.calls.redirect(cx.core);
+        logins.with(cx.core, cx.out).follow_metadata();
+        cx.policies.quotas.follow_metadata(cx.core, cx.out);
+        cx.notify(Event::Metadata(MetadataEvent::Applied));
+        follow_nodes(cx.core, cx.now);
+        self.changes.publish_settings(cx);
+        None
+    }
+}

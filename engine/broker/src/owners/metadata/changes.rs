@@ -1,0 +1,256 @@
+//! The changes of the metadata that this core has requested, until their outcomes arrive.
+
+use highwater_base::Offset;
+use highwater_base::mutants::mutant;
+use highwater_meta::METADATA_LEADER;
+use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion, SecurityChange};
+use highwater_meta::internal_topics::InternalTopic;
+use highwater_port::Outbox;
+use highwater_security::Nonces;
+
+use super::producer_ids::{ProducerIds, Responder};
+use super::shared_settings::Publication;
+use crate::base::message::Message;
+use crate::base::partition_table::Owner;
+use crate::base::request::{Arrived, HeldRequest, Request};
+use crate::base::slab::{Key, Slab};
+use crate::core::access::Permit;
+use crate::core::freshness::may_check_users;
+use crate::core::{Core, Encoder};
+use crate::owners::balancing::loads::LoadReports;
+use crate::owners::metadata::screening::Screening;
+use crate::parts::context::Context;
+use crate::parts::host::Event;
+
+const FIRST_USER_RETRY_MS: u64 = 1000;
+
+/// What waits for the outcome of a change.
+#[derive(Debug)]
+enum Pending {
+    /// A client's request, and the function that encodes its response.
+    Client(HeldRequest, Encoder<ChangeOutcome>, Screening),
+    /// The same before its change is sent. The controller's response to a query arrives only once this
+    /// node knows all earlier decisions, such as the deletion of the client's user.
+    Unconfirmed(HeldRequest, Encoder<ChangeOutcome>, Screening, Change),
+    FirstUser,
+    ProducerIds,
+    Coordinator(&'static InternalTopic),
+    /// This node's shared settings.
+    Publication,
+    Loads,
+    /// DeleteRecords requests for partitions of this core.
+    Deletions(Vec<Deletion>),
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Changes {
+    pending: Slab<Pending>,
+    producer_ids: ProducerIds,
+    publication: Publication,
+    /// When the creation of the first user may be requested again; 0 before the first attempt.
+    first_user_at_ns: u64,
+    pub(crate) loads: LoadReports,
+}
+
+fn respond(
+    core: &mut Core,
+    held: &HeldRequest,
+    encode: Encoder<ChangeOutcome>,
+    screening: Screening,
+    outcome: &ChangeOutcome,
+    out: &mut Outbox<Message>,
+) {
+    let outcome = &screening.merge(core, held.request.api_key, outcome);
+    core.respond(&held.request, out, |core, bytes| {
+        encode(core, held, outcome, bytes)
+    });
+}
+
+impl Changes {
+    fn send(&mut self, pending: Pending, change: Change, out: &mut Outbox<Message>) {
+        let ticket = self.pending.insert(pending).to_ticket();
+        out.mail(
+            METADATA_LEADER,
+            Message::Change {
+                ticket,
+                change: Box::new(change),
+            },
+        );
+    }
+
+    /// Requests a change for a client. `encode` writes the response from the outcome.
+    pub(crate) fn request(
+        &mut self,
+        core: &mut Core,
+        arrived: &Arrived<'_>,
+        encode: Encoder<ChangeOutcome>,
+        mut change: Change,
+        out: &mut Outbox<Message>,
+    ) {
+        let screening = Screening::of(core.access(&arrived.request), &mut change);
+        let held = arrived.hold();
+        let is_query = matches!(
+            change,
+            Change::DescribeQuorum | Change::DescribeBalancer { .. }
+        );
+        let may_be_outdated = core.cluster.is_some() && may_check_users(core) && !mutant("A57");
+        if !screening.permits_any() {
+            respond(core, &held, encode, screening, &Vec::new(), out);
+        } else if may_be_outdated && !is_query {
+            let pending = Pending::Unconfirmed(held, encode, screening, change);
+            self.send(pending, Change::DescribeQuorum, out);
+        } else {
+            self.send(Pending::Client(held, encode, screening), change, out);
+        }
+    }
+
+    /// Requests a change for the coordinator of a topic.
+    pub fn request_for(
+        &mut self,
+        topic: &'static InternalTopic,
+        change: Change,
+        out: &mut Outbox<Message>,
+    ) {
+        self.send(Pending::Coordinator(topic), change, out);
+    }
+
+    /// Creates a coordinator's topic for a client that may use the coordinator. `encode` gets no results.
+    pub(crate) fn create_internal_topic(
+        &mut self,
+        arrived: &Arrived<'_>,
+        encode: Encoder<ChangeOutcome>,
+        change: Permit<Change>,
+        out: &mut Outbox<Message>,
+    ) {
+        self.send(
+            Pending::Client(arrived.hold(), encode, Screening::default()),
+            change.place(),
+            out,
+        );
+    }
+
+    /// Creates the user of `first_user_file`, if the cluster had never had a user when this node joined.
+    pub(crate) fn create_first_user(&mut self, cx: &mut Context<'_>, nonces: &mut Nonces) {
+        let is_due = cx.core.id == METADATA_LEADER
+            && !cx.core.image.security.users.had_first
+            && cx.now.reached(self.first_user_at_ns);
+        if let Some(user) = &cx.core.node.security.first_user
+            && is_due
+            && !cx.core.is_joining()
+        {
+            let is_first_attempt = std::mem::replace(&mut self.first_user_at_ns, u64::MAX) == 0;
+            if is_first_attempt && !cx.core.image.security.users.is_new() && !mutant("A54") {
+                return tracing::warn!(
+                    "first_user_file is ignored, because the cluster has had users; name one of them in \
+                     super_users"
+                );
+            }
+            let entries = vec![SecurityChange::SetUser {
+                user: user.clone(),
+                is_first: true,
+                random: nonces.generate(),
+            }];
+            self.send(
+                Pending::FirstUser,
+                Change::Security {
+                    entries,
+                    validate_only: false,
+                },
+                cx.out,
+            );
+        }
+    }
+
+    /// Calls `respond` with a producer id, as soon as this core has one.
+    pub(crate) fn request_producer_id(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Permit<Request>,
+        respond: Responder,
+    ) {
+        self.producer_ids.wait(request.place(), respond);
+        self.serve_producer_ids(cx);
+    }
+
+    fn serve_producer_ids(&mut self, cx: &mut Context<'_>) {
+        if self.producer_ids.serve(cx) {
+            self.send(Pending::ProducerIds, Change::ProducerIds, cx.out);
+        }
+    }
+
+    /// Runs after each batch of metadata, so a failed publication is repeated under the next controller.
+    pub(super) fn publish_settings(&mut self, cx: &mut Context<'_>) {
+        if let Some(change) = self.publication.begin(cx) {
+            self.send(Pending::Publication, change, cx.out);
+        }
+    }
+
+    /// In a cluster: reports loads to the controller, if that is due.
+    pub(crate) fn report_loads(&mut self, cx: &mut Context<'_>) {
+        if let Some(change) = self.loads.tick(cx) {
+            self.send(Pending::Loads, change, cx.out);
+        }
+    }
+
+    /// Records this turn's deletions in the metadata, so that every later leader knows them.
+    #[inline]
+    pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
+        if let Some(partitions) = cx.queries.take_deletions() {
+            let pending = Pending::Deletions(partitions.clone());
+            self.send(pending, Change::DeleteRecords { partitions }, cx.out);
+        }
+    }
+
+    /// The outcome of a change has arrived.
+    pub(crate) fn complete(&mut self, cx: &mut Context<'_>, ticket: u64, outcome: &ChangeOutcome) {
+        let pending = self.pending.remove(Key::from_ticket(ticket));
+        match pending.expect("a change waits for its outcome") {
+            Pending::FirstUser => self.first_user_at_ns = cx.now.plus_ms(FIRST_USER_RETRY_MS),
+            Pending::Client(held, encode, screening) => {
+                respond(cx.core, &held, encode, screening, outcome, cx.out)
+            }
+            Pending::Unconfirmed(held, encode, screening, change) => {
+                let reached = outcome.iter().try_for_each(|it| it.clone().map(drop));
+                match reached
+                    .and_then(|()| screening.confirm(cx.core.access(&held.request), &change))
+                {
+                    Ok(()) => self.send(Pending::Client(held, encode, screening), change, cx.out),
+                    Err(error) => {
+                        let outcome = &vec![Err(error); change.entries()];
+                        respond(cx.core, &held, encode, screening, outcome, cx.out);
+                    }
+                }
+            }
+            Pending::Deletions(deletions) => {
+                for (deletion, result) in deletions.iter().zip(outcome) {
+                    let error = result.as_ref().err().map(|error| error.code);
+                    // The requests for a log that is gone have failed already.
+                    if let Some(Owner::Here(log)) =
+                        cx.core.owner_of(deletion.topic_id, deletion.partition)
+                    {
+                        let deleted = (log, Offset(deletion.before));
+                        cx.queries
+                            .deletion_recorded(cx.core, deleted, error, cx.out);
+                    }
+                }
+            }
+            Pending::Coordinator(topic) => cx.notify(Event::Changed(topic, outcome)),
+            Pending::Loads => self.loads.is_in_flight = false,
+            Pending::Publication => {
+                if self.publication.complete(cx, outcome) {
+                    self.publish_settings(cx);
+                }
+            }
+            Pending::ProducerIds => {
+                match outcome.first() {
+                    Some(Ok(Changed::ProducerIds { first, count })) => {
+                        self.producer_ids.refill(*first..first + count);
+                    }
+                    Some(_) | None => self.producer_ids.refill_failed(cx),
+                }
+                self.serve_producer_ids(cx);
+            }
+        }
+    }
+}

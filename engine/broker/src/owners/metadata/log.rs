@@ -1,0 +1,278 @@
+//! The metadata log on core 0: appends records, and reads committed ones back for all cores.
+//!
+//! No record is applied before it is durable on this node. The metadata log on a disk therefore knows every
+//! partition on that disk.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_base::disk::DiskError;
+use highwater_base::mutants::mutant;
+use highwater_base::{BatchHeader, CoreId, Now, Offset, TopicId};
+use highwater_meta::record::{MetadataRecord, decode_batch, encode_batch};
+use highwater_store::{AppendError, LogId, Lookup};
+
+use crate::base::message::{CommittedBatch, Message};
+use crate::base::reads::PendingRead;
+use crate::base::shutdown::Stop;
+use crate::parts::context::Context;
+
+/// The delay before a read or an append is retried.
+pub(super) const RETRY_MS: u64 = 20;
+/// After this many records the reader pauses, so that a failover of many partitions stalls no core.
+const RECORDS_PER_TURN: usize = 1024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reader {
+    Idle,
+    /// More may be committed.
+    Due,
+    Reading,
+    RetryAt(u64),
+    /// This process applies nothing more: it copies the log, restarts or exits.
+    Halted,
+}
+
+/// Partitions on this disk whose records the metadata log may have lost in an unclean stop.
+#[derive(Debug, Default)]
+pub struct Unlisted {
+    /// By topic, the lowest such partition.
+    pub lowest: BTreeMap<TopicId, u32>,
+    /// The end of the metadata log at startup.
+    pub log_end: Offset,
+}
+
+impl Unlisted {
+    /// Whether a record creates one of them.
+    fn is_created_by(&self, record: &MetadataRecord) -> bool {
+        let (MetadataRecord::Topic {
+            topic_id,
+            partitions: total,
+            ..
+        }
+        | MetadataRecord::Partitions { topic_id, total }) = record
+        else {
+            return false;
+        };
+        let lowest = self.lowest.get(&TopicId(*topic_id));
+        lowest.is_some_and(|lowest| lowest < total)
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct MetadataLog {
+    pub(super) id: LogId,
+    /// By core, the offset up to which it has applied the log.
+    applied: Vec<Offset>,
+    reader: Reader,
+    read_in_turn: usize,
+    pub(crate) unlisted: Unlisted,
+}
+
+impl MetadataLog {
+    /// A log that startup has applied up to `applied` on all cores.
+    #[must_use]
+    pub fn new(id: LogId, applied: Offset, cores: usize) -> MetadataLog {
+        MetadataLog {
+            id,
+            applied: vec![applied; cores],
+            reader: Reader::Due,
+            read_in_turn: 0,
+            unlisted: Unlisted::default(),
+        }
+    }
+
+    /// Applies nothing from now on.
+    pub(crate) fn halt(&mut self) {
+        self.reader = Reader::Halted;
+    }
+
+    /// The offset up to which core 0 has applied the log.
+    pub(super) fn applied_here(&self) -> Offset {
+        self.applied[0]
+    }
+
+    pub(super) fn applied_by(&mut self, cx: &mut Context<'_>, core: CoreId, upto: Offset) {
+        let applied = &mut self.applied[usize::from(core.0)];
+        // A core may report an earlier batch after the log was reset to a snapshot.
+        *applied = upto.max(*applied);
+        cx.core.metadata_applied = self
+            .applied
+            .iter()
+            .copied()
+            .min()
+            .expect("a node has a core");
+    }
+
+    /// Appends one batch and returns its end. This node must lead the log.
+    pub(super) fn append(
+        &self,
+        cx: &mut Context<'_>,
+        records: &[MetadataRecord],
+    ) -> Result<Offset, AppendError> {
+        let batch = encode_batch(records, cx.now.wall_ms);
+        Ok(cx.core.append(cx.now, self.id, &batch)?.next_offset)
+    }
+
+    /// This node has won an election. If a hole reaches past the committed end, it cannot send its log, and
+    /// no peer can repair it before a commit. Yet its log wins every further election. So it restarts,
+    /// which makes it abstain and copy the log, provided that the other voters are a majority.
+    pub(crate) fn restart_if_stuck(&self, cx: &mut Context<'_>) {
+        let committed = cx.core.store.committed_end(self.id);
+        let is_stuck = cx
+            .core
+            .store
+            .holes(self.id)
+            .iter()
+            .any(|it| it.to > committed.0);
+        let is_dispensable = cx
+            .core
+            .control()
+            .is_some_and(|it| it.voters().nodes().len() > 2);
+        if is_stuck && is_dispensable && cx.core.stop == Stop::Serving {
+            tracing::error!(
+                "the end of the metadata log is corrupt; this node restarts to copy the log"
+            );
+            cx.out.start_again();
+        }
+    }
+
+    /// More of the log is committed or durable.
+    pub(crate) fn advanced(&mut self) {
+        if let Reader::Idle | Reader::RetryAt(_) = self.reader {
+            self.reader = Reader::Due;
+        }
+    }
+
+    pub(super) fn deadline_ns(&self) -> Option<u64> {
+        let Reader::RetryAt(at_ns) = self.reader else {
+            return None;
+        };
+        Some(at_ns)
+    }
+
+    pub(super) fn tick(&mut self, now: Now) {
+        if self.deadline_ns().is_some_and(|at_ns| now.reached(at_ns)) {
+            self.advanced();
+        }
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.read_in_turn = 0;
+    }
+
+    #[inline]
+    pub(super) fn has_unread(&self) -> bool {
+        self.reader == Reader::Due
+    }
+
+    /// Returns the next committed batches if they are in memory. Core 0 must have applied the earlier ones.
+    pub(super) fn read(&mut self, cx: &mut Context<'_>) -> Vec<CommittedBatch> {
+        assert_eq!(self.reader, Reader::Due);
+        if self.read_in_turn >= RECORDS_PER_TURN {
+            self.reader = Reader::RetryAt(cx.now.monotonic_ns + 1);
+            return Vec::new();
+        }
+        let start = cx.core.store.log_start(self.id);
+        if start > self.applied_here() {
+            // The log begins with a snapshot, which only an empty image can load.
+            if cx.core.image.version() > 0 {
+                tracing::warn!(
+                    "the local metadata log ends before the controller's log start offset; restarting \
+                     to load a snapshot"
+                );
+                return self.restart(cx, Vec::new());
+            }
+            self.applied.fill(start);
+            cx.core.metadata_applied = start;
+        }
+        let key = cx.core.reads.insert(PendingRead::Metadata);
+        let (store, from) = (&mut cx.core.store, self.applied_here());
+        let lookup = store.read_batches(self.id, from, key.to_ticket(), cx.out.disk());
+        if !matches!(lookup, Lookup::Pending) {
+            cx.core.reads.remove(key);
+        }
+        self.reader = match lookup {
+            Lookup::Ready(slice) => return self.read_done(cx, Ok(slice.bytes())),
+            Lookup::Pending => Reader::Reading,
+            Lookup::Busy => Reader::RetryAt(cx.now.plus_ms(RETRY_MS)),
+            Lookup::Empty => Reader::Idle,
+        };
+        Vec::new()
+    }
+
+    /// Decodes the batches that come next, and sends them to the other cores.
+    pub(crate) fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: Result<&[u8], DiskError>,
+    ) -> Vec<CommittedBatch> {
+        let mut bytes = bytes.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read the metadata log; retrying");
+            &[]
+        });
+        let end = match mutant("B16") {
+            true => cx.core.store.log_end(self.id),
+            false => cx.core.store.committed_durable_end(self.id),
+        };
+        let (mut batches, mut next) = (Vec::new(), self.applied_here());
+        // A read skips a hole, and nothing after a hole can be applied until it is repaired.
+        self.reader = Reader::RetryAt(cx.now.plus_ms(RETRY_MS));
+        while let Ok(header) = BatchHeader::parse(bytes)
+            && let Some((batch, rest)) = bytes.split_at_checked(header.total_bytes())
+        {
+            bytes = rest;
+            if header.base_offset != next.0 || header.next_offset() > end {
+                continue;
+            }
+            let records = match decode_batch(&header, batch) {
+                Ok(records) => Arc::new(records),
+                Err(error) => {
+                    cx.out.fatal(format!(
+                        "highwater: {error}; was it written by a newer version? Update this node"
+                    ));
+                    self.halt();
+                    break;
+                }
+            };
+            let enables = |record| crate::core::format::is_needed_by(record, &cx.core.image);
+            if !cx.core.is_format_raised && records.iter().any(enables) && !mutant("K09") {
+                // Earlier releases must reject this directory first.
+                cx.core.store.raise_format();
+                self.reader = Reader::RetryAt(cx.now.plus_ms(1));
+                break;
+            }
+            // Only a startup can recover a partition. The next process finds these records on disk.
+            let creates_stored = records.iter().any(|it| self.unlisted.is_created_by(it));
+            if next >= self.unlisted.log_end && creates_stored && !mutant("B51") {
+                tracing::warn!(
+                    "the local metadata log had lost the record of a partition that is on this disk; \
+                     restarting to recover the partition"
+                );
+                return self.restart(cx, batches);
+            }
+            let batch = CommittedBatch {
+                first: next.0 as u64,
+                records,
+                decided_ms: cx.now.wall_ms,
+            };
+            for core in (1..cx.core.cores as u16).map(CoreId) {
+                cx.out.mail(core, Message::Metadata(batch.clone()));
+            }
+            self.read_in_turn += batch.records.len();
+            batches.push(batch);
+            (next, self.reader) = (header.next_offset(), Reader::Due);
+            if self.read_in_turn >= RECORDS_PER_TURN {
+                break;
+            }
+        }
+        batches
+    }
+
+    fn restart(&mut self, cx: &mut Context<'_>, last: Vec<CommittedBatch>) -> Vec<CommittedBatch> {
+        self.halt();
+        cx.out.start_again();
+        last
+    }
+}

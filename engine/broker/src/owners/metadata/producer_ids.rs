@@ -1,0 +1,46 @@
+//! A core's supply of producer ids. It gets blocks from the controller, so no id is ever used twice.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use crate::base::request::Request;
+use crate::parts::context::Context;
+
+/// Responds to a request with an id, or with `None` if the controller has not granted a block.
+pub type Responder = fn(&mut Context<'_>, &Request, Option<i64>);
+
+/// The unused ids, and the requests that wait for more.
+#[derive(Debug, Default)]
+pub struct ProducerIds {
+    unused: Range<i64>,
+    is_refilling: bool,
+    waiters: VecDeque<(Request, Responder)>,
+}
+
+impl ProducerIds {
+    pub fn wait(&mut self, request: Request, respond: Responder) {
+        self.waiters.push_back((request, respond));
+    }
+
+    /// Serves waiters while there are ids. Returns whether the caller has to request a block.
+    pub fn serve(&mut self, cx: &mut Context<'_>) -> bool {
+        while !self.unused.is_empty()
+            && let Some((request, respond)) = self.waiters.pop_front()
+        {
+            respond(cx, &request, self.unused.next());
+        }
+        !self.waiters.is_empty() && !std::mem::replace(&mut self.is_refilling, true)
+    }
+
+    pub fn refill(&mut self, block: Range<i64>) {
+        assert!(self.is_refilling && self.unused.is_empty());
+        (self.unused, self.is_refilling) = (block, false);
+    }
+
+    pub fn refill_failed(&mut self, cx: &mut Context<'_>) {
+        self.is_refilling = false;
+        for (request, respond) in self.waiters.drain(..) {
+            respond(cx, &request, None);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Tests of topics that come and go, of deletions and of snapshots.
+
+use highwater_base::BatchHeader;
+
+use highwater_port::{ConnectionId, MemoryHost, Service};
+use highwater_wire::ApiKey;
+use highwater_wire::delete_records::DeleteRecordsResponse;
+
+use super::*;
+use crate::base::quarantine::{Entry, Note, Reason};
+use crate::testing::{TestNode, batch};
+
+const HOUR_MS: u64 = 3_600_000;
+
+fn id_of(node: &mut TestNode, topic: &str) -> highwater_base::TopicId {
+    let found = node.shard(0).core.image.topic_by_name(topic);
+    found.expect("the topic exists").id
+}
+
+fn delete(node: &mut TestNode, topic: &str) -> Entry {
+    let topic_id = id_of(node, topic);
+    node.apply(&[MetadataRecord::TopicDeleted {
+        topic_id: topic_id.0,
+    }]);
+    Entry {
+        since_ms: node.now.wall_ms,
+        reason: Reason::Deleted,
+        topic_id,
+    }
+}
+
+#[test]
+fn data_of_a_deleted_topic_waits_in_quarantine_until_its_time_has_come() {
+    let mut node = TestNode::new(2, &[("t", 4), ("empty", 2)]);
+    node.append("t", 0, &batch(39));
+    node.append("t", 1, &batch(39));
+    let entry = delete(&mut node, "t");
+    let empty = delete(&mut node, "empty");
+    for core in 0..2 {
+        assert_eq!(node.paths(core, "topics/t/"), [""; 0]);
+        let kept = node.paths(core, &format!("{}/{core}/", entry.topic_path("t")));
+        assert!(!kept.is_empty(), "the data of core {core}");
+        let note = node.paths(core, &entry.note_path());
+        assert_eq!(note.len(), 1, "the note of core {core}");
+        let of_empty = node.paths(core, &empty.path());
+        assert_eq!(of_empty, [""; 0], "there is nothing to keep of it");
+    }
+    node.pass_ms(24 * HOUR_MS - 1);
+    assert!(!node.paths(0, &entry.path()).is_empty());
+    node.pass_ms(1);
+    assert_eq!(node.paths(0, "quarantine/"), [""; 0]);
+}
+
+/// Its writes are under way when the topic goes: what is kept is all of it.
+#[test]
+fn a_partition_moves_to_quarantine_behind_its_last_write() {
+    let mut node = TestNode::new(1, &[("t", 1)]);
+    node.append("t", 0, &batch(39));
+    let (core, log) = node.log_of("t", 0);
+    let (now, batch) = (node.now, batch(39));
+    let header = BatchHeader::parse(&batch).expect("a batch");
+    let store = &mut node.shard(core).core.store;
+    store.append(log, now, &header, &batch, None).expect("room");
+    node.hold_disk(0);
+    node.turn(0);
+    let entry = delete(&mut node, "t");
+    assert!(!node.paths(0, "topics/t/").is_empty());
+    assert_eq!(node.paths(0, &entry.topic_path("t")), [""; 0]);
+    node.release_disk(0);
+    assert_eq!(node.paths(0, "topics/t/"), [""; 0]);
+    assert!(!node.paths(0, &entry.topic_path("t")).is_empty());
+}
+
+#[test]
+fn the_entry_of_a_topic_that_is_put_back_stays_until_its_record_is_durable() {
+    let mut node = TestNode::new(1, &[]);
+    let note = Note {
+        topic: "t".to_owned(),
+        partitions: 3,
+        config: Vec::new(),
+    };
+    let entry = Entry {
+        since_ms: 5,
+        reason: Reason::Restoring,
+        topic_id: highwater_base::TopicId([3; 16]),
+    };
+    let record = note.record(entry.topic_id, 0);
+    node.shard(0).core.image.apply(&record);
+    node.write_file(0, &entry.note_path(), &note.encode());
+    node.shard(0)
+        .owners
+        .metadata
+        .node()
+        .restore(vec![(record, entry)]);
+    node.hold_disk(0);
+    node.turn(0);
+    assert_eq!(node.paths(0, "quarantine/").len(), 1);
+    node.release_disk(0);
+    assert_eq!(node.paths(0, "quarantine/"), [""; 0]);
+    node.restart_by_replay();
+    let topic = node.shard(0).core.image.topic_by_name("t");
+    assert_eq!(topic.expect("the log has it").id, entry.topic_id);
+}
+
+/// Recovery opens logs with the configuration of metadata records that may never be committed.
+#[test]
+fn a_start_replaces_the_retention_that_recovery_assumed() {
+    let mut node = TestNode::new(1, &[("t", 1)]);
+    node.append("t", 0, &batch(39));
+    let (_, log) = node.log_of("t", 0);
+    let mut uncommitted = highwater_meta::config::TopicConfig::default();
+    uncommitted.set("retention.ms", "1").expect("allowed");
+    let MemoryHost { service, out, .. } = &mut node.cores[0].host;
+    service.core.store.set_config(log, uncommitted.log_config());
+    service.on_start(node.now, out);
+    node.pass_ms(HOUR_MS);
+    node.pass_ms(HOUR_MS);
+    assert_eq!(node.shard(0).core.store.log_start(log), Offset(0));
+}
+
+const DELETE_RECORDS: i16 = 1;
+
+/// Deletes the records of `t-1` before an offset, on the connection of the other core.
+fn request_deletion(node: &mut TestNode, client: ConnectionId, before: i64) {
+    let partition = [&1i32.to_be_bytes()[..], &before.to_be_bytes()].concat();
+    let body = [b"\0\0\0\x01\0\x01t\0\0\0\x01", &partition[..], b"\0\0\0\0"].concat();
+    node.request(0, client, ApiKey::DeleteRecords, DELETE_RECORDS, &body);
+    node.settle();
+}
+
+/// The error code and the log start of each response since the last call.
+fn deletions(node: &mut TestNode, client: ConnectionId) -> Vec<(i16, i64)> {
+    let answers = node.answers(0, client, ApiKey::DeleteRecords, DELETE_RECORDS);
+    let result = |body: &Vec<u8>| {
+        let response = DeleteRecordsResponse::parse(DELETE_RECORDS, body).expect("decodes");
+        let topic = response.topics.iter().next().expect("a topic");
+        let row = topic.partitions.iter().next().expect("a partition");
+        (row.error_code, row.low_watermark)
+    };
+    answers.iter().map(result).collect()
+}
+
+fn with_three_records() -> (TestNode, ConnectionId) {
+    let mut node = TestNode::new(2, &[]);
+    let client = node.connect(0);
+    let body = b"\0\0\0\x01\0\x01t\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0";
+    node.request(0, client, ApiKey::CreateTopics, 2, body);
+    node.settle();
+    assert_eq!(node.answers(0, client, ApiKey::CreateTopics, 2).len(), 1);
+    (0..3).for_each(|_| node.append("t", 1, &batch(39)));
+    (node, client)
+}
+
+#[test]
+fn a_deletion_is_answered_when_the_metadata_and_the_ledger_both_have_it() {
+    for held in [0, 1] {
+        let (mut node, client) = with_three_records();
+        let other = node.connect(0);
+        node.hold_disk(held);
+        request_deletion(&mut node, client, 2);
+        request_deletion(&mut node, other, 2);
+        assert_eq!(deletions(&mut node, client), [], "core {held} is writing");
+        assert_eq!(
+            deletions(&mut node, other),
+            [],
+            "a repeated request waits too"
+        );
+        node.release_disk(held);
+        assert_eq!(deletions(&mut node, client), [(0, 2)]);
+        assert_eq!(deletions(&mut node, other), [(0, 2)]);
+        node.restart_by_replay();
+        let (core, log) = node.log_of("t", 1);
+        assert_eq!(node.shard(core).core.log_start(log), Offset(2));
+    }
+}
+
+#[test]
+fn records_can_be_deleted_from_a_full_disk() {
+    let (mut node, client) = with_three_records();
+    (0..2).for_each(|core| node.set_disk_full(core, true));
+    request_deletion(&mut node, client, 3);
+    assert_eq!(deletions(&mut node, client), [(0, 3)]);
+}
+
+#[test]
+fn a_standalone_node_shortens_its_metadata_log_while_it_runs() {
+    let (mut node, _) = with_three_records();
+    let records = (0..=snapshots::METADATA_RECORDS_MAX as i64)
+        .map(|next| MetadataRecord::ProducerIds { next });
+    records.for_each(|record| node.shard(0).owners.metadata.node().queue(record));
+    // Each turn applies a bounded number of them.
+    (0..20).for_each(|_| node.pass_ms(1));
+    let start = node.shard(0).metadata_log_start().expect("core 0 has it");
+    assert!(start > Offset(10_000), "{start}");
+    node.restart_by_replay();
+    let image = &node.shard(1).core.image;
+    assert_eq!(
+        (image.next_producer_id(), image.partition_count()),
+        (10_000, 2)
+    );
+}

@@ -1,0 +1,9 @@
+//! The parts that hold requests while they wait, and the context in which owners borrow them.
+
+pub mod context;
+pub mod coordinators;
+pub mod fetch;
+pub mod host;
+pub mod produce;
+pub mod query;
+pub mod steering;

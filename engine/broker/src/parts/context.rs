@@ -1,0 +1,97 @@
+//! What an owner borrows for one call: the time, the outbox, the core, and the parts that hold requests.
+
+use highwater_base::Now;
+use highwater_port::Outbox;
+use highwater_replication::{Replicator, Step};
+use highwater_store::LogId;
+
+use crate::base::log_facts::{LogFacts, Tenant};
+use crate::base::message::Message;
+use crate::core::Core;
+use crate::parts::coordinators::Coordinators;
+use crate::parts::fetch::table::Fetches;
+use crate::parts::host::{Event, HostContext, LogEvent};
+use crate::parts::produce::Produces;
+use crate::parts::query::Queries;
+use crate::policies::Policies;
+use crate::policies::guards::inquiries;
+
+/// See the module.
+pub struct Context<'a> {
+    pub now: Now,
+    pub out: &'a mut Outbox<Message>,
+    pub core: &'a mut Core,
+    pub policies: &'a mut Policies,
+    pub produces: &'a mut Produces,
+    pub fetches: &'a mut Fetches,
+    pub queries: &'a mut Queries,
+    pub coordinators: &'a mut Coordinators,
+}
+
+impl Context<'_> {
+    /// See [`Core::replicate`].
+    pub fn replicate<R>(
+        &mut self,
+        call: impl FnOnce(&mut Replicator, &mut Step<'_, Message>) -> R,
+    ) -> Option<R> {
+        self.core.replicate(self.now, self.out, call)
+    }
+
+    /// Makes room for a new log in every part. It is not led yet.
+    pub fn open_log(&mut self, log: LogId, tenant: Tenant) {
+        self.core.logs.open(log);
+        self.core.logs[log] = LogFacts {
+            tenant,
+            ..LogFacts::default()
+        };
+        self.produces.open_log(log);
+        self.fetches.open_log(log);
+        self.queries.open_log(log);
+        self.core.counters.partitions += u64::from(tenant != Tenant::Metadata);
+    }
+
+    /// Fails the requests that wait for a log, which the store is about to drop.
+    pub fn close_log(&mut self, log: LogId) {
+        assert_ne!(self.core.logs[log].tenant, Tenant::Metadata);
+        self.replicate(|replicator, _| replicator.close(log));
+        self.policies
+            .compaction
+            .cleaner
+            .configure(&mut self.core.store, log, None);
+        self.produces.close_log(self.core, log, self.out);
+        self.queries.close_log(self.core, log, self.out);
+        self.fetches.close_log(log);
+        self.core.counters.partitions -= 1;
+    }
+
+    /// Passes an event to the coordinator that lives on a log, if there is one.
+    #[inline]
+    pub fn notify_coordinator(&mut self, log: LogId, event: LogEvent) {
+        if let LogEvent::Leads = event {
+            inquiries::inherit(self.core, &mut self.policies.guards, self.now, log);
+        }
+        if let Tenant::Coordinator(..) = self.core.logs[log].tenant {
+            self.notify(Event::Log(log, event));
+        }
+    }
+
+    /// Passes an event to all coordinators.
+    #[inline(always)]
+    pub fn notify(&mut self, event: Event<'_>) {
+        let (all, mut cx) = self.hosts();
+        all.on(&mut cx, event);
+    }
+
+    /// The coordinators, and what their hosts borrow.
+    #[inline]
+    pub fn hosts(&mut self) -> (&mut Coordinators, HostContext<'_>) {
+        let context = HostContext {
+            now: self.now,
+            out: self.out,
+            core: self.core,
+            guards: &mut self.policies.guards,
+            queries: self.queries,
+        };
+        (self.coordinators, context)
+    }
+}

@@ -1,0 +1,208 @@
+//! The read of one partition of this core.
+
+use std::sync::Arc;
+
+use highwater_base::mutants::mutant;
+use highwater_base::transaction::Isolation;
+use highwater_base::{Epoch, ErrorCode, Offset};
+use highwater_port::SendPiece;
+use highwater_store::{LogId, ReadError, ReadPiece};
+use highwater_wire::fetch::AbortedTransaction;
+
+use super::bounds::ReadBounds;
+use super::nearest::{Source, source_of};
+use super::watches::Watches;
+use crate::base::fetch::mail::{Interest, Subscriber};
+use crate::base::fetch::pending::{Ends, PartitionRead};
+use crate::base::fetch::session::Position;
+use crate::core::Core;
+use crate::parts::fetch::nearest::check_serves;
+
+/// The largest epoch both sides have, if the consumer's position contradicts this log (KIP-595).
+fn divergence(core: &Core, log: LogId, position: Position) -> Option<(i32, i64)> {
+    let epoch = u32::try_from(position.last_fetched_epoch).ok()?;
+    let (common, end) = core.store.epoch_end(log, Epoch(epoch))?;
+    let diverges = common.0 < epoch || end.0 < position.offset;
+    diverges.then(|| (common.as_leader_epoch(), end.0))
+}
+
+/// Whether a log of several replicas goes on up to an offset that is not known to be committed here.
+fn is_ahead(core: &Core, log: LogId, offset: Offset) -> bool {
+    let range = core.store.committed_end(log)..=core.store.log_end(log);
+    core.cluster.is_some() && range.contains(&offset)
+}
+
+pub(super) fn ends_of(core: &Core, log: LogId) -> Ends {
+    Ends {
+        high_watermark: core.store.committed_end(log).0,
+        last_stable: core.store.stable_end(log).0,
+        log_start: core.log_start(log).0,
+    }
+}
+
+/// A read without its records. Unless it is urgent, the consumer may have them.
+#[inline]
+pub(super) fn read_ends(
+    core: &Core,
+    log: LogId,
+    source: Source,
+    position: Position,
+) -> PartitionRead {
+    let serves = check_serves(core, log, source);
+    if let Err(code) = serves.and_then(|()| core.check_leader_epoch(log, position.leader_epoch)) {
+        return PartitionRead::failed(code);
+    }
+    let mut read = PartitionRead::failed(ErrorCode::None);
+    read.ends = ends_of(core, log);
+    read.diverging = divergence(core, log, position);
+    if read.diverging.is_some() {
+        return read;
+    }
+    if position.offset < read.ends.log_start {
+        read.error = ErrorCode::OffsetOutOfRange;
+    } else if let Source::Nearer(node) = source {
+        read.preferred_read_replica = node.0;
+    }
+    read
+}
+
+/// Reads the logs of this core for subscribers on any core.
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    pub watches: Watches,
+    /// The pieces of the last read, which its caller takes.
+    pub found: Vec<ReadPiece>,
+}
+
+impl Reader {
+    /// Reads a log and watches it. What it returns is deducted from `bounds`.
+    pub fn read(
+        &mut self,
+        core: &mut Core,
+        log: LogId,
+        subscriber: &Arc<Subscriber>,
+        interest: Interest,
+        bounds: &mut ReadBounds,
+        aborted: &mut Vec<AbortedTransaction>,
+    ) -> PartitionRead {
+        let position = interest.position;
+        let source = match &subscriber.rack {
+            Some(rack) => source_of(core, log, (rack, position.offset, interest.stays)),
+            None => Source::Leader,
+        };
+        let mut read = self.read_from(core, log, source, position, subscriber.isolation, *bounds);
+        bounds.spend(read.bytes);
+        if subscriber.isolation == Isolation::ReadCommitted {
+            list_aborted(core, log, position.offset, &mut read, aborted);
+        }
+        if !read.is_urgent() {
+            self.watches.add(core, log, subscriber, interest, &read);
+        }
+        read
+    }
+
+    #[inline]
+    pub fn read_from(
+        &mut self,
+        core: &mut Core,
+        log: LogId,
+        source: Source,
+        position: Position,
+        isolation: Isolation,
+        bounds: ReadBounds,
+    ) -> PartitionRead {
+        let mut read = read_ends(core, log, source, position);
+        if !read.is_urgent() {
+            let end = read.ends.for_reader(isolation);
+            let budget = bounds.bytes_max.min(position.bytes_max());
+            let offset = Offset(position.offset);
+            let outcome = if end < read.ends.high_watermark {
+                core.store
+                    .read_stable(log, offset, budget, bounds.at_least_one, &mut self.found)
+            } else {
+                core.store
+                    .read(log, offset, budget, bounds.at_least_one, &mut self.found)
+            };
+            match outcome {
+                Ok(outcome) => {
+                    let next = Position {
+                        offset: outcome.next_offset.0,
+                        ..position
+                    };
+                    read.bytes = outcome.bytes;
+                    read.pieces_count = self.found.len();
+                    read.next_offset = next.offset;
+                    read.more = next.offset < end;
+                    read.is_at_end = !read.more && divergence(core, log, next).is_none();
+                }
+                Err(error) => note_error(core, log, offset, error, &mut read),
+            }
+        }
+        match source {
+            Source::Follower => read.of_follower(),
+            Source::Leader | Source::Nearer(_) => read,
+        }
+    }
+}
+
+fn note_error(core: &Core, log: LogId, offset: Offset, error: ReadError, read: &mut PartitionRead) {
+    match error {
+        // A former leader may have told more of what is committed than this one knows of.
+        ReadError::OutOfRange { .. } if is_ahead(core, log, offset) => {}
+        ReadError::OutOfRange { .. } => read.error = ErrorCode::OffsetOutOfRange,
+        // Another replica may have them: then they are there in a moment.
+        ReadError::Hole { .. } if core.store.awaits_repair(log) => read.locating = true,
+        ReadError::Hole { from, to } => {
+            tracing::error!(%from, %to, "a fetch found corrupt records");
+            read.error = ErrorCode::KafkaStorageError;
+        }
+        // Woken like a fetch that waits for records, once the position is known.
+        ReadError::Locating => read.locating = true,
+        ReadError::Unreadable { .. } => {
+            tracing::error!(%error, "fetch could not read its segment");
+            read.error = ErrorCode::KafkaStorageError;
+        }
+    }
+}
+
+/// Lists the aborted transactions among the records of a read that began at `from`.
+fn list_aborted(
+    core: &Core,
+    log: LogId,
+    from: i64,
+    read: &mut PartitionRead,
+    list: &mut Vec<AbortedTransaction>,
+) {
+    if read.bytes > 0 && core.store.aborted_count(log) > 0 {
+        let (start, ranges) = (
+            list.len(),
+            core.store
+                .aborted_in(log, Offset(from), Offset(read.next_offset)),
+        );
+        list.extend(ranges.map(|it| AbortedTransaction {
+            producer_id: it.producer_id,
+            first_offset: it.first_offset,
+        }));
+        read.aborted = (start as u32, list.len() as u32);
+    }
+}
+
+/// What the store read, as it is sent.
+pub(super) fn sent(piece: ReadPiece) -> SendPiece {
+    match piece {
+        ReadPiece::Memory(slice) => SendPiece::Memory(slice),
+        ReadPiece::File {
+            file,
+            offset,
+            len,
+            readable_end,
+            expected,
+        } => SendPiece::File {
+            file,
+            offset,
+            len,
+            readable_end,
+            head: Some(expected).filter(|_| !mutant("B35")),
+        },
+    }
+}

@@ -1,0 +1,89 @@
+//! What a request waits for before its coordinator sees it: the format of the data directory, the
+//! verification of its transaction, and last a ReadIndex check.
+
+use highwater_base::ErrorCode;
+use highwater_base::coordinator::{Output, Ticket};
+use highwater_base::transaction::ProducerEpoch;
+use highwater_store::LogId;
+
+use super::{Coordinator, Host};
+use crate::core::format;
+use crate::parts::host::HostContext;
+use crate::policies::guards::Access;
+
+impl<C: Coordinator> Host<C> {
+    pub(super) fn admit(&mut self, cx: &mut HostContext<'_>, ticket: Ticket, request: C::Request) {
+        if C::needs_format(&request) && !cx.core.is_format_raised {
+            if self.unformatted.is_empty() {
+                format::request(cx.out);
+            }
+            return self.unformatted.push((ticket, request));
+        }
+        if let Some(claim) = C::claim_of(&request)
+            && let Some(log) = cx
+                .core
+                .locate(C::TOPIC, C::key_of(&request))
+                .and_then(|(_, partition)| Some(self.logs.get(&partition)?.log))
+        {
+            match cx.guards.access(cx.core, log, claim.producer) {
+                Access::Granted => {}
+                Access::Fenced => {
+                    return self.reject(ticket, &request, ErrorCode::InvalidProducerEpoch);
+                }
+                Access::Unverified => {
+                    cx.guards.verify(cx.core, cx.now, log, claim.clone());
+                    return self.unverified.push((log, ticket, request));
+                }
+            }
+        }
+        self.confirm_first(cx, ticket, request);
+    }
+
+    fn reject(&mut self, ticket: Ticket, request: &C::Request, code: ErrorCode) {
+        self.outputs
+            .push(Output::Answer(ticket, C::rejection(request, code)));
+    }
+
+    fn release(
+        &mut self,
+        cx: &mut HostContext<'_>,
+        requests: Vec<(Ticket, C::Request)>,
+        verdict: Result<(), ErrorCode>,
+    ) {
+        for (ticket, request) in requests {
+            match verdict {
+                Ok(()) => self.admit(cx, ticket, request),
+                Err(code) => self.reject(ticket, &request, code),
+            }
+        }
+        self.drive(cx);
+    }
+
+    /// Core 0 has tried to raise the format.
+    pub(super) fn format_raised(&mut self, cx: &mut HostContext<'_>, is_raised: bool) {
+        let requests = std::mem::take(&mut self.unformatted);
+        self.release(
+            cx,
+            requests,
+            is_raised
+                .then_some(())
+                .ok_or(ErrorCode::CoordinatorNotAvailable),
+        );
+    }
+
+    /// A verification has ended.
+    pub(super) fn verified(
+        &mut self,
+        cx: &mut HostContext<'_>,
+        (log, producer): (LogId, ProducerEpoch),
+        verdict: Result<(), ErrorCode>,
+    ) {
+        let waiting = self.unverified.extract_if(.., |it| {
+            it.0 == log && C::claim_of(&it.2).is_some_and(|claim| claim.producer == producer)
+        });
+        let requests = waiting
+            .map(|(_, ticket, request)| (ticket, request))
+            .collect();
+        self.release(cx, requests, verdict);
+    }
+}

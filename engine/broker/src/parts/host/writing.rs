@@ -1,0 +1,137 @@
+//! Performs the coordinator's outputs, and follows its writes until they are committed or have failed.
+
+use std::collections::VecDeque;
+
+use highwater_base::coordinator::{Output, WriteId};
+use highwater_base::disk::DiskError;
+use highwater_base::transaction::Marker;
+use highwater_base::{ErrorCode, Offset};
+use highwater_store::{AppendError, Appended};
+
+use super::{Coordinator, Host, Input};
+use crate::parts::host::HostContext;
+
+/// The error that a client gets for a rejected append.
+fn code_of(error: AppendError) -> ErrorCode {
+    match error {
+        AppendError::DiskFull | AppendError::Offline => ErrorCode::KafkaStorageError,
+        AppendError::TooLarge => ErrorCode::RecordListTooLarge,
+        // The later writes that fail with it are other clients', so none of them gets a final error.
+        AppendError::Busy
+        | AppendError::NoMemory
+        | AppendError::OutOfOrderSequence { .. }
+        | AppendError::UnknownProducer { .. }
+        | AppendError::InvalidProducerEpoch { .. }
+        | AppendError::TooManyProducers
+        | AppendError::OpenTransaction(_)
+        | AppendError::TooManyTransactions => ErrorCode::CoordinatorNotAvailable,
+    }
+}
+
+fn is_append_to<R, O>(to: u32, output: &Output<R, O>) -> bool {
+    matches!(output, Output::Append { partition, .. } if *partition == to)
+}
+
+impl<C: Coordinator> Host<C> {
+    /// Performs the coordinator's outputs until it has no more.
+    pub(super) fn drive(&mut self, cx: &mut HostContext<'_>) {
+        let mut outputs: VecDeque<_> = self.outputs.drain(..).collect();
+        while let Some(output) = outputs.pop_front() {
+            match output {
+                Output::Answer(ticket, response) => self.respond(cx, ticket, response),
+                Output::Append {
+                    partition,
+                    write,
+                    batch,
+                } => {
+                    if let Err(code) = self.append(cx, partition, write, &batch) {
+                        // Later writes to the partition fail with it.
+                        outputs.retain(|it| !is_append_to(partition, it));
+                        self.step(cx.now, Input::Failed(partition, write, code));
+                    }
+                }
+                Output::Order(order) => C::perform(self, cx, order),
+                Output::Reload { partition } => self.reload(cx, partition),
+                Output::TruncateBefore { partition, offset } => {
+                    self.truncate(cx, partition, offset)
+                }
+                Output::LossNotAccepted { partition, error } => {
+                    tracing::warn!(
+                        code = error.kafka_name(),
+                        partition,
+                        "cannot accept a loss in {}",
+                        C::TOPIC.name
+                    );
+                    self.finish_accepting(cx, partition, Err(error));
+                }
+            }
+            outputs.extend(self.outputs.drain(..));
+        }
+    }
+
+    fn append(
+        &mut self,
+        cx: &mut HostContext<'_>,
+        partition: u32,
+        write: WriteId,
+        batch: &[u8],
+    ) -> Result<(), ErrorCode> {
+        let writes = self.logs.get_mut(&partition);
+        let writes = writes.expect("the coordinator writes to partitions that it leads");
+        let log = writes.log;
+        if !cx.core.may_append(log) {
+            return Err(ErrorCode::NotCoordinator);
+        }
+        let appended = cx.core.append(cx.now, log, batch);
+        let appended = appended.map_err(|error| {
+            // Clients retry when the cache is full, and there may be many of them.
+            match error == AppendError::NoMemory {
+                true => tracing::debug!(%error, partition, "{} rejected a write", C::TOPIC.name),
+                false => tracing::warn!(%error, partition, "{} rejected a write", C::TOPIC.name),
+            }
+            code_of(error)
+        })?;
+        writes.push(write, &appended);
+        Ok(())
+    }
+
+    pub(super) fn adopt(&mut self, partition: u32, marker: Marker, appended: &Appended) {
+        if let Some(write) = self.coordinator.adopt_marker(partition, marker) {
+            let writes = self.logs.get_mut(&partition);
+            writes.expect("the partition is led").push(write, appended);
+        }
+    }
+
+    pub(super) fn committed(&mut self, cx: &mut HostContext<'_>, partition: u32, offset: Offset) {
+        while let Some((write, base)) = self
+            .logs
+            .get_mut(&partition)
+            .and_then(|it| it.pop_committed(offset))
+        {
+            self.step(cx.now, Input::Committed(partition, write, base));
+        }
+        if self.loads.stalled.remove(&partition) {
+            self.load(cx, partition);
+        }
+    }
+
+    pub(super) fn discarded(
+        &mut self,
+        cx: &mut HostContext<'_>,
+        partition: u32,
+        from: Offset,
+        error: DiskError,
+    ) {
+        if let Some(write) = self
+            .logs
+            .get_mut(&partition)
+            .and_then(|it| it.discard_from(from))
+        {
+            tracing::error!(%error, partition, "changes to {} were aborted", C::TOPIC.name);
+            self.step(
+                cx.now,
+                Input::Failed(partition, write, ErrorCode::KafkaStorageError),
+            );
+        }
+    }
+}

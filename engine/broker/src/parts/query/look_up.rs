@@ -1,0 +1,124 @@
+//! Look-ups by time: from an entry of the index to the record, batch by batch, as far as that goes without
+//! waiting for the disk or for an unpacker.
+
+use highwater_base::ErrorCode;
+use highwater_base::transaction::Isolation;
+use highwater_port::Outbox;
+use highwater_store::{LogId, Lookup};
+
+use crate::base::message::{Message, QueryResult, ReplyTo};
+use crate::base::reads::{PendingLookup, PendingRead};
+use crate::base::timestamp_lookup::{SearchError, TimeSearch};
+use crate::base::unpacking::{Waiting, WaitingSearch};
+use crate::core::Core;
+
+/// Searches on until the record is found, there is none, or the disk has to be waited for.
+pub(super) fn look_up(
+    core: &mut Core,
+    reply_to: ReplyTo,
+    log: LogId,
+    mut search: TimeSearch,
+    out: &mut Outbox<Message>,
+) -> Option<QueryResult> {
+    while !search.is_found() {
+        match read_on(core, reply_to, log, search, out) {
+            Lookup::Pending => return None,
+            // Retriable: too many look-ups are under way, or the tail cache is exhausted.
+            Lookup::Busy => return Some(QueryResult::Error(ErrorCode::LeaderNotAvailable)),
+            Lookup::Empty if search.begin_again() => {}
+            Lookup::Empty => break,
+            Lookup::Ready(slice) => match visit(core, reply_to, log, &mut search, slice.bytes()) {
+                Ok(Visited::All) => {}
+                Ok(Visited::GoesOnLater) => return None,
+                Err(code) => return Some(QueryResult::Error(code)),
+            },
+        }
+    }
+    let (start, end) = (core.log_start(log), core.store.committed_end(log));
+    let lost = search.lost_in_front(&core.store.all_holes(log), start, end);
+    let found = lost.or(search.found()).filter(|it| {
+        search.isolation == Isolation::ReadUncommitted || it.offset < core.store.stable_end(log).0
+    });
+    Some(QueryResult::Offset {
+        offset: found.map_or(-1, |found| found.offset),
+        timestamp: found.map_or(-1, |found| found.timestamp),
+        leader_epoch: found.map_or(-1, |found| found.leader_epoch),
+    })
+}
+
+/// The batches in which a search goes on.
+fn read_on(
+    core: &mut Core,
+    reply_to: ReplyTo,
+    log: LogId,
+    search: TimeSearch,
+    out: &mut Outbox<Message>,
+) -> Lookup {
+    if search.from >= core.store.committed_end(log) {
+        return Lookup::Empty;
+    }
+    let pending = PendingLookup {
+        reply_to,
+        log,
+        key: core.store.key(log),
+        search,
+    };
+    let key = core.reads.insert(PendingRead::Time(pending));
+    let (timestamp, from, ticket) = (search.timestamp(), search.from, key.to_ticket());
+    let (store, disk) = (&mut core.store, out.disk());
+    let lookup = match search.is_by_offset() {
+        true => store.find_offset(log, from, ticket, disk),
+        false => store.find_timestamp(log, timestamp, from, ticket, disk),
+    };
+    if !matches!(lookup, Lookup::Pending) {
+        core.reads.remove(key);
+    }
+    lookup
+}
+
+/// How far a search has gone through what was read.
+pub(super) enum Visited {
+    All,
+    /// A batch takes long to unpack and waits in line for it.
+    GoesOnLater,
+}
+
+/// Searches in what was read.
+pub(super) fn visit(
+    core: &mut Core,
+    reply_to: ReplyTo,
+    log: LogId,
+    search: &mut TimeSearch,
+    bytes: &[u8],
+) -> Result<Visited, ErrorCode> {
+    let log_start = core.log_start(log);
+    let high_watermark = core.store.committed_end(log);
+    let work_max = core.unpacking.work_at_once();
+    let unpacker = &mut core.unpacking.unpacker;
+    let long = search.visit(bytes, log_start, high_watermark, unpacker, work_max);
+    let Some(batch) = long.map_err(|error| lookup_failed(core, log, &error))? else {
+        return Ok(Visited::All);
+    };
+    let lookup = PendingLookup {
+        reply_to,
+        log,
+        key: core.store.key(log),
+        search: *search,
+    };
+    core.unpacking.push(Waiting::Search(Box::new(WaitingSearch {
+        lookup,
+        batch,
+        search: None,
+    })));
+    Ok(Visited::GoesOnLater)
+}
+
+/// Logs why a look-up by time cannot go on; the error for the client.
+pub(super) fn lookup_failed(core: &Core, log: LogId, error: &SearchError) -> ErrorCode {
+    let partition = core.store.key(log);
+    tracing::error!(%error, ?partition, "a timestamp lookup failed");
+    match error {
+        SearchError::Damaged => ErrorCode::KafkaStorageError,
+        SearchError::Unreadable { .. } => ErrorCode::UnknownServerError,
+    }
+}

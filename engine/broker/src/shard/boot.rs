@@ -1,0 +1,580 @@
+//! From what lies on a disk to a shard: [`recover_shard`]. Whoever calls it has locked the directory,
+//! read its superblock and the marks ledgers, replayed the journals, and knows the time and the run.
+//!
+//! Core 0 recovers the metadata log, passes its records on to the other cores and puts aside what no
+//! topic has; every core recovers its own partitions.
+
+mod advice;
+mod doubts;
+mod metadata_copy;
+pub(crate) mod partitions;
+pub(crate) mod rebuild;
+pub mod recovery;
+pub mod restored;
+pub mod set_aside;
+#[cfg(test)]
+mod tests;
+
+use highwater_base::mutants::mutant;
+use highwater_meta::internal_topics;
+use std::sync::Arc;
+
+use highwater_base::disk::{BootDisk, DiskError};
+use highwater_base::{CoreId, Now, Offset, TopicId};
+use highwater_meta::controller::ControllerConfig;
+use highwater_meta::record::{MetadataRecord, decode_batch};
+use highwater_meta::{Controller, Image, METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
+use highwater_replication::Replicator;
+use highwater_store::segment::SegmentHeaderError;
+use highwater_store::{
+    Barrier, LedgerImage, LogId, MarksLedger, PartitionKey, PartitionSpec, Quorum, RecoverError,
+    Store, StoreConfig, Superblock,
+};
+use set_aside::{Tombstones, report_moved};
+
+use crate::base::identity::NodeIdentity;
+use crate::base::quarantine::{DeleteRetention, Entry, Removals};
+use crate::owners::cluster::Member;
+use crate::owners::cluster::start::{ClusterStart, MetadataStart};
+use crate::owners::metadata::controller::NodeMetadata;
+use crate::owners::metadata::log::MetadataLog;
+use crate::owners::replicas::lead;
+use crate::owners::scrubbing;
+use crate::policies::guards::restored_ends;
+use crate::shard::{Shard, ShardParts};
+
+/// Why a start cannot use the metadata log, in a sentence.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unusable {
+    #[error("{0}")]
+    Damaged(String),
+    /// Another copy of it would be no better.
+    #[error("{0}")]
+    Otherwise(String),
+}
+
+impl Unusable {
+    /// The message for the operator, with a remedy where there is one.
+    fn explain(&self, is_member: bool) -> String {
+        match self {
+            Unusable::Damaged(why) => format!("{why}; {}", advice::remedy(is_member)),
+            Unusable::Otherwise(why) => why.clone(),
+        }
+    }
+
+    fn of(what: &str, error: &RecoverError) -> Unusable {
+        let why = format!("the metadata log cannot be {what}: {error}");
+        match error {
+            RecoverError::Header {
+                error: SegmentHeaderError::Version(_),
+                ..
+            }
+            | RecoverError::Disk {
+                error: DiskError::Denied(_) | DiskError::Full,
+                ..
+            } => Unusable::Otherwise(why),
+            error if partitions::is_own_trouble(error) => Unusable::Otherwise(why),
+            RecoverError::Disk { .. }
+            | RecoverError::Foreign { .. }
+            | RecoverError::Header { .. }
+            | RecoverError::Overlap { .. }
+            | RecoverError::Damaged { .. } => Unusable::Damaged(why),
+        }
+    }
+}
+
+/// The metadata log, and all of its records.
+struct Replayed {
+    start: MetadataStart,
+    records: Vec<MetadataRecord>,
+}
+
+/// How the store opens the metadata log.
+#[must_use]
+pub fn metadata_spec(quorum: Quorum) -> PartitionSpec {
+    PartitionSpec {
+        topic_id: METADATA_TOPIC_ID,
+        topic: METADATA_TOPIC.to_string(),
+        partition: METADATA_PARTITION,
+        quorum,
+        // A metadata log without marks is copied as a whole.
+        has_peers: false,
+        config: highwater_store::LogConfig {
+            retention_ms: -1,
+            retention_bytes: -1,
+            segment_ms: i64::MAX,
+            segment_bytes: 64 << 20,
+            ..highwater_store::LogConfig::default()
+        },
+    }
+}
+
+/// The records of the recovered metadata log, from its start.
+pub(crate) fn read_metadata(
+    store: &Store,
+    boot: &dyn BootDisk,
+    log: LogId,
+) -> Result<Vec<MetadataRecord>, Unusable> {
+    let mut records = Vec::new();
+    let mut wrong = None;
+    let start = store.log_start(log);
+    let mut visit = |header: &highwater_base::BatchHeader, batch: &[u8]| {
+        if header.base_offset < start.0 || wrong.is_some() {
+            return;
+        }
+        match decode_batch(header, batch) {
+            Ok(found) => records.extend(found),
+            Err(error) => wrong = Some(error.to_string()),
+        }
+    };
+    store
+        .scan(boot, log, Offset(start.0), &mut visit)
+        .map_err(|error| Unusable::of("read", &error))?;
+    match wrong {
+        Some(error) => Err(Unusable::Otherwise(format!(
+            "{error}; was it written by a newer version?"
+        ))),
+        None => Ok(records),
+    }
+}
+
+/// What a start has found out before its cores recover their shares.
+#[derive(Clone, Debug)]
+pub struct BootFacts<'a> {
+    pub identity: NodeIdentity,
+    pub ledgers: &'a LedgerImage,
+    /// A run of the node has served before.
+    pub has_served: bool,
+    pub barrier: Barrier,
+    pub now: Now,
+    /// Fresh randomness: for the ids of topics, for those of group members, and for compaction.
+    pub seeds: [u64; 3],
+    /// The number of records between two snapshots of the metadata log.
+    pub metadata_records_max: u64,
+    /// Only in a cluster of several nodes.
+    pub cluster: Option<ClusterStart>,
+}
+
+/// The metadata log as a start finds it.
+#[derive(Clone, Debug, Default)]
+pub struct LoggedMetadata {
+    /// The offset of the first record.
+    pub first: u64,
+    pub records: Arc<Vec<MetadataRecord>>,
+    /// How many of them are known to be committed: all, where the log has no other replica.
+    pub committed: usize,
+    /// The topics that this startup restores from quarantine.
+    pub restored: Vec<TopicId>,
+}
+
+/// Where a core has the metadata from.
+pub enum Metadata<'a> {
+    /// Core 0 reads its log, and passes the records on before it recovers anything else.
+    Log { pass_on: &'a dyn Fn(LoggedMetadata) },
+    /// The others get them.
+    Records(LoggedMetadata),
+}
+
+/// What core 0 has found of the metadata.
+struct RecoveredMetadata {
+    node: NodeMetadata,
+    start: MetadataStart,
+    metadata: LoggedMetadata,
+    unknown_topics: Vec<(String, TopicId)>,
+}
+
+impl LoggedMetadata {
+    /// The records with their offsets.
+    fn numbered(&self) -> impl Iterator<Item = (u64, &MetadataRecord)> {
+        (self.first..).zip(self.records.iter())
+    }
+
+    fn committed(&self) -> impl Iterator<Item = (u64, &MetadataRecord)> {
+        self.numbered().take(self.committed)
+    }
+}
+
+/// Recovers one core's share of a node from `boot`.
+///
+/// # Errors
+/// What recovery cannot decide, in a sentence.
+pub fn recover_shard(
+    core: CoreId,
+    boot: &mut dyn BootDisk,
+    facts: &BootFacts<'_>,
+    metadata: Metadata<'_>,
+) -> Result<Shard, String> {
+    let config = &facts.identity.config;
+    let cores = facts.identity.cores;
+    let defaults = config.topic_defaults().map_err(|error| error.to_string())?;
+    let mut image = Image::new(config.node_id, defaults);
+    let mut store = facts.empty_store(core);
+    let mut unknown_topics = Vec::new();
+    let (metadata, mut node, start) = match metadata {
+        Metadata::Records(metadata) => {
+            let records = metadata.committed();
+            records.for_each(|(offset, record)| drop(image.apply_at(offset, record)));
+            (metadata, None, None)
+        }
+        Metadata::Log { pass_on } => {
+            let recovered = facts.recover_metadata(&mut image, &mut store, boot)?;
+            pass_on(recovered.metadata.clone());
+            unknown_topics = recovered.unknown_topics;
+            let (node, start) = (Some(recovered.node), Some(recovered.start));
+            (recovered.metadata, node, start)
+        }
+    };
+    let known = facts.known_topics(&image, &metadata);
+    if let Some(expiration_ms) = image.producer_id_expiration_ms() {
+        store.set_producer_id_expiration_ms(expiration_ms);
+    }
+    let mut recovered = facts.recover_partitions(core, (&image, &known), &mut store, boot)?;
+    recovered.replicas.unknown_topics = unknown_topics;
+    recovered.replicas.removals = start.map(|_| facts.plan_removals(boot));
+    if let Some(cluster) = &facts.cluster {
+        let (may_lack_metadata, unlisted) = facts.record_doubts(
+            (core, boot),
+            &mut store,
+            (&known, &metadata),
+            &recovered.logs,
+        );
+        recovered.replicas.may_lack_metadata = may_lack_metadata;
+        if let Some(node) = &mut node {
+            (node.log.unlisted, node.takeover) = (unlisted, cluster.takeover(facts, &known));
+        }
+    }
+    // Each core's ledger holds what is its own. Core 0 has what no topic has.
+    let owned = |key: &PartitionKey| {
+        let topic = known.topic(key.topic_id);
+        let owner = topic.and_then(|it| known.core_of(it, key.partition.0 as u32, cores));
+        owner.unwrap_or(CoreId(0)) == core
+    };
+    let begun = store.begin_ledger(boot, owned); begun.map_err(|error| error.to_string())?;
+    scrubbing::begin(&mut store, boot, config, &image);
+    let mut shard = Shard::new(ShardParts {
+        core,
+        node: facts.identity.clone(),
+        cluster: facts.member(core, (&store, &image), boot, start),
+        image,
+        store,
+        table: recovered.table,
+        replicas: recovered.replicas,
+        metadata: node,
+        founders: Vec::from_iter(facts.cluster.iter().flat_map(|it| it.founders.clone())),
+        group_id_seed: facts.seeds[1],
+        compaction_seed: facts.seeds[2] ^ u64::from(core.0),
+    });
+    let guards = &mut shard.policies.guards;
+    restored_ends::recover(&shard.core, guards, boot, &metadata.restored).map(|()| shard)
+}
+
+/// The records of the metadata log. In a cluster, those after its committed end may be truncated later.
+fn logged_metadata(store: &Store, log: LogId, records: Vec<MetadataRecord>) -> LoggedMetadata {
+    let first = store.log_start(log);
+    let committed = match mutant("B18") {
+        true => store.log_end(log),
+        false => store.committed_durable_end(log),
+    };
+    LoggedMetadata {
+        first: first.0 as u64,
+        committed: (committed.0 - first.0).max(0) as usize,
+        records: Arc::new(records),
+        restored: Vec::new(),
+    }
+}
+
+impl BootFacts<'_> {
+    /// Core 0's part: the metadata log, folded into the image, and what follows from it for data that no
+    /// topic has.
+    fn recover_metadata(
+        &self,
+        image: &mut Image,
+        store: &mut Store,
+        boot: &mut dyn BootDisk,
+    ) -> Result<RecoveredMetadata, String> {
+        let replayed = match &self.cluster {
+            Some(cluster) => self.replay_or_copy(cluster, store, boot),
+            None => self.replay_metadata(store, boot),
+        };
+        let Replayed { start, records } =
+            replayed.map_err(|why| why.explain(self.cluster.is_some()))?;
+        let mut metadata = logged_metadata(store, start.log, records);
+        let mut tombstones = Tombstones::default();
+        for (offset, record) in metadata.committed() {
+            tombstones.note(record, image);
+            image.apply_at(offset, record);
+        }
+        let applied = Offset((metadata.first + metadata.committed as u64) as i64);
+        let mut log = MetadataLog::new(start.log, applied, self.identity.cores);
+        if start.is_copying {
+            log.halt();
+        }
+        let run = self.cluster.as_ref().map_or(0, |it| it.starts);
+        let mut node = NodeMetadata::new(self.controller(), log, run, self.metadata_records_max);
+        let mut unknown_topics = Vec::new();
+        if self.cluster.is_some() {
+            // Data that no topic has may belong to one whose record is still to come.
+            let images = [&*image, &self.known_topics(image, &metadata)];
+            let moved =
+                set_aside::set_moved_aside(boot, images, self.retention(), self.now.wall_ms);
+            let moved =
+                moved.map_err(|error| format!("partitions that have left this node: {error}"))?;
+            moved.iter().for_each(report_moved);
+            self.set_aside(
+                (images[1], &tombstones),
+                store,
+                boot,
+                Some(&mut unknown_topics),
+            );
+        } else {
+            self.restore(&mut node, (image, &mut metadata), boot)?;
+            self.set_aside((image, &tombstones), store, boot, None);
+            set_aside::note_lost_topics(image, boot, &mut node.controller);
+        }
+        if crate::core::format::is_needed_in(image) {
+            Superblock::raise_format(boot).map_err(|error| format!("superblock: {error}"))?;
+        }
+        Ok(RecoveredMetadata {
+            node,
+            start,
+            metadata,
+            unknown_topics,
+        })
+    }
+
+    /// Checks the metadata log of a standalone node, and adds the topics restored from quarantine.
+    fn restore(
+        &self,
+        node: &mut NodeMetadata,
+        (image, metadata): (&mut Image, &mut LoggedMetadata),
+        boot: &mut dyn BootDisk,
+    ) -> Result<(), String> {
+        let records = Arc::make_mut(&mut metadata.records);
+        if records.iter().any(|record| record.of_cluster().is_some()) {
+            return Err(
+                "the metadata log belongs to a cluster, but cluster.toml is missing from the data \
+                 directory; copy it from another node of the cluster"
+                    .to_owned(),
+            );
+        }
+        if metadata.first > 0 && image.version() == 0 {
+            let why = format!(
+                "the metadata log begins at offset {} without a snapshot",
+                metadata.first
+            );
+            return Err(Unusable::Damaged(why).explain(false));
+        }
+        let restored = restore_topics(image, boot)?;
+        records.extend(restored.iter().map(|(record, _)| record.clone()));
+        metadata.committed = records.len();
+        metadata.restored = Vec::from_iter(restored.iter().map(|(_, entry)| entry.topic_id));
+        node.restore(restored);
+        Ok(())
+    }
+
+    fn retention(&self) -> DeleteRetention {
+        DeleteRetention::hours(self.identity.config.delete_retention_hours)
+    }
+
+    /// The image with all topics that may have data here: what is not committed of the metadata log may be
+    /// so in truth, and what it deletes may stay.
+    fn known_topics(&self, image: &Image, metadata: &LoggedMetadata) -> Image {
+        let mut known = image.clone();
+        for (offset, record) in metadata.numbered().skip(metadata.committed) {
+            if !matches!(record, MetadataRecord::TopicDeleted { .. }) {
+                known.apply_at(offset, record);
+            }
+        }
+        known
+    }
+
+    /// This core as a member of its cluster, if it has one. `start` is core 0's.
+    fn member(
+        &self,
+        core: CoreId,
+        recovered: (&Store, &Image),
+        boot: &dyn BootDisk,
+        start: Option<MetadataStart>,
+    ) -> Option<(Replicator, Member)> {
+        let cluster = self.cluster.as_ref()?;
+        let cluster = match start.is_some_and(|start| start.is_copying) {
+            true => &self.with_followed_term(cluster, boot),
+            false => cluster,
+        };
+        let me = (core, &self.identity);
+        let seed = self.seeds[0] ^ u64::from(core.0);
+        let replicator = cluster.replicator(self.now, me, recovered, start, seed);
+        let member = start.map(|start| Member::first(cluster, start.is_copying));
+        Some((replicator, member.unwrap_or_default()))
+    }
+
+    fn empty_store(&self, core: CoreId) -> Store {
+        let ledger = MarksLedger::new(core, self.ledgers);
+        Store::new(self.store_config(core), self.identity.cluster_id, ledger)
+    }
+
+    fn store_config(&self, core: CoreId) -> StoreConfig {
+        let config = &self.identity.config;
+        let limits = self
+            .identity
+            .client_state
+            .limits(config, self.identity.cores);
+        StoreConfig {
+            core,
+            producer_bytes: limits.producer_bytes,
+            aborted_bytes: limits.aborted_bytes,
+            tail_cache_bytes: config.tail_cache_mb << 20,
+            barrier: self.barrier,
+            ledger_lag_ms: config.ledger_lag_ms,
+            ledger_lag_bytes: config.ledger_lag_bytes,
+            barriers_in_flight_max: config.barriers_in_flight_max,
+            large_write_bytes: config.large_write_bytes,
+            journal_bytes: config.journal_bytes,
+            journal_logs_min: config.journal_logs_min,
+            journal_settle_ms: config.journal_settle_ms,
+            zero_ahead_bytes: config.zero_ahead_bytes,
+            first_segment_bytes: config.first_segment_bytes,
+            preallocation_bytes: StoreConfig::default().preallocation_bytes
+                / self.identity.cores as u64,
+            producer_id_expiration_ms: config.producer_id_expiration_ms,
+            quarantine_ms: config.delete_retention_hours * 3_600_000,
+            retention_check_interval_ms: config.log_retention_check_interval_ms as u64,
+        }
+    }
+
+    fn controller(&self) -> Controller {
+        let config = &self.identity.config;
+        let controller = ControllerConfig {
+            broker_ids: self.identity.brokers().iter().map(|b| b.id).collect(),
+            num_partitions: config.num_partitions,
+            internal_partitions: internal_topics::ALL.map(|it| (it.partitions)(config)),
+            cores: self.identity.cores,
+            is_cluster: self.cluster.is_some(),
+            metadata_nodes: self.cluster.as_ref().map_or_else(Vec::new, |cluster| {
+                cluster.state.voters.nodes().iter().map(|it| it.0).collect()
+            }),
+            topics_max: config.topics_max,
+            partitions_max: config.partitions_max,
+        };
+        Controller::new(controller, self.seeds[0])
+    }
+
+    fn replay_metadata(
+        &self,
+        store: &mut Store,
+        boot: &mut dyn BootDisk,
+    ) -> Result<Replayed, Unusable> {
+        let spec = metadata_spec(self.quorum());
+        let (log, report) = store
+            .recover(boot, spec, self.ledgers, self.now)
+            .map_err(|error| Unusable::of("recovered", &error))?;
+        if !report.holes.is_empty() && !mutant("B10") {
+            return Err(Unusable::Damaged(format!(
+                "the metadata log is corrupt at offsets {}",
+                partitions::ranges(&report.holes)
+            )));
+        }
+        if self.cluster.is_none() {
+            lead(store, log);
+        }
+        let records = read_metadata(store, boot, log)?;
+        // No checksum covers the offset of a batch.
+        if report.holes.is_empty() && report.log_start.plus(records.len() as i64) != report.end {
+            return Err(Unusable::Damaged(
+                "the metadata log has corrupt offsets".to_owned(),
+            ));
+        }
+        if self.cluster.is_none() && !report.vouch && records.is_empty() && self.has_served {
+            return Err(Unusable::Otherwise(
+                "the metadata log and its marks are empty, but this node has served before; \
+                        restore the directories topics and marks from a backup, or move the data \
+                        directory away to start empty"
+                    .to_string(),
+            ));
+        }
+        let start = MetadataStart {
+            log,
+            vouches: report.vouch,
+            is_copying: false,
+        };
+        Ok(Replayed { start, records })
+    }
+
+    fn quorum(&self) -> Quorum {
+        match self.cluster {
+            Some(_) => Quorum::OfSeveral,
+            None => Quorum::OfOne,
+        }
+    }
+
+    /// Moves to quarantine what the metadata does not have. Where that fails, it stays where it is
+    /// until the next start.
+    fn set_aside(
+        &self,
+        (image, tombstones): (&Image, &Tombstones),
+        store: &mut Store,
+        boot: &mut dyn BootDisk,
+        postponed: Option<&mut Vec<(String, TopicId)>>,
+    ) {
+        let gone = self.ledgers.keys().filter(|key| {
+            let id = key.topic_id;
+            id != METADATA_TOPIC_ID && image.topic(id).is_none() && tombstones.has(id)
+        });
+        store.forget_marks(self.now, gone.copied());
+        match set_aside::set_aside(
+            boot,
+            image,
+            tombstones,
+            (self.retention(), self.now.wall_ms),
+            postponed,
+        ) {
+            Ok(moved) => moved.iter().for_each(report_moved),
+            Err(error) => {
+                tracing::error!(%error, "cannot list topics/; data of unknown topics stays in \
+                place")
+            }
+        }
+    }
+
+    /// Core 0 removes deleted data when its time has come.
+    fn plan_removals(&self, boot: &dyn BootDisk) -> Removals {
+        let mut removals = Removals::new(self.retention());
+        match set_aside::entries(boot) {
+            Ok(entries) => entries
+                .into_iter()
+                .for_each(|entry| removals.add(self.now, entry)),
+            Err(error) => {
+                tracing::error!(%error, "cannot list quarantine/; nothing in it is removed")
+            }
+        }
+        removals
+    }
+}
+
+/// Registers the topics that an operator has put back.
+fn restore_topics(
+    image: &mut Image,
+    boot: &mut dyn BootDisk,
+) -> Result<Vec<(MetadataRecord, Entry)>, String> {
+    let unreadable = |error| format!("quarantine: {error}");
+    let found = restored::restored(boot, image).map_err(unreadable)?;
+    for (entry, why) in &found.refused {
+        tracing::error!(%entry, why, "cannot restore a topic from quarantine; its data returns \
+            there");
+    }
+    for (record, _) in &found.records {
+        if let MetadataRecord::Topic {
+            name, partitions, ..
+        } = record
+        {
+            tracing::warn!(topic = %name, partitions, "restored a topic from quarantine");
+        }
+    }
+    let done = found.done.iter();
+    for entry in done.chain(found.refused.iter().map(|(entry, _)| entry)) {
+        let path = entry.path();
+        boot.remove(&path)
+            .map_err(|error| format!("{path}: {error}"))?;
+    }
+    Ok(found.records)
+}

@@ -1,0 +1,151 @@
+//! One file per Kafka API, and what they share.
+//!
+//! All handlers have one shape: `handle` decodes the request, has the parts of the shard do what it wants,
+//! and answers at once or leaves it held; `encode` writes the response from everything that came in for it.
+//! Whoever holds the request knows `encode` and calls it at the end. A body that does not decode closes the
+//! connection with the reason logged: after it the byte stream cannot be trusted.
+
+mod acls;
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
+mod alter_configs;
+mod alter_replica_log_dirs;
+mod api_versions;
+mod authorized_operations;
+mod client_quotas;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
+mod create_partitions;
+mod create_topics;
+mod delete_groups;
+mod delete_records;
+mod delete_topics;
+pub(crate) mod denial;
+mod describe_cluster;
+mod describe_configs;
+mod describe_groups;
+mod describe_log_dirs;
+mod describe_producers;
+mod describe_quorum;
+mod describe_topic_partitions;
+mod describe_transactions;
+mod elect_leaders;
+mod end_txn;
+mod fetch;
+mod find_coordinator;
+mod group_requests;
+mod heartbeat;
+mod init_producer_id;
+mod join_group;
+mod leave_group;
+mod list_config_resources;
+mod list_groups;
+mod list_offsets;
+mod list_transactions;
+mod metadata;
+mod offset_commit;
+mod offset_delete;
+mod offset_fetch;
+mod offset_for_leader_epoch;
+mod partition_reassignments;
+mod produce;
+mod sasl;
+mod scram_credentials;
+mod sync_group;
+mod transaction_requests;
+mod txn_offset_commit;
+mod unregister_broker;
+mod update_features;
+mod write_txn_markers;
+
+use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::{ChangeError, Changed};
+use highwater_meta::{Change, ChangeOutcome};
+use highwater_port::Outbox;
+use highwater_wire::{ApiKey, DecodeError};
+
+use crate::base::message::Message;
+use crate::base::request::Arrived;
+use crate::core::Encoder;
+use crate::shard::Shard;
+
+/// Entries (topics, partitions assigned, brokers, configuration keys) in one request for a change
+/// of the metadata. Each is held several times over until the change is through, so that a frame
+/// full of them would take gigabytes.
+pub(crate) const CHANGE_ENTRIES_MAX: usize = 500_000;
+
+/// Limits the entries of a request for a change. No client comes near the bound; beyond it even an
+/// answer with a row for each would be too much.
+fn check_entries(entries: impl Iterator<Item = usize>) -> Result<(), DecodeError> {
+    let found = entries.fold(0usize, usize::saturating_add);
+    if found <= CHANGE_ENTRIES_MAX {
+        return Ok(());
+    }
+    Err(DecodeError::Invalid {
+        field: "number of entries",
+        found: found as i64,
+        allowed: "at most 500000 in one fetch or change of the metadata",
+    })
+}
+
+/// The number of an error code on the wire.
+pub(crate) fn as_code(code: ErrorCode) -> i16 {
+    code.code()
+}
+
+/// What came of one part of a change, as answers say it: an error code, and why.
+fn as_answer(result: &Result<Changed, ChangeError>) -> (i16, Option<&str>) {
+    match result {
+        Ok(_) => (as_code(ErrorCode::None), None),
+        Err(error) => (as_code(error.code), Some(&error.message)),
+    }
+}
+
+/// Begins what a request wants. It fails when the body does not decode; nothing has happened then.
+pub(crate) type Handler =
+    fn(&mut Shard, Now, &Arrived<'_>, &mut Outbox<Message>) -> Result<(), DecodeError>;
+
+impl Shard {
+    /// Requests the permitted entries of a client's change. `encode` gets a result for every entry.
+    fn request_change(
+        &mut self,
+        arrived: &Arrived<'_>,
+        encode: Encoder<ChangeOutcome>,
+        change: Change,
+        out: &mut Outbox<Message>,
+    ) {
+        self.owners
+            .metadata
+            .changes
+            .request(&mut self.core, arrived, encode, change, out);
+    }
+}
+
+macro_rules! define_handlers {
+    ($($key:ident: $handler:path { $($rules:tt)* })*) => {
+        /// The handler that the API's row in `apis` names.
+        pub(crate) fn handler_of(api_key: ApiKey) -> Handler {
+            match api_key {
+                $(ApiKey::$key => $handler,)*
+            }
+        }
+    };
+}
+crate::base::apis::with_apis!(define_handlers);
+
+#[cfg(test)]
+mod config_tests;
+#[cfg(test)]
+mod named_twice_tests;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_full_of_entries_is_no_change_of_the_metadata() {
+        assert!(check_entries([CHANGE_ENTRIES_MAX - 1, 1].into_iter()).is_ok());
+        assert!(check_entries([CHANGE_ENTRIES_MAX, 1].into_iter()).is_err());
+        assert!(check_entries([usize::MAX, 1].into_iter()).is_err());
+    }
+}

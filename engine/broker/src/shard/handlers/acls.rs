@@ -1,0 +1,229 @@
+//! DescribeAcls, CreateAcls and DeleteAcls.
+
+use std::collections::BTreeMap;
+
+use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::{Changed, SecurityChange};
+use highwater_meta::{Change, ChangeError, ChangeOutcome};
+use highwater_port::Outbox;
+use highwater_security::acl::{Acl, AclFilter};
+use highwater_security::authorizer::Mode;
+use highwater_wire::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
+use highwater_wire::delete_acls::{
+    DeleteAclsRequest, DeleteAclsResponse, FilterResult, MatchingAcl,
+};
+use highwater_wire::describe_acls::{
+    AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::shard::Shard;
+use crate::shard::handlers::{as_answer, check_entries};
+
+/// Filters of one request that may have to look at every ACL.
+const SCANS_MAX: usize = 100;
+
+/// Without an authorizer the response is Kafka's, which MirrorMaker relies on.
+fn checked<T>(core: &Core, entry: Result<T, String>) -> Result<T, ChangeError> {
+    if core.image.security.mode == Mode::Off {
+        let message = "no authorizer is configured. With ACLs the console needs a login, so run \
+            `highwater user create admin` first; then `highwater config set --all-brokers \
+            authorization.mode=audit` enables them";
+        return Err(ChangeError::new(ErrorCode::SecurityDisabled, message));
+    }
+    entry.map_err(|why| ChangeError::new(ErrorCode::InvalidRequest, why))
+}
+
+fn change(core: &Core, entries: impl Iterator<Item = Result<SecurityChange, String>>) -> Change {
+    Change::Security {
+        entries: entries
+            .map(|it| checked(core, it).unwrap_or_else(SecurityChange::Invalid))
+            .collect(),
+        validate_only: false,
+    }
+}
+
+pub(super) fn handle_describe(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(DescribeAclsRequest::parse)?;
+    shard.core.respond(&arrived.request, out, |core, bytes| {
+        encode_described(core, arrived.request.version, &decoded, bytes)
+    });
+    Ok(())
+}
+
+fn encode_described(
+    core: &Core,
+    version: i16,
+    it: &DescribeAclsRequest<'_>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let filter = AclFilter {
+        codes: [
+            it.resource_type_filter,
+            it.pattern_type_filter,
+            it.operation,
+            it.permission_type,
+        ],
+        texts: [it.resource_name_filter, it.principal_filter, it.host_filter]
+            .map(|it| it.map(String::from)),
+    };
+    if let Err(error) = checked(core, filter.check()) {
+        return DescribeAclsResponse {
+            error_code: error.code.code(),
+            error_message: Some(&error.message),
+            ..Default::default()
+        }
+        .encode(version, bytes);
+    }
+    let mut by_resource = BTreeMap::<_, Vec<_>>::new();
+    for acl in core.image.security.acls.matching(&filter) {
+        let [resource_type, pattern_type, operation, permission_type] = acl.codes();
+        by_resource
+            .entry((resource_type, &acl.name, pattern_type))
+            .or_default()
+            .push(AclDescription {
+                principal: &acl.principal,
+                host: &acl.host,
+                operation,
+                permission_type,
+            });
+    }
+    let resources = Vec::from_iter(by_resource.iter().map(
+        |(&(resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
+            resource_type,
+            resource_name,
+            pattern_type,
+            acls: acls.into(),
+        },
+    ));
+    DescribeAclsResponse {
+        resources: Array::from(&resources),
+        ..Default::default()
+    }
+    .encode(version, bytes)
+}
+
+pub(super) fn handle_create(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(CreateAclsRequest::parse)?;
+    check_entries([decoded.creations.len()].into_iter())?;
+    let entries = decoded.creations.iter().map(|it| {
+        Acl::from_parts(
+            [
+                it.resource_type,
+                it.pattern_type,
+                it.operation,
+                it.permission_type,
+            ],
+            [it.resource_name, it.principal, it.host],
+        )
+        .map(SecurityChange::CreateAcl)
+    });
+    shard.request_change(arrived, encode_created, change(&shard.core, entries), out);
+    Ok(())
+}
+
+fn encode_created(
+    _core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let results = Vec::from_iter(outcome.iter().map(as_answer).map(
+        |(error_code, error_message)| AclCreationResult {
+            error_code,
+            error_message,
+        },
+    ));
+    CreateAclsResponse {
+        results: Array::from(&results),
+        ..Default::default()
+    }
+    .encode(held.request.version, bytes)
+}
+
+pub(super) fn handle_delete(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(DeleteAclsRequest::parse)?;
+    check_entries([decoded.filters.len()].into_iter())?;
+    let mut scans = 0;
+    let entries = decoded.filters.iter().map(|it| {
+        let filter = AclFilter {
+            codes: [
+                it.resource_type_filter,
+                it.pattern_type_filter,
+                it.operation,
+                it.permission_type,
+            ],
+            texts: [it.resource_name_filter, it.principal_filter, it.host_filter]
+                .map(|it| it.map(String::from)),
+        };
+        scans += usize::from(
+            filter.texts[..2].contains(&None) || it.pattern_type_filter == AclFilter::MATCH,
+        );
+        (scans <= SCANS_MAX)
+            .then_some(SecurityChange::DeleteAcls(filter))
+            .ok_or_else(|| {
+                format!(
+                    "one request has at most {SCANS_MAX} filters \
+                    without an exact name and principal"
+                )
+            })
+    });
+    shard.request_change(arrived, encode_deleted, change(&shard.core, entries), out);
+    Ok(())
+}
+
+fn row_of(acl: &Acl) -> MatchingAcl<'_> {
+    let [resource_type, pattern_type, operation, permission_type] = acl.codes();
+    MatchingAcl {
+        resource_type,
+        resource_name: &acl.name,
+        pattern_type,
+        principal: &acl.principal,
+        host: &acl.host,
+        operation,
+        permission_type,
+        ..Default::default()
+    }
+}
+
+fn encode_deleted(
+    _core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let rows = Vec::from_iter(outcome.iter().map(|result| match result {
+        Ok(Changed::AclsDeleted(acls)) => acls.iter().map(row_of).collect(),
+        Ok(_) | Err(_) => Vec::new(),
+    }));
+    let results = Vec::from_iter(outcome.iter().map(as_answer).zip(&rows).map(
+        |((error_code, error_message), rows)| FilterResult {
+            error_code,
+            error_message,
+            matching_acls: rows.into(),
+        },
+    ));
+    DeleteAclsResponse {
+        filter_results: Array::from(&results),
+        ..Default::default()
+    }
+    .encode(held.request.version, bytes)
+}

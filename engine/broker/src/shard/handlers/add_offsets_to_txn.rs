@@ -1,0 +1,99 @@
+//! AddOffsetsToTxn (key 25): adds a group's partition of `__consumer_offsets` to a transaction.
+
+use std::sync::Arc;
+
+use highwater_base::transaction::ProducerEpoch;
+use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::{Change, ChangeOutcome};
+use highwater_meta::internal_topics::OFFSETS;
+use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
+use highwater_transactions::Action;
+use highwater_wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use highwater_wire::{DecodeError, EncodeError};
+
+use super::transaction_requests::{ask, result_of};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::parts::coordinators::transactions::Act;
+use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::shard::Shard;
+
+/// First version that knows PRODUCER_FENCED.
+const FENCED_FROM: i16 = 2;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(AddOffsetsToTxnRequest::parse)?;
+    let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
+    let access = shard.core.access(&arrived.request);
+    let permit = access
+        .to(ResourceType::TransactionalId, decoded.transactional_id)
+        .and_then(|_| access.to(ResourceType::Group, decoded.group_id));
+    if let Ok(permit) = permit
+        && shard.core.image.topic_by_name(OFFSETS.name).is_none()
+    {
+        shard.owners.metadata.changes.create_internal_topic(
+            arrived,
+            encode_retry,
+            permit.at(Change::CreateInternalTopic(OFFSETS)),
+            out,
+        );
+        return Ok(());
+    }
+    let action = shard
+        .core
+        .locate(OFFSETS, decoded.group_id)
+        .map(|(topic, partition)| Action::Add {
+            producer,
+            partitions: [(
+                (Arc::clone(&topic.name), topic.id),
+                [partition as i32].into(),
+            )]
+            .into(),
+            metadata_end: shard.core.image.applied_end,
+        });
+    ask(
+        shard,
+        now,
+        ClientRequest::new(arrived.hold_with(Vec::new()), encode),
+        (
+            decoded.transactional_id,
+            permit.and(action.ok_or(ErrorCode::CoordinatorNotAvailable)),
+        ),
+        out,
+    );
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Responses<Act>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let response = AddOffsetsToTxnResponse {
+        error_code: result_of(held, replies, FENCED_FROM).0,
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+/// The topic had to be created first.
+fn encode_retry(
+    _core: &Core,
+    held: &HeldRequest,
+    _outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let response = AddOffsetsToTxnResponse {
+        error_code: ErrorCode::CoordinatorLoadInProgress.code(),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

@@ -1,0 +1,201 @@
+//! AlterConfigs (key 33, replaces all overrides) and IncrementalAlterConfigs (key 44, KIP-339).
+//!
+//! For topics and brokers. What of a broker can change while it runs is known to the controller;
+//! its log levels cannot, which the answer says.
+
+use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::{Change, ChangeOutcome, ConfigChange, ConfigOperation, ConfigTarget};
+use highwater_port::Outbox;
+use highwater_wire::alter_configs::{
+    AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
+};
+use highwater_wire::incremental_alter_configs::{
+    AlterConfigsResourceResponse as IncrementalResourceResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::list_config_resources::RESOURCE_GROUP;
+use super::{as_answer, as_code, check_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::shard::Shard;
+
+/// Resource type of a topic.
+pub(crate) const RESOURCE_TOPIC: i8 = 2;
+/// Resource type of a broker.
+pub(crate) const RESOURCE_BROKER: i8 = 4;
+
+const REFUSAL: &str = "only topics (type 2), brokers (4) and groups (32) can be altered; log levels \
+     come from log_level in the configuration file and change with a restart";
+
+fn operation_of(number: i8) -> ConfigOperation {
+    match number {
+        0 => ConfigOperation::Set,
+        1 => ConfigOperation::Delete,
+        2 => ConfigOperation::Append,
+        3 => ConfigOperation::Subtract,
+        unknown => ConfigOperation::Unknown(unknown),
+    }
+}
+
+fn is_alterable(resource_type: i8) -> bool {
+    matches!(
+        resource_type,
+        RESOURCE_TOPIC | RESOURCE_BROKER | RESOURCE_GROUP
+    )
+}
+
+fn target_of(resource_type: i8, name: &str) -> ConfigTarget {
+    match resource_type {
+        RESOURCE_BROKER => ConfigTarget::Broker(name.to_string()),
+        RESOURCE_GROUP => ConfigTarget::Group(name.to_string()),
+        _ => ConfigTarget::Topic(name.to_string()),
+    }
+}
+
+type Operations = Vec<(String, ConfigOperation, Option<String>)>;
+
+/// The change of those resources, given by type and name, that can be altered.
+fn configure<'a>(
+    resources: impl Iterator<Item = (i8, &'a str, Operations)>,
+    replace: bool,
+    validate_only: bool,
+) -> Change {
+    let alterable = resources.filter(|(resource_type, ..)| is_alterable(*resource_type));
+    let changes = alterable.map(|(resource_type, name, operations)| ConfigChange {
+        target: target_of(resource_type, name),
+        operations,
+        replace,
+    });
+    Change::Configure {
+        changes: changes.collect(),
+        validate_only,
+    }
+}
+
+/// Error and message of each resource: outcomes exist only for those that can be altered, in their
+/// order.
+fn merge(types: impl Iterator<Item = i8>, outcome: &ChangeOutcome) -> Vec<(i16, Option<&str>)> {
+    let mut outcomes = outcome.iter();
+    types
+        .map(|resource_type| {
+            if !is_alterable(resource_type) {
+                return (as_code(ErrorCode::InvalidRequest), Some(REFUSAL));
+            }
+            let unchanged = (as_code(ErrorCode::None), None);
+            outcomes.next().map_or(unchanged, as_answer)
+        })
+        .collect()
+}
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(AlterConfigsRequest::parse)?;
+    check_entries(decoded.resources.iter().map(|one| 1 + one.configs.len()))?;
+    let resources = decoded.resources.iter().map(|resource| {
+        let operations = resource.configs.iter().map(|config| {
+            let value = config.value.map(String::from);
+            (config.name.to_string(), ConfigOperation::Set, value)
+        });
+        (
+            resource.resource_type,
+            resource.resource_name,
+            operations.collect(),
+        )
+    });
+    let change = configure(resources, true, decoded.validate_only);
+    shard.request_change(arrived, encode, change, out);
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(AlterConfigsRequest::parse);
+    let merged = merge(decoded.resources.iter().map(|r| r.resource_type), outcome);
+    let responses: Vec<AlterConfigsResourceResponse<'_>> = decoded
+        .resources
+        .iter()
+        .zip(merged)
+        .map(
+            |(resource, (error_code, error_message))| AlterConfigsResourceResponse {
+                error_code,
+                error_message,
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name,
+                ..Default::default()
+            },
+        )
+        .collect();
+    let response = AlterConfigsResponse {
+        responses: Array::from(&responses),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+pub(super) fn handle_incremental(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(IncrementalAlterConfigsRequest::parse)?;
+    check_entries(decoded.resources.iter().map(|one| 1 + one.configs.len()))?;
+    let resources = decoded.resources.iter().map(|resource| {
+        let operations = resource.configs.iter().map(|config| {
+            let value = config.value.map(String::from);
+            (
+                config.name.to_string(),
+                operation_of(config.config_operation),
+                value,
+            )
+        });
+        (
+            resource.resource_type,
+            resource.resource_name,
+            operations.collect(),
+        )
+    });
+    let change = configure(resources, false, decoded.validate_only);
+    shard.request_change(arrived, encode_incremental, change, out);
+    Ok(())
+}
+
+fn encode_incremental(
+    _core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(IncrementalAlterConfigsRequest::parse);
+    let merged = merge(decoded.resources.iter().map(|r| r.resource_type), outcome);
+    let responses: Vec<IncrementalResourceResponse<'_>> = decoded
+        .resources
+        .iter()
+        .zip(merged)
+        .map(
+            |(resource, (error_code, error_message))| IncrementalResourceResponse {
+                error_code,
+                error_message,
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name,
+                ..Default::default()
+            },
+        )
+        .collect();
+    let response = IncrementalAlterConfigsResponse {
+        responses: Array::from(&responses),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

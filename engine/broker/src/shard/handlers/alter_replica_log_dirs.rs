@@ -1,0 +1,86 @@
+//! AlterReplicaLogDirs (key 34): a replica goes to another directory of its broker (KIP-113).
+//!
+//! A node has one directory. So a replica is where it is wanted already, or there is no such directory.
+
+use highwater_base::{ErrorCode, Now};
+use highwater_port::Outbox;
+use highwater_wire::alter_replica_log_dirs::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::{as_code, check_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, Request};
+use crate::core::Core;
+use crate::shard::Shard;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(AlterReplicaLogDirsRequest::parse)?;
+    let topics = decoded
+        .dirs
+        .iter()
+        .flat_map(|directory| directory.topics.iter());
+    check_entries(topics.map(|topic| 1 + topic.partitions.len()))?;
+    let request = arrived.request;
+    shard.core.respond(&request, out, |core, bytes| {
+        encode(core, &decoded, &request, bytes)
+    });
+    Ok(())
+}
+
+fn verdict(core: &Core, path: &str, topic: &str, partition: i32) -> ErrorCode {
+    if core.node.config.data_dir != std::path::Path::new(path) {
+        return ErrorCode::LogDirNotFound;
+    }
+    let named = core
+        .image
+        .topic_by_name(topic)
+        .zip(u32::try_from(partition).ok());
+    let known = named.filter(|(topic, number)| *number < topic.partitions);
+    match known.and_then(|(topic, number)| core.image.core_slot(topic, number)) {
+        Some(_) => ErrorCode::None,
+        // Tools ask again until it has come to this node.
+        None => ErrorCode::ReplicaNotAvailable,
+    }
+}
+
+fn encode(
+    core: &Core,
+    decoded: &AlterReplicaLogDirsRequest<'_>,
+    request: &Request,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let denial = core.access(request).to_cluster().err();
+    let mut topics: Vec<(&str, Vec<_>)> = Vec::new();
+    for directory in decoded.dirs.iter() {
+        for topic in directory.topics.iter() {
+            let result =
+                |partition_index| AlterReplicaLogDirPartitionResult {
+                    partition_index,
+                    error_code: as_code(denial.unwrap_or_else(|| {
+                        verdict(core, directory.path, topic.name, partition_index)
+                    })),
+                };
+            topics.push((topic.name, topic.partitions.iter().map(result).collect()));
+        }
+    }
+    let results = topics
+        .iter()
+        .map(|(topic_name, partitions)| AlterReplicaLogDirTopicResult {
+            topic_name,
+            partitions: Array::from(partitions),
+        });
+    let results: Vec<_> = results.collect();
+    let response = AlterReplicaLogDirsResponse {
+        results: Array::from(&results),
+        ..Default::default()
+    };
+    response.encode(request.version, bytes)
+}

@@ -1,0 +1,80 @@
+//! CreatePartitions (key 37): more partitions for existing topics (KIP-195).
+
+use std::collections::BTreeSet;
+
+use highwater_base::Now;
+use highwater_meta::change::{Change, ChangeOutcome};
+use highwater_port::Outbox;
+use highwater_wire::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::{as_answer, check_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::shard::Shard;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(CreatePartitionsRequest::parse)?;
+    check_entries(decoded.topics.iter().map(|topic| {
+        let assignments = topic.assignments.unwrap_or_default();
+        let brokers = assignments.iter().map(|one| one.broker_ids.len());
+        1 + assignments.len() + brokers.sum::<usize>()
+    }))?;
+    let topics = decoded
+        .topics
+        .iter()
+        .map(|topic| {
+            let assignments = topic.assignments.map(|assignments| {
+                assignments
+                    .iter()
+                    .map(|one| one.broker_ids.iter().collect())
+                    .collect()
+            });
+            (topic.name.to_string(), topic.count, assignments)
+        })
+        .collect();
+    let change = Change::CreatePartitions {
+        topics,
+        validate_only: decoded.validate_only,
+    };
+    shard.request_change(arrived, encode, change, out);
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(CreatePartitionsRequest::parse);
+    let mut answered = BTreeSet::new();
+    let results: Vec<CreatePartitionsTopicResult<'_>> = decoded
+        .topics
+        .iter()
+        .zip(outcome)
+        .filter(|(topic, _)| answered.insert(topic.name))
+        .map(|(topic, result)| {
+            let (error_code, error_message) = as_answer(result);
+            CreatePartitionsTopicResult {
+                name: topic.name,
+                error_code,
+                error_message,
+                ..Default::default()
+            }
+        })
+        .collect();
+    let response = CreatePartitionsResponse {
+        results: Array::from(&results),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

@@ -1,0 +1,162 @@
+//! CreateTopics (key 19): new topics, each entry succeeding or failing by itself (KIP-4, KIP-464). One
+//! that is named twice is refused, in one row.
+
+use std::collections::BTreeSet;
+
+use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_meta::change::{Change, ChangeOutcome, Changed, NewTopic};
+use highwater_meta::config::topic::KEYS;
+use highwater_port::Outbox;
+use highwater_security::acl::{Operation, ResourceType};
+use highwater_wire::create_topics::{
+    CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::describe_configs::{SOURCE_TOPIC, default_source};
+use super::{as_code, check_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::shard::Shard;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(CreateTopicsRequest::parse)?;
+    check_entries(decoded.topics.iter().map(|topic| {
+        let brokers = topic.assignments.iter().map(|one| one.broker_ids.len());
+        1 + topic.assignments.len() + topic.configs.len() + brokers.sum::<usize>()
+    }))?;
+    let topics = decoded
+        .topics
+        .iter()
+        .map(|topic| NewTopic {
+            name: topic.name.to_string(),
+            partitions: topic.num_partitions,
+            replication_factor: i32::from(topic.replication_factor),
+            assignments: topic
+                .assignments
+                .iter()
+                .map(|one| (one.partition_index, one.broker_ids.iter().collect()))
+                .collect(),
+            configs: topic
+                .configs
+                .iter()
+                .map(|config| (config.name.to_string(), config.value.map(String::from)))
+                .collect(),
+        })
+        .collect();
+    let change = Change::CreateTopics {
+        topics,
+        validate_only: decoded.validate_only,
+    };
+    shard.request_change(arrived, encode, change, out);
+    Ok(())
+}
+
+fn encode(
+    core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(CreateTopicsRequest::parse);
+    let names: Vec<&str> = decoded.topics.iter().map(|topic| topic.name).collect();
+    let values: Vec<Vec<(String, i8)>> = outcome
+        .iter()
+        .map(|result| match result {
+            Ok(Changed::Created { overrides, .. }) => effective_values(core, overrides),
+            Ok(_) | Err(_) => Vec::new(),
+        })
+        .collect();
+    let configs: Vec<Vec<CreatableTopicConfigs<'_>>> =
+        values.iter().map(|values| config_entries(values)).collect();
+    let mut answered = BTreeSet::new();
+    let topics: Vec<CreatableTopicResult<'_>> = names
+        .iter()
+        .zip(outcome)
+        .zip(&configs)
+        .filter(|((name, _), _)| answered.insert(**name))
+        .map(|((name, result), configs)| match result {
+            Ok(Changed::Created { topic_id, .. })
+                if !core.access(&held.request).allows(
+                    Operation::DescribeConfigs,
+                    ResourceType::Topic,
+                    name,
+                ) =>
+            {
+                without_settings(name, *topic_id)
+            }
+            Ok(Changed::Created {
+                topic_id,
+                partitions,
+                replication_factor,
+                ..
+            }) => CreatableTopicResult {
+                name,
+                topic_id: *topic_id,
+                num_partitions: *partitions as i32,
+                replication_factor: *replication_factor as i16,
+                configs: Some(Array::from(configs)),
+                ..Default::default()
+            },
+            Ok(_) => CreatableTopicResult {
+                name,
+                ..Default::default()
+            },
+            Err(error) => CreatableTopicResult {
+                name,
+                error_code: as_code(error.code),
+                error_message: Some(&error.message),
+                topic_config_error_code: as_code(ErrorCode::None),
+                num_partitions: -1,
+                replication_factor: -1,
+                configs: None,
+                ..Default::default()
+            },
+        })
+        .collect();
+    let response = CreateTopicsResponse {
+        topics: Array::from(&topics),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+/// The value of every key for a topic with these overrides, and the number of its source.
+fn effective_values(core: &Core, overrides: &[(String, String)]) -> Vec<(String, i8)> {
+    KEYS.iter()
+        .map(
+            |key| match overrides.iter().find(|(name, _)| name == key.name) {
+                Some((_, value)) => (value.clone(), SOURCE_TOPIC),
+                None => (core.image.defaults().value(key), default_source(core, key)),
+            },
+        )
+        .collect()
+}
+
+fn config_entries(values: &[(String, i8)]) -> Vec<CreatableTopicConfigs<'_>> {
+    KEYS.iter()
+        .zip(values)
+        .map(|(key, (value, source))| CreatableTopicConfigs {
+            name: key.name,
+            value: Some(value),
+            config_source: *source,
+            ..Default::default()
+        })
+        .collect()
+}
+
+/// For a client that may create the topic, but not read its settings.
+fn without_settings(name: &str, topic_id: TopicId) -> CreatableTopicResult<'_> {
+    CreatableTopicResult {
+        name,
+        topic_id,
+        topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,75 @@
+//! DeleteGroups (key 42): groups without members go, with their offsets (KIP-229). A group named
+//! twice is deleted and answered once, as in Kafka.
+
+use std::collections::BTreeSet;
+
+use highwater_base::Now;
+use highwater_port::Outbox;
+use highwater_security::acl::{Operation, ResourceType};
+use highwater_wire::delete_groups::{
+    DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+use serde_json::json;
+
+use super::as_code;
+use super::group_requests::check_group_entries;
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::core::audit::ChangeLog;
+use crate::parts::coordinators::groups::ask;
+use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::shard::Shard;
+
+fn named<'a>(decoded: &DeleteGroupsRequest<'a>) -> Vec<&'a str> {
+    let mut seen = BTreeSet::new();
+    let groups = decoded.groups_names.iter();
+    groups.filter(|group| seen.insert(*group)).collect()
+}
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(DeleteGroupsRequest::parse)?;
+    check_group_entries([decoded.groups_names.len()].into_iter())?;
+    let access = shard.core.access(&arrived.request);
+    let mut log = ChangeLog::of(access);
+    let parts: Vec<_> = named(&decoded)
+        .into_iter()
+        .map(|group| {
+            let denial = access.denial(Operation::Delete, ResourceType::Group, group);
+            log.add(denial, || json!({"group": group}));
+            ask::Delete(group.to_string())
+        })
+        .collect();
+    log.finish();
+    let request = ClientRequest::new(arrived.hold(), encode);
+    shard.ask(now, request, parts, out);
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Responses<ask::Delete>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(DeleteGroupsRequest::parse);
+    let results: Vec<DeletableGroupResult<'_>> = named(&decoded)
+        .into_iter()
+        .zip(replies.iter())
+        .map(|(group_id, code)| DeletableGroupResult {
+            group_id,
+            error_code: as_code(*code),
+        })
+        .collect();
+    let response = DeleteGroupsResponse {
+        results: Array::from(&results),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

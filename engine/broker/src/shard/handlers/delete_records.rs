@@ -1,0 +1,164 @@
+//! DeleteRecords (key 21): moves the log start; answered once the new start is durable (KIP-107). In
+//! topics of the broker's own it is refused, but for what `coordinator::corruption` says.
+
+use std::collections::BTreeMap;
+
+use highwater_base::{ErrorCode, Now};
+use highwater_meta::image::is_internal;
+use highwater_port::Outbox;
+use highwater_security::acl::{CLUSTER, Operation, ResourceType};
+use highwater_wire::delete_records::{
+    DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
+    DeleteRecordsTopicResult,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+use serde_json::json;
+
+use super::as_code;
+use crate::base::message::{Message, Query, QueryResult};
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::core::audit::ChangeLog;
+use crate::core::gather::Replies;
+use crate::shard::Shard;
+
+/// The offset that stands for the high-water mark.
+const ALL: i64 = -1;
+/// Our tagged field `compact` asks for a pass instead of a deletion: 1, or this.
+const ACCEPT_LOSS: i8 = 2;
+
+/// The requested offset of each partition. Of one that is named more than once the last counts, as in
+/// Kafka: the first may delete more.
+fn offsets_of<'a>(
+    decoded: &DeleteRecordsRequest<'a>,
+) -> BTreeMap<&'a str, BTreeMap<i32, (i64, i8)>> {
+    let mut offsets: BTreeMap<&str, BTreeMap<i32, (i64, i8)>> = BTreeMap::new();
+    for topic in decoded.topics.iter() {
+        let of_topic = offsets.entry(topic.name).or_default();
+        let partitions = topic.partitions.iter();
+        of_topic.extend(partitions.map(|requested| {
+            (
+                requested.partition_index,
+                (requested.offset, requested.compact),
+            )
+        }));
+    }
+    offsets
+}
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(DeleteRecordsRequest::parse)?;
+    let access = shard.core.access(&arrived.request);
+    let (mut parts, mut log) = (Vec::new(), ChangeLog::of(access));
+    for (topic, offsets) in offsets_of(&decoded) {
+        let is_internal = is_internal(topic);
+        let id = access.topic_id(topic).and_then(|id| match is_internal {
+            // This can accept the loss of every group's offsets.
+            true => access
+                .require(Operation::Alter, ResourceType::Cluster, CLUSTER)
+                .and(Ok(id)),
+            false => Ok(id),
+        });
+        let only_compacts = access
+            .topic(topic)
+            .is_ok_and(|it| it.config.compacts && !it.config.deletes);
+        for (partition, (offset, compact)) in offsets {
+            let (id, query) = match offset {
+                _ if compact != 0 => (
+                    id,
+                    Query::Compact {
+                        accepts_loss: compact == ACCEPT_LOSS,
+                    },
+                ),
+                ALL if is_internal => (id, Query::AcceptLoss),
+                offset if is_internal || only_compacts => {
+                    let refused = match id {
+                        Ok(_) | Err(ErrorCode::UnknownTopicOrPartition) => {
+                            Err(ErrorCode::PolicyViolation)
+                        }
+                        denied => denied,
+                    };
+                    (refused, Query::DeleteRecords { offset })
+                }
+                offset => (id, Query::DeleteRecords { offset }),
+            };
+            log.add(id.err(), || match compact {
+                0 => json!({"topic": topic, "partition": partition, "offset": offset}),
+                _ => json!({
+                    "topic": topic, "partition": partition, "action": "compact",
+                    "accepts_loss": compact == ACCEPT_LOSS,
+                }),
+            });
+            parts.push((id, partition, query));
+        }
+    }
+    log.finish();
+    shard.queries.gather(
+        &mut shard.core,
+        &mut shard.policies,
+        arrived.hold(),
+        encode,
+        parts,
+        out,
+    );
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Replies<QueryResult>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(DeleteRecordsRequest::parse);
+    let requested = offsets_of(&decoded);
+    let mut results = replies.iter();
+    let partitions: Vec<Vec<DeleteRecordsPartitionResult>> = requested
+        .values()
+        .map(|offsets| {
+            let partitions = offsets.keys().zip(&mut results);
+            partitions
+                .map(|(partition, result)| low_watermark(*partition, result))
+                .collect()
+        })
+        .collect();
+    let topics: Vec<DeleteRecordsTopicResult<'_>> = requested
+        .keys()
+        .zip(&partitions)
+        .map(|(topic, partitions)| DeleteRecordsTopicResult {
+            name: topic,
+            partitions: Array::from(partitions),
+            ..Default::default()
+        })
+        .collect();
+    let response = DeleteRecordsResponse {
+        topics: Array::from(&topics),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+fn low_watermark(partition_index: i32, result: &QueryResult) -> DeleteRecordsPartitionResult {
+    let mut answer = DeleteRecordsPartitionResult {
+        partition_index,
+        low_watermark: -1,
+        ..Default::default()
+    };
+    match *result {
+        QueryResult::LogStart(offset) => answer.low_watermark = offset.0,
+        QueryResult::Error(code) => answer.error_code = as_code(code),
+        QueryResult::Offset { .. }
+        | QueryResult::EpochEnd { .. }
+        | QueryResult::Producers(_)
+        | QueryResult::LogSize { .. }
+        | QueryResult::Offline(_) => {
+            answer.error_code = as_code(ErrorCode::UnknownServerError);
+        }
+    }
+    answer
+}

@@ -1,0 +1,114 @@
+//! DescribeProducers (key 61): the producers that a replica remembers, and their open transactions.
+
+use std::collections::BTreeSet;
+
+use highwater_base::{ErrorCode, Now};
+use highwater_port::Outbox;
+use highwater_wire::describe_producers::{
+    DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
+    TopicResponse,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::group_requests::check_group_entries;
+use crate::base::message::{Message, Query, QueryResult};
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::core::gather::Replies;
+use crate::shard::Shard;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(DescribeProducersRequest::parse)?;
+    check_group_entries(
+        decoded
+            .topics
+            .iter()
+            .map(|it| 1 + it.partition_indexes.len()),
+    )?;
+    let (mut queries, mut seen) = (Vec::new(), BTreeSet::new());
+    for topic in decoded.topics {
+        for partition in topic.partition_indexes {
+            // Repetitions would multiply the response.
+            let id = if seen.insert((topic.name, partition)) {
+                shard.core.access(&arrived.request).topic_id(topic.name)
+            } else {
+                Err(ErrorCode::InvalidRequest)
+            };
+            queries.push((id, partition, Query::Producers));
+        }
+    }
+    shard.queries.gather(
+        &mut shard.core,
+        &mut shard.policies,
+        arrived.hold(),
+        encode,
+        queries,
+        out,
+    );
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Replies<QueryResult>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(DescribeProducersRequest::parse);
+    let results = Vec::from_iter(replies.iter().map(states_of));
+    let mut results = results.iter();
+    let rows: Vec<Vec<_>> = decoded
+        .topics
+        .iter()
+        .map(|topic| {
+            topic
+                .partition_indexes
+                .iter()
+                .zip(&mut results)
+                .map(|(partition_index, (code, states))| PartitionResponse {
+                    partition_index,
+                    error_code: code.code(),
+                    error_message: None,
+                    active_producers: states.into(),
+                })
+                .collect()
+        })
+        .collect();
+    let topics: Vec<_> = decoded
+        .topics
+        .iter()
+        .zip(&rows)
+        .map(|(it, rows)| TopicResponse {
+            name: it.name,
+            partitions: rows.into(),
+        })
+        .collect();
+    let response = DescribeProducersResponse {
+        topics: Array::from(&topics),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+fn states_of(result: &QueryResult) -> (ErrorCode, Vec<ProducerState>) {
+    if let QueryResult::Error(code) = result {
+        return (*code, Vec::new());
+    }
+    let QueryResult::Producers(producers) = result else {
+        unreachable!("the result of another query")
+    };
+    let states = producers.iter().map(|it| ProducerState {
+        producer_id: it.producer.id,
+        producer_epoch: it.producer.epoch.into(),
+        last_sequence: it.last_sequence,
+        last_timestamp: it.last_timestamp,
+        coordinator_epoch: it.coordinator_epoch,
+        current_txn_start_offset: it.open_since.map_or(-1, |offset| offset.0),
+    });
+    (ErrorCode::None, states.collect())
+}

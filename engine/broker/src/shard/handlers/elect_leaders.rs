@@ -1,0 +1,140 @@
+//! ElectLeaders (key 43): the preferred replicas lead, or any replica where none does (KIP-183, KIP-460).
+//!
+//! The answer says that it is decided; a leader hands over within milliseconds then, or keeps leading when
+//! the preferred replica is gone. An unclean election takes a second.
+
+use std::collections::BTreeMap;
+
+use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::{Change, ChangeOutcome, Changed};
+use highwater_port::Outbox;
+use highwater_wire::elect_leaders::{
+    ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::{as_code, check_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::shard::Shard;
+
+/// A partition by the name of its topic.
+type Place = (String, i32);
+/// What came of it: an error, and why.
+type Outcome = Result<(), (ErrorCode, String)>;
+
+/// Election type of replicas that may lack committed records.
+const UNCLEAN: i8 = 1;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(ElectLeadersRequest::parse)?;
+    let named = decoded.topic_partitions.unwrap_or_default();
+    check_entries(named.iter().map(|topic| topic.partitions.len()))?;
+    let is_unclean = decoded.election_type == UNCLEAN;
+    let partitions = match decoded.topic_partitions {
+        Some(_) => named_by(&decoded),
+        None => all_in_need(&shard.core, is_unclean),
+    };
+    let change = match is_unclean {
+        true => Change::ElectUncleanLeaders { partitions },
+        false => Change::ElectPreferredLeaders { partitions },
+    };
+    shard.request_change(arrived, encode, change, out);
+    Ok(())
+}
+
+fn named_by(decoded: &ElectLeadersRequest<'_>) -> Vec<Place> {
+    let mut partitions = Vec::new();
+    for topic in decoded.topic_partitions.unwrap_or_default().iter() {
+        let numbers = topic.partitions.iter();
+        partitions.extend(numbers.map(|number| (topic.topic.to_owned(), number)));
+    }
+    partitions
+}
+
+/// The partitions that others lead than their preferred replicas, or for an unclean election nobody.
+fn all_in_need(core: &Core, is_unclean: bool) -> Vec<Place> {
+    let mut partitions = Vec::new();
+    for topic in core.image.topics_by_name() {
+        for number in 0..topic.partitions {
+            let assignment = core.image.cluster.partition(topic.partition(number));
+            let is_led_by_another = assignment.is_some_and(|it| {
+                it.leader.map(|leader| leader.node) != it.target.nodes.first().copied()
+            });
+            let is_in_need = match is_unclean {
+                true => core.leading_broker(topic, number).is_none(),
+                false => is_led_by_another,
+            };
+            if is_in_need {
+                partitions.push((topic.name.to_string(), number as i32));
+            }
+        }
+    }
+    partitions
+}
+
+fn encode(
+    core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(ElectLeadersRequest::parse);
+    let results = match decoded.topic_partitions {
+        Some(_) => {
+            let outcomes = outcome.iter().map(|result| match result {
+                Ok(_) => Ok(()),
+                Err(error) => Err((error.code, error.message.clone())),
+            });
+            named_by(&decoded).into_iter().zip(outcomes).collect()
+        }
+        // As Kafka does: only those that were elected are named where the request names none.
+        None => {
+            let elected = outcome.iter().filter_map(|result| match result {
+                Ok(Changed::HandedOver { topic, partition }) => {
+                    Some(((topic.clone(), *partition), Ok(())))
+                }
+                _ => None,
+            });
+            elected.collect()
+        }
+    };
+    let denial = core.access(&held.request).to_cluster().err();
+    encode_results(results, denial, held.request.version, bytes)
+}
+
+fn encode_results(
+    results: Vec<(Place, Outcome)>,
+    denial: Option<ErrorCode>,
+    version: i16,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let mut topics: BTreeMap<&str, Vec<PartitionResult<'_>>> = BTreeMap::new();
+    for ((topic, partition), outcome) in &results {
+        let refused = outcome.as_ref().err();
+        topics.entry(topic).or_default().push(PartitionResult {
+            partition_id: *partition,
+            error_code: refused.map_or(0, |it| as_code(it.0)),
+            error_message: refused.map(|it| it.1.as_str()),
+        });
+    }
+    let topics = topics
+        .iter()
+        .map(|(topic, partitions)| ReplicaElectionResult {
+            topic,
+            partition_result: Array::from(partitions),
+        });
+    let topics: Vec<ReplicaElectionResult<'_>> = topics.collect();
+    let response = ElectLeadersResponse {
+        error_code: denial.map_or(0, as_code),
+        replica_election_results: Array::from(&topics),
+        ..Default::default()
+    };
+    response.encode(version, bytes)
+}

@@ -1,0 +1,112 @@
+//! InitProducerId (key 22): an id for an idempotent or transactional producer (KIP-98, KIP-360).
+
+use highwater_base::transaction::ProducerEpoch;
+use highwater_base::{ErrorCode, Now};
+use highwater_port::Outbox;
+use highwater_transactions::Action;
+use highwater_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use highwater_wire::{DecodeError, EncodeError};
+
+use super::as_code;
+use super::transaction_requests::{ask, result_of};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest, Request};
+use crate::core::Core;
+use crate::parts::coordinators::transactions::Act;
+use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::shard::Shard;
+
+/// First version that knows PRODUCER_FENCED.
+const FENCED_FROM: i16 = 4;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(InitProducerIdRequest::parse)?;
+    let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
+    if let Some(id) = decoded.transactional_id {
+        let action = match (producer.id, producer.epoch) {
+            // A code that clients retry would keep them trying.
+            _ if !shard.core.has_transactions() => {
+                Err(ErrorCode::TransactionalIdAuthorizationFailed)
+            }
+            (-1, -1) | (0.., 0..) if !id.is_empty() => Ok(Action::Init {
+                timeout_ms: decoded.transaction_timeout_ms,
+                resumes: (producer.id >= 0).then_some(producer),
+            }),
+            _ => Err(ErrorCode::InvalidRequest),
+        };
+        ask(
+            shard,
+            now,
+            ClientRequest::new(arrived.hold_with(Vec::new()), encode),
+            (id, action),
+            out,
+        );
+        return Ok(());
+    }
+    let permit = match shard.core.access(&arrived.request).to_producer_id() {
+        Ok(permit) => permit,
+        Err(code) => {
+            respond(&mut shard.core, &arrived.request, Err(code), out);
+            return Ok(());
+        }
+    };
+    let (owners, mut cx) = shard.split(now, out);
+    owners.metadata.changes.request_producer_id(
+        &mut cx,
+        permit.at(arrived.request),
+        |cx, request, id| {
+            respond(
+                cx.core,
+                request,
+                id.ok_or(ErrorCode::CoordinatorLoadInProgress),
+                cx.out,
+            );
+        },
+    );
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Responses<Act>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let (error_code, producer) = result_of(held, replies, FENCED_FROM);
+    let response = InitProducerIdResponse {
+        error_code,
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+fn respond(
+    core: &mut Core,
+    request: &Request,
+    producer_id: Result<i64, ErrorCode>,
+    out: &mut Outbox<Message>,
+) {
+    let response = match producer_id {
+        Ok(producer_id) => InitProducerIdResponse {
+            producer_id,
+            producer_epoch: 0,
+            ..Default::default()
+        },
+        Err(code) => InitProducerIdResponse {
+            error_code: as_code(code),
+            producer_id: -1,
+            producer_epoch: -1,
+            ..Default::default()
+        },
+    };
+    core.respond(request, out, |_, bytes| {
+        response.encode(request.version, bytes)
+    });
+}

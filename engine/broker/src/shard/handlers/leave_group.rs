@@ -1,0 +1,99 @@
+//! LeaveGroup (key 13): members go, several at once from version 3 on (KIP-345).
+
+use highwater_base::{ErrorCode, Now};
+use highwater_groups::{LeavingMember, LeftMember};
+use highwater_port::Outbox;
+use highwater_wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::as_code;
+use super::group_requests::{answer_of, check_group_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::parts::coordinators::groups::ask;
+use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::shard::Shard;
+
+/// First version with a list of members.
+const MEMBERS_FROM: i16 = 3;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(LeaveGroupRequest::parse)?;
+    check_group_entries([decoded.members.len()].into_iter())?;
+    let members = if arrived.request.version < MEMBERS_FROM {
+        vec![LeavingMember {
+            member: decoded.member_id.to_string(),
+            instance: None,
+            reason: None,
+        }]
+    } else {
+        let members = decoded.members.iter().map(|member| LeavingMember {
+            member: member.member_id.to_string(),
+            instance: member.group_instance_id.map(String::from),
+            reason: member.reason.map(String::from),
+        });
+        members.collect()
+    };
+    let group_request = ask::Leave(decoded.group_id.to_string(), members);
+    let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
+    shard.ask(now, request, [group_request], out);
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Responses<ask::Leave>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let (error, left) = answer_of(replies);
+    let members: Vec<MemberResponse<'_>> = left
+        .iter()
+        .map(|member| MemberResponse {
+            member_id: &member.member,
+            group_instance_id: member.instance.as_deref(),
+            error_code: as_code(member.error),
+        })
+        .collect();
+    let response = LeaveGroupResponse {
+        error_code: as_code(overall(held.request.version, *error, left)),
+        members: Array::from(&members),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+/// In versions without a list the code is that of their one member.
+fn overall(version: i16, error: ErrorCode, members: &[LeftMember]) -> ErrorCode {
+    match members {
+        [member] if version < MEMBERS_FROM && error == ErrorCode::None => member.error,
+        _ => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_list_the_members_error_is_the_answers() {
+        let left = [LeftMember {
+            member: "a".to_string(),
+            instance: None,
+            error: ErrorCode::UnknownMemberId,
+        }];
+        assert_eq!(
+            overall(2, ErrorCode::None, &left),
+            ErrorCode::UnknownMemberId
+        );
+        assert_eq!(overall(3, ErrorCode::None, &left), ErrorCode::None);
+        let refused = ErrorCode::NotCoordinator;
+        assert_eq!(overall(2, refused, &left), refused);
+    }
+}

@@ -1,0 +1,84 @@
+//! ListGroups (key 16): the groups of all cores.
+
+use highwater_base::{CoreId, ErrorCode, Now};
+use highwater_groups::OFFSETS_TOPIC;
+use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
+use highwater_wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::as_code;
+use super::group_requests::check_group_entries;
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::parts::coordinators::groups::ask;
+use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::shard::Shard;
+
+fn texts<'a>(array: Array<'a, &'a str>) -> Vec<String> {
+    array.iter().map(String::from).collect()
+}
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(ListGroupsRequest::parse)?;
+    check_group_entries([decoded.states_filter.len(), decoded.types_filter.len()].into_iter())?;
+    let cores = match shard.core.image.topic_by_name(OFFSETS_TOPIC) {
+        Some(_) => shard.core.cores,
+        None => 0,
+    };
+    let parts: Vec<_> = (0..cores as u16)
+        .map(|core| {
+            let request = ask::List(texts(decoded.states_filter), texts(decoded.types_filter));
+            (
+                Ok(shard
+                    .core
+                    .access(&arrived.request)
+                    .to_list()
+                    .at(CoreId(core))),
+                request,
+            )
+        })
+        .collect();
+    let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
+    shard.ask_cores(now, request, parts, out);
+    Ok(())
+}
+
+fn encode(
+    core: &Core,
+    held: &HeldRequest,
+    replies: &Responses<ask::List>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let (mut groups, mut first_error) = (Vec::new(), ErrorCode::None);
+    let access = core.access(&held.request);
+    let sees_all = access.has_cluster_alternative();
+    for (error, found) in replies.iter() {
+        groups.extend(
+            found
+                .iter()
+                .filter(|it| sees_all || access.sees(ResourceType::Group, &it.group))
+                .map(|group| ListedGroup {
+                    group_id: &group.group,
+                    protocol_type: &group.protocol_type,
+                    group_state: group.state,
+                    group_type: group.group_type,
+                }),
+        );
+        if first_error == ErrorCode::None {
+            first_error = *error;
+        }
+    }
+    let response = ListGroupsResponse {
+        error_code: as_code(first_error),
+        groups: Array::from(&groups),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

@@ -1,0 +1,454 @@
+//! Metadata (key 3): brokers, topics, partitions, leaders; creates missing topics where both the
+//! request and the broker allow it.
+
+use std::collections::BTreeSet;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_meta::change::{Change, ChangeOutcome, NewTopic};
+use highwater_meta::image::{is_internal, is_topic_name};
+use highwater_meta::{Image, Topic, internal_topics};
+use highwater_port::{CloseReason, Outbox};
+use highwater_security::acl::{CLUSTER, Operation, ResourceType};
+use highwater_wire::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::authorized_operations::if_requested;
+use super::{CHANGE_ENTRIES_MAX, as_code};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest, Request};
+use crate::core::Core;
+use crate::core::format::is_newer_topic;
+use crate::core::leaders::ReplicaLists;
+use crate::shard::Shard;
+
+/// First version that says whether topics may be created (KIP-4).
+const AUTO_CREATION_FROM: i16 = 4;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(MetadataRequest::parse)?;
+    let request = arrived.request;
+    if let Some(change) = auto_creation(&shard.core, &request, &decoded) {
+        shard.request_change(arrived, encode_later, change, out);
+        return Ok(());
+    }
+    let names_any = named(request.version, &decoded).is_none_or(|topics| !topics.is_empty());
+    let (owners, mut cx) = shard.split(now, out);
+    if names_any
+        && owners
+            .routing
+            .await_leaders(&mut cx, arrived, lacks_leader, encode_held)
+    {
+        return Ok(());
+    }
+    shard.core.respond(&request, out, |core, bytes| {
+        encode(core, &request, &decoded, bytes)
+    });
+    if shard.core.is_isolated() {
+        // librdkafka asks the same node again and again for a leader, for as long as it has a connection.
+        let reason = "this node is cut off from its cluster: clients must use another node";
+        out.close(request.connection, CloseReason::new(reason));
+    }
+    Ok(())
+}
+
+/// Whether a partition that a request asks for has no leader because a node was lost.
+fn lacks_leader(core: &Core, held: &HeldRequest) -> bool {
+    let decoded = held.decode(MetadataRequest::parse);
+    let rows = permitted_rows(core, &held.request, &decoded);
+    let topics = rows.iter().filter_map(|row| row.topic);
+    topics
+        .flat_map(|topic| (0..topic.partitions).map(move |partition| (topic, partition)))
+        .any(|(topic, partition)| {
+            let is_led = core.leading_broker(topic, partition).is_some();
+            !is_led && !core.offline.has(topic.id, partition)
+        })
+}
+
+fn encode_held(core: &Core, held: &HeldRequest, bytes: &mut Vec<u8>) -> Result<(), EncodeError> {
+    let decoded = held.decode(MetadataRequest::parse);
+    encode(core, &held.request, &decoded, bytes)
+}
+
+/// The missing topics exist now, or could not be created: the rows say which.
+fn encode_later(
+    core: &Core,
+    held: &HeldRequest,
+    _outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    encode_held(core, held, bytes)
+}
+
+/// The topics that a request names. Version 0 means all topics with an empty list, later ones with null.
+fn named<'a>(
+    version: i16,
+    decoded: &MetadataRequest<'a>,
+) -> Option<Array<'a, MetadataRequestTopic<'a>>> {
+    let topics = decoded.topics;
+    topics.filter(|topics| version > 0 || !topics.is_empty())
+}
+
+fn encode(
+    core: &Core,
+    request: &Request,
+    decoded: &MetadataRequest<'_>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let (version, access) = (request.version, core.access(request));
+    let cluster_id = core.node.cluster_id.to_string();
+    let advertised = core.on_listener(request, core.brokers());
+    let brokers: Vec<MetadataResponseBroker<'_>> = advertised
+        .iter()
+        .map(|broker| MetadataResponseBroker {
+            node_id: broker.id,
+            host: &broker.host,
+            port: i32::from(broker.port),
+            rack: broker.rack.as_deref(),
+        })
+        .collect();
+    let rows = permitted_rows(core, request, decoded);
+    let lists =
+        ReplicaLists::of(core, rows.iter().filter_map(|row| row.topic)).for_request(core, request);
+    let partitions: Vec<Vec<MetadataResponsePartition<'_>>> = rows
+        .iter()
+        .map(|row| partition_rows(core, row.topic, &lists))
+        .collect();
+    let topics: Vec<MetadataResponseTopic<'_>> = rows
+        .iter()
+        .zip(&partitions)
+        .map(|(row, partitions)| MetadataResponseTopic {
+            error_code: as_code(row.error),
+            // Versions 10 and 11 have topic ids, but no null names.
+            name: row.name.or((version < 12).then_some("")),
+            topic_id: row.id,
+            is_internal: row.name.is_some_and(is_internal),
+            partitions: Array::from(partitions),
+            topic_authorized_operations: if_requested(
+                decoded.include_topic_authorized_operations && row.name.is_some(),
+                access,
+                ResourceType::Topic,
+                row.name.unwrap_or_default(),
+            ),
+        })
+        .collect();
+    let response = MetadataResponse {
+        brokers: Array::from(&brokers),
+        cluster_id: Some(&cluster_id),
+        controller_id: core.controller_id(),
+        topics: Array::from(&topics),
+        cluster_authorized_operations: if_requested(
+            decoded.include_cluster_authorized_operations,
+            access,
+            ResourceType::Cluster,
+            CLUSTER,
+        ),
+        ..Default::default()
+    };
+    response.encode(version, bytes)
+}
+
+fn partition_rows<'a>(
+    core: &Core,
+    topic: Option<&Topic>,
+    lists: &'a ReplicaLists,
+) -> Vec<MetadataResponsePartition<'a>> {
+    let Some(topic) = topic else {
+        return Vec::new();
+    };
+    (0..topic.partitions)
+        .map(|partition| {
+            let view = lists.partition(core, topic, partition);
+            MetadataResponsePartition {
+                error_code: as_code(view.error()),
+                partition_index: partition as i32,
+                leader_id: view.leader,
+                leader_epoch: view.leader_epoch,
+                replica_nodes: Array::from(&view.replicas.nodes),
+                isr_nodes: Array::from(&view.replicas.in_sync),
+                offline_replicas: Array::from(&view.replicas.offline),
+            }
+        })
+        .collect()
+}
+
+/// What creates the topics that a request names and that do not exist, if both the request and the broker
+/// allow it.
+fn auto_creation(core: &Core, request: &Request, decoded: &MetadataRequest<'_>) -> Option<Change> {
+    let (access, topics) = (
+        core.access(request),
+        named(request.version, decoded).filter(|_| creates(core, request, decoded))?,
+    );
+    missing_topics(
+        &core.image,
+        topics.iter().filter(|it| {
+            it.name
+                .is_some_and(|name| access.allows(Operation::Describe, ResourceType::Topic, name))
+        }),
+    )
+}
+
+fn creates(core: &Core, request: &Request, decoded: &MetadataRequest<'_>) -> bool {
+    (request.version < AUTO_CREATION_FROM || decoded.allow_auto_topic_creation)
+        && core.node.config.auto_create_topics
+}
+
+/// A denied topic is left out of the list of all. If it was named, its row only repeats the request.
+fn permitted_rows<'a>(
+    core: &'a Core,
+    request: &Request,
+    decoded: &MetadataRequest<'a>,
+) -> Vec<TopicRow<'a>> {
+    let access = core.access(request);
+    let named = named(request.version, decoded);
+    let check = |row: &TopicRow<'_>| {
+        let Some(name) = row.name.filter(|_| !mutant("A20")) else {
+            return Ok(());
+        };
+        if named.is_none() {
+            return access
+                .sees(ResourceType::Topic, name)
+                .then_some(())
+                .ok_or(ErrorCode::TopicAuthorizationFailed);
+        }
+        access.to(ResourceType::Topic, name)?;
+        match row.error == ErrorCode::UnknownTopicOrPartition && creates(core, request, decoded) {
+            true => access.to_create(name).map(drop),
+            false => Ok(()),
+        }
+    };
+    topic_rows(&core.image, named, check)
+}
+
+/// What creates those of these topics that do not exist and may, each once, up to the bound of one change.
+/// The topic of offsets has a configuration of its own and so comes alone; a client that names others too
+/// has to come again.
+fn missing_topics<'a>(
+    image: &Image,
+    topics: impl Iterator<Item = MetadataRequestTopic<'a>>,
+) -> Option<Change> {
+    let names: BTreeSet<&str> = topics
+        .filter(|topic| topic.topic_id == TopicId::ZERO)
+        .filter_map(|topic| topic.name)
+        // Only a client of its coordinator creates such a topic, since it changes the format.
+        .filter(|name| is_topic_name(name) && !is_newer_topic(name))
+        .filter(|name| image.topic_by_name(name).is_none())
+        .collect();
+    if let Some(topic) = names.iter().find_map(|name| internal_topics::named(name)) {
+        return Some(Change::CreateInternalTopic(topic));
+    }
+    let topics: Vec<NewTopic> = names
+        .into_iter()
+        .take(CHANGE_ENTRIES_MAX)
+        .map(|name| NewTopic {
+            name: name.to_string(),
+            partitions: -1,
+            replication_factor: -1,
+            ..NewTopic::default()
+        })
+        .collect();
+    (!topics.is_empty()).then_some(Change::CreateTopics {
+        topics,
+        validate_only: false,
+    })
+}
+
+/// The rows of the requested topics. A topic has one row however often it is named, as
+/// in Kafka: a small request repeating a topic of many partitions would get gigabytes.
+fn topic_rows<'a>(
+    image: &'a Image,
+    named: Option<Array<'a, MetadataRequestTopic<'a>>>,
+    check: impl Fn(&TopicRow<'_>) -> Result<(), ErrorCode>,
+) -> Vec<TopicRow<'a>> {
+    let Some(named) = named else {
+        return image
+            .topics_by_name()
+            .map(TopicRow::known)
+            .filter(|row| check(row).is_ok())
+            .collect();
+    };
+    let mut answered = BTreeSet::new();
+    named
+        .iter()
+        .map(|requested| {
+            let (row, id) = (TopicRow::of(image, &requested), requested.topic_id);
+            match check(&row) {
+                Ok(()) => row,
+                Err(error) => TopicRow {
+                    error,
+                    name: requested.name.filter(|_| id.is_zero()),
+                    id,
+                    topic: None,
+                },
+            }
+        })
+        .filter(|row| answered.insert((row.id, row.name)))
+        .collect()
+}
+
+/// One topic of the answer.
+struct TopicRow<'a> {
+    error: ErrorCode,
+    name: Option<&'a str>,
+    id: TopicId,
+    topic: Option<&'a Topic>,
+}
+
+impl<'a> TopicRow<'a> {
+    /// An id counts before a name: a request by id may leave the name empty instead of null.
+    fn of(image: &'a Image, requested: &MetadataRequestTopic<'a>) -> TopicRow<'a> {
+        let named = requested
+            .name
+            .filter(|_| requested.topic_id == TopicId::ZERO);
+        let (topic, error) = match named {
+            Some(name) if !is_topic_name(name) => (None, ErrorCode::InvalidTopicException),
+            Some(name) => (
+                image.topic_by_name(name),
+                ErrorCode::UnknownTopicOrPartition,
+            ),
+            None => (image.topic(requested.topic_id), ErrorCode::UnknownTopicId),
+        };
+        match topic {
+            Some(topic) => TopicRow::known(topic),
+            None => TopicRow {
+                error,
+                name: named,
+                id: requested.topic_id,
+                topic: None,
+            },
+        }
+    }
+
+    fn known(topic: &'a Topic) -> TopicRow<'a> {
+        TopicRow {
+            error: ErrorCode::None,
+            name: Some(&topic.name),
+            id: topic.id,
+            topic: Some(topic),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_groups::OFFSETS_TOPIC;
+    use highwater_meta::MetadataRecord;
+    use highwater_meta::config::TopicConfig;
+
+    use super::*;
+
+    fn image() -> Image {
+        let mut image = Image::new(1, TopicConfig::default());
+        image.apply(&MetadataRecord::Topic {
+            topic_id: [7; 16],
+            name: "known".to_string(),
+            partitions: 10_000,
+            core_slot_base: 0,
+            config: Vec::new(),
+        });
+        image
+    }
+
+    fn by_name(name: &str) -> MetadataRequestTopic<'_> {
+        MetadataRequestTopic {
+            name: Some(name),
+            ..Default::default()
+        }
+    }
+
+    fn by_id(id: u8) -> MetadataRequestTopic<'static> {
+        MetadataRequestTopic {
+            topic_id: TopicId([id; 16]),
+            name: None,
+        }
+    }
+
+    #[test]
+    fn a_topic_named_often_has_one_row() {
+        let image = image();
+        let requested = [
+            by_name("known"),
+            by_name("unknown"),
+            by_name("known"),
+            by_id(7),
+            by_name("b/d"),
+            by_id(8),
+            by_name("unknown"),
+            by_id(8),
+            by_name("b/d"),
+        ];
+        let rows = topic_rows(&image, Some(Array::from(&requested)), |_| Ok(()));
+        let rows: Vec<_> = rows
+            .iter()
+            .map(|row| (row.name, row.id.0[0], row.error))
+            .collect();
+        assert_eq!(
+            rows,
+            [
+                (Some("known"), 7, ErrorCode::None),
+                (Some("unknown"), 0, ErrorCode::UnknownTopicOrPartition),
+                (Some("b/d"), 0, ErrorCode::InvalidTopicException),
+                (None, 8, ErrorCode::UnknownTopicId),
+            ]
+        );
+    }
+
+    #[test]
+    fn a_topic_asked_for_by_id_is_found_though_its_name_is_empty_instead_of_null() {
+        // Java's admin client does so; it takes a row without id for a broken answer.
+        let image = image();
+        let unnamed = |id: u8| MetadataRequestTopic {
+            name: Some(""),
+            ..by_id(id)
+        };
+        let requested = [unnamed(7), unnamed(8)];
+        let rows = topic_rows(&image, Some(Array::from(&requested)), |_| Ok(()));
+        let rows: Vec<_> = rows
+            .iter()
+            .map(|row| (row.name, row.id.0[0], row.error))
+            .collect();
+        assert_eq!(
+            rows,
+            [
+                (Some("known"), 7, ErrorCode::None),
+                (None, 8, ErrorCode::UnknownTopicId),
+            ]
+        );
+        let named = MetadataRequestTopic {
+            name: Some("new"),
+            ..by_id(8)
+        };
+        assert_eq!(missing_topics(&image, [named].into_iter()), None);
+    }
+
+    #[test]
+    fn the_topic_of_offsets_is_created_by_asking_for_it_with_its_own_configuration() {
+        let requested = [by_name("new"), by_name(OFFSETS_TOPIC)];
+        assert_eq!(
+            missing_topics(&image(), requested.into_iter()),
+            Some(Change::CreateInternalTopic(internal_topics::OFFSETS))
+        );
+    }
+
+    #[test]
+    fn a_million_missing_topics_are_found_in_little_time() {
+        // Looking each name up among all missing ones so far would not come to an end here.
+        const NAMES: usize = 2 * CHANGE_ENTRIES_MAX;
+        let image = image();
+        let names: Vec<String> = (0..NAMES / 2).map(|at| format!("{at:0100}")).collect();
+        let twice = names.iter().chain(&names).map(|name| by_name(name));
+        let missing = missing_topics(&image, twice.chain([by_name("known"), by_name("b/d")]));
+        let Some(Change::CreateTopics { topics, .. }) = missing else {
+            panic!("topics are missing, got {missing:?}");
+        };
+        assert_eq!(topics.len(), NAMES / 2);
+    }
+}

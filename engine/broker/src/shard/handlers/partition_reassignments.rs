@@ -1,0 +1,184 @@
+//! AlterPartitionReassignments (key 45) and ListPartitionReassignments (key 46): partitions go to other
+//! brokers (KIP-455, KIP-860).
+//!
+//! As in Kafka the answer says that the move is decided, not that it is over.
+
+use std::collections::BTreeMap;
+
+use highwater_base::Now;
+use highwater_meta::change::{Change, ChangeOutcome, Pinning, Reassignment};
+use highwater_port::Outbox;
+use highwater_wire::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use highwater_wire::list_partition_reassignments::{
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::denial::is_change_denied;
+use super::{as_answer, check_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::shard::Shard;
+
+pub(super) fn handle_alter(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(AlterPartitionReassignmentsRequest::parse)?;
+    check_entries(decoded.topics.iter().map(|topic| {
+        let brokers = topic
+            .partitions
+            .iter()
+            .map(|it| it.replicas.map_or(0, |it| it.len()));
+        topic.partitions.len() + brokers.sum::<usize>()
+    }))?;
+    let pinning = match decoded.pinning {
+        1 => Pinning::Keep,
+        2 => Pinning::Unpin,
+        _ => Pinning::Pin,
+    };
+    let mut partitions = Vec::new();
+    for topic in decoded.topics.iter() {
+        partitions.extend(topic.partitions.iter().map(|wanted| Reassignment {
+            topic: topic.name.to_owned(),
+            partition: wanted.partition_index,
+            brokers: wanted.replicas.map(|brokers| brokers.iter().collect()),
+            pinning,
+        }));
+    }
+    let object = crate::owners::metadata::objects::reassignment;
+    if is_change_denied(&mut shard.core, &arrived.request, &partitions, object, out) {
+        return Ok(());
+    }
+    let change = Change::Reassign {
+        partitions,
+        keeps_replication_factor: !decoded.allow_replication_factor_change,
+    };
+    shard.request_change(arrived, encode_altered, change, out);
+    Ok(())
+}
+
+fn encode_altered(
+    _core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(AlterPartitionReassignmentsRequest::parse);
+    let mut results = outcome.iter();
+    let mut topics = Vec::new();
+    for topic in decoded.topics.iter() {
+        let partitions = topic.partitions.iter().zip(&mut results);
+        let partitions = partitions.map(|(wanted, result)| {
+            let (error_code, error_message) = as_answer(result);
+            ReassignablePartitionResponse {
+                partition_index: wanted.partition_index,
+                error_code,
+                error_message,
+            }
+        });
+        topics.push((topic.name, partitions.collect::<Vec<_>>()));
+    }
+    let responses = topics
+        .iter()
+        .map(|(name, partitions)| ReassignableTopicResponse {
+            name,
+            partitions: Array::from(partitions),
+        });
+    let responses: Vec<ReassignableTopicResponse<'_>> = responses.collect();
+    let response = AlterPartitionReassignmentsResponse {
+        allow_replication_factor_change: decoded.allow_replication_factor_change,
+        responses: Array::from(&responses),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}
+
+pub(super) fn handle_list(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(ListPartitionReassignmentsRequest::parse)?;
+    let request = arrived.request;
+    shard.core.respond(&request, out, |core, bytes| {
+        encode_listed(core, request.version, &decoded, bytes)
+    });
+    Ok(())
+}
+
+/// A partition that moves: its number, and the brokers that have it, get it and lose it.
+type Moving = (i32, [Vec<i32>; 3]);
+
+fn encode_listed(
+    core: &Core,
+    version: i16,
+    decoded: &ListPartitionReassignmentsRequest<'_>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let is_asked_for = |topic: &str, partition: i32| {
+        decoded.topics.is_none_or(|topics| {
+            let mut named = topics.iter().filter(|it| it.name == topic);
+            named.any(|it| it.partition_indexes.iter().any(|index| index == partition))
+        })
+    };
+    let mut moving: BTreeMap<&str, Vec<Moving>> = BTreeMap::new();
+    for topic in core.image.topics_by_name() {
+        for partition in 0..topic.partitions {
+            let assignment = core.image.cluster.partition(topic.partition(partition));
+            let Some(assignment) = assignment.filter(|it| !it.former.is_empty()) else {
+                continue;
+            };
+            let number = partition as i32;
+            if !is_asked_for(&topic.name, number) {
+                continue;
+            }
+            let (former, wanted) = (&assignment.former, &assignment.target.nodes);
+            let has = assignment.replicas().map(|node| node.0).collect();
+            let gets = wanted.iter().filter(|node| !former.contains(node));
+            let loses = former.iter().filter(|node| !wanted.contains(node));
+            let gets = gets.map(|node| node.0).collect();
+            let loses = loses.map(|node| node.0).collect();
+            moving
+                .entry(&topic.name)
+                .or_default()
+                .push((number, [has, gets, loses]));
+        }
+    }
+    let partitions: Vec<Vec<OngoingPartitionReassignment<'_>>> = moving
+        .values()
+        .map(|all| {
+            let ongoing =
+                all.iter().map(
+                    |(number, [has, gets, loses])| OngoingPartitionReassignment {
+                        partition_index: *number,
+                        replicas: Array::from(has),
+                        adding_replicas: Array::from(gets),
+                        removing_replicas: Array::from(loses),
+                    },
+                );
+            ongoing.collect()
+        })
+        .collect();
+    let topics: Vec<OngoingTopicReassignment<'_>> = moving
+        .keys()
+        .zip(&partitions)
+        .map(|(name, partitions)| OngoingTopicReassignment {
+            name,
+            partitions: Array::from(partitions),
+        })
+        .collect();
+    let response = ListPartitionReassignmentsResponse {
+        topics: Array::from(&topics),
+        ..Default::default()
+    };
+    response.encode(version, bytes)
+}

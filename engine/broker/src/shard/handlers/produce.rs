@@ -1,0 +1,255 @@
+//! Produce (key 0): walks the request in place; each partition's batch is appended or goes to its core.
+
+use std::sync::Arc;
+
+use highwater_base::{CoreId, ErrorCode, Now};
+use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
+use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use highwater_wire::{Acks, DecodeError};
+
+use crate::base::connection::Answer;
+use crate::base::message::{Message, ProducePart, ProduceResult};
+use crate::base::partition_table::{Owner, TopicEntry};
+use crate::base::rejections::{Sequenced, Stream};
+use crate::base::request::{Arrived, Request};
+use crate::base::request_order::State;
+use crate::base::slab::Key;
+use crate::core::Core;
+use crate::parts::produce::Produces;
+use crate::parts::produce::pending::{PendingProduce, Place, TopicSpan, topic_hash};
+use crate::policies::Policies;
+use crate::shard::Shard;
+
+/// First version that names topics by id.
+const TOPIC_ID_FROM: i16 = 13;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(ProduceRequest::parse)?;
+    let (core, produces) = (&mut shard.core, &mut shard.produces);
+    let request = arrived.request;
+    let known_acks = Acks::from_code(decoded.acks);
+    let acks = known_acks.unwrap_or(Acks::All);
+    let wanted = (acks, decoded.timeout_ms);
+    let mut pending = produces.entry_for_client(core, now, request, wanted);
+    pending.wants_stage_times = decoded.wants_stage_times;
+    for topic in decoded.topic_data.iter() {
+        list_topic(&mut pending, &topic);
+    }
+    let key = produces.begin(pending);
+    let refused = rejection(core, &request, known_acks, decoded.transactional_id);
+    let connection = core.connections.get(request.connection);
+    let has_rejections = connection.is_some_and(|it| !it.rejections.is_empty());
+    let cannot_retry = acks == Acks::None;
+    let mut walk = Walk {
+        core,
+        policies: &mut shard.policies,
+        produces,
+        now,
+        arrived,
+        key,
+        transactional_id: decoded.transactional_id,
+    };
+    let mut index = 0u32;
+    for topic in decoded.topic_data.iter() {
+        for partition in topic.partition_data.iter() {
+            let is_oldest = cannot_retry || (has_rejections && walk.is_retry(&topic, &partition));
+            let taken = match refused {
+                Some(code) => Err(code),
+                None => walk.partition(index, &topic, &partition, is_oldest),
+            };
+            if let Err(code) = taken {
+                walk.produces.refuse(key, index, code.into());
+            }
+            index += 1;
+        }
+    }
+    if !produces.forwards.is_empty() {
+        produces.forwards.send(core, key, acks, out);
+    } else if acks == Acks::None {
+        // There is nothing to wait for: the slot is settled, errors come later. What other cores
+        // take keeps its slot until they have, so that they are not sent without end.
+        if let Some(connection) = core.connections.get_mut(request.connection) {
+            connection.order.began(State::Records);
+        }
+        let (id, sequence) = (request.connection, request.sequence);
+        core.connections
+            .complete(id, sequence, Answer::Silence, out);
+    }
+    produces.finish(core, key, out);
+    Ok(())
+}
+
+/// The error for all partitions of a request.
+fn rejection(
+    core: &Core,
+    request: &Request,
+    acks: Option<Acks>,
+    transactional_id: Option<&str>,
+) -> Option<ErrorCode> {
+    match acks {
+        None => Some(ErrorCode::InvalidRequiredAcks),
+        Some(_) => {
+            let denial = core
+                .access(request)
+                .to(ResourceType::TransactionalId, transactional_id?)
+                .err();
+            denial.or((!core.has_transactions()).then_some(ErrorCode::InvalidTxnState))
+        }
+    }
+}
+
+/// A request on its way through its partitions.
+struct Walk<'a> {
+    core: &'a mut Core,
+    policies: &'a mut Policies,
+    produces: &'a mut Produces,
+    now: Now,
+    arrived: &'a Arrived<'a>,
+    key: Key,
+    transactional_id: Option<&'a str>,
+}
+
+impl Walk<'_> {
+    /// Whether a batch is the retry of the oldest one that was rejected on this connection.
+    #[cold]
+    fn is_retry(
+        &mut self,
+        topic: &TopicProduceData<'_>,
+        partition: &PartitionProduceData<'_>,
+    ) -> bool {
+        let connection = self
+            .core
+            .connections
+            .get_mut(self.arrived.request.connection);
+        let batch = Sequenced::of(partition.records.unwrap_or_default());
+        connection.zip(batch).is_some_and(|(connection, batch)| {
+            let stream = Stream {
+                topic: topic_hash(topic.name, topic.topic_id),
+                partition: partition.index,
+                producer_id: batch.producer_id,
+            };
+            connection.rejections.arrived(stream, batch)
+        })
+    }
+
+    /// Appends a partition's batch, or adds it to what goes to its core.
+    fn partition(
+        &mut self,
+        index: u32,
+        topic: &TopicProduceData<'_>,
+        partition: &PartitionProduceData<'_>,
+        is_oldest: bool,
+    ) -> Result<(), ErrorCode> {
+        let version = self.arrived.request.version;
+        let id = (version >= TOPIC_ID_FROM).then_some(topic.topic_id);
+        let entry = Arc::clone(
+            self.core
+                .access(&self.arrived.request)
+                .topic_or_id(topic.name, id)?,
+        );
+        if entry.is_internal {
+            return Err(ErrorCode::InvalidTopicException);
+        }
+        let records = partition.records.unwrap_or_default();
+        let owner = entry.owner(partition.index, self.core.cores);
+        match owner.ok_or(ErrorCode::UnknownTopicOrPartition)? {
+            Owner::Here(log) => {
+                self.count(self.core.id, records);
+                let (key, config) = (self.key, &entry.config);
+                let place = Place {
+                    key,
+                    index,
+                    log,
+                    config,
+                    version,
+                    is_oldest,
+                    has_transactional_id: false,
+                    checked: None,
+                };
+                if self.transactional_id.is_some() {
+                    let part = self.part(index, &entry, partition, is_oldest);
+                    self.produces.append_part(
+                        self.core,
+                        self.policies,
+                        self.now,
+                        (key, index, log),
+                        config,
+                        &part,
+                    );
+                } else if !self
+                    .produces
+                    .append(self.core, self.policies, self.now, &place, records)
+                {
+                    let part = self.part(index, &entry, partition, is_oldest);
+                    self.produces.append_later(self.core, key, index, log, part);
+                }
+            }
+            Owner::Offline => {
+                let partition = partition.index;
+                self.produces
+                    .refuse_offline(self.key, index, &entry, partition);
+            }
+            Owner::OtherNode => return Err(ErrorCode::NotLeaderOrFollower),
+            Owner::Elsewhere(owner) => {
+                self.count(owner, records);
+                self.core.counters.forwarded_bytes += records.len() as u64;
+                let mut part = self.part(index, &entry, partition, is_oldest);
+                let unpacking = &mut self.core.unpacking;
+                part.checked = unpacking.check_for_owner(records, &entry.config, version, self.now);
+                self.produces.forwards.add(owner, part);
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, owner: CoreId, records: &[u8]) {
+        let bytes = records.len() as u64;
+        self.core.count_traffic(&self.arrived.request, owner, bytes);
+    }
+
+    /// A partition's batch as it can outlive the frame, without a copy.
+    fn part(
+        &self,
+        index: u32,
+        entry: &TopicEntry,
+        partition: &PartitionProduceData<'_>,
+        is_oldest: bool,
+    ) -> ProducePart {
+        let records = partition.records.unwrap_or_default();
+        ProducePart {
+            index,
+            topic_id: entry.id,
+            partition: partition.index,
+            version: self.arrived.request.version,
+            is_oldest,
+            records: self.arrived.frame.share(records),
+            checked: None,
+            transactional_id: self
+                .transactional_id
+                .map(|it| self.arrived.frame.share(it.as_bytes())),
+        }
+    }
+}
+
+fn list_topic(pending: &mut PendingProduce, topic: &TopicProduceData<'_>) {
+    pending.topics.push(TopicSpan {
+        topic_id: topic.topic_id,
+        name_start: pending.names.len(),
+        name_len: topic.name.len(),
+        first: pending.results.len(),
+        count: topic.partition_data.len(),
+    });
+    pending.names.extend_from_slice(topic.name.as_bytes());
+    for partition in topic.partition_data.iter() {
+        let result = ProduceResult::pending(0, partition.index);
+        pending.results.push(result);
+        let records = partition.records.unwrap_or_default();
+        pending.batches.push(Sequenced::of(records));
+    }
+}

@@ -1,0 +1,230 @@
+//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_base::{ErrorCode, Now};
+use highwater_meta::change::SecurityChange;
+use highwater_meta::{Change, ChangeError, ChangeOutcome};
+use highwater_port::Outbox;
+use highwater_security::Secret;
+use highwater_security::scram::{Credential, Hash};
+use highwater_security::users::User;
+use highwater_wire::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlteredUser,
+    CredentialUpsertion,
+};
+use highwater_wire::describe_user_scram_credentials::{
+    CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    DescribedUser,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::shard::Shard;
+use crate::shard::handlers::{as_answer, check_entries};
+
+pub(super) fn handle_describe(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(DescribeUserScramCredentialsRequest::parse)?;
+    check_entries(decoded.users.iter().map(Array::len))?;
+    shard.core.respond(&arrived.request, out, |core, bytes| {
+        encode_described(core, arrived.request.version, &decoded, bytes)
+    });
+    Ok(())
+}
+
+fn encode_described(
+    core: &Core,
+    version: i16,
+    decoded: &DescribeUserScramCredentialsRequest<'_>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let (users, mut is_repeated) = (&core.image.security.users.by_name, BTreeMap::new());
+    for user in decoded.users.unwrap_or_default() {
+        is_repeated.insert(user.name, is_repeated.contains_key(user.name));
+    }
+    if is_repeated.is_empty() {
+        is_repeated.extend(users.keys().map(|name| (&name[..], false)));
+    }
+    let rows = Vec::from_iter(is_repeated.iter().map(|(name, is_repeated)| {
+        match users.get(*name) {
+            _ if *is_repeated => (ErrorCode::DuplicateResource, Vec::new()),
+            None => (ErrorCode::ResourceNotFound, Vec::new()),
+            Some(all) => (
+                ErrorCode::None,
+                Hash::ALL
+                    .iter()
+                    .filter_map(|hash| all.iter().find(|it| it.hash == *hash))
+                    .map(|it| CredentialInfo {
+                        mechanism: it.hash as i8,
+                        iterations: it.iterations as i32,
+                    })
+                    .collect(),
+            ),
+        }
+    }));
+    let results =
+        Vec::from_iter(
+            is_repeated
+                .keys()
+                .zip(&rows)
+                .map(|(user, (code, infos))| DescribedUser {
+                    user,
+                    error_code: code.code(),
+                    error_message: (*code != ErrorCode::None).then(|| code.message()),
+                    credential_infos: infos.into(),
+                }),
+        );
+    DescribeUserScramCredentialsResponse {
+        results: Array::from(&results),
+        ..Default::default()
+    }
+    .encode(version, bytes)
+}
+
+/// The mechanisms to delete, and the credentials to store.
+type Alterations<'a> = (Vec<i8>, Vec<CredentialUpsertion<'a>>);
+
+fn by_user<'a>(
+    decoded: &AlterUserScramCredentialsRequest<'a>,
+) -> BTreeMap<&'a str, Alterations<'a>> {
+    let mut users = BTreeMap::<_, Alterations<'a>>::new();
+    decoded
+        .deletions
+        .iter()
+        .for_each(|it| users.entry(it.name).or_default().0.push(it.mechanism));
+    decoded
+        .upsertions
+        .iter()
+        .for_each(|it| users.entry(it.name).or_default().1.push(it));
+    users
+}
+
+/// The salted password, which is enough to log in, goes no further than this.
+fn entry_of(
+    name: &str,
+    (deleted, stored): &Alterations<'_>,
+    random: &Secret,
+) -> Result<SecurityChange, ChangeError> {
+    let codes = deleted
+        .iter()
+        .copied()
+        .chain(stored.iter().map(|it| it.mechanism));
+    let unknown = || {
+        ChangeError::new(
+            ErrorCode::UnsupportedSaslMechanism,
+            "the mechanism must be 1 (SCRAM-SHA-256) or 2 (SCRAM-SHA-512)",
+        )
+    };
+    let hashes = Option::<Vec<_>>::from_iter(codes.map(Hash::from_code)).ok_or_else(unknown)?;
+    if BTreeSet::from_iter(&hashes).len() < hashes.len()
+        || !deleted.is_empty() && !stored.is_empty()
+    {
+        return Err(ChangeError::new(
+            ErrorCode::DuplicateResource,
+            "one request either stores or deletes a user's credentials, each once",
+        ));
+    }
+    if stored.is_empty() {
+        return Ok(SecurityChange::DeleteCredentials {
+            user: name.to_owned(),
+            hashes,
+        });
+    }
+    let credentials =
+        hashes
+            .into_iter()
+            .zip(stored)
+            .map(|(hash, it)| match it.salted_password.len() {
+                bytes if bytes == hash.bytes() => Ok(Credential::new(
+                    hash,
+                    &Secret::new(it.salted_password),
+                    it.salt,
+                    it.iterations.max(0) as u32,
+                )),
+                bytes => Err(ChangeError::new(
+                    ErrorCode::UnacceptableCredential,
+                    format!(
+                        "the salted password has {bytes} bytes; allowed is {}",
+                        hash.bytes()
+                    ),
+                )),
+            });
+    let user = User {
+        name: name.to_owned(),
+        credentials: credentials.collect::<Result<_, _>>()?,
+    };
+    Ok(SecurityChange::SetUser {
+        user,
+        is_first: false,
+        random: random.clone(),
+    })
+}
+
+pub(super) fn handle_alter(
+    shard: &mut Shard,
+    _now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(AlterUserScramCredentialsRequest::parse)?;
+    check_entries([decoded.deletions.len(), decoded.upsertions.len()].into_iter())?;
+    let random = shard.owners.logins.nonces.generate();
+    // Nothing is hashed for a client without the right. The audit log needs only the name.
+    let is_permitted = shard.core.access(&arrived.request).to_cluster().is_ok();
+    let entries = by_user(&decoded)
+        .iter()
+        .map(
+            |(name, alterations)| match is_permitted || alterations.1.is_empty() {
+                true => {
+                    entry_of(name, alterations, &random).unwrap_or_else(SecurityChange::Invalid)
+                }
+                false => SecurityChange::SetUser {
+                    user: User {
+                        name: (*name).to_owned(),
+                        credentials: Vec::new(),
+                    },
+                    is_first: false,
+                    random: Secret::default(),
+                },
+            },
+        )
+        .collect();
+    shard.request_change(
+        arrived,
+        encode_altered,
+        Change::Security {
+            entries,
+            validate_only: false,
+        },
+        out,
+    );
+    Ok(())
+}
+
+fn encode_altered(
+    _core: &Core,
+    held: &HeldRequest,
+    outcome: &ChangeOutcome,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let users = by_user(&held.decode(AlterUserScramCredentialsRequest::parse));
+    let results = Vec::from_iter(users.keys().zip(outcome.iter().map(as_answer)).map(
+        |(user, (error_code, error_message))| AlteredUser {
+            user,
+            error_code,
+            error_message,
+        },
+    ));
+    AlterUserScramCredentialsResponse {
+        results: Array::from(&results),
+        ..Default::default()
+    }
+    .encode(held.request.version, bytes)
+}

@@ -1,0 +1,77 @@
+//! SyncGroup (key 14): the leader hands in the assignments, every member gets its own.
+
+use highwater_base::{ErrorCode, Now};
+use highwater_groups::{MemberIdentity, SyncRequest};
+use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
+use highwater_wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use highwater_wire::{DecodeError, EncodeError};
+
+use super::as_code;
+use super::group_requests::{answer_of, check_group_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::parts::coordinators::groups::{Groups, ask};
+use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::shard::Shard;
+
+/// First version that has to name the protocol and its type (KIP-559).
+const PROTOCOL_FROM: i16 = 5;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(SyncGroupRequest::parse)?;
+    check_group_entries([decoded.assignments.len()].into_iter())?;
+    let group_request = ask::Sync(SyncRequest {
+        identity: MemberIdentity {
+            group: decoded.group_id.to_string(),
+            generation: decoded.generation_id,
+            member: decoded.member_id.to_string(),
+            instance: decoded.group_instance_id.map(String::from),
+        },
+        protocol_type: decoded.protocol_type.map(String::from),
+        protocol_name: decoded.protocol_name.map(String::from),
+        assignments: decoded
+            .assignments
+            .iter()
+            .map(|one| (one.member_id.to_string(), one.assignment.to_vec()))
+            .collect(),
+    });
+    let is_named = decoded.protocol_type.is_some() && decoded.protocol_name.is_some();
+    let owner = shard
+        .core
+        .access(&arrived.request)
+        .to(ResourceType::Group, decoded.group_id)
+        .and_then(|permit| {
+            if arrived.request.version >= PROTOCOL_FROM && !is_named {
+                Err(ErrorCode::InconsistentGroupProtocol)
+            } else {
+                Groups::core_of(&shard.core, decoded.group_id).map(|core| permit.at(core))
+            }
+        });
+    let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
+    shard.ask_cores(now, request, [(owner, group_request)], out);
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Responses<ask::Sync>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let answer = answer_of(replies);
+    let response = SyncGroupResponse {
+        error_code: as_code(answer.error),
+        protocol_type: answer.protocol_type.as_deref(),
+        protocol_name: answer.protocol_name.as_deref(),
+        assignment: &answer.assignment,
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

@@ -1,0 +1,132 @@
+//! TxnOffsetCommit (key 28): offsets of a group that count only if a transaction commits.
+
+use std::sync::Arc;
+
+use highwater_base::transaction::{Claim, ProducerEpoch, Protocol};
+use highwater_base::{ErrorCode, Now};
+use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity};
+use highwater_port::Outbox;
+use highwater_security::acl::ResourceType;
+use highwater_wire::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
+    TxnOffsetCommitResponseTopic,
+};
+use highwater_wire::{Array, DecodeError, EncodeError};
+
+use super::group_requests::check_group_entries;
+use super::offset_commit::merged;
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest};
+use crate::core::Core;
+use crate::parts::coordinators::groups::ask;
+use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::shard::Shard;
+
+/// The first versions that know TRANSACTION_ABORTABLE, and that add their partition.
+const ABORTABLE_FROM: i16 = 4;
+const V2_FROM: i16 = 5;
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    now: Now,
+    arrived: &Arrived<'_>,
+    out: &mut Outbox<Message>,
+) -> Result<(), DecodeError> {
+    let decoded = arrived.decode(TxnOffsetCommitRequest::parse)?;
+    check_group_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
+    let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
+    let (mut request, mut offsets) = (ClientRequest::new(arrived.hold(), encode), Vec::new());
+    let access = shard.core.access(&arrived.request);
+    let permit = access
+        .to(ResourceType::TransactionalId, decoded.transactional_id)
+        .and_then(|_| access.to(ResourceType::Group, decoded.group_id));
+    for topic in decoded.topics {
+        let (entry, mut rows) = (permit.and_then(|_| access.topic(topic.name)), Vec::new());
+        for it in topic.partitions {
+            request.refused.push(match entry {
+                Err(code) => code,
+                Ok(entry) if !entry.has_partition(it.partition_index) => {
+                    ErrorCode::UnknownTopicOrPartition
+                }
+                Ok(_) if producer.id < 0 || producer.epoch < 0 => {
+                    ErrorCode::InvalidProducerIdMapping
+                }
+                Ok(_) => {
+                    rows.push(CommittedOffset {
+                        partition: it.partition_index,
+                        offset: it.committed_offset,
+                        leader_epoch: it.committed_leader_epoch,
+                        metadata: it.committed_metadata.unwrap_or_default().to_owned(),
+                    });
+                    ErrorCode::None
+                }
+            });
+        }
+        offsets.extend(
+            entry
+                .ok()
+                .filter(|_| !rows.is_empty())
+                .map(|it| (Arc::clone(&it.name), rows)),
+        );
+    }
+    let identity = MemberIdentity {
+        group: decoded.group_id.to_owned(),
+        generation: decoded.generation_id,
+        member: decoded.member_id.to_owned(),
+        instance: decoded.group_instance_id.map(String::from),
+    };
+    let claim = Claim {
+        transactional_id: decoded.transactional_id.into(),
+        producer,
+        protocol: Protocol::of(arrived.request.version, V2_FROM),
+    };
+    let part = (!offsets.is_empty())
+        .then(|| ask::CommitInTransaction(claim, CommitRequest { identity, offsets }));
+    shard.ask(now, request, part, out);
+    Ok(())
+}
+
+fn encode(
+    _core: &Core,
+    held: &HeldRequest,
+    replies: &Responses<ask::CommitInTransaction>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let decoded = held.decode(TxnOffsetCommitRequest::parse);
+    let results = replies.single().map_or(&[][..], |it| it);
+    let mut codes =
+        merged(&replies.refused, results).map(|code| match (code, held.request.version) {
+            (ErrorCode::ProducerFenced, _) => ErrorCode::InvalidProducerEpoch,
+            (ErrorCode::TransactionAbortable, ..ABORTABLE_FROM) => ErrorCode::InvalidTxnState,
+            _ => code,
+        });
+    let rows: Vec<Vec<_>> = decoded
+        .topics
+        .iter()
+        .map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .zip(&mut codes)
+                .map(|(it, code)| TxnOffsetCommitResponsePartition {
+                    partition_index: it.partition_index,
+                    error_code: code.code(),
+                })
+                .collect()
+        })
+        .collect();
+    let topics: Vec<_> = decoded
+        .topics
+        .iter()
+        .zip(&rows)
+        .map(|(it, rows)| TxnOffsetCommitResponseTopic {
+            name: it.name,
+            partitions: rows.into(),
+        })
+        .collect();
+    let response = TxnOffsetCommitResponse {
+        topics: Array::from(&topics),
+        ..Default::default()
+    };
+    response.encode(held.request.version, bytes)
+}

@@ -1,0 +1,109 @@
+//! What is wrong with this core's partitions: those it could not recover, those with holes, those whose
+//! marks were lost. Holes are looked up in the store each time: they may be found at any time. What
+//! partitions lack of their replicas is counted on the same way through them.
+
+use highwater_meta::Topic;
+use highwater_ops::Answer;
+use highwater_ops::figures::{DamageFigures, DamagedPartition, PartitionFigures};
+use highwater_store::LogId;
+
+use crate::core::Core;
+
+pub(super) fn damage_figures(
+    core: &Core,
+    metadata_log: Option<LogId>,
+    from: &str,
+    partitions_max: usize,
+    listed_max: usize,
+) -> Answer {
+    let mut damage = DamageFigures::default();
+    let mut looked_at = 0;
+    // The metadata log is no topic of the image.
+    let metadata = metadata_log.filter(|_| from.is_empty());
+    if let Some(since_ms) = metadata.and_then(|log| disk_full_since_ms(core, log)) {
+        damage.add_full(1, Some(since_ms));
+    }
+    for topic in core.image.topics_from(from) {
+        if looked_at >= partitions_max {
+            let next = Some(topic.name.to_string());
+            return Answer::Damage { damage, next };
+        }
+        looked_at += topic.partitions as usize;
+        let room = listed_max - damage.partitions.len();
+        damage.add(damage_of(core, topic, room), listed_max);
+        damage
+            .replicas
+            .add(&super::cluster::replicas_of(core, topic));
+    }
+    Answer::Damage { damage, next: None }
+}
+
+fn disk_full_since_ms(core: &Core, log: LogId) -> Option<i64> {
+    core.store.disk_full_since_ms(log, core.meters.now_ns())
+}
+
+fn damage_of(core: &Core, topic: &Topic, listed_max: usize) -> DamageFigures {
+    let mut damage = DamageFigures::default();
+    let Some(entry) = core.table.by_id(topic.id) else {
+        return damage;
+    };
+    let mut list = |partition, holes, offline| {
+        if damage.partitions.len() < listed_max {
+            damage.partitions.push(DamagedPartition {
+                topic: topic.name.to_string(),
+                partition,
+                core: core.id.0,
+                holes,
+                offline,
+            });
+        }
+    };
+    let mut full = DamageFigures::default();
+    let (mut offline, mut with_holes, mut hole_offsets, mut unvouched) = (0, 0, 0, 0);
+    for (partition, reason) in entry.local_offline() {
+        offline += 1;
+        list(partition, Vec::new(), Some(reason.to_string()));
+    }
+    for (partition, log) in entry.local_logs() {
+        unvouched += u64::from(core.is_unverified(log));
+        if let Some(since_ms) = disk_full_since_ms(core, log) {
+            full.add_full(1, Some(since_ms));
+        }
+        let holes = core.store.all_holes(log);
+        if holes.is_empty() {
+            continue;
+        }
+        with_holes += 1;
+        let lost: i64 = holes.iter().map(|hole| hole.to - hole.from).sum();
+        hole_offsets += lost.max(0) as u64;
+        let ranges = holes.iter().map(|hole| (hole.from, hole.to));
+        list(partition, ranges.collect(), None);
+    }
+    DamageFigures {
+        offline,
+        with_holes,
+        hole_offsets,
+        unvouched,
+        disk_full: full.disk_full,
+        disk_full_since_ms: full.disk_full_since_ms,
+        ..damage
+    }
+}
+
+/// The figures of a partition that could not be recovered.
+pub(super) fn offline_partition(core: &Core, partition: u32, reason: &str) -> PartitionFigures {
+    PartitionFigures {
+        partition,
+        core: core.id.0,
+        log_start: -1,
+        high_watermark: -1,
+        log_end: -1,
+        log_bytes: 0,
+        segments: 0,
+        leader_epoch: -1,
+        holes: Vec::new(),
+        offline: Some(reason.to_owned()),
+        vouched: true,
+        compaction: None,
+    }
+}

@@ -1,0 +1,573 @@
+//! Every input of a shard, and the one loop that drains its effects. `effects` routes each of them.
+
+mod effects;
+mod stopping;
+
+use std::net::SocketAddr;
+
+use highwater_base::disk::{DiskCompletion, FileId};
+use highwater_base::{CoreId, Now};
+use highwater_meta::change::Origin;
+use highwater_port::{
+    CloseReason, ConnectError, ConnectionClass, ConnectionId, ConnectionInfo, CoreGauges, Frame,
+    FrameVerdict, Outbox, Service, UserSignal,
+};
+use highwater_replication::{Effect, Replicator, Step};
+use highwater_wire::ApiKey;
+
+use crate::base::connection::Connection;
+use crate::base::message::Message;
+use crate::base::request::Admission;
+use crate::base::shutdown::Stop;
+use crate::core::freshness::excludes_connection;
+use crate::owners::cluster::discovery;
+use crate::owners::cluster::discovery::follow_nodes;
+use crate::owners::counters::counters_with;
+use crate::owners::logins::note_failed_handshake;
+use crate::owners::offline::announce_offline;
+use crate::owners::transactions;
+use crate::parts::host::{Event, MetadataEvent};
+use crate::policies::guards::inquiries;
+use crate::shard::Shard;
+
+impl Service for Shard {
+    type Message = Message;
+
+    fn on_start(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.core.store.take_attached(out.disk());
+        announce_offline(&mut self.core, out);
+        follow_nodes(&mut self.core, now);
+        self.login(out).follow_metadata();
+        self.policies.quotas.follow_metadata(&mut self.core, out);
+        let (owners, mut cx) = self.split(now, out);
+        if let Some(node) = &mut owners.metadata.node {
+            node.start(&mut cx);
+        }
+        owners.replicas.start(&mut cx);
+        cx.notify(Event::Metadata(MetadataEvent::Applied));
+        owners
+            .metadata
+            .changes
+            .create_first_user(&mut cx, &mut owners.logins.nonces);
+        self.drain(now, out);
+    }
+
+    fn on_connection(
+        &mut self,
+        now: Now,
+        connection: ConnectionId,
+        info: &ConnectionInfo,
+        out: &mut Outbox<Message>,
+    ) {
+        if let (ConnectionClass::Peer, Some(replicator)) = (info.class, &mut self.core.replicator) {
+            self.owners.member.add(connection);
+            replicator.accepted(now, connection);
+            return self.core.certify_peer(connection, info);
+        }
+        tracing::debug!(core = self.core.id.0, peer = %info.peer, "connection accepted");
+        let mut state = Connection::new(info.peer.ip());
+        state.client.info = Some(*info);
+        self.core.connections.insert(connection, state);
+        self.login(out).greet(connection, info);
+        let quotas = &mut self.policies.quotas;
+        quotas.charge_address(&mut self.core, now, connection, info.peer.ip());
+    }
+
+    fn on_certificate(
+        &mut self,
+        connection: ConnectionId,
+        subject: &str,
+        out: &mut Outbox<Message>,
+    ) {
+        self.login(out).certify(connection, subject);
+    }
+
+    fn on_failed_handshake(&mut self, info: &ConnectionInfo, reason: &str) {
+        note_failed_handshake(&self.core, info, reason);
+    }
+
+    fn on_connected(
+        &mut self,
+        now: Now,
+        ticket: u64,
+        connected: Result<(ConnectionId, ConnectionInfo), ConnectError>,
+        out: &mut Outbox<Message>,
+    ) {
+        let made = connected.as_ref().ok().copied();
+        let connected = connected.map(|(connection, _)| connection);
+        if let Ok(connection) = &connected {
+            self.owners.member.add(*connection);
+        }
+        self.replicate(now, out, |replicator, step| {
+            replicator.connected(step, ticket, connected);
+        });
+        if let Some((connection, info)) = made {
+            self.core.certify_peer(connection, &info);
+        }
+    }
+
+    fn on_frame(
+        &mut self,
+        now: Now,
+        connection: ConnectionId,
+        frame: &Frame<'_>,
+        out: &mut Outbox<Message>,
+    ) -> FrameVerdict {
+        self.input(now);
+        if self.owners.member.has(connection) {
+            let (owners, mut cx) = self.split(now, out);
+            let verdict = owners.member.receive(&mut cx, connection, frame);
+            self.drain(now, out);
+            return verdict;
+        }
+        if self.core.is_joining() {
+            let reason = "this node has not joined its cluster yet";
+            return FrameVerdict::Close(CloseReason::new(reason));
+        }
+        if self.core.is_isolated() && excludes_connection(&self.core, connection) {
+            return FrameVerdict::Close(CloseReason::new(highwater_ops::access::CUT_OFF));
+        }
+        if !self.core.stop.is_active() {
+            // Answers under way still leave; then the sockets are shut.
+            return FrameVerdict::Pause;
+        }
+        let bytes = frame.bytes().len();
+        if (self.produces.must_wait(&self.core, connection, bytes)
+            || self.core.stop.holds_produces())
+            && is_produce(frame)
+        {
+            self.defer(connection, bytes);
+            return FrameVerdict::Defer;
+        }
+        match self.admit(now, connection, frame, out) {
+            Ok(Admission::Begun) => {}
+            Ok(Admission::NotYet) => return FrameVerdict::Defer,
+            Err(reason) => return FrameVerdict::Close(reason),
+        }
+        if self.steering.consider(&mut self.core, connection) {
+            self.fetches.complete_all_early(
+                &mut self.core,
+                &mut self.policies.quotas,
+                now,
+                connection,
+                out,
+            );
+            return FrameVerdict::Pause;
+        }
+        if self.core.connections.pause_if_full(connection) {
+            self.core.counters.pipelines_paused += 1;
+            return FrameVerdict::Pause;
+        }
+        FrameVerdict::Continue
+    }
+
+    fn on_datagram(&mut self, now: Now, from: SocketAddr, bytes: &[u8], out: &mut Outbox<Message>) {
+        self.input(now);
+        if let Some(message) = highwater_gossip::discovery::Message::decode(bytes) {
+            let (owners, mut cx) = self.split(now, out);
+            return discovery::receive(
+                &mut cx,
+                owners.metadata.node().balancing.as_deref_mut(),
+                from,
+                message,
+            );
+        }
+        self.replicate(now, out, |replicator, step| {
+            replicator.receive_datagram(step, bytes)
+        });
+    }
+
+    fn on_resolved(
+        &mut self,
+        now: Now,
+        name: &str,
+        addresses: &[SocketAddr],
+        out: &mut Outbox<Message>,
+    ) {
+        self.core
+            .replicator_mut()
+            .links()
+            .resolved(now, name, addresses);
+        let (owners, mut cx) = self.split(now, out);
+        owners.member.beacons.resolved(&mut cx, name, addresses);
+    }
+
+    fn on_partial_frame(&mut self, now: Now, connection: ConnectionId) {
+        if let Some(replicator) = &mut self.core.replicator {
+            replicator.hear(now, connection);
+        }
+    }
+
+    fn on_drained(&mut self, now: Now, connection: ConnectionId, _out: &mut Outbox<Message>) {
+        // It may have moved to another core, or ended.
+        let Some(state) = self.core.connections.get_mut(connection) else {
+            return;
+        };
+        state.unsent = false;
+        let meters = &mut self.core.meters;
+        if let Some(answered_ns) = state.client.answered_ns.take() {
+            let took_ns = now.monotonic_ns.saturating_sub(answered_ns);
+            meters.produce_reply.record(took_ns);
+        }
+        if let Some(answered_ns) = state.client.fetch_answered_ns.take() {
+            let took_ns = now.monotonic_ns.saturating_sub(answered_ns);
+            meters.fetch_reply.record(took_ns);
+        }
+    }
+
+    fn quiesce(&mut self, connection: ConnectionId, is_urgent: bool) -> bool {
+        let state = self.core.connections.get_mut(connection);
+        state.is_some_and(|it| it.quiesce(is_urgent))
+    }
+
+    fn on_closed(
+        &mut self,
+        now: Now,
+        connection: ConnectionId,
+        _reason: &CloseReason,
+        out: &mut Outbox<Message>,
+    ) {
+        self.input(now);
+        if self.owners.member.remove(connection) {
+            self.replicate(now, out, |replicator, step| {
+                replicator.closed(step, connection)
+            });
+            return;
+        }
+        let state = self.core.connections.remove(connection, out);
+        let state = state.expect("a connection that ends was announced");
+        if state.session.is_some() {
+            self.core.counters.fetch_sessions -= 1;
+        }
+        for key in state.fetches {
+            self.fetches.drop(key);
+        }
+        self.fetches.subscriptions.close(state.subscription);
+        for (topic, key) in state.coordinator_requests {
+            self.split(now, out)
+                .1
+                .notify(Event::Disconnected(topic, key));
+        }
+    }
+
+    fn on_adopted(
+        &mut self,
+        now: Now,
+        connection: ConnectionId,
+        info: &ConnectionInfo,
+        message: Message,
+        out: &mut Outbox<Message>,
+    ) {
+        if let Message::Console(principal) = message {
+            self.on_connection(now, connection, info, out);
+            self.core.caller(connection).is_console = true;
+            return self.login(out).log_in(connection, principal, u64::MAX);
+        }
+        let Message::Adopt(travelling) = message else {
+            assert_eq!(
+                info.class,
+                ConnectionClass::Peer,
+                "a client arrived with {message:?}"
+            );
+            return self.on_connection(now, connection, info, out);
+        };
+        let mut state = Connection::arrived(info.peer.ip(), *travelling);
+        if state.session.is_some() {
+            self.core.counters.fetch_sessions += 1;
+        }
+        state.client.info = Some(*info);
+        self.core.connections.insert(connection, state);
+        self.login(out).close_if_deleted(connection);
+    }
+
+    fn on_disk(&mut self, now: Now, completion: DiskCompletion, out: &mut Outbox<Message>) {
+        self.input(now);
+        let store = &mut self.core.store;
+        store.complete(now, completion, out.disk(), &mut self.events);
+        let barrier = &mut self.core.meters.barrier;
+        store.take_group_times(|took_ns| barrier.record(took_ns));
+        self.drain(now, out);
+    }
+
+    fn on_message(&mut self, now: Now, from: CoreId, message: Message, out: &mut Outbox<Message>) {
+        self.input(now);
+        self.dispatch_message(now, from, message, out);
+        self.drain(now, out);
+    }
+
+    fn on_outside(
+        &mut self,
+        now: Now,
+        gauges: &CoreGauges,
+        message: Message,
+        out: &mut Outbox<Message>,
+    ) {
+        self.input(now);
+        let Message::Ops(question) = message else {
+            unreachable!("only questions come from outside, not {message:?}");
+        };
+        self.answer_ops(now, gauges, *question, out);
+    }
+
+    fn on_bad_range(&mut self, now: Now, file: FileId, position: u64, out: &mut Outbox<Message>) {
+        self.input(now);
+        self.fetches.bad_range(&mut self.core, file, position, out);
+    }
+
+    fn on_timer(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.input(now);
+        self.core.store.tick(now, out.disk(), &mut self.events);
+        self.drain(now, out);
+        self.fetches
+            .expire(&mut self.core, &mut self.policies.quotas, now, out);
+        self.produces.expire(&mut self.core, now, out);
+        self.split(now, out).1.notify(Event::Tick);
+        inquiries::tick(&self.core, &mut self.policies.guards, now);
+        self.core.unpacking.wake(now);
+        self.policies.compaction.tick(&mut self.core, now, out);
+        self.core.connections.close_idle(now, out);
+        self.login(out).tick(now);
+        self.policies.quotas.tick(&mut self.core, now, out);
+        if let Some(view) = &mut self.core.cluster {
+            view.tick(now);
+            self.replicate(now, out, |replicator, step| replicator.tick(step));
+            let (owners, mut cx) = self.split(now, out);
+            owners.member.beacons.tick(&mut cx);
+            owners.metadata.changes.report_loads(&mut cx);
+        }
+        let (owners, mut cx) = self.split(now, out);
+        if let Some(node) = &mut owners.metadata.node {
+            node.tick(&mut cx);
+        }
+        owners.replicas.tick(&mut cx);
+        owners
+            .metadata
+            .changes
+            .create_first_user(&mut cx, &mut owners.logins.nonces);
+        self.drain(now, out);
+    }
+
+    fn next_deadline_ns(&self) -> Option<u64> {
+        let (core, owners) = (&self.core, &self.owners);
+        let replicator = core.replicator.as_ref().filter(|_| core.stop.is_active());
+        let deadlines = [
+            self.fetches.next_deadline_ns(),
+            self.produces.next_deadline_ns(),
+            core.store.next_deadline_ns(),
+            self.coordinators.deadline_ns(),
+            self.policies.guards.calls.deadline_ns(),
+            self.policies.guards.inquiries.deadline_ns(),
+            core.unpacking.deadline_ns(),
+            self.policies.compaction.deadline_ns(core),
+            core.stop.deadline_ns(),
+            core.connections.deadline_ns(),
+            owners.logins.deadline_ns(),
+            self.policies.quotas.deadline_ns(),
+            replicator.and_then(Replicator::deadline_ns),
+            owners
+                .metadata
+                .node
+                .as_ref()
+                .and_then(|it| it.deadline_ns()),
+            owners.metadata.changes.loads.deadline_ns(),
+            owners.replicas.deadline_ns(),
+            owners.routing.deadline_ns(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    fn end_turn(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.policies.quotas.charge_time(&mut self.core, now);
+        if self.core.unpacking.is_waiting() {
+            self.unpack_on(now, out);
+        }
+        self.core.meters.end_turn(now);
+        let (owners, mut cx) = self.split(now, out);
+        transactions::end_turn(&mut cx);
+        owners.metadata.changes.end_turn(&mut cx);
+        if let Some(node) = &mut owners.metadata.node {
+            node.end_turn(&mut cx);
+        }
+        effects::perform_commands(&mut cx);
+        cx.notify(Event::Flush);
+        if self.core.replicator.is_some() {
+            self.end_cluster_turn(now, out);
+        }
+        self.fetches
+            .end_turn(&mut self.core, &mut self.policies.quotas, now, out);
+        self.queries.end_turn(out);
+        self.split(now, out).1.notify(Event::Send);
+        self.core.unpacking.end_turn(self.core.id, out);
+        self.core.store.end_turn(now, out.disk());
+        self.steering
+            .end_turn(&mut self.core, &mut self.fetches, out);
+        if self.core.stop != Stop::Serving {
+            self.continue_stop(now, out);
+        }
+        if !self.core.stop.holds_produces() {
+            self.produces.end_turn(&self.core, out);
+        }
+    }
+
+    fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.input(now);
+        match self.core.replicator.as_ref().and_then(Replicator::member) {
+            Some(_) => self.enter(now, Stop::draining(now), out),
+            None => self.enter(now, Stop::Flushing, out),
+        }
+    }
+
+    fn on_signal(
+        &mut self,
+        _now: Now,
+        gauges: &CoreGauges,
+        signal: UserSignal,
+        out: &mut Outbox<Message>,
+    ) {
+        match signal {
+            UserSignal::Counters => {
+                let counters = counters_with(&self.core, &gauges.counted);
+                out.mail(CoreId(0), Message::Counters(Box::new(counters)));
+            }
+        }
+    }
+}
+
+fn is_produce(frame: &Frame<'_>) -> bool {
+    frame
+        .bytes()
+        .starts_with(&(ApiKey::Produce as i16).to_be_bytes())
+}
+
+impl Shard {
+    /// Handles the queued effects, and then the committed metadata. Handlers only add to the queue, so none
+    /// is entered twice, and each metadata record sees all the effects of the one before it.
+    #[inline]
+    pub(crate) fn drain(&mut self, now: Now, out: &mut Outbox<Message>) {
+        let is_idle = self.events.is_empty() && self.core.effects.is_empty();
+        if !is_idle || self.owners.metadata.has_unapplied() {
+            self.drain_pending(now, out);
+        }
+    }
+
+    fn drain_pending(&mut self, now: Now, out: &mut Outbox<Message>) {
+        if !self.events.is_empty() {
+            let events = self.events.drain(..);
+            self.core.effects.extend(events.map(Effect::Store));
+        }
+        let (owners, mut cx) = self.split(now, out);
+        loop {
+            if let Some(effect) = cx.core.effects.pop_front() {
+                effects::handle(owners, &mut cx, effect);
+            } else if !owners.metadata.has_unapplied() {
+                return;
+            } else if let Some(applied) = owners.metadata.apply_next(&mut cx, &mut owners.logins) {
+                effects::handle_metadata(owners, &mut cx, applied);
+            }
+        }
+    }
+
+    fn replicate(
+        &mut self,
+        now: Now,
+        out: &mut Outbox<Message>,
+        call: impl FnOnce(&mut Replicator, &mut Step<'_, Message>),
+    ) {
+        self.core.replicate(now, out, call);
+        self.drain(now, out);
+    }
+
+    /// Sends this turn's records to the followers, and everything else that other nodes have to get.
+    fn end_cluster_turn(&mut self, now: Now, out: &mut Outbox<Message>) {
+        self.split(now, out).1.notify(Event::Confirm);
+        self.replicate(now, out, |replicator, step| replicator.end_turn(step));
+        let (owners, mut cx) = self.split(now, out);
+        owners.member.end_turn(&mut cx);
+        owners.routing.ping(&mut cx);
+        self.replicate(now, out, |replicator, step| replicator.send_frames(step));
+        let (owners, mut cx) = self.split(now, out);
+        owners.routing.respond(&mut cx);
+    }
+
+    /// A produce request waits in its socket.
+    fn defer(&mut self, id: ConnectionId, bytes: usize) {
+        self.core.counters.produces_deferred += 1;
+        self.produces.defer(id, bytes);
+        if let Some(connection) = self.core.connections.get_mut(id)
+            && connection.client.deferred_ns.is_none()
+        {
+            connection.client.deferred_ns = Some(self.core.meters.now_ns);
+            self.core.meters.deferrals += 1;
+        }
+    }
+
+    fn dispatch_message(
+        &mut self,
+        now: Now,
+        from: CoreId,
+        message: Message,
+        out: &mut Outbox<Message>,
+    ) {
+        let (core, fetches) = (&mut self.core, &mut self.fetches);
+        let (queries, policies) = (&mut self.queries, &mut self.policies);
+        match message {
+            Message::Metadata(batch) => self.owners.metadata.receive(batch),
+            Message::MetadataApplied { upto } => {
+                let (owners, mut cx) = self.split(now, out);
+                owners.metadata.node().applied_by(&mut cx, from, upto);
+            }
+            Message::Change { ticket, change } => {
+                let ((owners, mut cx), node, core) = (self.split(now, out), None, from);
+                let origin = Origin { node, core, ticket };
+                owners.metadata.node().submit(&mut cx, origin, *change);
+            }
+            Message::ChangeDone { ticket, outcome } => {
+                let (owners, mut cx) = self.split(now, out);
+                owners.metadata.changes.complete(&mut cx, ticket, &outcome);
+            }
+            Message::Produce(forward) => self
+                .produces
+                .append_for(core, policies, now, from, forward, out),
+            Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
+            Message::Unpack => core.unpacking.is_scheduled = false,
+            Message::Fetch(mail) => {
+                fetches.receive(core, &mut policies.quotas, now, from, mail, out)
+            }
+            // It may be a file of another core.
+            Message::BadRange { path, position } => drop(core.store.suspect(&path, position)),
+            Message::Query { ticket, parts } => {
+                queries.run_for(core, policies, from, ticket, &parts, out)
+            }
+            Message::QueryDone { ticket, results } => queries.replied(core, ticket, results, out),
+            Message::Coordinator(mail) => {
+                let mut cx = self.split(now, out).1;
+                let (all, mut cx) = cx.hosts();
+                all.receive(&mut cx, from, mail);
+            }
+            Message::ChangeFor(topic, it) => {
+                self.owners.metadata.changes.request_for(topic, *it, out)
+            }
+            Message::Call(node, envelope) => {
+                transactions::receive(&mut self.split(now, out).1, node, *envelope)
+            }
+            Message::RaiseFormat => core.store.raise_format(),
+            Message::FormatRaised(is_raised) => {
+                core.is_format_raised |= is_raised;
+                self.split(now, out)
+                    .1
+                    .notify(Event::FormatRaised(is_raised));
+            }
+            Message::Offline(partitions) => core.offline.learn(&partitions),
+            Message::Counters(counters) => self.counter_report.add(core, *counters, out),
+            Message::Replicator(mail) => {
+                core.replicate(now, out, |replicator, step| replicator.mail(step, mail));
+            }
+            Message::Verified(verified) => self.login(out).verified(now, *verified),
+            Message::Charges(report) => policies.quotas.learn_charges(now, &report),
+            Message::Compact => policies.compaction.step(core, now, out),
+            Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
+                unreachable!("it comes from the operations thread, or with a connection")
+            }
+        }
+    }
+}
