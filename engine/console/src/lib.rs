@@ -32,7 +32,6 @@ use highwater_client::driver::on_tokio::{self, Client};
 use highwater_ops::inspection::{Found, Inspect, Nodes};
 use highwater_ops::{Answer, Node, Question, collect};
 use highwater_security::authorizer::Subject;
-use serde_json::Value;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_local;
 

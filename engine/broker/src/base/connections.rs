@@ -88,7 +88,6 @@ impl Connections {
         self.open.len()
     }
 
-
     /// All of them, in no order.
     pub fn iter(&self) -> impl Iterator<Item = (ConnectionId, &Connection)> {
         self.open.iter().map(|(id, connection)| (*id, connection))

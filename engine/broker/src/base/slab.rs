@@ -131,7 +131,6 @@ impl<T> Slab<T> {
     pub fn len(&self) -> usize {
         self.places.len() - self.free.len()
     }
-
 }
 
 #[cfg(test)]

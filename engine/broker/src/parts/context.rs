@@ -8,8 +8,9 @@ use highwater_store::LogId;
 use crate::base::log_facts::{LogFacts, Tenant};
 use crate::base::message::Message;
 use crate::core::Core;
-use crate::parts::coordinators::Coordinators;
+use crate::parts::coordinators::{Coordinators, Listed};
 use crate::parts::fetch::table::Fetches;
+use crate::parts::host::requests::{Ask, ClientRequest, Route};
 use crate::parts::host::{Event, HostContext, LogEvent};
 use crate::parts::produce::Produces;
 use crate::parts::query::Queries;
@@ -80,6 +81,26 @@ impl Context<'_> {
     pub fn notify(&mut self, event: Event<'_>) {
         let (all, mut cx) = self.hosts();
         all.on(&mut cx, event);
+    }
+
+    /// Sends each part of a request to the coordinator of its key.
+    pub fn ask<A: Ask<Coordinator: Listed>>(
+        &mut self,
+        request: ClientRequest<A::Response>,
+        parts: impl IntoIterator<Item = A>,
+    ) {
+        self.ask_cores(request, parts.into_iter().map(|it| (None, it)));
+    }
+
+    /// The same where the caller knows the core of a part, or why there is none.
+    pub fn ask_cores<A: Ask<Coordinator: Listed>>(
+        &mut self,
+        request: ClientRequest<A::Response>,
+        parts: impl IntoIterator<Item = (impl Into<Option<Route>>, A)>,
+    ) {
+        let (all, mut cx) = self.hosts();
+        let parts = parts.into_iter().map(|(route, it)| (route.into(), it));
+        A::Coordinator::host(all).query(&mut cx, request, parts);
     }
 
     /// The coordinators, and what their hosts borrow.

@@ -14,9 +14,10 @@ use crate::base::apis::Api;
 use crate::base::message::Message;
 use crate::base::request::{Admission, Arrived, Request};
 use crate::core::Core;
-use crate::shard::Shard;
+use crate::parts::context::Context;
 use crate::shard::handlers::denial::is_denied;
 use crate::shard::handlers::handler_of;
+use crate::shard::{Owners, Shard};
 
 /// Some APIs need a cluster version.
 pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
@@ -85,32 +86,16 @@ impl Shard {
             frame,
             body_at,
         };
-        let handle = handler_of(api_key);
-        let handled = match handle(self, now, &arrived, out) {
+        let (owners, mut cx) = self.split(now, out);
+        let handled = match handler_of(api_key)(&mut cx, owners, &arrived) {
             // Handlers decode the whole body before they do anything.
-            Err(DecodeError::Utf8 { .. }) => self.handle_mended(now, &arrived, out),
+            Err(DecodeError::Utf8 { .. }) => handle_mended(&mut cx, owners, &arrived),
             handled => handled,
         };
         handled.map_err(|error| {
             CloseReason::new(format!("{api_key:?} version {}: {error}", request.version))
         })?;
         Ok(Admission::Begun)
-    }
-
-    /// Runs a request with texts that are not UTF-8, read as Kafka reads them.
-    fn handle_mended(
-        &mut self,
-        now: Now,
-        arrived: &Arrived<'_>,
-        out: &mut Outbox<Message>,
-    ) -> Result<(), DecodeError> {
-        let request = arrived.request;
-        let (header, body) = arrived.frame.bytes().split_at(arrived.body_at);
-        let body = text::mend_request(request.api_key, request.version, body)?;
-        Frame::show([header, &body].concat(), |frame| {
-            let mended = Arrived { frame, ..*arrived };
-            handler_of(request.api_key)(self, now, &mended, out)
-        })
     }
 }
 
@@ -136,6 +121,21 @@ fn parse_header<'a>(
     }
     Ok((header, api_key, body_at))
 }
+/// Runs a request with texts that are not UTF-8, read as Kafka reads them.
+fn handle_mended(
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
+    arrived: &Arrived<'_>,
+) -> Result<(), DecodeError> {
+    let request = arrived.request;
+    let (header, body) = arrived.frame.bytes().split_at(arrived.body_at);
+    let body = text::mend_request(request.api_key, request.version, body)?;
+    Frame::show([header, &body].concat(), |frame| {
+        let mended = Arrived { frame, ..*arrived };
+        handler_of(request.api_key)(cx, owners, &mended)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use highwater_wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};

@@ -249,7 +249,8 @@ pub fn recover_shard(
         let owner = topic.and_then(|it| known.core_of(it, key.partition.0 as u32, cores));
         owner.unwrap_or(CoreId(0)) == core
     };
-    let begun = store.begin_ledger(boot, owned); begun.map_err(|error| error.to_string())?;
+    let begun = store.begin_ledger(boot, owned);
+    begun.map_err(|error| error.to_string())?;
     scrubbing::begin(&mut store, boot, config, &image);
     let mut shard = Shard::new(ShardParts {
         core,

@@ -58,16 +58,15 @@ mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::change::{ChangeError, Changed};
 use highwater_meta::{Change, ChangeOutcome};
-use highwater_port::Outbox;
 use highwater_wire::{ApiKey, DecodeError};
 
-use crate::base::message::Message;
 use crate::base::request::Arrived;
 use crate::core::Encoder;
-use crate::shard::Shard;
+use crate::parts::context::Context;
+use crate::shard::Owners;
 
 /// Entries (topics, partitions assigned, brokers, configuration keys) in one request for a change
 /// of the metadata. Each is held several times over until the change is through, so that a frame
@@ -101,23 +100,21 @@ fn as_answer(result: &Result<Changed, ChangeError>) -> (i16, Option<&str>) {
     }
 }
 
-/// Begins what a request wants. It fails when the body does not decode; nothing has happened then.
-pub(crate) type Handler =
-    fn(&mut Shard, Now, &Arrived<'_>, &mut Outbox<Message>) -> Result<(), DecodeError>;
+/// A handler fails only if the body does not decode, and has done nothing then.
+type Handled = Result<(), DecodeError>;
+type Handler = fn(&mut Context<'_>, &mut Owners, &Arrived<'_>) -> Handled;
 
-impl Shard {
+impl Owners {
     /// Requests the permitted entries of a client's change. `encode` gets a result for every entry.
     fn request_change(
         &mut self,
+        cx: &mut Context<'_>,
         arrived: &Arrived<'_>,
         encode: Encoder<ChangeOutcome>,
         change: Change,
-        out: &mut Outbox<Message>,
     ) {
-        self.owners
-            .metadata
-            .changes
-            .request(&mut self.core, arrived, encode, change, out);
+        let changes = &mut self.metadata.changes;
+        changes.request(cx.core, arrived, encode, change, cx.out);
     }
 }
 

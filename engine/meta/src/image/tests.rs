@@ -1,5 +1,7 @@
 //! Topics, nodes and settings as records make them.
 
+use highwater_groups::OFFSETS_TOPIC;
+
 use super::*;
 use crate::record::NodeRegistration;
 use crate::record::PlacedPartition;

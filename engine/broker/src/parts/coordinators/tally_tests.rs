@@ -3,29 +3,20 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use highwater_base::ErrorCode;
-use highwater_base::Now;
 use highwater_base::coordinator::{Output, Phase, Ticket, Writes};
 use highwater_base::partitioning::partition_of_key;
 use highwater_base::record_batch::HEADER_BYTES;
+use highwater_base::{ErrorCode, Now};
 use highwater_meta::config::NodeConfig;
 use highwater_meta::internal_topics::{InternalTopic, OFFSETS};
-use highwater_port::ConnectionId;
-use highwater_port::Frame;
+use highwater_port::{ConnectionId, Frame};
 use highwater_wire::ApiKey;
 use highwater_wire::records::{RecordBatchBuilder, RecordIterator};
 
 use crate::base::client_state::Limits;
-use crate::base::request::Arrived;
-use crate::base::request::Request;
-use crate::parts::host::Coordinator;
-use crate::parts::host::Host;
-use crate::parts::host::HostContext;
-use crate::parts::host::Input;
-use crate::parts::host::Outputs;
-use crate::parts::host::requests::ClientRequest;
-use crate::parts::host::requests::Responses;
-use crate::parts::host::requests::asks;
+use crate::base::request::{Arrived, Request};
+use crate::parts::host::requests::{ClientRequest, Responses, asks};
+use crate::parts::host::{Coordinator, Host, HostContext, Input, Outputs};
 use crate::testing::TestNode;
 
 const PARTITIONS: u32 = 4;
@@ -160,7 +151,7 @@ fn send(node: &mut TestNode, keys: &str) -> ConnectionId {
         Ok(())
     });
     let parts = keys.split(' ').map(|key| Count(key.to_owned()));
-    host.service.ask(now, request, parts, &mut host.out);
+    host.service.split(now, &mut host.out).1.ask(request, parts);
     node.settle();
     connection
 }

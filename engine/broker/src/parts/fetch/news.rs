@@ -188,7 +188,7 @@ impl Fetches {
                 subscription,
                 parcel,
             } => {
-                self.read_elsewhere(core, quotas, now, from, subscription, &parcel, out);
+                self.read_elsewhere(core, quotas, now, (from, subscription), &parcel, out);
                 self.parcels.put(core.cores, parcel);
             }
             FetchMail::News {

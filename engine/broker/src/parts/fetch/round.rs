@@ -355,8 +355,7 @@ impl Fetches {
         core: &mut Core,
         quotas: &mut Quotas,
         now: Now,
-        from: CoreId,
-        subscription: Key,
+        (from, subscription): (CoreId, Key),
         parcel: &Parcel,
         out: &mut Outbox<Message>,
     ) {

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::change::{Changed, SecurityChange};
 use highwater_meta::{Change, ChangeError, ChangeOutcome};
-use highwater_port::Outbox;
 use highwater_security::acl::{Acl, AclFilter};
 use highwater_security::authorizer::Mode;
 use highwater_wire::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
@@ -15,12 +14,11 @@ use highwater_wire::delete_acls::{
 use highwater_wire::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 use crate::shard::handlers::{as_answer, check_entries};
 
 /// Filters of one request that may have to look at every ACL.
@@ -47,13 +45,12 @@ fn change(core: &Core, entries: impl Iterator<Item = Result<SecurityChange, Stri
 }
 
 pub(super) fn handle_describe(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    _: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(DescribeAclsRequest::parse)?;
-    shard.core.respond(&arrived.request, out, |core, bytes| {
+    cx.core.respond(&arrived.request, cx.out, |core, bytes| {
         encode_described(core, arrived.request.version, &decoded, bytes)
     });
     Ok(())
@@ -112,11 +109,10 @@ fn encode_described(
 }
 
 pub(super) fn handle_create(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(CreateAclsRequest::parse)?;
     check_entries([decoded.creations.len()].into_iter())?;
     let entries = decoded.creations.iter().map(|it| {
@@ -131,7 +127,7 @@ pub(super) fn handle_create(
         )
         .map(SecurityChange::CreateAcl)
     });
-    shard.request_change(arrived, encode_created, change(&shard.core, entries), out);
+    owners.request_change(cx, arrived, encode_created, change(cx.core, entries));
     Ok(())
 }
 
@@ -155,11 +151,10 @@ fn encode_created(
 }
 
 pub(super) fn handle_delete(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(DeleteAclsRequest::parse)?;
     check_entries([decoded.filters.len()].into_iter())?;
     let mut scans = 0;
@@ -186,7 +181,7 @@ pub(super) fn handle_delete(
                 )
             })
     });
-    shard.request_change(arrived, encode_deleted, change(&shard.core, entries), out);
+    owners.request_change(cx, arrived, encode_deleted, change(cx.core, entries));
     Ok(())
 }
 

@@ -2,51 +2,44 @@
 
 use std::sync::Arc;
 
+use highwater_base::ErrorCode;
 use highwater_base::transaction::ProducerEpoch;
-use highwater_base::{ErrorCode, Now};
 use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_meta::internal_topics::OFFSETS;
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_transactions::Action;
+use highwater_wire::EncodeError;
 use highwater_wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use highwater_wire::{DecodeError, EncodeError};
 
 use super::transaction_requests::{ask, result_of};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AddOffsetsToTxnRequest::parse)?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
-    let access = shard.core.access(&arrived.request);
+    let access = cx.core.access(&arrived.request);
     let permit = access
         .to(ResourceType::TransactionalId, decoded.transactional_id)
         .and_then(|_| access.to(ResourceType::Group, decoded.group_id));
     if let Ok(permit) = permit
-        && shard.core.image.topic_by_name(OFFSETS.name).is_none()
+        && cx.core.image.topic_by_name(OFFSETS.name).is_none()
     {
-        shard.owners.metadata.changes.create_internal_topic(
+        owners.metadata.changes.create_internal_topic(
             arrived,
             encode_retry,
             permit.at(Change::CreateInternalTopic(OFFSETS)),
-            out,
+            cx.out,
         );
         return Ok(());
     }
-    let action = shard
+    let action = cx
         .core
         .locate(OFFSETS, decoded.group_id)
         .map(|(topic, partition)| Action::Add {
@@ -56,17 +49,15 @@ pub(super) fn handle(
                 [partition as i32].into(),
             )]
             .into(),
-            metadata_end: shard.core.image.applied_end,
+            metadata_end: cx.core.image.applied_end,
         });
     ask(
-        shard,
-        now,
+        cx,
         ClientRequest::new(arrived.hold_with(Vec::new()), encode),
         (
             decoded.transactional_id,
             permit.and(action.ok_or(ErrorCode::CoordinatorNotAvailable)),
         ),
-        out,
     );
     Ok(())
 }

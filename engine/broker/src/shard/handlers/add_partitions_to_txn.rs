@@ -3,35 +3,28 @@
 
 use std::sync::Arc;
 
+use highwater_base::ErrorCode;
 use highwater_base::transaction::ProducerEpoch;
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_transactions::{Action, TopicPartitions};
 use highwater_wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopicResult,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::group_requests::check_group_entries;
 use super::transaction_requests::{ask, result_of};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AddPartitionsToTxnRequest::parse)?;
     check_group_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
@@ -39,7 +32,7 @@ pub(super) fn handle(
         ClientRequest::new(arrived.hold(), encode),
         TopicPartitions::new(),
     );
-    let access = shard.core.access(&arrived.request);
+    let access = cx.core.access(&arrived.request);
     let permit = access.to(ResourceType::TransactionalId, decoded.transactional_id);
     for topic in decoded.topics {
         let entry = permit.and_then(|_| access.topic(topic.name));
@@ -62,11 +55,11 @@ pub(super) fn handle(
         true => Ok(Action::Add {
             producer,
             partitions,
-            metadata_end: shard.core.image.applied_end,
+            metadata_end: cx.core.image.applied_end,
         }),
         false => Err(ErrorCode::OperationNotAttempted),
     };
-    ask(shard, now, request, (decoded.transactional_id, action), out);
+    ask(cx, request, (decoded.transactional_id, action));
     Ok(())
 }
 

@@ -3,9 +3,8 @@
 //! For topics and brokers. What of a broker can change while it runs is known to the controller;
 //! its log levels cannot, which the answer says.
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome, ConfigChange, ConfigOperation, ConfigTarget};
-use highwater_port::Outbox;
 use highwater_wire::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
@@ -13,14 +12,12 @@ use highwater_wire::incremental_alter_configs::{
     AlterConfigsResourceResponse as IncrementalResourceResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::list_config_resources::RESOURCE_GROUP;
-use super::{as_answer, as_code, check_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_answer, as_code, check_entries};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
 /// Resource type of a topic.
 pub(crate) const RESOURCE_TOPIC: i8 = 2;
@@ -90,12 +87,7 @@ fn merge(types: impl Iterator<Item = i8>, outcome: &ChangeOutcome) -> Vec<(i16, 
         .collect()
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AlterConfigsRequest::parse)?;
     check_entries(decoded.resources.iter().map(|one| 1 + one.configs.len()))?;
     let resources = decoded.resources.iter().map(|resource| {
@@ -110,7 +102,7 @@ pub(super) fn handle(
         )
     });
     let change = configure(resources, true, decoded.validate_only);
-    shard.request_change(arrived, encode, change, out);
+    owners.request_change(cx, arrived, encode, change);
     Ok(())
 }
 
@@ -144,11 +136,10 @@ fn encode(
 }
 
 pub(super) fn handle_incremental(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(IncrementalAlterConfigsRequest::parse)?;
     check_entries(decoded.resources.iter().map(|one| 1 + one.configs.len()))?;
     let resources = decoded.resources.iter().map(|resource| {
@@ -167,7 +158,7 @@ pub(super) fn handle_incremental(
         )
     });
     let change = configure(resources, false, decoded.validate_only);
-    shard.request_change(arrived, encode_incremental, change, out);
+    owners.request_change(cx, arrived, encode_incremental, change);
     Ok(())
 }
 

@@ -2,26 +2,18 @@
 //!
 //! A node has one directory. So a replica is where it is wanted already, or there is no such directory.
 
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
+use highwater_base::ErrorCode;
 use highwater_wire::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::{as_code, check_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code, check_entries};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AlterReplicaLogDirsRequest::parse)?;
     let topics = decoded
         .dirs
@@ -29,7 +21,7 @@ pub(super) fn handle(
         .flat_map(|directory| directory.topics.iter());
     check_entries(topics.map(|topic| 1 + topic.partitions.len()))?;
     let request = arrived.request;
-    shard.core.respond(&request, out, |core, bytes| {
+    cx.core.respond(&request, cx.out, |core, bytes| {
         encode(core, &decoded, &request, bytes)
     });
     Ok(())

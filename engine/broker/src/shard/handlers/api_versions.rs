@@ -5,17 +5,15 @@
 
 use std::sync::Arc;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_membership::version::{FEATURE, NEWEST, OLDEST};
-use highwater_port::Outbox;
 use highwater_wire::api_versions::{ApiVersionsRequest, FinalizedFeatureKey, SupportedFeatureKey};
 use highwater_wire::offered::{api_versions_response, offered_apis};
-use highwater_wire::{ApiKey, Array, DecodeError};
+use highwater_wire::{ApiKey, Array};
 
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
-use crate::shard::Shard;
 use crate::shard::admission::is_offered;
 use crate::shard::ops::client_software;
 
@@ -26,18 +24,13 @@ const MINIMUM_ZERO_FROM: i16 = 4;
 /// They follow the cluster version: KIP-848, and the second version of KIP-890.
 const KAFKA_FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let known = ApiKey::ApiVersions.answers(arrived.request.version);
     let (code, version) = match known.then(|| arrived.decode(ApiVersionsRequest::parse)) {
         None => (ErrorCode::UnsupportedVersion, 0),
         Some(Err(_)) => (ErrorCode::InvalidRequest, 0),
         Some(Ok(decoded)) => (
-            note_software(&mut shard.core, &arrived.request, &decoded),
+            note_software(cx.core, &arrived.request, &decoded),
             arrived.request.version,
         ),
     };
@@ -46,9 +39,9 @@ pub(super) fn handle(
         ..arrived.request
     };
     let mut apis = offered_apis();
-    apis.retain(|it| ApiKey::from_code(it.api_key).is_some_and(|api| is_offered(&shard.core, api)));
+    apis.retain(|it| ApiKey::from_code(it.api_key).is_some_and(|api| is_offered(cx.core, api)));
     let mut response = api_versions_response(code.code(), &apis);
-    let level = shard.core.cluster_version() as i16;
+    let level = cx.core.cluster_version() as i16;
     let mut supported = vec![SupportedFeatureKey {
         name: FEATURE,
         min_version: OLDEST as i16,
@@ -67,7 +60,7 @@ pub(super) fn handle(
                 max_version,
             });
         }
-        if shard.core.has_transactions() {
+        if cx.core.has_transactions() {
             finalized.push(FinalizedFeatureKey {
                 name,
                 min_version_level: max_version,
@@ -79,9 +72,8 @@ pub(super) fn handle(
     response.finalized_features = Array::from(&finalized);
     // It only has to grow with every change.
     response.finalized_features_epoch = level.into();
-    shard
-        .core
-        .respond(&request, out, |_, bytes| response.encode(version, bytes));
+    cx.core
+        .respond(&request, cx.out, |_, bytes| response.encode(version, bytes));
     Ok(())
 }
 

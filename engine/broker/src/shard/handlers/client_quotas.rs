@@ -1,9 +1,8 @@
 //! DescribeClientQuotas and AlterClientQuotas (KIP-546).
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::change::SecurityChange;
 use highwater_meta::{Change, ChangeOutcome};
-use highwater_port::Outbox;
 use highwater_security::quota::{Entity, entity_of};
 use highwater_wire::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, QuotaResult, ResultEntity,
@@ -13,12 +12,11 @@ use highwater_wire::describe_client_quotas::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribedEntity, DescribedQuota,
     QuotaFilter, QuotaValue,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 use crate::shard::handlers::{as_answer, check_entries};
 
 const MATCH_NAME: i8 = 0;
@@ -26,13 +24,12 @@ const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
 
 pub(super) fn handle_describe(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    _: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(DescribeClientQuotasRequest::parse)?;
-    shard.core.respond(&arrived.request, out, |core, bytes| {
+    cx.core.respond(&arrived.request, cx.out, |core, bytes| {
         encode_described(core, arrived.request.version, &decoded, bytes)
     });
     Ok(())
@@ -111,11 +108,10 @@ fn encode_described(
 }
 
 pub(super) fn handle_alter(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(AlterClientQuotasRequest::parse)?;
     check_entries(
         decoded
@@ -140,14 +136,14 @@ pub(super) fn handle_alter(
             })
             .collect(),
     });
-    shard.request_change(
+    owners.request_change(
+        cx,
         arrived,
         encode_altered,
         Change::Security {
             entries: entries.collect(),
             validate_only: decoded.validate_only,
         },
-        out,
     );
     Ok(())
 }

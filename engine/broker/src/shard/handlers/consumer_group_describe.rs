@@ -2,39 +2,32 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::{DescribedConsumer, by_topic};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::consumer_group_describe::{
     Assignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
     Member, TargetAssignment, TargetTopicPartitions, TopicPartitions,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::authorized_operations::if_requested;
 use super::group_requests::check_group_entries;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::access::Access;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ConsumerGroupDescribeRequest::parse)?;
     check_group_entries([decoded.group_ids.len()].into_iter())?;
     let parts: Vec<_> = BTreeSet::from_iter(decoded.group_ids)
         .into_iter()
         .map(|id| ask::DescribeConsumers(id.to_owned()))
         .collect();
-    shard.ask(now, ClientRequest::new(arrived.hold(), encode), parts, out);
+    cx.ask(ClientRequest::new(arrived.hold(), encode), parts);
     Ok(())
 }
 

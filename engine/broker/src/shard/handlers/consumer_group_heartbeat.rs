@@ -1,32 +1,27 @@
 //! ConsumerGroupHeartbeat (key 68): all of the membership of KIP-848.
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_groups::{ConsumerHeartbeat, by_topic};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
+use highwater_wire::EncodeError;
 use highwater_wire::consumer_group_heartbeat::{
     AssignedTopicPartitions, Assignment, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
 };
-use highwater_wire::{DecodeError, EncodeError};
 
 use super::group_requests::{answer_of, check_group_entries};
+use super::{Context, Handled, Owners};
 use crate::base::message::Message;
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// A message may quote texts of the request.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ConsumerGroupHeartbeatRequest::parse)?;
     let owned = decoded.topic_partitions;
     check_group_entries(
@@ -36,13 +31,13 @@ pub(super) fn handle(
             .map(|it| 1 + it.partitions.len())
             .chain(decoded.subscribed_topic_names.map(|it| it.len())),
     )?;
-    if let Err(error) = check(&shard.core, &arrived.request, &decoded) {
-        reject(&mut shard.core, arrived, error, out);
+    if let Err(error) = check(cx.core, &arrived.request, &decoded) {
+        reject(cx.core, arrived, error, cx.out);
         return Ok(());
     }
-    let repeats_assignment = shard.core.has_new_acls(arrived.request.connection);
+    let repeats_assignment = cx.core.has_new_acls(arrived.request.connection);
     let (core, request) = (
-        &shard.core,
+        &*cx.core,
         ClientRequest::new(arrived.hold_with(Vec::new()), encode),
     );
     let (interval_ms, session_timeout_ms) = core
@@ -79,12 +74,7 @@ pub(super) fn handle(
         session_timeout_ms,
         interval_ms,
     };
-    shard.ask(
-        now,
-        request,
-        [ask::ConsumerHeartbeat(Box::new(heartbeat))],
-        out,
-    );
+    cx.ask(request, [ask::ConsumerHeartbeat(Box::new(heartbeat))]);
     Ok(())
 }
 

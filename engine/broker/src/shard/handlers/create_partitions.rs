@@ -2,26 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::Now;
 use highwater_meta::change::{Change, ChangeOutcome};
-use highwater_port::Outbox;
 use highwater_wire::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::{as_answer, check_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_answer, check_entries};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(CreatePartitionsRequest::parse)?;
     check_entries(decoded.topics.iter().map(|topic| {
         let assignments = topic.assignments.unwrap_or_default();
@@ -45,7 +36,7 @@ pub(super) fn handle(
         topics,
         validate_only: decoded.validate_only,
     };
-    shard.request_change(arrived, encode, change, out);
+    owners.request_change(cx, arrived, encode, change);
     Ok(())
 }
 

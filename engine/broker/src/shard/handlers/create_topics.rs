@@ -3,29 +3,21 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_base::{ErrorCode, TopicId};
 use highwater_meta::change::{Change, ChangeOutcome, Changed, NewTopic};
 use highwater_meta::config::topic::KEYS;
-use highwater_port::Outbox;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::create_topics::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::describe_configs::{SOURCE_TOPIC, default_source};
-use super::{as_code, check_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code, check_entries};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(CreateTopicsRequest::parse)?;
     check_entries(decoded.topics.iter().map(|topic| {
         let brokers = topic.assignments.iter().map(|one| one.broker_ids.len());
@@ -54,7 +46,7 @@ pub(super) fn handle(
         topics,
         validate_only: decoded.validate_only,
     };
-    shard.request_change(arrived, encode, change, out);
+    owners.request_change(cx, arrived, encode, change);
     Ok(())
 }
 

@@ -3,24 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::Now;
-use highwater_port::Outbox;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::as_code;
 use super::group_requests::check_group_entries;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::audit::ChangeLog;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 fn named<'a>(decoded: &DeleteGroupsRequest<'a>) -> Vec<&'a str> {
     let mut seen = BTreeSet::new();
@@ -28,15 +24,10 @@ fn named<'a>(decoded: &DeleteGroupsRequest<'a>) -> Vec<&'a str> {
     groups.filter(|group| seen.insert(*group)).collect()
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DeleteGroupsRequest::parse)?;
     check_group_entries([decoded.groups_names.len()].into_iter())?;
-    let access = shard.core.access(&arrived.request);
+    let access = cx.core.access(&arrived.request);
     let mut log = ChangeLog::of(access);
     let parts: Vec<_> = named(&decoded)
         .into_iter()
@@ -48,7 +39,7 @@ pub(super) fn handle(
         .collect();
     log.finish();
     let request = ClientRequest::new(arrived.hold(), encode);
-    shard.ask(now, request, parts, out);
+    cx.ask(request, parts);
     Ok(())
 }
 

@@ -3,24 +3,22 @@
 
 use std::collections::BTreeMap;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::image::is_internal;
-use highwater_port::Outbox;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::as_code;
-use crate::base::message::{Message, Query, QueryResult};
+use super::{Context, Handled, Owners, as_code};
+use crate::base::message::{Query, QueryResult};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::audit::ChangeLog;
 use crate::core::gather::Replies;
-use crate::shard::Shard;
 
 /// The offset that stands for the high-water mark.
 const ALL: i64 = -1;
@@ -46,14 +44,9 @@ fn offsets_of<'a>(
     offsets
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DeleteRecordsRequest::parse)?;
-    let access = shard.core.access(&arrived.request);
+    let access = cx.core.access(&arrived.request);
     let (mut parts, mut log) = (Vec::new(), ChangeLog::of(access));
     for (topic, offsets) in offsets_of(&decoded) {
         let is_internal = is_internal(topic);
@@ -98,14 +91,8 @@ pub(super) fn handle(
         }
     }
     log.finish();
-    shard.queries.gather(
-        &mut shard.core,
-        &mut shard.policies,
-        arrived.hold(),
-        encode,
-        parts,
-        out,
-    );
+    cx.queries
+        .gather(cx.core, cx.policies, arrived.hold(), encode, parts, cx.out);
     Ok(())
 }
 

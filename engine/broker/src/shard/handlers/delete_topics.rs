@@ -3,19 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{Now, TopicId};
+use highwater_base::TopicId;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, TopicRef};
-use highwater_port::Outbox;
 use highwater_wire::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::{as_code, check_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code, check_entries};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
 /// The name and the id (zero for none) that the request gives each topic.
 fn named<'a>(version: i16, decoded: &DeleteTopicsRequest<'a>) -> Vec<(Option<&'a str>, TopicId)> {
@@ -35,12 +32,7 @@ fn reference(name: Option<&str>, id: TopicId) -> TopicRef {
     }
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DeleteTopicsRequest::parse)?;
     check_entries([decoded.topics.len(), decoded.topic_names.len()].into_iter())?;
     let change = Change::DeleteTopics {
@@ -49,7 +41,7 @@ pub(super) fn handle(
             .map(|(name, id)| reference(name, id))
             .collect(),
     };
-    shard.request_change(arrived, encode, change, out);
+    owners.request_change(cx, arrived, encode, change);
     Ok(())
 }
 

@@ -1,19 +1,16 @@
 //! DescribeCluster (key 60): who is there (KIP-700).
 
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
+use highwater_base::ErrorCode;
 use highwater_security::acl::{CLUSTER, ResourceType};
 use highwater_wire::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::as_code;
 use super::authorized_operations::if_requested;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
-use crate::shard::Shard;
 
 /// Endpoint type of brokers (KIP-919).
 const ENDPOINT_BROKERS: i8 = 1;
@@ -38,15 +35,10 @@ fn refusal(endpoint_type: i8) -> Option<(ErrorCode, &'static str)> {
     }
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeClusterRequest::parse)?;
     let request = arrived.request;
-    shard.core.respond(&request, out, |core, bytes| {
+    cx.core.respond(&request, cx.out, |core, bytes| {
         encode(core, &request, &decoded, bytes)
     });
     Ok(())

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::config::broker::{self, BrokerKey, Layer, Setting};
 use highwater_meta::config::group;
 use highwater_meta::config::layers::origin_word;
 use highwater_meta::config::topic::{self, ConfigKey, ConfigType};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_security::authorizer::{MODE_CONFLICT_KEY, MODE_KEY, Mode};
 use highwater_wire::answer_text::shortened;
@@ -16,16 +15,14 @@ use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::alter_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
-use super::as_code;
 use super::list_config_resources::{RESOURCE_BROKER_LOGGER, RESOURCE_GROUP};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Access;
-use crate::shard::Shard;
 
 /// Resources described in one answer; some kilobytes each.
 const RESOURCES_PER_ANSWER_MAX: usize = 10_000;
@@ -108,15 +105,10 @@ struct Resource {
     entries: Vec<Entry>,
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeConfigsRequest::parse)?;
     let request = arrived.request;
-    shard.core.respond(&request, out, |core, bytes| {
+    cx.core.respond(&request, cx.out, |core, bytes| {
         encode(core, &request, &decoded, bytes)
     });
     Ok(())

@@ -3,35 +3,27 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_groups::DescribedGroup;
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::answer_text::shortened;
 use highwater_wire::describe_groups::{
     self, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroupMember,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::as_code;
 use super::authorized_operations::if_requested;
 use super::group_requests::check_group_entries;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version with an error for a group that does not exist (KIP-1043).
 const NOT_FOUND_FROM: i16 = 6;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeGroupsRequest::parse)?;
     check_group_entries([decoded.groups.len()].into_iter())?;
     let mut named = BTreeSet::new();
@@ -42,7 +34,7 @@ pub(super) fn handle(
         .map(|group| ask::Describe(group.to_string()))
         .collect();
     let request = ClientRequest::new(arrived.hold(), encode);
-    shard.ask(now, request, parts, out);
+    cx.ask(request, parts);
     Ok(())
 }
 

@@ -10,22 +10,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_base::{CoreId, Now};
+use highwater_base::CoreId;
 use highwater_meta::Topic;
-use highwater_port::Outbox;
 use highwater_wire::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsCompaction, DescribeLogDirsHole,
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use crate::base::message::{Message, Query, QueryResult};
+use super::{Context, Handled, Owners};
+use crate::base::message::{Query, QueryResult};
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::core::gather::Replies;
 use crate::parts::query::TopicQuery;
-use crate::shard::Shard;
 
 /// Holes listed of one partition.
 const HOLES_LISTED_MAX: usize = 1000;
@@ -33,14 +32,9 @@ const HOLES_LISTED_MAX: usize = 1000;
 /// Partitions by topic name, each once and in order.
 type Wanted<'a> = BTreeMap<&'a str, BTreeSet<i32>>;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeLogDirsRequest::parse)?;
-    let core = &mut shard.core;
+    let core = &mut *cx.core;
     let mut wanted = Wanted::new();
     match decoded.topics {
         None => {
@@ -64,9 +58,8 @@ pub(super) fn handle(
     wanted.retain(|_, partitions| !partitions.is_empty());
     let (explicit, queries) = queries_of(core, &arrived.request, &wanted);
     let held = arrived.hold_with(explicit);
-    shard
-        .queries
-        .gather(core, &mut shard.policies, held, encode, queries, out);
+    cx.queries
+        .gather(core, cx.policies, held, encode, queries, cx.out);
     Ok(())
 }
 

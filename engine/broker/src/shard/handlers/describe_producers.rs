@@ -2,27 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
+use highwater_base::ErrorCode;
 use highwater_wire::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::group_requests::check_group_entries;
-use crate::base::message::{Message, Query, QueryResult};
+use super::{Context, Handled, Owners};
+use crate::base::message::{Query, QueryResult};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::gather::Replies;
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeProducersRequest::parse)?;
     check_group_entries(
         decoded
@@ -35,20 +29,20 @@ pub(super) fn handle(
         for partition in topic.partition_indexes {
             // Repetitions would multiply the response.
             let id = if seen.insert((topic.name, partition)) {
-                shard.core.access(&arrived.request).topic_id(topic.name)
+                cx.core.access(&arrived.request).topic_id(topic.name)
             } else {
                 Err(ErrorCode::InvalidRequest)
             };
             queries.push((id, partition, Query::Producers));
         }
     }
-    shard.queries.gather(
-        &mut shard.core,
-        &mut shard.policies,
+    cx.queries.gather(
+        cx.core,
+        cx.policies,
         arrived.hold(),
         encode,
         queries,
-        out,
+        cx.out,
     );
     Ok(())
 }

@@ -2,34 +2,26 @@
 //! KIP-853). Only the controller knows. With a tagged field of Highwater's, it reports its balancer
 //! instead.
 
-use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_base::{ErrorCode, TopicId};
 use highwater_membership::version::BALANCER;
 use highwater_meta::METADATA_TOPIC;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, MetadataQuorum, QuorumMember};
-use highwater_port::Outbox;
 use highwater_wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, QuorumElection, QuorumListener, QuorumNode,
     QuorumObserver, QuorumPartition, QuorumReplica, QuorumTopic,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::{as_code, check_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code, check_entries};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
 /// What Kafka's tools call the way to whoever keeps the metadata.
 const LISTENER: &str = "CONTROLLER";
 /// For a time that is not known.
 const UNKNOWN: i64 = -1;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeQuorumRequest::parse)?;
     check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     let mut wanted = decoded.topics.iter().flat_map(|topic| {
@@ -38,22 +30,21 @@ pub(super) fn handle(
     });
     if !wanted.all(|partition| partition == (METADATA_TOPIC, 0)) {
         let request = arrived.request;
-        shard.core.respond(&request, out, |_, bytes| {
+        cx.core.respond(&request, cx.out, |_, bytes| {
             let message = format!("only partition 0 of {METADATA_TOPIC} has a quorum of its own");
             refuse(ErrorCode::InvalidRequest, &message, request.version, bytes)
         });
         return Ok(());
     }
     // A controller of an earlier release could not decode the query, and so no report is sent.
-    let has_balancer =
-        shard.core.cluster.is_some() && shard.core.image.cluster.version() >= BALANCER;
+    let has_balancer = cx.core.cluster.is_some() && cx.core.image.cluster.version() >= BALANCER;
     let page = serde_json::from_str(decoded.balancer_query)
         .ok()
         .filter(|_| has_balancer);
     let change = page.map_or(Change::DescribeQuorum, |page| Change::DescribeBalancer {
         page,
     });
-    shard.request_change(arrived, encode, change, out);
+    owners.request_change(cx, arrived, encode, change);
     Ok(())
 }
 

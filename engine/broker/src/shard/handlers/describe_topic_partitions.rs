@@ -2,23 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, NextCursor,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::{as_code, authorized_operations};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code, authorized_operations};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::leaders::ReplicaLists;
-use crate::shard::Shard;
 
 /// Partitions in one answer, whatever the client wants (Kafka's default bound).
 const PARTITIONS_PER_ANSWER_MAX: usize = 2000;
@@ -76,15 +73,10 @@ fn page_of<'a>(
     (page, None)
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeTopicPartitionsRequest::parse)?;
     let request = arrived.request;
-    shard.core.respond(&request, out, |core, bytes| {
+    cx.core.respond(&request, cx.out, |core, bytes| {
         encode(core, &request, &decoded, bytes)
     });
     Ok(())

@@ -2,35 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::Now;
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::group_requests::check_group_entries;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::Describe;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeTransactionsRequest::parse)?;
     check_group_entries([decoded.transactional_ids.len()].into_iter())?;
     let parts: Vec<_> = BTreeSet::from_iter(decoded.transactional_ids)
         .into_iter()
         .map(|id| Describe(id.to_owned()))
         .collect();
-    shard.ask(now, ClientRequest::new(arrived.hold(), encode), parts, out);
+    cx.ask(ClientRequest::new(arrived.hold(), encode), parts);
     Ok(())
 }
 

@@ -5,19 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome, Changed};
-use highwater_port::Outbox;
 use highwater_wire::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::{as_code, check_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code, check_entries};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
 /// A partition by the name of its topic.
 type Place = (String, i32);
@@ -27,25 +24,20 @@ type Outcome = Result<(), (ErrorCode, String)>;
 /// Election type of replicas that may lack committed records.
 const UNCLEAN: i8 = 1;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ElectLeadersRequest::parse)?;
     let named = decoded.topic_partitions.unwrap_or_default();
     check_entries(named.iter().map(|topic| topic.partitions.len()))?;
     let is_unclean = decoded.election_type == UNCLEAN;
     let partitions = match decoded.topic_partitions {
         Some(_) => named_by(&decoded),
-        None => all_in_need(&shard.core, is_unclean),
+        None => all_in_need(cx.core, is_unclean),
     };
     let change = match is_unclean {
         true => Change::ElectUncleanLeaders { partitions },
         false => Change::ElectPreferredLeaders { partitions },
     };
-    shard.request_change(arrived, encode, change, out);
+    owners.request_change(cx, arrived, encode, change);
     Ok(())
 }
 

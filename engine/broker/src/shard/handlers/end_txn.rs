@@ -1,31 +1,23 @@
 //! EndTxn (key 26): commits or aborts. The response leaves when the decision is committed.
 
-use highwater_base::Now;
 use highwater_base::transaction::{Outcome, ProducerEpoch, Protocol};
-use highwater_port::Outbox;
 use highwater_transactions::Action;
+use highwater_wire::EncodeError;
 use highwater_wire::end_txn::{EndTxnRequest, EndTxnResponse};
-use highwater_wire::{DecodeError, EncodeError};
 
 use super::transaction_requests::{ask, result_of};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 /// First version that gets a new epoch with every transaction.
 const V2_FROM: i16 = 5;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(EndTxnRequest::parse)?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     let outcome = if decoded.committed {
@@ -39,11 +31,9 @@ pub(super) fn handle(
         protocol: Protocol::of(arrived.request.version, V2_FROM),
     };
     ask(
-        shard,
-        now,
+        cx,
         ClientRequest::new(arrived.hold_with(Vec::new()), encode),
         (decoded.transactional_id, Ok(action)),
-        out,
     );
     Ok(())
 }

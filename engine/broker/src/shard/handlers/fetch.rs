@@ -3,17 +3,14 @@
 use std::sync::Arc;
 
 use highwater_base::transaction::Isolation;
-use highwater_base::{ErrorCode, Now, TopicId};
-use highwater_port::Outbox;
-use highwater_wire::DecodeError;
+use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::fetch::FetchRequest;
 
-use super::{CHANGE_ENTRIES_MAX, check_entries};
+use super::{CHANGE_ENTRIES_MAX, Context, Handled, Owners, check_entries};
 use crate::base::fetch::pending::{PendingFetch, SessionAnswer};
 use crate::base::fetch::session::{
     FetchSession, FetchTarget, PartitionName, Position, Revision, SessionRequest,
 };
-use crate::base::message::Message;
 use crate::base::partition_table::Owner;
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
@@ -23,7 +20,6 @@ use crate::parts::fetch::subscription::Subscription;
 use crate::parts::fetch::subscriptions::end_session;
 use crate::parts::fetch::table::Fetches;
 use crate::policies::quotas::fetch_bytes_max;
-use crate::shard::Shard;
 
 /// First version that names topics by id.
 const TOPIC_ID_FROM: i16 = 13;
@@ -36,25 +32,20 @@ const PARTITION_WEIGHT: u64 = 1024;
 /// The partitions that an average request counts for steering, at most.
 const PARTITIONS_COUNTED: u64 = 4;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FetchRequest::parse)?;
     // An entry takes more than a byte, so a usual request need not be walked for this.
     if arrived.body().len() > CHANGE_ENTRIES_MAX {
         check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     }
-    let Shard { core, fetches, .. } = shard;
+    let (core, fetches) = (&mut *cx.core, &mut *cx.fetches);
     let request = arrived.request;
     let mut fetch = fetches.entry(core, request);
     match session_of(core, fetches, &request, &decoded, &mut fetch.targets) {
         Ok(session) => fetch.session = session,
         Err(code) => {
             fetches.recycle(fetch);
-            refuse(core, &request, code, out);
+            refuse(core, &request, code, cx.out);
             return Ok(());
         }
     }
@@ -63,7 +54,7 @@ pub(super) fn handle(
     fetch.subscription =
         fetches
             .subscriptions
-            .borrow(core, now, request.connection, fetch.isolation, rack);
+            .borrow(core, cx.now, request.connection, fetch.isolation, rack);
     subscribe(
         core,
         fetches.subscriptions.get(fetch.subscription),
@@ -79,9 +70,9 @@ pub(super) fn handle(
     let wanted_min = usize::try_from(decoded.min_bytes).unwrap_or(0);
     fetch.bytes_min = wanted_min.min(fetch.bytes_max);
     let wait_ms = decoded.max_wait_ms.clamp(0, WAIT_MS_MAX);
-    fetch.deadline_ns = now.plus_ms(wait_ms as u64);
+    fetch.deadline_ns = cx.now.plus_ms(wait_ms as u64);
     fetch.last_round = wait_ms == 0;
-    fetches.begin(core, &mut shard.policies.quotas, now, fetch, out);
+    fetches.begin(core, &mut cx.policies.quotas, cx.now, fetch, cx.out);
     Ok(())
 }
 

@@ -6,24 +6,22 @@
 //! In a cluster without transactions a producer would try until its time is up, so it gets what both the
 //! Java client and librdkafka take as final at once; no code says "unsupported" to both.
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_meta::image::Topic;
 use highwater_meta::internal_topics;
 use highwater_meta::internal_topics::InternalTopic;
-use highwater_port::Outbox;
 use highwater_wire::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::group_requests::check_group_entries;
+use super::{Context, Handled, Owners};
 use crate::base::identity::AdvertisedBroker;
-use crate::base::message::Message;
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::core::access::Access;
-use crate::shard::Shard;
 
 /// Key types: transactional ids (KIP-98), share groups (KIP-932).
 const KEY_TRANSACTION: i8 = 1;
@@ -59,32 +57,27 @@ fn topic_of(
     }
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FindCoordinatorRequest::parse)?;
     check_group_entries([decoded.coordinator_keys.len()].into_iter())?;
     let request = arrived.request;
-    if let Ok(topic) = topic_of(&shard.core, decoded.key_type)
-        && shard.core.image.topic_by_name(topic.name).is_none()
+    if let Ok(topic) = topic_of(cx.core, decoded.key_type)
+        && cx.core.image.topic_by_name(topic.name).is_none()
         && let Some(permit) = decoded
             .coordinator_keys
             .iter()
             .chain((request.version < KEYS_FROM).then_some(decoded.key))
-            .find_map(|key| shard.core.access(&request).to(topic.resource, key).ok())
+            .find_map(|key| cx.core.access(&request).to(topic.resource, key).ok())
     {
-        shard.owners.metadata.changes.create_internal_topic(
+        owners.metadata.changes.create_internal_topic(
             arrived,
             encode_later,
             permit.at(Change::CreateInternalTopic(topic)),
-            out,
+            cx.out,
         );
         return Ok(());
     }
-    shard.core.respond(&request, out, |core, bytes| {
+    cx.core.respond(&request, cx.out, |core, bytes| {
         encode(core, &request, &decoded, bytes)
     });
     Ok(())

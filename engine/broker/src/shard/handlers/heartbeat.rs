@@ -1,26 +1,17 @@
 //! Heartbeat (key 12): a member lives, and learns whether its group rebalances.
 
-use highwater_base::Now;
 use highwater_groups::MemberIdentity;
-use highwater_port::Outbox;
+use highwater_wire::EncodeError;
 use highwater_wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use highwater_wire::{DecodeError, EncodeError};
 
-use super::as_code;
 use super::group_requests::answer_of;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(HeartbeatRequest::parse)?;
     let group_request = ask::Heartbeat(MemberIdentity {
         group: decoded.group_id.to_string(),
@@ -29,7 +20,7 @@ pub(super) fn handle(
         instance: decoded.group_instance_id.map(String::from),
     });
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    shard.ask(now, request, [group_request], out);
+    cx.ask(request, [group_request]);
     Ok(())
 }
 

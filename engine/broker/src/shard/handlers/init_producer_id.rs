@@ -1,38 +1,30 @@
 //! InitProducerId (key 22): an id for an idempotent or transactional producer (KIP-98, KIP-360).
 
+use highwater_base::ErrorCode;
 use highwater_base::transaction::ProducerEpoch;
-use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
 use highwater_transactions::Action;
+use highwater_wire::EncodeError;
 use highwater_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use highwater_wire::{DecodeError, EncodeError};
 
-use super::as_code;
 use super::transaction_requests::{ask, result_of};
+use super::{Context, Handled, Owners, as_code};
 use crate::base::message::Message;
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version that knows PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(InitProducerIdRequest::parse)?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     if let Some(id) = decoded.transactional_id {
         let action = match (producer.id, producer.epoch) {
             // A code that clients retry would keep them trying.
-            _ if !shard.core.has_transactions() => {
-                Err(ErrorCode::TransactionalIdAuthorizationFailed)
-            }
+            _ if !cx.core.has_transactions() => Err(ErrorCode::TransactionalIdAuthorizationFailed),
             (-1, -1) | (0.., 0..) if !id.is_empty() => Ok(Action::Init {
                 timeout_ms: decoded.transaction_timeout_ms,
                 resumes: (producer.id >= 0).then_some(producer),
@@ -40,24 +32,21 @@ pub(super) fn handle(
             _ => Err(ErrorCode::InvalidRequest),
         };
         ask(
-            shard,
-            now,
+            cx,
             ClientRequest::new(arrived.hold_with(Vec::new()), encode),
             (id, action),
-            out,
         );
         return Ok(());
     }
-    let permit = match shard.core.access(&arrived.request).to_producer_id() {
+    let permit = match cx.core.access(&arrived.request).to_producer_id() {
         Ok(permit) => permit,
         Err(code) => {
-            respond(&mut shard.core, &arrived.request, Err(code), out);
+            respond(cx.core, &arrived.request, Err(code), cx.out);
             return Ok(());
         }
     };
-    let (owners, mut cx) = shard.split(now, out);
     owners.metadata.changes.request_producer_id(
-        &mut cx,
+        cx,
         permit.at(arrived.request),
         |cx, request, id| {
             respond(

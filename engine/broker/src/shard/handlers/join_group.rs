@@ -1,19 +1,16 @@
 //! JoinGroup (key 11): becoming a member, or staying one, of the group's next generation.
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_groups::{JoinAnswer, JoinRequest, Protocol};
-use highwater_port::Outbox;
 use highwater_wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::as_code;
 use super::group_requests::answer_of;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version in which a new member gets its id before it joins (KIP-394).
 const KNOWN_MEMBER_FROM: i16 = 4;
@@ -22,14 +19,9 @@ const PROTOCOL_NAME_NULL_FROM: i16 = 7;
 /// First version whose leader can be made to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(JoinGroupRequest::parse)?;
-    let connection = shard.core.connections.get(arrived.request.connection);
+    let connection = cx.core.connections.get(arrived.request.connection);
     let peer = connection.expect("its request has just come").peer;
     let group_request = ask::Join(JoinRequest {
         group: decoded.group_id.to_string(),
@@ -57,7 +49,7 @@ pub(super) fn handle(
         reason: decoded.reason.map(String::from),
     });
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    shard.ask(now, request, [group_request], out);
+    cx.ask(request, [group_request]);
     Ok(())
 }
 

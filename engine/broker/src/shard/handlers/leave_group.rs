@@ -1,29 +1,21 @@
 //! LeaveGroup (key 13): members go, several at once from version 3 on (KIP-345).
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_groups::{LeavingMember, LeftMember};
-use highwater_port::Outbox;
 use highwater_wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::as_code;
 use super::group_requests::{answer_of, check_group_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version with a list of members.
 const MEMBERS_FROM: i16 = 3;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(LeaveGroupRequest::parse)?;
     check_group_entries([decoded.members.len()].into_iter())?;
     let members = if arrived.request.version < MEMBERS_FROM {
@@ -42,7 +34,7 @@ pub(super) fn handle(
     };
     let group_request = ask::Leave(decoded.group_id.to_string(), members);
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    shard.ask(now, request, [group_request], out);
+    cx.ask(request, [group_request]);
     Ok(())
 }
 

@@ -3,19 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
+use highwater_base::ErrorCode;
 use highwater_wire::list_config_resources::{
     ListConfigResourcesRequest, ListConfigResourcesResponse, ListedConfigResource,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::alter_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
-use super::as_code;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::Arrived;
 use crate::core::Core;
-use crate::shard::Shard;
 
 /// Resource type of a broker's log levels.
 pub(crate) const RESOURCE_BROKER_LOGGER: i8 = 8;
@@ -46,15 +43,10 @@ fn types_of(request: &ListConfigResourcesRequest<'_>, version: i16) -> Result<Ve
     }
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListConfigResourcesRequest::parse)?;
     let request = arrived.request;
-    shard.core.respond(&request, out, |core, bytes| {
+    cx.core.respond(&request, cx.out, |core, bytes| {
         encode(core, request.version, &decoded, bytes)
     });
     Ok(())

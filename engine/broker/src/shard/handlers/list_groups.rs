@@ -1,52 +1,40 @@
 //! ListGroups (key 16): the groups of all cores.
 
-use highwater_base::{CoreId, ErrorCode, Now};
+use highwater_base::{CoreId, ErrorCode};
 use highwater_groups::OFFSETS_TOPIC;
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::as_code;
 use super::group_requests::check_group_entries;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 fn texts<'a>(array: Array<'a, &'a str>) -> Vec<String> {
     array.iter().map(String::from).collect()
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListGroupsRequest::parse)?;
     check_group_entries([decoded.states_filter.len(), decoded.types_filter.len()].into_iter())?;
-    let cores = match shard.core.image.topic_by_name(OFFSETS_TOPIC) {
-        Some(_) => shard.core.cores,
+    let cores = match cx.core.image.topic_by_name(OFFSETS_TOPIC) {
+        Some(_) => cx.core.cores,
         None => 0,
     };
     let parts: Vec<_> = (0..cores as u16)
         .map(|core| {
             let request = ask::List(texts(decoded.states_filter), texts(decoded.types_filter));
             (
-                Ok(shard
-                    .core
-                    .access(&arrived.request)
-                    .to_list()
-                    .at(CoreId(core))),
+                Ok(cx.core.access(&arrived.request).to_list().at(CoreId(core))),
                 request,
             )
         })
         .collect();
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    shard.ask_cores(now, request, parts, out);
+    cx.ask_cores(request, parts);
     Ok(())
 }
 

@@ -2,21 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use highwater_base::ErrorCode;
 use highwater_base::transaction::Isolation;
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
 use highwater_wire::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::as_code;
-use crate::base::message::{Message, Query, QueryResult};
+use super::{Context, Handled, Owners, as_code};
+use crate::base::message::{Query, QueryResult};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::gather::Replies;
 use crate::parts::query;
-use crate::shard::Shard;
 
 /// First version that knows OFFSET_NOT_AVAILABLE; to clients before it there is no leader yet (KIP-207).
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
@@ -46,17 +44,12 @@ fn repeated<'a>(decoded: &ListOffsetsRequest<'a>) -> BTreeSet<(&'a str, i32)> {
         .collect()
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListOffsetsRequest::parse)?;
     let mut parts = Vec::new();
     let repeated = repeated(&decoded);
     for topic in decoded.topics.iter() {
-        let id = shard.core.access(&arrived.request).topic_id(topic.name);
+        let id = cx.core.access(&arrived.request).topic_id(topic.name);
         for partition in topic.partitions.iter() {
             let id = if repeated.contains(&(topic.name, partition.partition_index)) {
                 Err(ErrorCode::InvalidRequest)
@@ -73,14 +66,8 @@ pub(super) fn handle(
             parts.push((id, partition.partition_index, query));
         }
     }
-    shard.queries.gather(
-        &mut shard.core,
-        &mut shard.policies,
-        arrived.hold(),
-        encode,
-        parts,
-        out,
-    );
+    cx.queries
+        .gather(cx.core, cx.policies, arrived.hold(), encode, parts, cx.out);
     Ok(())
 }
 

@@ -3,23 +3,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_base::{CoreId, ErrorCode, Now};
-use highwater_port::Outbox;
+use highwater_base::{CoreId, ErrorCode};
 use highwater_security::acl::ResourceType;
 use highwater_transactions::{Filter, State};
 use highwater_wire::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 use highwater_wire::pattern::Pattern;
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::group_requests::check_group_entries;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::List;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// States of Kafka that no transaction has here.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -28,12 +26,7 @@ fn state_named(name: &str) -> Option<State> {
     State::ALL.iter().find(|it| it.1 == name).map(|it| it.0)
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListTransactionsRequest::parse)?;
     check_group_entries(
         [
@@ -62,21 +55,18 @@ pub(super) fn handle(
         pattern: pattern.unwrap_or_default(),
     });
     // In direct mode clients ask each core as a broker of its own, and do not drop repetitions.
-    let cores = (0..shard.core.cores as u16)
+    let cores = (0..cx.core.cores as u16)
         .map(CoreId)
-        .filter(|it| shard.core.node.broker_of(*it) == shard.core.node.broker_of(shard.core.id));
+        .filter(|it| cx.core.node.broker_of(*it) == cx.core.node.broker_of(cx.core.id));
     let parts: Vec<_> = cores
         .map(|core| {
             (
-                error.map_or(
-                    Ok(shard.core.access(&arrived.request).to_list().at(core)),
-                    Err,
-                ),
+                error.map_or(Ok(cx.core.access(&arrived.request).to_list().at(core)), Err),
                 List(Arc::clone(&filter)),
             )
         })
         .collect();
-    shard.ask_cores(now, ClientRequest::new(arrived.hold(), encode), parts, out);
+    cx.ask_cores(ClientRequest::new(arrived.hold(), encode), parts);
     Ok(())
 }
 

@@ -4,58 +4,50 @@
 use std::collections::BTreeSet;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_base::{ErrorCode, TopicId};
 use highwater_meta::change::{Change, ChangeOutcome, NewTopic};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic, internal_topics};
-use highwater_port::{CloseReason, Outbox};
+use highwater_port::CloseReason;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::authorized_operations::if_requested;
-use super::{CHANGE_ENTRIES_MAX, as_code};
-use crate::base::message::Message;
+use super::{CHANGE_ENTRIES_MAX, Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::core::format::is_newer_topic;
 use crate::core::leaders::ReplicaLists;
-use crate::shard::Shard;
 
 /// First version that says whether topics may be created (KIP-4).
 const AUTO_CREATION_FROM: i16 = 4;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(MetadataRequest::parse)?;
     let request = arrived.request;
-    if let Some(change) = auto_creation(&shard.core, &request, &decoded) {
-        shard.request_change(arrived, encode_later, change, out);
+    if let Some(change) = auto_creation(cx.core, &request, &decoded) {
+        owners.request_change(cx, arrived, encode_later, change);
         return Ok(());
     }
     let names_any = named(request.version, &decoded).is_none_or(|topics| !topics.is_empty());
-    let (owners, mut cx) = shard.split(now, out);
     if names_any
         && owners
             .routing
-            .await_leaders(&mut cx, arrived, lacks_leader, encode_held)
+            .await_leaders(cx, arrived, lacks_leader, encode_held)
     {
         return Ok(());
     }
-    shard.core.respond(&request, out, |core, bytes| {
+    cx.core.respond(&request, cx.out, |core, bytes| {
         encode(core, &request, &decoded, bytes)
     });
-    if shard.core.is_isolated() {
+    if cx.core.is_isolated() {
         // librdkafka asks the same node again and again for a leader, for as long as it has a connection.
         let reason = "this node is cut off from its cluster: clients must use another node";
-        out.close(request.connection, CloseReason::new(reason));
+        cx.out.close(request.connection, CloseReason::new(reason));
     }
     Ok(())
 }

@@ -5,27 +5,24 @@
 
 use std::sync::Arc;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity, PartitionResults};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::as_code;
 use super::group_requests::check_group_entries;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::partition_table::TopicEntry;
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::audit::ChangeLog;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version that names topics by id.
 pub(super) const TOPIC_ID_FROM: i16 = 10;
@@ -34,18 +31,13 @@ pub(super) const TOPIC_ID_FROM: i16 = 10;
 /// ILLEGAL_GENERATION, as from Kafka.
 const UNKNOWN_GROUP_FROM: i16 = 9;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetCommitRequest::parse)?;
     let partitions = decoded.topics.iter().map(|topic| topic.partitions.len());
     check_group_entries(partitions)?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut offsets = Vec::new();
-    let access = shard.core.access(&arrived.request);
+    let access = cx.core.access(&arrived.request);
     let permit = access.to(ResourceType::Group, decoded.group_id);
     let is_member = decoded.generation_id_or_member_epoch >= 0;
     let mut log = if is_member {
@@ -81,7 +73,7 @@ pub(super) fn handle(
         let commit = CommitRequest { identity, offsets };
         ask::Commit(commit)
     });
-    shard.ask(now, request, group_request, out);
+    cx.ask(request, group_request);
     Ok(())
 }
 

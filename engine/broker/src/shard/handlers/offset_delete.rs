@@ -2,39 +2,31 @@
 
 use std::sync::Arc;
 
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
+use highwater_base::ErrorCode;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::as_code;
 use super::group_requests::check_group_entries;
 use super::offset_commit::merged;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::audit::ChangeLog;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 use crate::shard::handlers::group_requests::answer_of;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetDeleteRequest::parse)?;
     check_group_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut topics = Vec::new();
-    let access = shard.core.access(&arrived.request);
+    let access = cx.core.access(&arrived.request);
     let denial = access.denial(Operation::Delete, ResourceType::Group, decoded.group_id);
     let mut log = ChangeLog::of(access);
     for topic in decoded.topics.iter() {
@@ -60,7 +52,7 @@ pub(super) fn handle(
     let group = decoded.group_id.to_string();
     // The coordinator checks the group even if no partition is valid.
     let parts = [ask::DeleteOffsets(group, topics)];
-    shard.ask(now, request, parts, out);
+    cx.ask(request, parts);
     Ok(())
 }
 

@@ -4,26 +4,23 @@
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::{CommittedOffset, FetchedOffset, GroupOffsets};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseGroup,
     OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::as_code;
 use super::group_requests::check_group_entries;
 use super::offset_commit::TOPIC_ID_FROM;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version with several groups.
 const GROUPS_FROM: i16 = 8;
@@ -98,12 +95,7 @@ fn failed(partitions: Array<'_, i32>, error: ErrorCode) -> Vec<FetchedOffset> {
     partitions.collect()
 }
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetFetchRequest::parse)?;
     let groups = requested_groups(arrived.request.version, &decoded);
     check_group_entries(groups.iter().map(|group| {
@@ -113,7 +105,7 @@ pub(super) fn handle(
             .sum::<usize>()
     }))?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
-    let access = shard.core.access(&arrived.request);
+    let access = cx.core.access(&arrived.request);
     let by_id = arrived.request.version >= TOPIC_ID_FROM;
     let mut parts = Vec::new();
     for requested in groups {
@@ -142,7 +134,7 @@ pub(super) fn handle(
         );
         parts.push(fetch);
     }
-    shard.ask(now, request, parts, out);
+    cx.ask(request, parts);
     Ok(())
 }
 

@@ -1,31 +1,24 @@
 //! OffsetForLeaderEpoch (key 23): where an epoch ended, so that a consumer notices that its log was
 //! cut (KIP-320).
 
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
+use highwater_base::ErrorCode;
 use highwater_wire::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use super::as_code;
-use crate::base::message::{Message, Query, QueryResult};
+use super::{Context, Handled, Owners, as_code};
+use crate::base::message::{Query, QueryResult};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::gather::Replies;
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetForLeaderEpochRequest::parse)?;
     let mut parts = Vec::new();
     for topic in decoded.topics.iter() {
-        let id = shard.core.access(&arrived.request).topic_id(topic.topic);
+        let id = cx.core.access(&arrived.request).topic_id(topic.topic);
         for partition in topic.partitions.iter() {
             let query = Query::EpochEnd {
                 epoch: partition.leader_epoch,
@@ -34,14 +27,8 @@ pub(super) fn handle(
             parts.push((id, partition.partition, query));
         }
     }
-    shard.queries.gather(
-        &mut shard.core,
-        &mut shard.policies,
-        arrived.hold(),
-        encode,
-        parts,
-        out,
-    );
+    cx.queries
+        .gather(cx.core, cx.policies, arrived.hold(), encode, parts, cx.out);
     Ok(())
 }
 

@@ -5,9 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_base::Now;
 use highwater_meta::change::{Change, ChangeOutcome, Pinning, Reassignment};
-use highwater_port::Outbox;
 use highwater_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -16,21 +14,18 @@ use highwater_wire::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::denial::is_change_denied;
-use super::{as_answer, check_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_answer, check_entries};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
 pub(super) fn handle_alter(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(AlterPartitionReassignmentsRequest::parse)?;
     check_entries(decoded.topics.iter().map(|topic| {
         let brokers = topic
@@ -54,14 +49,14 @@ pub(super) fn handle_alter(
         }));
     }
     let object = crate::owners::metadata::objects::reassignment;
-    if is_change_denied(&mut shard.core, &arrived.request, &partitions, object, out) {
+    if is_change_denied(cx.core, &arrived.request, &partitions, object, cx.out) {
         return Ok(());
     }
     let change = Change::Reassign {
         partitions,
         keeps_replication_factor: !decoded.allow_replication_factor_change,
     };
-    shard.request_change(arrived, encode_altered, change, out);
+    owners.request_change(cx, arrived, encode_altered, change);
     Ok(())
 }
 
@@ -101,15 +96,10 @@ fn encode_altered(
     response.encode(held.request.version, bytes)
 }
 
-pub(super) fn handle_list(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle_list(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListPartitionReassignmentsRequest::parse)?;
     let request = arrived.request;
-    shard.core.respond(&request, out, |core, bytes| {
+    cx.core.respond(&request, cx.out, |core, bytes| {
         encode_listed(core, request.version, &decoded, bytes)
     });
     Ok(())

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use highwater_base::{CoreId, ErrorCode, Now};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
+use highwater_wire::Acks;
 use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use highwater_wire::{Acks, DecodeError};
 
+use super::{Context, Handled, Owners};
 use crate::base::connection::Answer;
-use crate::base::message::{Message, ProducePart, ProduceResult};
+use crate::base::message::{ProducePart, ProduceResult};
 use crate::base::partition_table::{Owner, TopicEntry};
 use crate::base::rejections::{Sequenced, Stream};
 use crate::base::request::{Arrived, Request};
@@ -19,24 +19,18 @@ use crate::core::Core;
 use crate::parts::produce::Produces;
 use crate::parts::produce::pending::{PendingProduce, Place, TopicSpan, topic_hash};
 use crate::policies::Policies;
-use crate::shard::Shard;
 
 /// First version that names topics by id.
 const TOPIC_ID_FROM: i16 = 13;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ProduceRequest::parse)?;
-    let (core, produces) = (&mut shard.core, &mut shard.produces);
+    let (core, produces) = (&mut *cx.core, &mut *cx.produces);
     let request = arrived.request;
     let known_acks = Acks::from_code(decoded.acks);
     let acks = known_acks.unwrap_or(Acks::All);
     let wanted = (acks, decoded.timeout_ms);
-    let mut pending = produces.entry_for_client(core, now, request, wanted);
+    let mut pending = produces.entry_for_client(core, cx.now, request, wanted);
     pending.wants_stage_times = decoded.wants_stage_times;
     for topic in decoded.topic_data.iter() {
         list_topic(&mut pending, &topic);
@@ -48,9 +42,9 @@ pub(super) fn handle(
     let cannot_retry = acks == Acks::None;
     let mut walk = Walk {
         core,
-        policies: &mut shard.policies,
+        policies: cx.policies,
         produces,
-        now,
+        now: cx.now,
         arrived,
         key,
         transactional_id: decoded.transactional_id,
@@ -70,7 +64,7 @@ pub(super) fn handle(
         }
     }
     if !produces.forwards.is_empty() {
-        produces.forwards.send(core, key, acks, out);
+        produces.forwards.send(core, key, acks, cx.out);
     } else if acks == Acks::None {
         // There is nothing to wait for: the slot is settled, errors come later. What other cores
         // take keeps its slot until they have, so that they are not sent without end.
@@ -79,9 +73,9 @@ pub(super) fn handle(
         }
         let (id, sequence) = (request.connection, request.sequence);
         core.connections
-            .complete(id, sequence, Answer::Silence, out);
+            .complete(id, sequence, Answer::Silence, cx.out);
     }
-    produces.finish(core, key, out);
+    produces.finish(core, key, cx.out);
     Ok(())
 }
 

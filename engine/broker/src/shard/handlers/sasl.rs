@@ -1,37 +1,33 @@
 //! SaslHandshake and SaslAuthenticate. `security::login` has the exchange.
 
-use highwater_base::Now;
-use highwater_port::Outbox;
-use highwater_wire::DecodeError;
 use highwater_wire::sasl_authenticate::SaslAuthenticateRequest;
 use highwater_wire::sasl_handshake::SaslHandshakeRequest;
 
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::Arrived;
-use crate::shard::Shard;
 
 pub(super) fn handle_handshake(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(SaslHandshakeRequest::parse)?;
-    shard
-        .login(out)
+    owners
+        .logins
+        .with(cx.core, cx.out)
         .choose_mechanism(&arrived.request, decoded.mechanism);
     Ok(())
 }
 
 pub(super) fn handle_authenticate(
-    shard: &mut Shard,
-    now: Now,
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(SaslAuthenticateRequest::parse)?;
-    shard
-        .login(out)
-        .authenticate(now, arrived.request, decoded.auth_bytes);
+    owners
+        .logins
+        .with(cx.core, cx.out)
+        .authenticate(cx.now, arrived.request, decoded.auth_bytes);
     Ok(())
 }

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::change::SecurityChange;
 use highwater_meta::{Change, ChangeError, ChangeOutcome};
-use highwater_port::Outbox;
 use highwater_security::Secret;
 use highwater_security::scram::{Credential, Hash};
 use highwater_security::users::User;
@@ -17,23 +16,21 @@ use highwater_wire::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribedUser,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 use crate::shard::handlers::{as_answer, check_entries};
 
 pub(super) fn handle_describe(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    _: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(DescribeUserScramCredentialsRequest::parse)?;
     check_entries(decoded.users.iter().map(Array::len))?;
-    shard.core.respond(&arrived.request, out, |core, bytes| {
+    cx.core.respond(&arrived.request, cx.out, |core, bytes| {
         encode_described(core, arrived.request.version, &decoded, bytes)
     });
     Ok(())
@@ -168,16 +165,15 @@ fn entry_of(
 }
 
 pub(super) fn handle_alter(
-    shard: &mut Shard,
-    _now: Now,
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
     arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+) -> Handled {
     let decoded = arrived.decode(AlterUserScramCredentialsRequest::parse)?;
     check_entries([decoded.deletions.len(), decoded.upsertions.len()].into_iter())?;
-    let random = shard.owners.logins.nonces.generate();
+    let random = owners.logins.nonces.generate();
     // Nothing is hashed for a client without the right. The audit log needs only the name.
-    let is_permitted = shard.core.access(&arrived.request).to_cluster().is_ok();
+    let is_permitted = cx.core.access(&arrived.request).to_cluster().is_ok();
     let entries = by_user(&decoded)
         .iter()
         .map(
@@ -196,14 +192,14 @@ pub(super) fn handle_alter(
             },
         )
         .collect();
-    shard.request_change(
+    owners.request_change(
+        cx,
         arrived,
         encode_altered,
         Change::Security {
             entries,
             validate_only: false,
         },
-        out,
     );
     Ok(())
 }

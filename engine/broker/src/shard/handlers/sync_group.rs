@@ -1,30 +1,22 @@
 //! SyncGroup (key 14): the leader hands in the assignments, every member gets its own.
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_groups::{MemberIdentity, SyncRequest};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
+use highwater_wire::EncodeError;
 use highwater_wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use highwater_wire::{DecodeError, EncodeError};
 
-use super::as_code;
 use super::group_requests::{answer_of, check_group_entries};
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::groups::{Groups, ask};
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// First version that has to name the protocol and its type (KIP-559).
 const PROTOCOL_FROM: i16 = 5;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(SyncGroupRequest::parse)?;
     check_group_entries([decoded.assignments.len()].into_iter())?;
     let group_request = ask::Sync(SyncRequest {
@@ -43,7 +35,7 @@ pub(super) fn handle(
             .collect(),
     });
     let is_named = decoded.protocol_type.is_some() && decoded.protocol_name.is_some();
-    let owner = shard
+    let owner = cx
         .core
         .access(&arrived.request)
         .to(ResourceType::Group, decoded.group_id)
@@ -51,11 +43,11 @@ pub(super) fn handle(
             if arrived.request.version >= PROTOCOL_FROM && !is_named {
                 Err(ErrorCode::InconsistentGroupProtocol)
             } else {
-                Groups::core_of(&shard.core, decoded.group_id).map(|core| permit.at(core))
+                Groups::core_of(cx.core, decoded.group_id).map(|core| permit.at(core))
             }
         });
     let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
-    shard.ask_cores(now, request, [(owner, group_request)], out);
+    cx.ask_cores(request, [(owner, group_request)]);
     Ok(())
 }
 

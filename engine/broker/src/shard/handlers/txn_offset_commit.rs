@@ -2,41 +2,34 @@
 
 use std::sync::Arc;
 
+use highwater_base::ErrorCode;
 use highwater_base::transaction::{Claim, ProducerEpoch, Protocol};
-use highwater_base::{ErrorCode, Now};
 use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity};
-use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 
 use super::group_requests::check_group_entries;
 use super::offset_commit::merged;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::Shard;
 
 /// The first versions that know TRANSACTION_ABORTABLE, and that add their partition.
 const ABORTABLE_FROM: i16 = 4;
 const V2_FROM: i16 = 5;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(TxnOffsetCommitRequest::parse)?;
     check_group_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     let (mut request, mut offsets) = (ClientRequest::new(arrived.hold(), encode), Vec::new());
-    let access = shard.core.access(&arrived.request);
+    let access = cx.core.access(&arrived.request);
     let permit = access
         .to(ResourceType::TransactionalId, decoded.transactional_id)
         .and_then(|_| access.to(ResourceType::Group, decoded.group_id));
@@ -80,9 +73,11 @@ pub(super) fn handle(
         producer,
         protocol: Protocol::of(arrived.request.version, V2_FROM),
     };
-    let part = (!offsets.is_empty())
-        .then(|| ask::CommitInTransaction(claim, CommitRequest { identity, offsets }));
-    shard.ask(now, request, part, out);
+    let part = (!offsets.is_empty()).then_some(ask::CommitInTransaction(
+        claim,
+        CommitRequest { identity, offsets },
+    ));
+    cx.ask(request, part);
     Ok(())
 }
 

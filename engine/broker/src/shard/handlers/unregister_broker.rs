@@ -1,34 +1,26 @@
 //! UnregisterBroker (key 64): a broker that has left for good is not listed any more.
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome};
-use highwater_port::Outbox;
+use highwater_wire::EncodeError;
 use highwater_wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use highwater_wire::{DecodeError, EncodeError};
 use serde_json::json;
 
-use super::as_code;
 use super::denial::is_change_denied;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_code};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let broker = arrived.decode(UnregisterBrokerRequest::parse)?.broker_id;
     let object = |it: i32| json!({"broker": it.to_string()});
-    if is_change_denied(&mut shard.core, &arrived.request, [broker], object, out) {
+    if is_change_denied(cx.core, &arrived.request, [broker], object, cx.out) {
         return Ok(());
     }
-    let is_listed = shard.core.brokers().iter().any(|it| it.id == broker);
-    if is_listed && shard.core.is_up(broker) {
+    let is_listed = cx.core.brokers().iter().any(|it| it.id == broker);
+    if is_listed && cx.core.is_up(broker) {
         let request = arrived.request;
-        shard.core.respond(&request, out, |_, bytes| {
+        cx.core.respond(&request, cx.out, |_, bytes| {
             let message = format!("broker {broker} is running; stop it first");
             respond(
                 Some((ErrorCode::InvalidRequest, &message)),
@@ -38,7 +30,7 @@ pub(super) fn handle(
         });
         return Ok(());
     }
-    shard.request_change(arrived, encode, Change::Unregister { broker }, out);
+    owners.request_change(cx, arrived, encode, Change::Unregister { broker });
     Ok(())
 }
 

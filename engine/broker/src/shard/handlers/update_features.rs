@@ -1,48 +1,40 @@
 //! UpdateFeatures (key 57): the version of a cluster is finalized (KIP-584). It is the only feature, and a
 //! standalone node always runs its newest level.
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::ErrorCode;
 use highwater_membership::version::{FEATURE, NEWEST, OLDEST};
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome};
-use highwater_port::Outbox;
 use highwater_wire::update_features::{
     UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::as_answer;
 use super::denial::is_change_denied;
-use crate::base::message::Message;
+use super::{Context, Handled, Owners, as_answer};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(UpdateFeaturesRequest::parse)?;
     let levels = decoded
         .feature_updates
         .iter()
         .map(|it| it.max_version_level);
     if is_change_denied(
-        &mut shard.core,
+        cx.core,
         &arrived.request,
         levels,
         |it| json!({"version": it}),
-        out,
+        cx.out,
     ) {
         return Ok(());
     }
-    match wanted(&shard.core, &decoded) {
-        Ok(change) => shard.request_change(arrived, encode, change, out),
+    match wanted(cx.core, &decoded) {
+        Ok(change) => owners.request_change(cx, arrived, encode, change),
         Err(why) => {
             let refused = vec![Err(ChangeError::new(ErrorCode::InvalidUpdateVersion, why))];
-            shard.core.respond(&arrived.request, out, |core, bytes| {
+            cx.core.respond(&arrived.request, cx.out, |core, bytes| {
                 encode(core, &arrived.hold(), &refused, bytes)
             });
         }

@@ -1,29 +1,23 @@
 //! WriteTxnMarkers (key 27): an operator aborts a hanging transaction (KIP-664). Only coordinators commit.
 
+use highwater_base::ErrorCode;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
-use highwater_base::{ErrorCode, Now};
-use highwater_port::Outbox;
 use highwater_wire::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use highwater_wire::{Array, DecodeError, EncodeError};
+use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
 use super::group_requests::check_group_entries;
-use crate::base::message::{Message, Query, QueryResult};
+use super::{Context, Handled, Owners};
+use crate::base::message::{Query, QueryResult};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
 use crate::core::audit::ChangeLog;
 use crate::core::gather::Replies;
-use crate::shard::Shard;
 
-pub(super) fn handle(
-    shard: &mut Shard,
-    _now: Now,
-    arrived: &Arrived<'_>,
-    out: &mut Outbox<Message>,
-) -> Result<(), DecodeError> {
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(WriteTxnMarkersRequest::parse)?;
     check_group_entries(
         decoded
@@ -34,7 +28,7 @@ pub(super) fn handle(
             .chain([decoded.markers.len()]),
     )?;
     let mut queries = Vec::new();
-    let mut log = ChangeLog::of(shard.core.access(&arrived.request));
+    let mut log = ChangeLog::of(cx.core.access(&arrived.request));
     for it in decoded.markers {
         let marker = Marker {
             producer: ProducerEpoch::new(it.producer_id, it.producer_epoch),
@@ -43,13 +37,12 @@ pub(super) fn handle(
         };
         for topic in it.topics {
             let id = if it.transaction_result {
-                shard
-                    .core
+                cx.core
                     .access(&arrived.request)
                     .to_cluster()
                     .and(Err(ErrorCode::InvalidRequest))
             } else {
-                shard.core.access(&arrived.request).topic_id(topic.name)
+                cx.core.access(&arrived.request).topic_id(topic.name)
             };
             for partition in topic.partition_indexes {
                 log.add(id.err(), || {
@@ -62,13 +55,13 @@ pub(super) fn handle(
         }
     }
     log.finish();
-    shard.queries.gather(
-        &mut shard.core,
-        &mut shard.policies,
+    cx.queries.gather(
+        cx.core,
+        cx.policies,
         arrived.hold(),
         encode,
         queries,
-        out,
+        cx.out,
     );
     Ok(())
 }
