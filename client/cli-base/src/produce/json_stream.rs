@@ -40,6 +40,12 @@ pub struct Part<'a> {
     pub object: Result<&'a [u8], String>,
 }
 
+impl Default for JsonStream {
+    fn default() -> JsonStream {
+        JsonStream::new()
+    }
+}
+
 impl JsonStream {
     pub fn new() -> JsonStream {
         JsonStream {
