@@ -21,7 +21,7 @@ from suite.runner import Result, Runner
 from suite.steps import Step
 
 # With two processors and an empty target directory; the middle tier after the default one.
-FIRST_RUN = {"default": "about 15 min", "middle": "about 25 min", "full": "several hours"}
+FIRST_RUN = {"default": "about 10 min", "middle": "about 25 min", "full": "several hours"}
 
 
 def part(text: str) -> slice:
