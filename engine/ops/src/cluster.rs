@@ -19,7 +19,7 @@ pub struct Lack {
 }
 
 /// What core 0 knows of the cluster.
-fn known(cores: &[CoreFigures]) -> Option<&ClusterFigures> {
+pub(crate) fn known(cores: &[CoreFigures]) -> Option<&ClusterFigures> {
     cores.iter().find_map(|core| core.cluster.as_ref())
 }
 

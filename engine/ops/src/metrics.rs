@@ -50,7 +50,7 @@ pub struct Snapshot<'a> {
 impl Snapshot<'_> {
     /// A standalone node counts as a cluster of one.
     pub(crate) fn cluster(&self) -> ClusterFigures {
-        let known = self.cores.iter().find_map(|it| it.cluster.clone());
+        let known = crate::cluster::known(self.cores).cloned();
         known.unwrap_or_else(|| ClusterFigures {
             joined: true,
             coordinator: Some(self.node.node_id),

@@ -6,6 +6,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
+
 use highwater_base::NodeId;
 use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_meta::internal_topics;
@@ -20,9 +22,9 @@ const CONSOLE_PREFIX: &[u8] = &[0xff; 2];
 
 /// One message to another node.
 #[derive(Debug)]
-pub enum NodeCall {
+pub enum NodeCall<'a> {
     /// A change for the controller and its reply, with the sender's ticket. Both are JSON.
-    Change(u64, Change),
+    Change(u64, Cow<'a, Change>),
     Changed(u64, Reply),
     Transaction(Envelope),
     /// A part of a document between two consoles.
@@ -38,7 +40,7 @@ pub enum Reply {
     Done { upto: i64, outcome: ChangeOutcome },
 }
 
-impl NodeCall {
+impl NodeCall<'_> {
     /// False if there is no link to the node.
     pub fn send(&self, core: &mut Core, to: NodeId) -> bool {
         let (channel, bytes) = self.encode();
@@ -48,7 +50,9 @@ impl NodeCall {
 
     pub fn encode(&self) -> (Channel, Vec<u8>) {
         match self {
-            NodeCall::Change(ticket, Change::CreateInternalTopic(topic)) => {
+            NodeCall::Change(ticket, change)
+                if let Change::CreateInternalTopic(topic) = **change =>
+            {
                 (Channel::Request(*ticket), json(&topic.creation))
             }
             NodeCall::Change(ticket, change) => (Channel::Request(*ticket), json(change)),
@@ -64,7 +68,7 @@ impl NodeCall {
 
     /// # Errors
     /// What is wrong with the bytes. It quotes none of a change, which may hold a credential.
-    pub fn decode(channel: Channel, bytes: &[u8]) -> Result<NodeCall, String> {
+    pub fn decode(channel: Channel, bytes: &[u8]) -> Result<Self, String> {
         let created = || {
             internal_topics::ALL
                 .into_iter()
@@ -72,7 +76,8 @@ impl NodeCall {
         };
         match channel {
             Channel::Request(ticket) if let Some(topic) = created() => {
-                Ok(NodeCall::Change(ticket, Change::CreateInternalTopic(topic)))
+                let change = Change::CreateInternalTopic(topic);
+                Ok(NodeCall::Change(ticket, Cow::Owned(change)))
             }
             Channel::Request(ticket) => serde_json::from_slice(bytes)
                 .map(|it| NodeCall::Change(ticket, it))

@@ -121,6 +121,7 @@ fn parse_header<'a>(
     }
     Ok((header, api_key, body_at))
 }
+
 /// Runs a request with texts that are not UTF-8, read as Kafka reads them.
 fn handle_mended(
     cx: &mut Context<'_>,

@@ -4,6 +4,7 @@
 //! A change waits while there is no controller. If the connection to the controller is lost, the change may
 //! have been applied, so only an idempotent one is sent again.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use highwater_base::{ErrorCode, NodeId, Offset};
@@ -79,7 +80,9 @@ impl Forwarding {
         };
         for pending in std::mem::take(&mut self.unsent) {
             self.last_ticket += 1;
-            match NodeCall::Change(self.last_ticket, pending.change.clone()).send(cx.core, node) {
+            let change = Cow::Borrowed(&pending.change);
+            let is_sent = NodeCall::Change(self.last_ticket, change).send(cx.core, node);
+            match is_sent {
                 true => drop(self.sent.insert(self.last_ticket, (node, pending))),
                 false => self.unsent.push(pending),
             }

@@ -1,5 +1,5 @@
 //! DeleteRecords (key 21): moves the log start; answered once the new start is durable (KIP-107). In
-//! topics of the broker's own it is refused, but for what `coordinator::corruption` says.
+//! topics of the broker's own it is refused, but for what `parts::host::corruption` says.
 
 use std::collections::BTreeMap;
 

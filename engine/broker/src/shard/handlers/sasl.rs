@@ -1,4 +1,4 @@
-//! SaslHandshake and SaslAuthenticate. `security::login` has the exchange.
+//! SaslHandshake and SaslAuthenticate. `owners::logins` has the exchange.
 
 use highwater_wire::sasl_authenticate::SaslAuthenticateRequest;
 use highwater_wire::sasl_handshake::SaslHandshakeRequest;

@@ -107,7 +107,7 @@ fn handle_call(
             let (node, core) = (Some(from), cx.core.id);
             metadata
                 .node()
-                .submit(cx, Origin { node, core, ticket }, change);
+                .submit(cx, Origin { node, core, ticket }, change.into_owned());
         }
         Ok(NodeCall::Changed(ticket, it)) => metadata.node().forwarding.receive(cx, ticket, Ok(it)),
         Ok(NodeCall::Transaction(envelope)) => transactions::route(cx, from, envelope),
