@@ -6,9 +6,6 @@ pub const BLOCK_BYTES: usize = 4096;
 /// Largest request frame accepted, excluding its length prefix (Kafka's `socket.request.max.bytes`).
 pub const FRAME_BYTES_MAX: usize = 100 * 1024 * 1024;
 
-/// Response bytes queued on one connection before its socket is no longer read.
-pub const CONNECTION_SEND_BYTES_MAX: usize = 64 * 1024 * 1024;
-
 /// Bytes of answers that one connection may have under way: what its pending fetches may return and
 /// what waits for an earlier answer. Two fetches of the usual 50 MiB fit.
 pub const CONNECTION_ANSWER_BYTES_MAX: usize = 128 * 1024 * 1024;

@@ -47,7 +47,27 @@ pub const INITIAL_EPOCH: Epoch = Epoch(0);
 const NO_EPOCH: i32 = -1;
 
 /// Writes the body of the response to a held request from `T`, everything that came in for it.
-pub type Encoder<T> = fn(&Core, &HeldRequest, &T, &mut Vec<u8>) -> Result<(), EncodeError>;
+pub type Encoder<T> = fn(Respond<'_>, &T) -> Encoded;
+pub type Encoded = Result<(), EncodeError>;
+
+/// A held request, and where the body of its response goes.
+pub struct Respond<'a> {
+    pub core: &'a Core,
+    pub held: &'a HeldRequest,
+    pub version: i16,
+    pub bytes: &'a mut Vec<u8>,
+}
+
+impl<'a> Respond<'a> {
+    pub fn new(core: &'a Core, held: &'a HeldRequest, bytes: &'a mut Vec<u8>) -> Self {
+        Respond {
+            core,
+            held,
+            version: held.request.version,
+            bytes,
+        }
+    }
+}
 
 /// See the module.
 pub struct Core {

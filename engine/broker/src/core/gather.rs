@@ -10,12 +10,11 @@ use std::collections::BTreeMap;
 
 use highwater_base::{CoreId, ErrorCode};
 use highwater_port::Outbox;
-use highwater_wire::EncodeError;
 
 use crate::base::message::{Message, ReplyTo};
 use crate::base::request::HeldRequest;
 use crate::base::slab::{Key, Slab};
-use crate::core::Core;
+use crate::core::{Core, Encoded, Respond};
 
 /// The replies to the queries of one request, in the order of the queries.
 #[derive(Debug)]
@@ -53,8 +52,7 @@ impl<R> Replies<R> {
 }
 
 /// Writes the body of a response from all replies.
-pub type Encode<R> =
-    Box<dyn FnOnce(&Core, &HeldRequest, Replies<R>, &mut Vec<u8>) -> Result<(), EncodeError>>;
+pub type Encode<R> = Box<dyn FnOnce(Respond<'_>, Replies<R>) -> Encoded>;
 
 /// A request that waits for replies.
 pub struct Gather<R> {
@@ -101,14 +99,8 @@ impl<R> Gather<R> {
     /// When a reply is missing.
     pub fn respond(self, core: &mut Core, out: &mut Outbox<Message>) {
         assert_eq!(self.missing, 0, "all replies are in");
-        let Gather {
-            held,
-            encode,
-            replies,
-            ..
-        } = self;
-        core.respond(&held.request, out, |core, bytes| {
-            encode(core, &held, replies, bytes)
+        core.respond(&self.held.request, out, |core, bytes| {
+            (self.encode)(Respond::new(core, &self.held, bytes), self.replies)
         });
     }
 }

@@ -7,13 +7,17 @@ use highwater_store::LogId;
 
 use crate::base::log_facts::{LogFacts, Tenant};
 use crate::base::message::Message;
-use crate::core::Core;
+use crate::base::message::QueryResult;
+use crate::base::request::HeldRequest;
+use crate::core::gather::Replies;
+use crate::core::{Core, Encoder};
 use crate::parts::coordinators::{Coordinators, Listed};
+use crate::parts::fetch::FetchContext;
 use crate::parts::fetch::table::Fetches;
 use crate::parts::host::requests::{Ask, ClientRequest, Route};
 use crate::parts::host::{Event, HostContext, LogEvent};
 use crate::parts::produce::Produces;
-use crate::parts::query::Queries;
+use crate::parts::query::{Queries, TopicQuery};
 use crate::policies::Policies;
 use crate::policies::guards::inquiries;
 
@@ -83,6 +87,17 @@ impl Context<'_> {
         all.on(&mut cx, event);
     }
 
+    /// See [`Queries::gather`].
+    pub fn query(
+        &mut self,
+        held: HeldRequest,
+        encode: Encoder<Replies<QueryResult>>,
+        parts: Vec<TopicQuery>,
+    ) {
+        self.queries
+            .gather(self.core, self.policies, held, encode, parts, self.out);
+    }
+
     /// Sends each part of a request to the coordinator of its key.
     pub fn ask<A: Ask<Coordinator: Listed>>(
         &mut self,
@@ -101,6 +116,18 @@ impl Context<'_> {
         let (all, mut cx) = self.hosts();
         let parts = parts.into_iter().map(|(route, it)| (route.into(), it));
         A::Coordinator::host(all).query(&mut cx, request, parts);
+    }
+
+    /// Calls the fetches with what they borrow.
+    #[inline(always)]
+    pub fn fetch(&mut self, call: impl FnOnce(&mut Fetches, &mut FetchContext<'_>)) {
+        let mut context = FetchContext {
+            now: self.now,
+            out: self.out,
+            core: self.core,
+            quotas: &mut self.policies.quotas,
+        };
+        call(self.fetches, &mut context);
     }
 
     /// The coordinators, and what their hosts borrow.

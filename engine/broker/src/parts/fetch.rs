@@ -31,3 +31,5 @@ pub mod table;
 #[cfg(test)]
 mod tests;
 mod watches;
+
+pub use round::FetchContext;

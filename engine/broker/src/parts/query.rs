@@ -9,7 +9,6 @@ mod tests;
 mod timestamps;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
@@ -95,7 +94,7 @@ impl Queries {
             let refused = Err(ErrorCode::InvalidRequest);
             queries.iter_mut().for_each(|(topic, ..)| *topic = refused);
         }
-        let encode: Encode<_> = Box::new(move |core, held, all, to| encode(core, held, &all, to));
+        let encode: Encode<_> = Box::new(move |to, all| encode(to, &all));
         let gather = Gather::new(held, encode, queries.len());
         if queries.is_empty() {
             return gather.respond(core, out);
@@ -104,35 +103,22 @@ impl Queries {
         let mut elsewhere: BTreeMap<CoreId, Vec<QueryPart>> = BTreeMap::new();
         for (index, (topic, partition, query)) in queries.into_iter().enumerate() {
             let index = index as u32;
-            let reply_to = ReplyTo {
-                core: core.id,
-                ticket,
+            let part = |topic_id| QueryPart {
                 index,
+                topic_id,
+                partition,
+                query,
             };
-            let owner = topic.map(Permit::place).and_then(|topic_id| {
-                let owner = core.owner_of(topic_id, partition);
-                let owner = owner.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-                Ok((topic_id, owner))
+            let owner = topic.map(Permit::place).and_then(|id| {
+                let owner = core.owner_of(id, partition);
+                Ok((part(id), owner.ok_or(ErrorCode::UnknownTopicOrPartition)?))
             });
             match owner {
-                Err(code) => self.reply(core, reply_to, QueryResult::Error(code), out),
-                Ok((_, Owner::Here(log))) => self.run(core, policies, reply_to, log, &query, out),
-                Ok((topic_id, Owner::Offline)) => {
-                    let reply = offline(core, topic_id, partition, &query);
-                    self.reply(core, reply_to, reply, out);
+                Err(code) => self.replied(core, ticket, [(index, QueryResult::Error(code))], out),
+                Ok((part, Owner::Elsewhere(owner))) => {
+                    elsewhere.entry(owner).or_default().push(part)
                 }
-                Ok((_, Owner::OtherNode)) => {
-                    let reply = QueryResult::Error(ErrorCode::NotLeaderOrFollower);
-                    self.reply(core, reply_to, reply, out);
-                }
-                Ok((topic_id, Owner::Elsewhere(owner))) => {
-                    elsewhere.entry(owner).or_default().push(QueryPart {
-                        index,
-                        topic_id,
-                        partition,
-                        query,
-                    });
-                }
+                Ok((part, _)) => self.run_for(core, policies, core.id, ticket, &[part], out),
             }
         }
         for (owner, parts) in elsewhere {
@@ -140,7 +126,7 @@ impl Queries {
         }
     }
 
-    /// Another core queries partitions of this one.
+    /// A core queries partitions of this one.
     pub fn run_for(
         &mut self,
         core: &mut Core,
@@ -472,20 +458,11 @@ impl Queries {
 fn offline(core: &Core, topic_id: TopicId, partition: i32, query: &Query) -> QueryResult {
     let entry = core.table.by_id(topic_id);
     let reason = entry.and_then(|entry| entry.offline_reason(partition));
-    match (query, reason) {
-        (Query::LogSize, Some(reason)) => QueryResult::Offline(Arc::clone(reason)),
-        (
-            Query::ListOffset { .. }
-            | Query::EpochEnd { .. }
-            | Query::DeleteRecords { .. }
-            | Query::Compact { .. }
-            | Query::Abort(_)
-            | Query::Producers
-            | Query::AcceptLoss
-            | Query::LogSize,
-            _,
-        ) => QueryResult::Error(ErrorCode::KafkaStorageError),
-    }
+    let reason = reason.filter(|_| matches!(query, Query::LogSize)).cloned();
+    reason.map_or(
+        QueryResult::Error(ErrorCode::KafkaStorageError),
+        QueryResult::Offline,
+    )
 }
 
 /// Responds at once, with the offset up to which the pass will go.

@@ -26,6 +26,8 @@ pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
         .is_none_or(|version| core.cluster_version() >= version)
 }
 
+const ANNOUNCED: &str = "a frame comes on a connection that was announced";
+
 impl Shard {
     /// Takes a frame on, or gives the reason why the connection has to go.
     pub(crate) fn admit(
@@ -37,7 +39,6 @@ impl Shard {
     ) -> Result<Admission, CloseReason> {
         let bytes = frame.bytes();
         let (core, quotas) = (&mut self.core, &mut self.policies.quotas);
-        const ANNOUNCED: &str = "a frame comes on a connection that was announced";
         let (parsed, has_quotas) = (parse_header(core, bytes), core.has_quotas());
         let mut connection = core.connections.get_mut(id).expect(ANNOUNCED);
         connection.caller.is_deferred = false;
@@ -69,7 +70,8 @@ impl Shard {
         let sequence = connection.open_slot(api.changes);
         // Clients with one connection for everything would wait behind their own long poll.
         if api_key != ApiKey::Fetch {
-            self.fetches.complete_all_early(core, quotas, now, id, out);
+            let mut cx = self.split(now, out).1;
+            cx.fetch(|all, cx| all.complete_all_early(cx, id));
         }
         let request = Request {
             connection: id,
@@ -78,7 +80,7 @@ impl Shard {
             version: header.api_version,
             correlation_id: header.correlation_id,
         };
-        if is_denied(core, api, &request, out) {
+        if is_denied(&mut self.core, api, &request, out) {
             return Ok(Admission::Begun);
         }
         let arrived = Arrived {

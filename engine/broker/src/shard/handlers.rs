@@ -33,7 +33,6 @@ mod elect_leaders;
 mod end_txn;
 mod fetch;
 mod find_coordinator;
-mod group_requests;
 mod heartbeat;
 mod init_producer_id;
 mod join_group;
@@ -64,27 +63,32 @@ use highwater_meta::{Change, ChangeOutcome};
 use highwater_wire::{ApiKey, DecodeError};
 
 use crate::base::request::Arrived;
-use crate::core::Encoder;
+use crate::core::gather::Replies;
+use crate::core::{Encoded, Encoder, Respond};
 use crate::parts::context::Context;
 use crate::shard::Owners;
 
-/// Entries (topics, partitions assigned, brokers, configuration keys) in one request for a change
-/// of the metadata. Each is held several times over until the change is through, so that a frame
-/// full of them would take gigabytes.
-pub(crate) const CHANGE_ENTRIES_MAX: usize = 500_000;
+/// Entries (topics, partitions, groups, configuration keys) in one request. Each is held several times
+/// over until the response leaves, so that a frame full of them would take gigabytes.
+pub(crate) const REQUEST_ENTRIES_MAX: usize = 500_000;
 
-/// Limits the entries of a request for a change. No client comes near the bound; beyond it even an
+/// Limits the entries of a request. No client comes near the bound; beyond it even an
 /// answer with a row for each would be too much.
-fn check_entries(entries: impl Iterator<Item = usize>) -> Result<(), DecodeError> {
-    let found = entries.fold(0usize, usize::saturating_add);
-    if found <= CHANGE_ENTRIES_MAX {
+fn check_entries(entries: impl IntoIterator<Item = usize>) -> Result<(), DecodeError> {
+    let found = entries.into_iter().fold(0usize, usize::saturating_add);
+    if found <= REQUEST_ENTRIES_MAX {
         return Ok(());
     }
     Err(DecodeError::Invalid {
         field: "number of entries",
         found: found as i64,
-        allowed: "at most 500000 in one fetch or change of the metadata",
+        allowed: "at most 500000 in one request",
     })
+}
+
+/// The response of the only coordinator that had a request.
+fn answer_of<R>(replies: &Replies<R>) -> &R {
+    replies.single().expect("there was one request")
 }
 
 /// The number of an error code on the wire.
@@ -141,8 +145,8 @@ mod tests {
 
     #[test]
     fn a_frame_full_of_entries_is_no_change_of_the_metadata() {
-        assert!(check_entries([CHANGE_ENTRIES_MAX - 1, 1].into_iter()).is_ok());
-        assert!(check_entries([CHANGE_ENTRIES_MAX, 1].into_iter()).is_err());
+        assert!(check_entries([REQUEST_ENTRIES_MAX - 1, 1].into_iter()).is_ok());
+        assert!(check_entries([REQUEST_ENTRIES_MAX, 1].into_iter()).is_err());
         assert!(check_entries([usize::MAX, 1].into_iter()).is_err());
     }
 }

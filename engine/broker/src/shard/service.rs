@@ -28,7 +28,7 @@ use crate::owners::offline::announce_offline;
 use crate::owners::transactions;
 use crate::parts::host::{Event, MetadataEvent};
 use crate::policies::guards::inquiries;
-use crate::shard::Shard;
+use crate::shard::{Fetches, Shard};
 
 impl Service for Shard {
     type Message = Message;
@@ -145,13 +145,9 @@ impl Service for Shard {
             Err(reason) => return FrameVerdict::Close(reason),
         }
         if self.steering.consider(&mut self.core, connection) {
-            self.fetches.complete_all_early(
-                &mut self.core,
-                &mut self.policies.quotas,
-                now,
-                connection,
-                out,
-            );
+            self.split(now, out)
+                .1
+                .fetch(|all, cx| all.complete_all_early(cx, connection));
             return FrameVerdict::Pause;
         }
         if self.core.connections.pause_if_full(connection) {
@@ -318,8 +314,7 @@ impl Service for Shard {
         self.input(now);
         self.core.store.tick(now, out.disk(), &mut self.events);
         self.drain(now, out);
-        self.fetches
-            .expire(&mut self.core, &mut self.policies.quotas, now, out);
+        self.split(now, out).1.fetch(Fetches::expire);
         self.produces.expire(&mut self.core, now, out);
         self.split(now, out).1.notify(Event::Tick);
         inquiries::tick(&self.core, &mut self.policies.guards, now);
@@ -393,8 +388,7 @@ impl Service for Shard {
         if self.core.replicator.is_some() {
             self.end_cluster_turn(now, out);
         }
-        self.fetches
-            .end_turn(&mut self.core, &mut self.policies.quotas, now, out);
+        self.split(now, out).1.fetch(Fetches::end_turn);
         self.queries.end_turn(out);
         self.split(now, out).1.notify(Event::Send);
         self.core.unpacking.end_turn(self.core.id, out);
@@ -508,8 +502,7 @@ impl Shard {
         message: Message,
         out: &mut Outbox<Message>,
     ) {
-        let (core, fetches) = (&mut self.core, &mut self.fetches);
-        let (queries, policies) = (&mut self.queries, &mut self.policies);
+        let (core, queries, policies) = (&mut self.core, &mut self.queries, &mut self.policies);
         match message {
             Message::Metadata(batch) => self.owners.metadata.receive(batch),
             Message::MetadataApplied { upto } => {
@@ -530,9 +523,10 @@ impl Shard {
                 .append_for(core, policies, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
             Message::Unpack => core.unpacking.is_scheduled = false,
-            Message::Fetch(mail) => {
-                fetches.receive(core, &mut policies.quotas, now, from, mail, out)
-            }
+            Message::Fetch(mail) => self
+                .split(now, out)
+                .1
+                .fetch(|all, cx| all.receive(cx, from, mail)),
             // It may be a file of another core.
             Message::BadRange { path, position } => drop(core.store.suspect(&path, position)),
             Message::Query { ticket, parts } => {

@@ -82,44 +82,12 @@ struct Topics {
 
 impl Topics {
     fn apply(&mut self, record: &MetadataRecord) {
-        match record {
-            MetadataRecord::Topic { topic_id, name, .. } => {
-                self.names.insert(TopicId(*topic_id), name.clone());
-                self.deleted.remove(&TopicId(*topic_id));
-            }
-            MetadataRecord::TopicDeleted { topic_id } => {
-                self.names.remove(&TopicId(*topic_id));
-                self.deleted.insert(TopicId(*topic_id));
-            }
-            MetadataRecord::Partitions { .. }
-            | MetadataRecord::TopicConfig { .. }
-            | MetadataRecord::ProducerIds { .. }
-            | MetadataRecord::SnapshotBegin
-            | MetadataRecord::WrittenAt { .. }
-            | MetadataRecord::RecordsDeleted { .. }
-            | MetadataRecord::SnapshotEnd
-            | MetadataRecord::BrokerConfig { .. }
-            | MetadataRecord::GroupConfig { .. }
-            | MetadataRecord::Acl { .. }
-            | MetadataRecord::Credential { .. }
-            | MetadataRecord::UsersNoted { .. }
-            | MetadataRecord::Quota { .. }
-            | MetadataRecord::Replicas { .. }
-            | MetadataRecord::Coordinator { .. }
-            | MetadataRecord::NodeRegistered(_)
-            | MetadataRecord::LeaderElected { .. }
-            | MetadataRecord::LeaderElectedAmong(_)
-            | MetadataRecord::VotersChanged { .. }
-            | MetadataRecord::HandedOver { .. }
-            | MetadataRecord::NodeRemoved { .. }
-            | MetadataRecord::VersionFinalized { .. }
-            | MetadataRecord::LeaderElectedUncleanly(_)
-            | MetadataRecord::UncleanEpoch { .. }
-            | MetadataRecord::BalancedByDefault
-            | MetadataRecord::PlacementNoted { .. }
-            | MetadataRecord::NodeAdmitted { .. }
-            | MetadataRecord::Reassigned { .. }
-            | MetadataRecord::VotersAre(_) => {}
+        if let MetadataRecord::Topic { topic_id, name, .. } = record {
+            self.names.insert(TopicId(*topic_id), name.clone());
+            self.deleted.remove(&TopicId(*topic_id));
+        } else if let MetadataRecord::TopicDeleted { topic_id } = record {
+            self.names.remove(&TopicId(*topic_id));
+            self.deleted.insert(TopicId(*topic_id));
         }
     }
 }

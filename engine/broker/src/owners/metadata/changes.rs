@@ -16,7 +16,7 @@ use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::base::slab::{Key, Slab};
 use crate::core::access::Permit;
 use crate::core::freshness::may_check_users;
-use crate::core::{Core, Encoder};
+use crate::core::{Core, Encoder, Respond};
 use crate::owners::balancing::loads::LoadReports;
 use crate::owners::metadata::screening::Screening;
 use crate::parts::context::Context;
@@ -63,7 +63,7 @@ fn respond(
 ) {
     let outcome = &screening.merge(core, held.request.api_key, outcome);
     core.respond(&held.request, out, |core, bytes| {
-        encode(core, held, outcome, bytes)
+        encode(Respond::new(core, held, bytes), outcome)
     });
 }
 

@@ -146,8 +146,9 @@ fn send(node: &mut TestNode, keys: &str) -> ConnectionId {
         }
         .hold()
     });
-    let request = ClientRequest::new(held, |_, _, counts: &Responses<Count>, bytes| {
-        bytes.extend(counts.iter().flat_map(|it| it.to_be_bytes()));
+    let request = ClientRequest::new(held, |to, counts: &Responses<Count>| {
+        to.bytes
+            .extend(counts.iter().flat_map(|it| it.to_be_bytes()));
         Ok(())
     });
     let parts = keys.split(' ').map(|key| Count(key.to_owned()));

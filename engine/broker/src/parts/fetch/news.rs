@@ -15,6 +15,7 @@ use highwater_store::LogId;
 
 use super::bounds::ReadBounds;
 use super::for_cores::Packing;
+use super::round::FetchContext;
 use super::subscription::Subscription;
 use super::table::Fetches;
 use super::watches::Fired;
@@ -23,7 +24,6 @@ use crate::base::fetch::pending::{FetchState, PartitionRead, PendingFetch};
 use crate::base::message::Message;
 use crate::base::slab::Key;
 use crate::core::Core;
-use crate::policies::quotas::Quotas;
 
 impl Fetches {
     /// Something has happened to a log that may change what a read of it gives.
@@ -53,26 +53,14 @@ impl Fetches {
 
     /// The turn ends: subscribers learn what has changed, and the fetches that have news read again.
     #[inline]
-    pub fn end_turn(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        out: &mut Outbox<Message>,
-    ) {
-        self.publish(core, out);
+    pub fn end_turn(&mut self, cx: &mut FetchContext<'_>) {
+        self.publish(cx.core, cx.out);
         if !self.woken.is_empty() {
-            self.read_woken(core, quotas, now, out);
+            self.read_woken(cx);
         }
     }
 
-    fn read_woken(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        out: &mut Outbox<Message>,
-    ) {
+    fn read_woken(&mut self, cx: &mut FetchContext<'_>) {
         let mut woken = std::mem::take(&mut self.woken);
         for key in woken.drain(..) {
             // It may have been answered since.
@@ -81,7 +69,7 @@ impl Fetches {
                 .get_mut(key)
                 .is_some_and(|it| it.dirty && it.is_parked())
             {
-                self.read_round(core, quotas, now, key, out);
+                self.read_round(cx, key);
             }
         }
         self.woken = woken;
@@ -157,15 +145,7 @@ impl Fetches {
     }
 
     /// Handles a message of another core.
-    pub fn receive(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        from: CoreId,
-        mail: FetchMail,
-        out: &mut Outbox<Message>,
-    ) {
+    pub fn receive(&mut self, cx: &mut FetchContext<'_>, from: CoreId, mail: FetchMail) {
         match mail {
             FetchMail::Read {
                 subscriber,
@@ -180,16 +160,16 @@ impl Fetches {
                 };
                 let data = FetchMail::Data {
                     subscription: subscriber.key,
-                    parcel: packing.read_parts(core),
+                    parcel: packing.read_parts(cx.core),
                 };
-                out.mail(from, Message::Fetch(data));
+                cx.out.mail(from, Message::Fetch(data));
             }
             FetchMail::Data {
                 subscription,
                 parcel,
             } => {
-                self.read_elsewhere(core, quotas, now, (from, subscription), &parcel, out);
-                self.parcels.put(core.cores, parcel);
+                self.read_elsewhere(cx, (from, subscription), &parcel);
+                self.parcels.put(cx.core.cores, parcel);
             }
             FetchMail::News {
                 subscription,
@@ -197,17 +177,17 @@ impl Fetches {
                 parcel,
             } => {
                 if self.subscriptions.open.get_mut(subscription).is_some() {
-                    self.take_news(now, from, subscription, &parcel, out);
+                    self.take_news(cx.now, from, subscription, &parcel, cx.out);
                     self.count_news(subscription, number);
                 }
-                self.parcels.put(core.cores, parcel);
-                if let Some(empties) = self.parcels.surplus(core.cores) {
-                    out.mail(from, Message::Fetch(empties));
+                self.parcels.put(cx.core.cores, parcel);
+                if let Some(empties) = self.parcels.surplus(cx.core.cores) {
+                    cx.out.mail(from, Message::Fetch(empties));
                 }
             }
             FetchMail::Empties(parcels) => parcels
                 .into_iter()
-                .for_each(|it| self.parcels.put(core.cores, it)),
+                .for_each(|it| self.parcels.put(cx.core.cores, it)),
         }
     }
 

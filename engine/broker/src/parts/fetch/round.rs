@@ -30,6 +30,14 @@ const DEADLINES_KEPT_MIN: usize = 64;
 /// First version that names topics by id.
 const TOPIC_ID_FROM: i16 = 13;
 
+/// What a round borrows.
+pub struct FetchContext<'a> {
+    pub now: Now,
+    pub out: &'a mut Outbox<Message>,
+    pub core: &'a mut Core,
+    pub quotas: &'a mut Quotas,
+}
+
 /// Where a partition is, or the error for the client.
 fn locate(
     core: &Core,
@@ -59,20 +67,13 @@ fn interest_in(
 
 impl Fetches {
     /// Starts a request: its first round. What that does not answer is on its connection's list.
-    pub fn begin(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        mut fetch: PendingFetch,
-        out: &mut Outbox<Message>,
-    ) {
+    pub fn begin(&mut self, cx: &mut FetchContext<'_>, mut fetch: PendingFetch) {
         let request = fetch.request;
-        if core.image.security.mode == highwater_security::authorizer::Mode::Audit {
-            self.follow_access(core);
+        if cx.core.image.security.mode == highwater_security::authorizer::Mode::Audit {
+            self.follow_access(cx.core);
         }
         // A produce on this connection may have been acknowledged earlier in this turn.
-        self.publish(core, out);
+        self.publish(cx.core, cx.out);
         let subscription = self.subscriptions.get(fetch.subscription);
         let sent = subscription.subscriber.news_sent.load(Ordering::SeqCst);
         let missing = (sent - subscription.news_received) as usize;
@@ -81,10 +82,10 @@ impl Fetches {
         let key = self.pending.insert(fetch);
         subscription.fetch = Some(key);
         if missing == 0 || mutant("F05") {
-            self.read_round(core, quotas, now, key, out);
+            self.read_round(cx, key);
         }
         if let Some(fetch) = self.pending.get_mut(key) {
-            let connection = core.connections.get_mut(request.connection);
+            let connection = cx.core.connections.get_mut(request.connection);
             let connection = connection.expect("its request has just come");
             connection.fetches.push(key);
             connection.expect_bytes(request.sequence, fetch.bytes_max);
@@ -92,15 +93,8 @@ impl Fetches {
     }
 
     /// Reads every partition that is not quiet.
-    pub(super) fn read_round(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        key: Key,
-        out: &mut Outbox<Message>,
-    ) {
-        let wanted = self.plan_round(core, now, key);
+    pub(super) fn read_round(&mut self, cx: &mut FetchContext<'_>, key: Key) {
+        let wanted = self.plan_round(cx.core, cx.now, key);
         let fetch = self.pending.get_mut(key).expect("it was planned");
         let subscription = self.subscriptions.get(fetch.subscription);
         let subscriber = &subscription.subscriber;
@@ -115,10 +109,10 @@ impl Fetches {
         let mut bytes_left = fetch.bytes_max;
         for (index, log) in &fetch.local {
             let target = &fetch.targets[*index as usize];
-            let interest = interest_in(core, now, &fetch.request, subscriber, target);
+            let interest = interest_in(cx.core, cx.now, &fetch.request, subscriber, target);
             let read = &mut fetch.reads[*index as usize];
             *read = self.reader.read(
-                core,
+                cx.core,
                 *log,
                 subscriber,
                 interest,
@@ -128,10 +122,10 @@ impl Fetches {
             read.pieces_start = fetch.pieces.len();
             fetch.pieces.extend(self.reader.found.drain(..).map(sent));
             bytes_left = bytes_left.saturating_sub(read.bytes);
-            subscription.partitions[target.place as usize].learn(core.id, target.position, read);
+            subscription.partitions[target.place as usize].learn(cx.core.id, target.position, read);
         }
         if fetch.outstanding == 0 {
-            return self.conclude_round(core, quotas, now, key, out);
+            return self.conclude_round(cx, key);
         }
         for (owner, parcel) in self.asking.drain() {
             let read = FetchMail::Read {
@@ -139,7 +133,7 @@ impl Fetches {
                 bytes_max: shares.foreign(bytes_left, fetch.outstanding),
                 parcel,
             };
-            out.mail(owner, Message::Fetch(read));
+            cx.out.mail(owner, Message::Fetch(read));
         }
     }
 
@@ -200,33 +194,26 @@ impl Fetches {
     }
 
     /// All answers of the round are in: answer the client, read again, or park.
-    fn conclude_round(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        key: Key,
-        out: &mut Outbox<Message>,
-    ) {
+    fn conclude_round(&mut self, cx: &mut FetchContext<'_>, key: Key) {
         let fetch = self.fetch(key);
         if !std::mem::replace(&mut fetch.has_read, true) {
-            let took_ns = core.meters.since(fetch.arrived_ns);
-            core.meters.fetch_queue.record(took_ns);
+            let took_ns = cx.core.meters.since(fetch.arrived_ns);
+            cx.core.meters.fetch_queue.record(took_ns);
         }
         // Without partitions there is nothing to wait for: a consumer that closes ends its session so.
         let ends = fetch.last_round || fetch.wanted_partitions == 0 || fetch.has_enough();
-        if ends && !fetch.waits_for_position(now) {
+        if ends && !fetch.waits_for_position(cx.now) {
             fetch.keep_to_bytes_max();
-            self.end(core, quotas, key, out);
+            self.end(cx, key);
             return;
         }
         fetch.drop_records();
         if fetch.dirty {
-            self.read_round(core, quotas, now, key, out);
+            self.read_round(cx, key);
             return;
         }
         fetch.state = FetchState::Parked;
-        fetch.parked_ns = Some(now.monotonic_ns);
+        fetch.parked_ns = Some(cx.now.monotonic_ns);
         let subscription = fetch.subscription;
         let bytes = fetch.bytes_with_news();
         if !std::mem::replace(&mut fetch.has_deadline, true) {
@@ -248,20 +235,20 @@ impl Fetches {
     }
 
     /// Answers the client with what the last round read.
-    fn end(&mut self, core: &mut Core, quotas: &mut Quotas, key: Key, out: &mut Outbox<Message>) {
+    fn end(&mut self, cx: &mut FetchContext<'_>, key: Key) {
         let fetch = self.pending.remove(key);
         let mut fetch = fetch.expect("a fetch that is stepped is pending");
-        let keeps_session = self.subscriptions.give_back(core, &fetch);
+        let keeps_session = self.subscriptions.give_back(cx.core, &fetch);
         // In its first round it is not on the connection's list yet.
-        if let Some(connection) = core.connections.get_mut(fetch.request.connection)
+        if let Some(connection) = cx.core.connections.get_mut(fetch.request.connection)
             && let Some(at) = connection.fetches.iter().position(|known| *known == key)
         {
             connection.fetches.remove(at);
         }
-        count(core, &fetch);
-        answer(core, quotas, &mut fetch, &mut self.included, out);
+        count(cx.core, &fetch);
+        answer(cx.core, cx.quotas, &mut fetch, &mut self.included, cx.out);
         if !keeps_session {
-            super::subscriptions::end_session(core, &fetch.request);
+            super::subscriptions::end_session(cx.core, &fetch.request);
         }
         self.recycle(fetch);
     }
@@ -276,75 +263,49 @@ impl Fetches {
 
     /// The answer leaves now, with what there is: the deadline has come, another request is behind
     /// it, or the connection is about to move.
-    fn complete_early(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        key: Key,
-        out: &mut Outbox<Message>,
-    ) {
+    fn complete_early(&mut self, cx: &mut FetchContext<'_>, key: Key) {
         let fetch = self.fetch(key);
         fetch.last_round = true;
         if fetch.state == FetchState::Parked {
-            self.read_round(core, quotas, now, key, out);
+            self.read_round(cx, key);
         }
     }
 
     /// Every fetch of a connection is answered as soon as it can be.
-    pub fn complete_all_early(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        id: ConnectionId,
-        out: &mut Outbox<Message>,
-    ) {
+    pub fn complete_all_early(&mut self, cx: &mut FetchContext<'_>, id: ConnectionId) {
         let fetch_at = |core: &Core, at: usize| core.connections.get(id)?.fetches.get(at).copied();
         let mut at = 0;
-        while let Some(key) = fetch_at(core, at) {
-            self.complete_early(core, quotas, now, key, out);
+        while let Some(key) = fetch_at(cx.core, at) {
+            self.complete_early(cx, key);
             // One that still waits for other cores stays on the list, others have left it.
-            if fetch_at(core, at) == Some(key) {
+            if fetch_at(cx.core, at) == Some(key) {
                 at += 1;
             }
         }
     }
 
     /// The node stops: whoever waits for records is answered.
-    pub fn stop(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        out: &mut Outbox<Message>,
-    ) {
+    pub fn stop(&mut self, cx: &mut FetchContext<'_>) {
         while let Some(Reverse((_, key))) = self.deadlines.pop() {
             if let Some(fetch) = self.pending.get_mut(key) {
                 // No position is waited for any more.
                 (fetch.waited_for_position, fetch.deadline_ns) = (true, 0);
-                self.complete_early(core, quotas, now, key, out);
+                self.complete_early(cx, key);
             }
         }
     }
 
     /// Ends long polls whose time is over.
-    pub fn expire(
-        &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
-        out: &mut Outbox<Message>,
-    ) {
-        self.foreign_files.close_unused(now, out.disk());
+    pub fn expire(&mut self, cx: &mut FetchContext<'_>) {
+        self.foreign_files.close_unused(cx.now, cx.out.disk());
         while let Some(Reverse((deadline_ns, key))) = self.deadlines.peek().copied() {
             let is_pending = self.pending.get_mut(key).is_some();
-            if is_pending && !now.reached(deadline_ns) {
+            if is_pending && !cx.now.reached(deadline_ns) {
                 break;
             }
             self.deadlines.pop();
             if is_pending {
-                self.complete_early(core, quotas, now, key, out);
+                self.complete_early(cx, key);
             }
         }
     }
@@ -352,12 +313,9 @@ impl Fetches {
     /// Another core has read its part of the current round of a fetch.
     pub(super) fn read_elsewhere(
         &mut self,
-        core: &mut Core,
-        quotas: &mut Quotas,
-        now: Now,
+        cx: &mut FetchContext<'_>,
         (from, subscription): (CoreId, Key),
         parcel: &Parcel,
-        out: &mut Outbox<Message>,
     ) {
         // The client may be gone.
         let Some(subscription) = self.subscriptions.open.get_mut(subscription) else {
@@ -372,19 +330,20 @@ impl Fetches {
             partition.learn(from, part.interest.position, &result.read);
             partition.unsent.add(result.counted);
             fetch.reads[part.index as usize] =
-                fetch.import(now, parcel, result.read, &mut self.foreign_files, out);
+                fetch.import(cx.now, parcel, result.read, &mut self.foreign_files, cx.out);
         }
         fetch.outstanding -= 1;
         if fetch.outstanding > 0 {
             return;
         }
         // Retention may have taken a segment of this core while the others read theirs.
-        let is_gone = |file| !ForeignFiles::has_named(file) && core.store.file_name(file).is_none();
+        let is_gone =
+            |file| !ForeignFiles::has_named(file) && cx.core.store.file_name(file).is_none();
         if fetch.pieces.iter().filter_map(SendPiece::file).any(is_gone) {
             fetch.drop_records();
-            self.read_round(core, quotas, now, key, out);
+            self.read_round(cx, key);
         } else {
-            self.conclude_round(core, quotas, now, key, out);
+            self.conclude_round(cx, key);
         }
     }
 }

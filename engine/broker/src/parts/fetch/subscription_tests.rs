@@ -318,13 +318,8 @@ fn records_that_were_sent_for_an_earlier_fetch_do_not_answer_one_at_another_offs
     // The fetch ends, and the next arrives, before core 0 reads the news.
     let now = node.now;
     let host = &mut node.cores[0].host;
-    host.service.fetches.complete_all_early(
-        &mut host.service.core,
-        &mut host.service.policies.quotas,
-        now,
-        consumer.id,
-        &mut host.out,
-    );
+    let mut cx = host.service.split(now, &mut host.out).1;
+    cx.fetch(|all, cx| all.complete_all_early(cx, consumer.id));
     node.fetch(0, consumer.id, &Ask::of(&[(1, 0)]));
     node.settle();
     let responses = node.fetched(0, consumer.id);

@@ -10,7 +10,7 @@ use highwater_base::{CoreId, ErrorCode};
 
 use super::{Coordinator, Host, Input};
 use crate::base::message::{Message, ReplyTo};
-use crate::base::request::HeldRequest;
+use crate::base::request::{Arrived, HeldRequest};
 use crate::base::slab::Key;
 use crate::core::access::Permit;
 use crate::core::gather::{Encode, Gather, Replies};
@@ -88,6 +88,11 @@ impl<R> ClientRequest<R> {
             refused,
         }
     }
+
+    /// The same for a response that repeats nothing of its request.
+    pub fn bare(arrived: &Arrived<'_>, encode: Encoder<Replies<R>>) -> ClientRequest<R> {
+        ClientRequest::new(arrived.hold_with(Vec::new()), encode)
+    }
 }
 
 impl<C: Coordinator> Host<C> {
@@ -108,9 +113,8 @@ impl<C: Coordinator> Host<C> {
         parts: impl Iterator<Item = (Option<Route>, A)>,
     ) {
         let parts = Vec::from_iter(parts.map(|(route, part)| (route, part.request())));
-        let encode: Encode<_> = Box::new(move |core, held, all, bytes| {
-            (request.encode)(core, held, &all.map(A::response), bytes)
-        });
+        let encode: Encode<_> =
+            Box::new(move |to, all| (request.encode)(to, &all.map(A::response)));
         let gather = Gather::new(request.held, encode, parts.len());
         self.scatter(cx, gather.with_refused(request.refused), parts);
     }

@@ -29,46 +29,14 @@ pub(super) struct Tombstones {
 impl Tombstones {
     /// Takes note of a record before the image folds it in.
     pub fn note(&mut self, record: &MetadataRecord, image: &Image) {
-        match record {
-            MetadataRecord::TopicDeleted { topic_id } => {
-                let id = TopicId(*topic_id);
-                let was = image.topic(id).cloned();
-                let known = self.topics.entry(id).or_default();
-                *known = was.or(known.take());
-            }
+        if let MetadataRecord::TopicDeleted { topic_id } = record {
+            let id = TopicId(*topic_id);
+            let was = image.topic(id).cloned();
+            let known = self.topics.entry(id).or_default();
+            *known = was.or(known.take());
+        } else if let MetadataRecord::Topic { topic_id, .. } = record {
             // It was put back: its tombstone no longer counts.
-            MetadataRecord::Topic { topic_id, .. } => {
-                self.topics.remove(&TopicId(*topic_id));
-            }
-            MetadataRecord::Partitions { .. }
-            | MetadataRecord::TopicConfig { .. }
-            | MetadataRecord::ProducerIds { .. }
-            | MetadataRecord::SnapshotBegin
-            | MetadataRecord::WrittenAt { .. }
-            | MetadataRecord::RecordsDeleted { .. }
-            | MetadataRecord::SnapshotEnd
-            | MetadataRecord::BrokerConfig { .. }
-            | MetadataRecord::GroupConfig { .. }
-            | MetadataRecord::Acl { .. }
-            | MetadataRecord::Credential { .. }
-            | MetadataRecord::UsersNoted { .. }
-            | MetadataRecord::Quota { .. }
-            | MetadataRecord::Replicas { .. }
-            | MetadataRecord::Coordinator { .. }
-            | MetadataRecord::NodeRegistered(_)
-            | MetadataRecord::LeaderElected { .. }
-            | MetadataRecord::LeaderElectedAmong(_)
-            | MetadataRecord::VotersChanged { .. }
-            | MetadataRecord::HandedOver { .. }
-            | MetadataRecord::NodeRemoved { .. }
-            | MetadataRecord::VersionFinalized { .. }
-            | MetadataRecord::LeaderElectedUncleanly(_)
-            | MetadataRecord::UncleanEpoch { .. }
-            | MetadataRecord::BalancedByDefault
-            | MetadataRecord::PlacementNoted { .. }
-            | MetadataRecord::NodeAdmitted { .. }
-            | MetadataRecord::Reassigned { .. }
-            | MetadataRecord::VotersAre(_) => {}
+            self.topics.remove(&TopicId(*topic_id));
         }
     }
 

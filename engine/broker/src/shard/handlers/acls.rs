@@ -7,6 +7,7 @@ use highwater_meta::change::{Changed, SecurityChange};
 use highwater_meta::{Change, ChangeError, ChangeOutcome};
 use highwater_security::acl::{Acl, AclFilter};
 use highwater_security::authorizer::Mode;
+use highwater_wire::Array;
 use highwater_wire::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use highwater_wire::delete_acls::{
     DeleteAclsRequest, DeleteAclsResponse, FilterResult, MatchingAcl,
@@ -14,10 +15,9 @@ use highwater_wire::delete_acls::{
 use highwater_wire::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
+use super::{Context, Encoded, Handled, Owners, Respond};
+use crate::base::request::Arrived;
 use crate::core::Core;
 use crate::shard::handlers::{as_answer, check_entries};
 
@@ -61,7 +61,7 @@ fn encode_described(
     version: i16,
     it: &DescribeAclsRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let filter = AclFilter {
         codes: [
             it.resource_type_filter,
@@ -114,7 +114,7 @@ pub(super) fn handle_create(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(CreateAclsRequest::parse)?;
-    check_entries([decoded.creations.len()].into_iter())?;
+    check_entries([decoded.creations.len()])?;
     let entries = decoded.creations.iter().map(|it| {
         Acl::from_parts(
             [
@@ -131,12 +131,7 @@ pub(super) fn handle_create(
     Ok(())
 }
 
-fn encode_created(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode_created(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
     let results = Vec::from_iter(outcome.iter().map(as_answer).map(
         |(error_code, error_message)| AclCreationResult {
             error_code,
@@ -147,7 +142,7 @@ fn encode_created(
         results: Array::from(&results),
         ..Default::default()
     }
-    .encode(held.request.version, bytes)
+    .encode(to.version, to.bytes)
 }
 
 pub(super) fn handle_delete(
@@ -156,7 +151,7 @@ pub(super) fn handle_delete(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(DeleteAclsRequest::parse)?;
-    check_entries([decoded.filters.len()].into_iter())?;
+    check_entries([decoded.filters.len()])?;
     let mut scans = 0;
     let entries = decoded.filters.iter().map(|it| {
         let filter = AclFilter {
@@ -199,12 +194,7 @@ fn row_of(acl: &Acl) -> MatchingAcl<'_> {
     }
 }
 
-fn encode_deleted(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode_deleted(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
     let rows = Vec::from_iter(outcome.iter().map(|result| match result {
         Ok(Changed::AclsDeleted(acls)) => acls.iter().map(row_of).collect(),
         Ok(_) | Err(_) => Vec::new(),
@@ -220,5 +210,5 @@ fn encode_deleted(
         filter_results: Array::from(&results),
         ..Default::default()
     }
-    .encode(held.request.version, bytes)
+    .encode(to.version, to.bytes)
 }

@@ -8,13 +8,11 @@ use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_meta::internal_topics::OFFSETS;
 use highwater_security::acl::ResourceType;
 use highwater_transactions::Action;
-use highwater_wire::EncodeError;
 use highwater_wire::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::transaction_requests::{ask, result_of};
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -53,7 +51,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         });
     ask(
         cx,
-        ClientRequest::new(arrived.hold_with(Vec::new()), encode),
+        ClientRequest::bare(arrived, encode),
         (
             decoded.transactional_id,
             permit.and(action.ok_or(ErrorCode::CoordinatorNotAvailable)),
@@ -62,29 +60,19 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<Act>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, replies: &Responses<Act>) -> Encoded {
     let response = AddOffsetsToTxnResponse {
-        error_code: result_of(held, replies, FENCED_FROM).0,
+        error_code: result_of(to.held, replies, FENCED_FROM).0,
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 /// The topic had to be created first.
-fn encode_retry(
-    _core: &Core,
-    held: &HeldRequest,
-    _outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode_retry(to: Respond<'_>, _outcome: &ChangeOutcome) -> Encoded {
     let response = AddOffsetsToTxnResponse {
         error_code: ErrorCode::CoordinatorLoadInProgress.code(),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

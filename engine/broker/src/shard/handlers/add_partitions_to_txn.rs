@@ -7,17 +7,15 @@ use highwater_base::ErrorCode;
 use highwater_base::transaction::ProducerEpoch;
 use highwater_security::acl::ResourceType;
 use highwater_transactions::{Action, TopicPartitions};
+use highwater_wire::Array;
 use highwater_wire::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopicResult,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::check_group_entries;
 use super::transaction_requests::{ask, result_of};
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -26,7 +24,7 @@ const FENCED_FROM: i16 = 2;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AddPartitionsToTxnRequest::parse)?;
-    check_group_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
+    check_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     let (mut request, mut partitions) = (
         ClientRequest::new(arrived.hold(), encode),
@@ -63,14 +61,9 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<Act>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(AddPartitionsToTxnRequest::parse);
-    let (common, _) = result_of(held, replies, FENCED_FROM);
+fn encode(to: Respond<'_>, replies: &Responses<Act>) -> Encoded {
+    let decoded = to.held.decode(AddPartitionsToTxnRequest::parse);
+    let (common, _) = result_of(to.held, replies, FENCED_FROM);
     let mut codes = replies.refused.iter().map(|it| {
         if *it == ErrorCode::None {
             common
@@ -100,5 +93,5 @@ fn encode(
         results_by_topic: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

@@ -5,6 +5,7 @@
 
 use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome, ConfigChange, ConfigOperation, ConfigTarget};
+use highwater_wire::Array;
 use highwater_wire::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
@@ -12,12 +13,10 @@ use highwater_wire::incremental_alter_configs::{
     AlterConfigsResourceResponse as IncrementalResourceResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::list_config_resources::RESOURCE_GROUP;
-use super::{Context, Handled, Owners, as_answer, as_code, check_entries};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_answer, as_code, check_entries};
+use crate::base::request::Arrived;
 
 /// Resource type of a topic.
 pub(crate) const RESOURCE_TOPIC: i8 = 2;
@@ -106,13 +105,8 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(AlterConfigsRequest::parse);
+fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(AlterConfigsRequest::parse);
     let merged = merge(decoded.resources.iter().map(|r| r.resource_type), outcome);
     let responses: Vec<AlterConfigsResourceResponse<'_>> = decoded
         .resources
@@ -132,7 +126,7 @@ fn encode(
         responses: Array::from(&responses),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 pub(super) fn handle_incremental(
@@ -162,13 +156,8 @@ pub(super) fn handle_incremental(
     Ok(())
 }
 
-fn encode_incremental(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(IncrementalAlterConfigsRequest::parse);
+fn encode_incremental(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(IncrementalAlterConfigsRequest::parse);
     let merged = merge(decoded.resources.iter().map(|r| r.resource_type), outcome);
     let responses: Vec<IncrementalResourceResponse<'_>> = decoded
         .resources
@@ -188,5 +177,5 @@ fn encode_incremental(
         responses: Array::from(&responses),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

@@ -3,13 +3,13 @@
 //! A node has one directory. So a replica is where it is wanted already, or there is no such directory.
 
 use highwater_base::ErrorCode;
+use highwater_wire::Array;
 use highwater_wire::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, as_code, check_entries};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 
@@ -48,7 +48,7 @@ fn encode(
     decoded: &AlterReplicaLogDirsRequest<'_>,
     request: &Request,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let denial = core.access(request).to_cluster().err();
     let mut topics: Vec<(&str, Vec<_>)> = Vec::new();
     for directory in decoded.dirs.iter() {

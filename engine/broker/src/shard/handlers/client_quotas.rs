@@ -4,6 +4,7 @@ use highwater_base::ErrorCode;
 use highwater_meta::change::SecurityChange;
 use highwater_meta::{Change, ChangeOutcome};
 use highwater_security::quota::{Entity, entity_of};
+use highwater_wire::Array;
 use highwater_wire::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, QuotaResult, ResultEntity,
 };
@@ -12,10 +13,9 @@ use highwater_wire::describe_client_quotas::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribedEntity, DescribedQuota,
     QuotaFilter, QuotaValue,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
+use super::{Context, Encoded, Handled, Owners, Respond};
+use crate::base::request::Arrived;
 use crate::core::Core;
 use crate::shard::handlers::{as_answer, check_entries};
 
@@ -62,7 +62,7 @@ fn encode_described(
     version: i16,
     decoded: &DescribeClientQuotasRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     if let Err(why) = check(decoded.components) {
         return DescribeClientQuotasResponse {
             error_code: ErrorCode::InvalidRequest.code(),
@@ -148,13 +148,8 @@ pub(super) fn handle_alter(
     Ok(())
 }
 
-fn encode_altered(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(AlterClientQuotasRequest::parse);
+fn encode_altered(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(AlterClientQuotasRequest::parse);
     let entities = Vec::from_iter(decoded.entries.iter().map(|entry| {
         Vec::from_iter(entry.entity.iter().map(|it| ResultEntity {
             entity_type: it.entity_type,
@@ -172,5 +167,5 @@ fn encode_altered(
         entries: Array::from(&entries),
         ..Default::default()
     }
-    .encode(held.request.version, bytes)
+    .encode(to.version, to.bytes)
 }

@@ -5,16 +5,15 @@ use std::collections::BTreeSet;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::{DescribedConsumer, by_topic};
 use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::consumer_group_describe::{
     Assignment, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
     Member, TargetAssignment, TargetTopicPartitions, TopicPartitions,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::authorized_operations::if_requested;
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
+use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use crate::base::request::Arrived;
 use crate::core::Core;
 use crate::core::access::Access;
 use crate::parts::coordinators::groups::ask;
@@ -22,7 +21,7 @@ use crate::parts::host::requests::{ClientRequest, Responses};
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ConsumerGroupDescribeRequest::parse)?;
-    check_group_entries([decoded.group_ids.len()].into_iter())?;
+    check_entries([decoded.group_ids.len()])?;
     let parts: Vec<_> = BTreeSet::from_iter(decoded.group_ids)
         .into_iter()
         .map(|id| ask::DescribeConsumers(id.to_owned()))
@@ -31,14 +30,9 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::DescribeConsumers>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(ConsumerGroupDescribeRequest::parse);
-    let access = core.access(&held.request);
+fn encode(to: Respond<'_>, replies: &Responses<ask::DescribeConsumers>) -> Encoded {
+    let decoded = to.held.decode(ConsumerGroupDescribeRequest::parse);
+    let access = to.core.access(&to.held.request);
     let code = ErrorCode::TopicAuthorizationFailed;
     let is_visible = |member: &DescribedConsumer| {
         member
@@ -56,7 +50,7 @@ fn encode(
     let rows = Vec::from_iter(
         all()
             .zip(&lists)
-            .map(|(it, lists)| Rows::of(core, access, it, lists)),
+            .map(|(it, lists)| Rows::of(to.core, access, it, lists)),
     );
     let members = Vec::from_iter(all().zip(&rows).map(|(it, rows)| rows.member(it)));
     let mut members = &members[..];
@@ -94,7 +88,7 @@ fn encode(
         groups: Array::from(&groups),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 /// The arrays of one member.

@@ -4,16 +4,14 @@ use highwater_base::ErrorCode;
 use highwater_groups::{ConsumerHeartbeat, by_topic};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
-use highwater_wire::EncodeError;
 use highwater_wire::consumer_group_heartbeat::{
     AssignedTopicPartitions, Assignment, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
 };
 
-use super::group_requests::{answer_of, check_group_entries};
-use super::{Context, Handled, Owners};
+use super::{Context, Encoded, Handled, Owners, Respond, answer_of, check_entries};
 use crate::base::message::Message;
-use crate::base::request::{Arrived, HeldRequest, Request};
+use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -24,7 +22,7 @@ const MESSAGE_BYTES_MAX: usize = 1024;
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ConsumerGroupHeartbeatRequest::parse)?;
     let owned = decoded.topic_partitions;
-    check_group_entries(
+    check_entries(
         owned
             .into_iter()
             .flatten()
@@ -36,10 +34,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         return Ok(());
     }
     let repeats_assignment = cx.core.has_new_acls(arrived.request.connection);
-    let (core, request) = (
-        &*cx.core,
-        ClientRequest::new(arrived.hold_with(Vec::new()), encode),
-    );
+    let (core, request) = (&*cx.core, ClientRequest::bare(arrived, encode));
     let (interval_ms, session_timeout_ms) = core
         .image
         .consumer_timing_ms(&core.node.config, decoded.group_id);
@@ -126,12 +121,7 @@ fn reject(
     });
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::ConsumerHeartbeat>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, replies: &Responses<ask::ConsumerHeartbeat>) -> Encoded {
     let result = answer_of(replies);
     let lists = result
         .as_ref()
@@ -140,8 +130,9 @@ fn encode(
         .map(by_topic);
     // The assignment may be older than the ACLs.
     let is_visible = |id| {
-        core.image.topic(id).is_none_or(|it| {
-            core.access(&held.request)
+        to.core.image.topic(id).is_none_or(|it| {
+            to.core
+                .access(&to.held.request)
                 .sees(ResourceType::Topic, &it.name)
         })
     };
@@ -170,5 +161,5 @@ fn encode(
             ..Default::default()
         },
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

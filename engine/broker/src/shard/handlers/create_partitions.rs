@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use highwater_meta::change::{Change, ChangeOutcome};
+use highwater_wire::Array;
 use highwater_wire::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners, as_answer, check_entries};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_answer, check_entries};
+use crate::base::request::Arrived;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(CreatePartitionsRequest::parse)?;
@@ -40,13 +39,8 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(CreatePartitionsRequest::parse);
+fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(CreatePartitionsRequest::parse);
     let mut answered = BTreeSet::new();
     let results: Vec<CreatePartitionsTopicResult<'_>> = decoded
         .topics
@@ -67,5 +61,5 @@ fn encode(
         results: Array::from(&results),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

@@ -7,14 +7,14 @@ use highwater_base::{ErrorCode, TopicId};
 use highwater_meta::change::{Change, ChangeOutcome, Changed, NewTopic};
 use highwater_meta::config::topic::KEYS;
 use highwater_security::acl::{Operation, ResourceType};
+use highwater_wire::Array;
 use highwater_wire::create_topics::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::describe_configs::{SOURCE_TOPIC, default_source};
-use super::{Context, Handled, Owners, as_code, check_entries};
-use crate::base::request::{Arrived, HeldRequest};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::Arrived;
 use crate::core::Core;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
@@ -50,18 +50,13 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(CreateTopicsRequest::parse);
+fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(CreateTopicsRequest::parse);
     let names: Vec<&str> = decoded.topics.iter().map(|topic| topic.name).collect();
     let values: Vec<Vec<(String, i8)>> = outcome
         .iter()
         .map(|result| match result {
-            Ok(Changed::Created { overrides, .. }) => effective_values(core, overrides),
+            Ok(Changed::Created { overrides, .. }) => effective_values(to.core, overrides),
             Ok(_) | Err(_) => Vec::new(),
         })
         .collect();
@@ -75,7 +70,7 @@ fn encode(
         .filter(|((name, _), _)| answered.insert(**name))
         .map(|((name, result), configs)| match result {
             Ok(Changed::Created { topic_id, .. })
-                if !core.access(&held.request).allows(
+                if !to.core.access(&to.held.request).allows(
                     Operation::DescribeConfigs,
                     ResourceType::Topic,
                     name,
@@ -116,7 +111,7 @@ fn encode(
         topics: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 /// The value of every key for a topic with these overrides, and the number of its source.

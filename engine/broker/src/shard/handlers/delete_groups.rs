@@ -4,16 +4,14 @@
 use std::collections::BTreeSet;
 
 use highwater_security::acl::{Operation, ResourceType};
+use highwater_wire::Array;
 use highwater_wire::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
-use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::Arrived;
 use crate::core::audit::ChangeLog;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -26,7 +24,7 @@ fn named<'a>(decoded: &DeleteGroupsRequest<'a>) -> Vec<&'a str> {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DeleteGroupsRequest::parse)?;
-    check_group_entries([decoded.groups_names.len()].into_iter())?;
+    check_entries([decoded.groups_names.len()])?;
     let access = cx.core.access(&arrived.request);
     let mut log = ChangeLog::of(access);
     let parts: Vec<_> = named(&decoded)
@@ -43,13 +41,8 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::Delete>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(DeleteGroupsRequest::parse);
+fn encode(to: Respond<'_>, replies: &Responses<ask::Delete>) -> Encoded {
+    let decoded = to.held.decode(DeleteGroupsRequest::parse);
     let results: Vec<DeletableGroupResult<'_>> = named(&decoded)
         .into_iter()
         .zip(replies.iter())
@@ -62,5 +55,5 @@ fn encode(
         results: Array::from(&results),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

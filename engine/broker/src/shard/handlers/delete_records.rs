@@ -6,17 +6,16 @@ use std::collections::BTreeMap;
 use highwater_base::ErrorCode;
 use highwater_meta::image::is_internal;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
+use highwater_wire::Array;
 use highwater_wire::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 };
-use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::{Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use crate::base::request::Arrived;
 use crate::core::audit::ChangeLog;
 use crate::core::gather::Replies;
 
@@ -91,18 +90,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         }
     }
     log.finish();
-    cx.queries
-        .gather(cx.core, cx.policies, arrived.hold(), encode, parts, cx.out);
+    cx.query(arrived.hold(), encode, parts);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Replies<QueryResult>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(DeleteRecordsRequest::parse);
+fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
+    let decoded = to.held.decode(DeleteRecordsRequest::parse);
     let requested = offsets_of(&decoded);
     let mut results = replies.iter();
     let partitions: Vec<Vec<DeleteRecordsPartitionResult>> = requested
@@ -127,7 +120,7 @@ fn encode(
         topics: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 fn low_watermark(partition_index: i32, result: &QueryResult) -> DeleteRecordsPartitionResult {

@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 
 use highwater_base::TopicId;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, TopicRef};
+use highwater_wire::Array;
 use highwater_wire::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners, as_code, check_entries};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::Arrived;
 
 /// The name and the id (zero for none) that the request gives each topic.
 fn named<'a>(version: i16, decoded: &DeleteTopicsRequest<'a>) -> Vec<(Option<&'a str>, TopicId)> {
@@ -34,7 +33,7 @@ fn reference(name: Option<&str>, id: TopicId) -> TopicRef {
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DeleteTopicsRequest::parse)?;
-    check_entries([decoded.topics.len(), decoded.topic_names.len()].into_iter())?;
+    check_entries([decoded.topics.len(), decoded.topic_names.len()])?;
     let change = Change::DeleteTopics {
         topics: named(arrived.request.version, &decoded)
             .into_iter()
@@ -45,14 +44,9 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(DeleteTopicsRequest::parse);
-    let requested = named(held.request.version, &decoded);
+fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(DeleteTopicsRequest::parse);
+    let requested = named(to.version, &decoded);
     let mut answered = BTreeSet::new();
     let responses: Vec<DeletableTopicResult<'_>> = requested
         .iter()
@@ -82,7 +76,7 @@ fn encode(
         responses: Array::from(&responses),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 
 use highwater_base::ErrorCode;
 use highwater_security::acl::{CLUSTER, ResourceType};
+use highwater_wire::Array;
 use highwater_wire::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::authorized_operations::if_requested;
-use super::{Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 
@@ -49,7 +49,7 @@ fn encode(
     request: &Request,
     decoded: &DescribeClusterRequest,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let (version, access) = (request.version, core.access(request));
     let cluster_id = core.node.cluster_id.to_string();
     if let Some((code, message)) = refusal(decoded.endpoint_type) {

@@ -10,16 +10,16 @@ use highwater_meta::config::layers::origin_word;
 use highwater_meta::config::topic::{self, ConfigKey, ConfigType};
 use highwater_security::acl::ResourceType;
 use highwater_security::authorizer::{MODE_CONFLICT_KEY, MODE_KEY, Mode};
+use highwater_wire::Array;
 use highwater_wire::answer_text::shortened;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::alter_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use super::list_config_resources::{RESOURCE_BROKER_LOGGER, RESOURCE_GROUP};
-use super::{Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Access;
@@ -119,7 +119,7 @@ fn encode(
     request: &Request,
     decoded: &DescribeConfigsRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let (version, access) = (request.version, core.access(request));
     let requested = distinct(decoded.resources.iter());
     let mut room = RESOURCES_PER_ANSWER_MAX;

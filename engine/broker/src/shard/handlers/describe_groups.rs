@@ -6,17 +6,15 @@ use std::collections::BTreeSet;
 use highwater_base::ErrorCode;
 use highwater_groups::DescribedGroup;
 use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::answer_text::shortened;
 use highwater_wire::describe_groups::{
     self, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroupMember,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::authorized_operations::if_requested;
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -25,7 +23,7 @@ const NOT_FOUND_FROM: i16 = 6;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeGroupsRequest::parse)?;
-    check_group_entries([decoded.groups.len()].into_iter())?;
+    check_entries([decoded.groups.len()])?;
     let mut named = BTreeSet::new();
     let parts: Vec<_> = decoded
         .groups
@@ -38,13 +36,8 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::Describe>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(DescribeGroupsRequest::parse);
+fn encode(to: Respond<'_>, replies: &Responses<ask::Describe>) -> Encoded {
+    let decoded = to.held.decode(DescribeGroupsRequest::parse);
     let found: Vec<&DescribedGroup> = replies.iter().collect();
     let members: Vec<Vec<DescribedGroupMember<'_>>> = found
         .iter()
@@ -63,7 +56,7 @@ fn encode(
     let errors: Vec<(ErrorCode, Option<String>)> = found
         .iter()
         .map(|group| {
-            let error = error_of(held.request.version, group);
+            let error = error_of(to.version, group);
             (error, text_of(error, &group.group))
         })
         .collect();
@@ -82,7 +75,7 @@ fn encode(
                 members: Array::from(members),
                 authorized_operations: if_requested(
                     decoded.include_authorized_operations && *error == ErrorCode::None,
-                    core.access(&held.request),
+                    to.core.access(&to.held.request),
                     ResourceType::Group,
                     &group.group,
                 ),
@@ -93,7 +86,7 @@ fn encode(
         groups: Array::from(&groups),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 /// What a tool prints: it may have named many groups, so the text says which one is missing.

@@ -12,16 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::CoreId;
 use highwater_meta::Topic;
+use highwater_wire::Array;
 use highwater_wire::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsCompaction, DescribeLogDirsHole,
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners};
+use super::{Context, Encoded, Handled, Owners, Respond};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::{Arrived, HeldRequest, Request};
+use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::gather::Replies;
 use crate::parts::query::TopicQuery;
@@ -101,13 +101,8 @@ fn queries_of(core: &Core, request: &Request, wanted: &Wanted<'_>) -> (Vec<u8>, 
     (explicit, parts)
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    replies: &Replies<QueryResult>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(DescribeLogDirsRequest::parse);
+fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
+    let decoded = to.held.decode(DescribeLogDirsRequest::parse);
     let holes: Vec<Vec<DescribeLogDirsHole>> = replies.iter().map(holes_of).collect();
     let compactions = Vec::from_iter(replies.iter().map(compaction_of));
     let mut results = replies.iter().zip(holes.iter().zip(&compactions));
@@ -127,8 +122,8 @@ fn encode(
             partitions: Array::from(partitions),
         })
         .collect();
-    let log_dir = core.node.config.data_dir.display().to_string();
-    let space = core.node.volume.read();
+    let log_dir = to.core.node.config.data_dir.display().to_string();
+    let space = to.core.node.volume.read();
     let bytes_of = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let directories = [DescribeLogDirsResult {
         log_dir: &log_dir,
@@ -141,7 +136,7 @@ fn encode(
         results: Array::from(&directories),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 /// The row of a partition that is still there.

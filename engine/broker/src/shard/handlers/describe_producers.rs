@@ -3,22 +3,20 @@
 use std::collections::BTreeSet;
 
 use highwater_base::ErrorCode;
+use highwater_wire::Array;
 use highwater_wire::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners};
+use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use crate::base::request::Arrived;
 use crate::core::gather::Replies;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeProducersRequest::parse)?;
-    check_group_entries(
+    check_entries(
         decoded
             .topics
             .iter()
@@ -36,24 +34,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             queries.push((id, partition, Query::Producers));
         }
     }
-    cx.queries.gather(
-        cx.core,
-        cx.policies,
-        arrived.hold(),
-        encode,
-        queries,
-        cx.out,
-    );
+    cx.query(arrived.hold(), encode, queries);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Replies<QueryResult>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(DescribeProducersRequest::parse);
+fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
+    let decoded = to.held.decode(DescribeProducersRequest::parse);
     let results = Vec::from_iter(replies.iter().map(states_of));
     let mut results = results.iter();
     let rows: Vec<Vec<_>> = decoded
@@ -86,7 +72,7 @@ fn encode(
         topics: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 fn states_of(result: &QueryResult) -> (ErrorCode, Vec<ProducerState>) {

@@ -6,15 +6,14 @@ use highwater_base::{ErrorCode, TopicId};
 use highwater_membership::version::BALANCER;
 use highwater_meta::METADATA_TOPIC;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, MetadataQuorum, QuorumMember};
+use highwater_wire::Array;
 use highwater_wire::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, QuorumElection, QuorumListener, QuorumNode,
     QuorumObserver, QuorumPartition, QuorumReplica, QuorumTopic,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners, as_code, check_entries};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::Arrived;
 
 /// What Kafka's tools call the way to whoever keeps the metadata.
 const LISTENER: &str = "CONTROLLER";
@@ -48,12 +47,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-fn refuse(
-    code: ErrorCode,
-    message: &str,
-    version: i16,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn refuse(code: ErrorCode, message: &str, version: i16, bytes: &mut Vec<u8>) -> Encoded {
     let response = DescribeQuorumResponse {
         error_code: as_code(code),
         error_message: Some(message),
@@ -62,29 +56,24 @@ fn refuse(
     response.encode(version, bytes)
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let version = held.request.version;
+fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let version = to.version;
     match outcome.first() {
-        Some(Ok(Changed::Quorum(quorum))) => encode_quorum(quorum, version, bytes),
+        Some(Ok(Changed::Quorum(quorum))) => encode_quorum(quorum, version, to.bytes),
         Some(Ok(Changed::Balancer(report))) => {
             let balancer_report = &serde_json::to_vec(report).expect("a report is data");
             DescribeQuorumResponse {
                 balancer_report,
                 ..Default::default()
             }
-            .encode(version, bytes)
+            .encode(version, to.bytes)
         }
-        Some(Err(error)) => refuse(error.code, &error.message, version, bytes),
+        Some(Err(error)) => refuse(error.code, &error.message, version, to.bytes),
         Some(Ok(_)) | None => refuse(
             ErrorCode::UnknownServerError,
             "the controller sent an unexpected response",
             version,
-            bytes,
+            to.bytes,
         ),
     }
 }
@@ -114,11 +103,7 @@ fn elections_in_doubt(quorum: &MetadataQuorum) -> Vec<QuorumElection<'_>> {
         .collect()
 }
 
-fn encode_quorum(
-    quorum: &MetadataQuorum,
-    version: i16,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode_quorum(quorum: &MetadataQuorum, version: i16, bytes: &mut Vec<u8>) -> Encoded {
     let at_ms = |known: bool| if known { quorum.at_ms } else { UNKNOWN };
     // When it was heard last, and when it had everything. The leader is not heard.
     let times = |member: &QuorumMember| {

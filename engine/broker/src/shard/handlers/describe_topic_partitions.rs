@@ -6,13 +6,13 @@ use highwater_base::ErrorCode;
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic};
 use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, NextCursor,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners, as_code, authorized_operations};
+use super::{Context, Encoded, Handled, Owners, as_code, authorized_operations};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::leaders::ReplicaLists;
@@ -87,7 +87,7 @@ fn encode(
     request: &Request,
     decoded: &DescribeTopicPartitionsRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let access = core.access(request);
     let requested = usize::try_from(decoded.response_partition_limit).unwrap_or(0);
     let limit = requested.clamp(1, PARTITIONS_PER_ANSWER_MAX);
@@ -127,7 +127,7 @@ fn encode_page(
     denied: &BTreeSet<&str>,
     next: Option<(&str, u32)>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let lists = ReplicaLists::of(core, page.iter().filter_map(|entry| entry.topic))
         .for_request(core, request);
     let partitions: Vec<Vec<DescribeTopicPartitionsResponsePartition<'_>>> = page

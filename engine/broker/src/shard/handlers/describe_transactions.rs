@@ -3,21 +3,19 @@
 use std::collections::BTreeSet;
 
 use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::transactions::Describe;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeTransactionsRequest::parse)?;
-    check_group_entries([decoded.transactional_ids.len()].into_iter())?;
+    check_entries([decoded.transactional_ids.len()])?;
     let parts: Vec<_> = BTreeSet::from_iter(decoded.transactional_ids)
         .into_iter()
         .map(|id| Describe(id.to_owned()))
@@ -26,13 +24,8 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<Describe>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(DescribeTransactionsRequest::parse);
+fn encode(to: Respond<'_>, replies: &Responses<Describe>) -> Encoded {
+    let decoded = to.held.decode(DescribeTransactionsRequest::parse);
     let records = Vec::from_iter(
         replies
             .iter()
@@ -44,7 +37,11 @@ fn encode(
             record
                 .iter()
                 .flat_map(|it| &it.partitions)
-                .filter(|((name, _), _)| core.access(&held.request).sees(ResourceType::Topic, name))
+                .filter(|((name, _), _)| {
+                    to.core
+                        .access(&to.held.request)
+                        .sees(ResourceType::Topic, name)
+                })
                 .map(|((name, _), numbers)| (name, Vec::from_iter(numbers.iter().copied())))
                 .collect()
         })
@@ -85,5 +82,5 @@ fn encode(
         transaction_states: Array::from(&states),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

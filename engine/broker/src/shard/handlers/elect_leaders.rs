@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome, Changed};
+use highwater_wire::Array;
 use highwater_wire::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners, as_code, check_entries};
-use crate::base::request::{Arrived, HeldRequest};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::Arrived;
 use crate::core::Core;
 
 /// A partition by the name of its topic.
@@ -71,13 +71,8 @@ fn all_in_need(core: &Core, is_unclean: bool) -> Vec<Place> {
     partitions
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(ElectLeadersRequest::parse);
+fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(ElectLeadersRequest::parse);
     let results = match decoded.topic_partitions {
         Some(_) => {
             let outcomes = outcome.iter().map(|result| match result {
@@ -97,8 +92,8 @@ fn encode(
             elected.collect()
         }
     };
-    let denial = core.access(&held.request).to_cluster().err();
-    encode_results(results, denial, held.request.version, bytes)
+    let denial = to.core.access(&to.held.request).to_cluster().err();
+    encode_results(results, denial, to.version, to.bytes)
 }
 
 fn encode_results(
@@ -106,7 +101,7 @@ fn encode_results(
     denial: Option<ErrorCode>,
     version: i16,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let mut topics: BTreeMap<&str, Vec<PartitionResult<'_>>> = BTreeMap::new();
     for ((topic, partition), outcome) in &results {
         let refused = outcome.as_ref().err();

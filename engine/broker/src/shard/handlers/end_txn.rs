@@ -2,13 +2,11 @@
 
 use highwater_base::transaction::{Outcome, ProducerEpoch, Protocol};
 use highwater_transactions::Action;
-use highwater_wire::EncodeError;
 use highwater_wire::end_txn::{EndTxnRequest, EndTxnResponse};
 
 use super::transaction_requests::{ask, result_of};
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -32,24 +30,19 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     };
     ask(
         cx,
-        ClientRequest::new(arrived.hold_with(Vec::new()), encode),
+        ClientRequest::bare(arrived, encode),
         (decoded.transactional_id, Ok(action)),
     );
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<Act>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let (error_code, producer) = result_of(held, replies, FENCED_FROM);
+fn encode(to: Respond<'_>, replies: &Responses<Act>) -> Encoded {
+    let (error_code, producer) = result_of(to.held, replies, FENCED_FROM);
     let response = EndTxnResponse {
         error_code,
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

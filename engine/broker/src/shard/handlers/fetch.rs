@@ -6,7 +6,7 @@ use highwater_base::transaction::Isolation;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::fetch::FetchRequest;
 
-use super::{CHANGE_ENTRIES_MAX, Context, Handled, Owners, check_entries};
+use super::{Context, Handled, Owners, REQUEST_ENTRIES_MAX, check_entries};
 use crate::base::fetch::pending::{PendingFetch, SessionAnswer};
 use crate::base::fetch::session::{
     FetchSession, FetchTarget, PartitionName, Position, Revision, SessionRequest,
@@ -35,7 +35,7 @@ const PARTITIONS_COUNTED: u64 = 4;
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FetchRequest::parse)?;
     // An entry takes more than a byte, so a usual request need not be walked for this.
-    if arrived.body().len() > CHANGE_ENTRIES_MAX {
+    if arrived.body().len() > REQUEST_ENTRIES_MAX {
         check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     }
     let (core, fetches) = (&mut *cx.core, &mut *cx.fetches);
@@ -72,7 +72,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     let wait_ms = decoded.max_wait_ms.clamp(0, WAIT_MS_MAX);
     fetch.deadline_ns = cx.now.plus_ms(wait_ms as u64);
     fetch.last_round = wait_ms == 0;
-    fetches.begin(core, &mut cx.policies.quotas, cx.now, fetch, cx.out);
+    cx.fetch(|all, cx| all.begin(cx, fetch));
     Ok(())
 }
 

@@ -11,15 +11,14 @@ use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_meta::image::Topic;
 use highwater_meta::internal_topics;
 use highwater_meta::internal_topics::InternalTopic;
+use highwater_wire::Array;
 use highwater_wire::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners};
+use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
 use crate::base::identity::AdvertisedBroker;
-use crate::base::request::{Arrived, HeldRequest, Request};
+use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Access;
 
@@ -59,7 +58,7 @@ fn topic_of(
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FindCoordinatorRequest::parse)?;
-    check_group_entries([decoded.coordinator_keys.len()].into_iter())?;
+    check_entries([decoded.coordinator_keys.len()])?;
     let request = arrived.request;
     if let Ok(topic) = topic_of(cx.core, decoded.key_type)
         && cx.core.image.topic_by_name(topic.name).is_none()
@@ -84,14 +83,9 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
 }
 
 /// The topic exists now, or could not be created: the rows say so.
-fn encode_later(
-    core: &Core,
-    held: &HeldRequest,
-    _outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(FindCoordinatorRequest::parse);
-    encode(core, &held.request, &decoded, bytes)
+fn encode_later(to: Respond<'_>, _outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(FindCoordinatorRequest::parse);
+    encode(to.core, &to.held.request, &decoded, to.bytes)
 }
 
 fn encode(
@@ -99,7 +93,7 @@ fn encode(
     request: &Request,
     decoded: &FindCoordinatorRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let (version, access) = (request.version, core.access(request));
     let brokers = core.on_listener(request, core.brokers());
     let find = |key| coordinator_of(core, access, decoded.key_type, key, &brokers);

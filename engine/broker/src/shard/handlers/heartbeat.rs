@@ -1,13 +1,10 @@
 //! Heartbeat (key 12): a member lives, and learns whether its group rebalances.
 
 use highwater_groups::MemberIdentity;
-use highwater_wire::EncodeError;
 use highwater_wire::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-use super::group_requests::answer_of;
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, answer_of, as_code};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -19,21 +16,16 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         member: decoded.member_id.to_string(),
         instance: decoded.group_instance_id.map(String::from),
     });
-    let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
+    let request = ClientRequest::bare(arrived, encode);
     cx.ask(request, [group_request]);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::Heartbeat>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, replies: &Responses<ask::Heartbeat>) -> Encoded {
     let code = answer_of(replies);
     let response = HeartbeatResponse {
         error_code: as_code(*code),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

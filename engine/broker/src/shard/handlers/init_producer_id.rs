@@ -4,13 +4,12 @@ use highwater_base::ErrorCode;
 use highwater_base::transaction::ProducerEpoch;
 use highwater_port::Outbox;
 use highwater_transactions::Action;
-use highwater_wire::EncodeError;
 use highwater_wire::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 use super::transaction_requests::{ask, result_of};
-use super::{Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::message::Message;
-use crate::base::request::{Arrived, HeldRequest, Request};
+use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -31,11 +30,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
             }),
             _ => Err(ErrorCode::InvalidRequest),
         };
-        ask(
-            cx,
-            ClientRequest::new(arrived.hold_with(Vec::new()), encode),
-            (id, action),
-        );
+        ask(cx, ClientRequest::bare(arrived, encode), (id, action));
         return Ok(());
     }
     let permit = match cx.core.access(&arrived.request).to_producer_id() {
@@ -60,20 +55,15 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<Act>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let (error_code, producer) = result_of(held, replies, FENCED_FROM);
+fn encode(to: Respond<'_>, replies: &Responses<Act>) -> Encoded {
+    let (error_code, producer) = result_of(to.held, replies, FENCED_FROM);
     let response = InitProducerIdResponse {
         error_code,
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 fn respond(

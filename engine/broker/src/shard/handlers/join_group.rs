@@ -2,13 +2,11 @@
 
 use highwater_base::ErrorCode;
 use highwater_groups::{JoinAnswer, JoinRequest, Protocol};
+use highwater_wire::Array;
 use highwater_wire::join_group::{JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember};
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::answer_of;
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, answer_of, as_code};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -48,17 +46,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         supports_skipping_assignment: arrived.request.version >= SKIP_ASSIGNMENT_FROM,
         reason: decoded.reason.map(String::from),
     });
-    let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
+    let request = ClientRequest::bare(arrived, encode);
     cx.ask(request, [group_request]);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::Join>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, replies: &Responses<ask::Join>) -> Encoded {
     let answer = answer_of(replies);
     let members: Vec<JoinGroupResponseMember<'_>> = answer
         .members
@@ -73,14 +66,14 @@ fn encode(
         error_code: as_code(answer.error),
         generation_id: answer.generation,
         protocol_type: answer.protocol_type.as_deref(),
-        protocol_name: protocol_name(held.request.version, answer),
+        protocol_name: protocol_name(to.version, answer),
         leader: &answer.leader,
         skip_assignment: answer.skip_assignment,
         member_id: &answer.member,
         members: Array::from(&members),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 /// Older versions know no null: no protocol is the empty one there.

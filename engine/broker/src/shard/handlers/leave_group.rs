@@ -2,13 +2,11 @@
 
 use highwater_base::ErrorCode;
 use highwater_groups::{LeavingMember, LeftMember};
+use highwater_wire::Array;
 use highwater_wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::{answer_of, check_group_entries};
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, answer_of, as_code, check_entries};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -17,7 +15,7 @@ const MEMBERS_FROM: i16 = 3;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(LeaveGroupRequest::parse)?;
-    check_group_entries([decoded.members.len()].into_iter())?;
+    check_entries([decoded.members.len()])?;
     let members = if arrived.request.version < MEMBERS_FROM {
         vec![LeavingMember {
             member: decoded.member_id.to_string(),
@@ -33,17 +31,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         members.collect()
     };
     let group_request = ask::Leave(decoded.group_id.to_string(), members);
-    let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
+    let request = ClientRequest::bare(arrived, encode);
     cx.ask(request, [group_request]);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::Leave>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, replies: &Responses<ask::Leave>) -> Encoded {
     let (error, left) = answer_of(replies);
     let members: Vec<MemberResponse<'_>> = left
         .iter()
@@ -54,11 +47,11 @@ fn encode(
         })
         .collect();
     let response = LeaveGroupResponse {
-        error_code: as_code(overall(held.request.version, *error, left)),
+        error_code: as_code(overall(to.version, *error, left)),
         members: Array::from(&members),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 /// In versions without a list the code is that of their one member.

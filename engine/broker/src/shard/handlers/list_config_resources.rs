@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use highwater_base::ErrorCode;
+use highwater_wire::Array;
 use highwater_wire::list_config_resources::{
     ListConfigResourcesRequest, ListConfigResourcesResponse, ListedConfigResource,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::alter_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
-use super::{Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::request::Arrived;
 use crate::core::Core;
 
@@ -57,7 +57,7 @@ fn encode(
     version: i16,
     decoded: &ListConfigResourcesRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let (types, error) = match types_of(decoded, version) {
         Ok(types) => (types, ErrorCode::None),
         Err(error) => (Vec::new(), error),

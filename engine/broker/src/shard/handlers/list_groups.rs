@@ -3,13 +3,11 @@
 use highwater_base::{CoreId, ErrorCode};
 use highwater_groups::OFFSETS_TOPIC;
 use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -19,7 +17,7 @@ fn texts<'a>(array: Array<'a, &'a str>) -> Vec<String> {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListGroupsRequest::parse)?;
-    check_group_entries([decoded.states_filter.len(), decoded.types_filter.len()].into_iter())?;
+    check_entries([decoded.states_filter.len(), decoded.types_filter.len()])?;
     let cores = match cx.core.image.topic_by_name(OFFSETS_TOPIC) {
         Some(_) => cx.core.cores,
         None => 0,
@@ -33,19 +31,14 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             )
         })
         .collect();
-    let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
+    let request = ClientRequest::bare(arrived, encode);
     cx.ask_cores(request, parts);
     Ok(())
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::List>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, replies: &Responses<ask::List>) -> Encoded {
     let (mut groups, mut first_error) = (Vec::new(), ErrorCode::None);
-    let access = core.access(&held.request);
+    let access = to.core.access(&to.held.request);
     let sees_all = access.has_cluster_alternative();
     for (error, found) in replies.iter() {
         groups.extend(
@@ -68,5 +61,5 @@ fn encode(
         groups: Array::from(&groups),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

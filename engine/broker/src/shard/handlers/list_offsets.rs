@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 
 use highwater_base::ErrorCode;
 use highwater_base::transaction::Isolation;
+use highwater_wire::Array;
 use highwater_wire::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use crate::base::request::Arrived;
 use crate::core::gather::Replies;
 use crate::parts::query;
 
@@ -66,18 +65,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             parts.push((id, partition.partition_index, query));
         }
     }
-    cx.queries
-        .gather(cx.core, cx.policies, arrived.hold(), encode, parts, cx.out);
+    cx.query(arrived.hold(), encode, parts);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Replies<QueryResult>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(ListOffsetsRequest::parse);
+fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
+    let decoded = to.held.decode(ListOffsetsRequest::parse);
     let mut results = replies.iter();
     let mut answered = BTreeSet::new();
     let partitions: Vec<Vec<ListOffsetsPartitionResponse>> = decoded
@@ -90,7 +83,7 @@ fn encode(
                 .zip(&mut results)
                 .filter(|(requested, _)| answered.insert((topic.name, requested.partition_index)))
                 .map(|(requested, result)| {
-                    partition_response(held.request.version, requested.partition_index, result)
+                    partition_response(to.version, requested.partition_index, result)
                 })
                 .collect()
         })
@@ -109,7 +102,7 @@ fn encode(
         topics: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 fn partition_response(

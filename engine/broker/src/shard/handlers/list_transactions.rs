@@ -6,16 +6,14 @@ use std::sync::Arc;
 use highwater_base::{CoreId, ErrorCode};
 use highwater_security::acl::ResourceType;
 use highwater_transactions::{Filter, State};
+use highwater_wire::Array;
 use highwater_wire::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 use highwater_wire::pattern::Pattern;
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::transactions::List;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -28,13 +26,10 @@ fn state_named(name: &str) -> Option<State> {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListTransactionsRequest::parse)?;
-    check_group_entries(
-        [
-            decoded.state_filters.len(),
-            decoded.producer_id_filters.len(),
-        ]
-        .into_iter(),
-    )?;
+    check_entries([
+        decoded.state_filters.len(),
+        decoded.producer_id_filters.len(),
+    ])?;
     let pattern = decoded
         .transactional_id_pattern
         .filter(|it| !it.is_empty())
@@ -70,20 +65,16 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<List>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(ListTransactionsRequest::parse);
+fn encode(to: Respond<'_>, replies: &Responses<List>) -> Encoded {
+    let decoded = to.held.decode(ListTransactionsRequest::parse);
     let (mut error_code, mut states) = (0, Vec::new());
     for reply in replies.iter() {
         match reply {
             Ok(rows) => states.extend(
                 rows.iter()
                     .filter(|it| {
-                        core.access(&held.request)
+                        to.core
+                            .access(&to.held.request)
                             .sees(ResourceType::TransactionalId, &it.0)
                     })
                     .map(|(id, producer_id, state)| TransactionState {
@@ -106,5 +97,5 @@ fn encode(
         transaction_states: Array::from(&states),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

@@ -10,14 +10,14 @@ use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic, internal_topics};
 use highwater_port::CloseReason;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
+use highwater_wire::Array;
 use highwater_wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::authorized_operations::if_requested;
-use super::{CHANGE_ENTRIES_MAX, Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, Respond, as_code};
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::core::format::is_newer_topic;
@@ -65,19 +65,14 @@ fn lacks_leader(core: &Core, held: &HeldRequest) -> bool {
         })
 }
 
-fn encode_held(core: &Core, held: &HeldRequest, bytes: &mut Vec<u8>) -> Result<(), EncodeError> {
+fn encode_held(core: &Core, held: &HeldRequest, bytes: &mut Vec<u8>) -> Encoded {
     let decoded = held.decode(MetadataRequest::parse);
     encode(core, &held.request, &decoded, bytes)
 }
 
 /// The missing topics exist now, or could not be created: the rows say which.
-fn encode_later(
-    core: &Core,
-    held: &HeldRequest,
-    _outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    encode_held(core, held, bytes)
+fn encode_later(to: Respond<'_>, _outcome: &ChangeOutcome) -> Encoded {
+    encode_held(to.core, to.held, to.bytes)
 }
 
 /// The topics that a request names. Version 0 means all topics with an empty list, later ones with null.
@@ -94,7 +89,7 @@ fn encode(
     request: &Request,
     decoded: &MetadataRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let (version, access) = (request.version, core.access(request));
     let cluster_id = core.node.cluster_id.to_string();
     let advertised = core.on_listener(request, core.brokers());
@@ -239,7 +234,7 @@ fn missing_topics<'a>(
     }
     let topics: Vec<NewTopic> = names
         .into_iter()
-        .take(CHANGE_ENTRIES_MAX)
+        .take(REQUEST_ENTRIES_MAX)
         .map(|name| NewTopic {
             name: name.to_string(),
             partitions: -1,
@@ -433,7 +428,7 @@ mod tests {
     #[test]
     fn a_million_missing_topics_are_found_in_little_time() {
         // Looking each name up among all missing ones so far would not come to an end here.
-        const NAMES: usize = 2 * CHANGE_ENTRIES_MAX;
+        const NAMES: usize = 2 * REQUEST_ENTRIES_MAX;
         let image = image();
         let names: Vec<String> = (0..NAMES / 2).map(|at| format!("{at:0100}")).collect();
         let twice = names.iter().chain(&names).map(|name| by_name(name));

@@ -9,14 +9,15 @@ use highwater_wire::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use highwater_wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
-use highwater_wire::{ApiKey, Array, EncodeError};
+use highwater_wire::{ApiKey, Array};
 
+use crate::shard::handlers::Encoded;
 use crate::testing::{TestNode, batch};
 
 fn ask(
     node: &mut TestNode,
     (api, version): (ApiKey, i16),
-    encode: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
+    encode: impl FnOnce(&mut Vec<u8>) -> Encoded,
 ) -> Vec<u8> {
     let mut body = Vec::new();
     encode(&mut body).expect("encodes");

@@ -8,18 +8,16 @@ use std::sync::Arc;
 use highwater_base::ErrorCode;
 use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity, PartitionResults};
 use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
 use crate::base::partition_table::TopicEntry;
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use crate::base::request::Arrived;
 use crate::core::audit::ChangeLog;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -34,7 +32,7 @@ const UNKNOWN_GROUP_FROM: i16 = 9;
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetCommitRequest::parse)?;
     let partitions = decoded.topics.iter().map(|topic| topic.partitions.len());
-    check_group_entries(partitions)?;
+    check_entries(partitions)?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut offsets = Vec::new();
     let access = cx.core.access(&arrived.request);
@@ -103,16 +101,11 @@ fn committable(
     (!offsets.is_empty()).then(|| (Arc::clone(&entry.name), offsets))
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::Commit>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(OffsetCommitRequest::parse);
+fn encode(to: Respond<'_>, replies: &Responses<ask::Commit>) -> Encoded {
+    let decoded = to.held.decode(OffsetCommitRequest::parse);
     let results = replies.single().map_or(&[][..], |it| it);
     let known = |code| {
-        if code == ErrorCode::GroupIdNotFound && held.request.version < UNKNOWN_GROUP_FROM {
+        if code == ErrorCode::GroupIdNotFound && to.version < UNKNOWN_GROUP_FROM {
             ErrorCode::IllegalGeneration
         } else {
             code
@@ -145,7 +138,7 @@ fn encode(
         topics: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 /// One code per partition of the request: that of the handler, or else the coordinator's next. There is

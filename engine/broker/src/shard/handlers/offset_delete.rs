@@ -4,26 +4,24 @@ use std::sync::Arc;
 
 use highwater_base::ErrorCode;
 use highwater_security::acl::{Operation, ResourceType};
+use highwater_wire::Array;
 use highwater_wire::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 };
-use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::group_requests::check_group_entries;
 use super::offset_commit::merged;
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::Arrived;
 use crate::core::audit::ChangeLog;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::handlers::group_requests::answer_of;
+use crate::shard::handlers::answer_of;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetDeleteRequest::parse)?;
-    check_group_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
+    check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut topics = Vec::new();
     let access = cx.core.access(&arrived.request);
@@ -56,13 +54,8 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::DeleteOffsets>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(OffsetDeleteRequest::parse);
+fn encode(to: Respond<'_>, replies: &Responses<ask::DeleteOffsets>) -> Encoded {
+    let decoded = to.held.decode(OffsetDeleteRequest::parse);
     let &(error, ref results) = answer_of(replies);
     let mut codes = merged(&replies.refused, results);
     let partitions: Vec<Vec<OffsetDeleteResponsePartition>> = decoded
@@ -93,5 +86,5 @@ fn encode(
         topics: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

@@ -7,17 +7,16 @@ use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::{CommittedOffset, FetchedOffset, GroupOffsets};
 use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::offset_fetch::{
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseGroup,
     OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::check_group_entries;
 use super::offset_commit::TOPIC_ID_FROM;
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest, Request};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -98,7 +97,7 @@ fn failed(partitions: Array<'_, i32>, error: ErrorCode) -> Vec<FetchedOffset> {
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetFetchRequest::parse)?;
     let groups = requested_groups(arrived.request.version, &decoded);
-    check_group_entries(groups.iter().map(|group| {
+    check_entries(groups.iter().map(|group| {
         let topics = group.topics.iter().flatten();
         1 + topics
             .map(|(.., partitions)| 1 + partitions.len())
@@ -138,22 +137,19 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::FetchOffsets>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(OffsetFetchRequest::parse);
+fn encode(to: Respond<'_>, replies: &Responses<ask::FetchOffsets>) -> Encoded {
+    let decoded = to.held.decode(OffsetFetchRequest::parse);
     let mut refused = replies.refused.iter().copied();
-    let groups: Vec<GroupRow<'_>> = requested_groups(held.request.version, &decoded)
+    let groups: Vec<GroupRow<'_>> = requested_groups(to.version, &decoded)
         .into_iter()
         .zip(replies.iter())
-        .map(|(requested, found)| group_row(core, &held.request, requested, found, &mut refused))
+        .map(|(requested, found)| {
+            group_row(to.core, &to.held.request, requested, found, &mut refused)
+        })
         .collect();
-    match (held.request.version < GROUPS_FROM, &groups[..]) {
-        (true, [group]) => encode_group(group, held.request.version, bytes),
-        _ => encode_groups(&groups, held.request.version, bytes),
+    match (to.version < GROUPS_FROM, &groups[..]) {
+        (true, [group]) => encode_group(group, to.version, to.bytes),
+        _ => encode_groups(&groups, to.version, to.bytes),
     }
 }
 
@@ -209,11 +205,7 @@ fn group_row<'a>(
     row
 }
 
-fn encode_group(
-    group: &GroupRow<'_>,
-    version: i16,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode_group(group: &GroupRow<'_>, version: i16, bytes: &mut Vec<u8>) -> Encoded {
     let partitions: Vec<Vec<OffsetFetchResponsePartition<'_>>> = group
         .topics
         .iter()
@@ -246,11 +238,7 @@ fn encode_group(
     response.encode(version, bytes)
 }
 
-fn encode_groups(
-    groups: &[GroupRow<'_>],
-    version: i16,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode_groups(groups: &[GroupRow<'_>], version: i16, bytes: &mut Vec<u8>) -> Encoded {
     let partitions: Vec<Vec<Vec<OffsetFetchResponsePartitions<'_>>>> = groups
         .iter()
         .map(|group| group.topics.iter().map(partitions_of).collect())

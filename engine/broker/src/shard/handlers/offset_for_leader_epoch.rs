@@ -2,16 +2,15 @@
 //! cut (KIP-320).
 
 use highwater_base::ErrorCode;
+use highwater_wire::Array;
 use highwater_wire::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners, as_code};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use crate::base::request::Arrived;
 use crate::core::gather::Replies;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
@@ -27,18 +26,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             parts.push((id, partition.partition, query));
         }
     }
-    cx.queries
-        .gather(cx.core, cx.policies, arrived.hold(), encode, parts, cx.out);
+    cx.query(arrived.hold(), encode, parts);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Replies<QueryResult>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(OffsetForLeaderEpochRequest::parse);
+fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
+    let decoded = to.held.decode(OffsetForLeaderEpochRequest::parse);
     let mut results = replies.iter();
     let partitions: Vec<Vec<EpochEndOffset>> = decoded
         .topics
@@ -66,7 +59,7 @@ fn encode(
         topics: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 fn epoch_end(partition: i32, result: &QueryResult) -> EpochEndOffset {

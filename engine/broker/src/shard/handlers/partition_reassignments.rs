@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use highwater_meta::change::{Change, ChangeOutcome, Pinning, Reassignment};
+use highwater_wire::Array;
 use highwater_wire::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -14,11 +15,10 @@ use highwater_wire::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use highwater_wire::{Array, EncodeError};
 
 use super::denial::is_change_denied;
-use super::{Context, Handled, Owners, as_answer, check_entries};
-use crate::base::request::{Arrived, HeldRequest};
+use super::{Context, Encoded, Handled, Owners, Respond, as_answer, check_entries};
+use crate::base::request::Arrived;
 use crate::core::Core;
 
 pub(super) fn handle_alter(
@@ -60,13 +60,8 @@ pub(super) fn handle_alter(
     Ok(())
 }
 
-fn encode_altered(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(AlterPartitionReassignmentsRequest::parse);
+fn encode_altered(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let decoded = to.held.decode(AlterPartitionReassignmentsRequest::parse);
     let mut results = outcome.iter();
     let mut topics = Vec::new();
     for topic in decoded.topics.iter() {
@@ -93,7 +88,7 @@ fn encode_altered(
         responses: Array::from(&responses),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }
 
 pub(super) fn handle_list(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
@@ -113,7 +108,7 @@ fn encode_listed(
     version: i16,
     decoded: &ListPartitionReassignmentsRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let is_asked_for = |topic: &str, partition: i32| {
         decoded.topics.is_none_or(|topics| {
             let mut named = topics.iter().filter(|it| it.name == topic);

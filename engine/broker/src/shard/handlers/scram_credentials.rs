@@ -8,6 +8,7 @@ use highwater_meta::{Change, ChangeError, ChangeOutcome};
 use highwater_security::Secret;
 use highwater_security::scram::{Credential, Hash};
 use highwater_security::users::User;
+use highwater_wire::Array;
 use highwater_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlteredUser,
     CredentialUpsertion,
@@ -16,10 +17,9 @@ use highwater_wire::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribedUser,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
+use super::{Context, Encoded, Handled, Owners, Respond};
+use crate::base::request::Arrived;
 use crate::core::Core;
 use crate::shard::handlers::{as_answer, check_entries};
 
@@ -41,7 +41,7 @@ fn encode_described(
     version: i16,
     decoded: &DescribeUserScramCredentialsRequest<'_>,
     bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+) -> Encoded {
     let (users, mut is_repeated) = (&core.image.security.users.by_name, BTreeMap::new());
     for user in decoded.users.unwrap_or_default() {
         is_repeated.insert(user.name, is_repeated.contains_key(user.name));
@@ -170,7 +170,7 @@ pub(super) fn handle_alter(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(AlterUserScramCredentialsRequest::parse)?;
-    check_entries([decoded.deletions.len(), decoded.upsertions.len()].into_iter())?;
+    check_entries([decoded.deletions.len(), decoded.upsertions.len()])?;
     let random = owners.logins.nonces.generate();
     // Nothing is hashed for a client without the right. The audit log needs only the name.
     let is_permitted = cx.core.access(&arrived.request).to_cluster().is_ok();
@@ -204,13 +204,8 @@ pub(super) fn handle_alter(
     Ok(())
 }
 
-fn encode_altered(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let users = by_user(&held.decode(AlterUserScramCredentialsRequest::parse));
+fn encode_altered(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let users = by_user(&to.held.decode(AlterUserScramCredentialsRequest::parse));
     let results = Vec::from_iter(users.keys().zip(outcome.iter().map(as_answer)).map(
         |(user, (error_code, error_message))| AlteredUser {
             user,
@@ -222,5 +217,5 @@ fn encode_altered(
         results: Array::from(&results),
         ..Default::default()
     }
-    .encode(held.request.version, bytes)
+    .encode(to.version, to.bytes)
 }

@@ -3,13 +3,10 @@
 use highwater_base::ErrorCode;
 use highwater_groups::{MemberIdentity, SyncRequest};
 use highwater_security::acl::ResourceType;
-use highwater_wire::EncodeError;
 use highwater_wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-use super::group_requests::{answer_of, check_group_entries};
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, answer_of, as_code, check_entries};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::{Groups, ask};
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -18,7 +15,7 @@ const PROTOCOL_FROM: i16 = 5;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(SyncGroupRequest::parse)?;
-    check_group_entries([decoded.assignments.len()].into_iter())?;
+    check_entries([decoded.assignments.len()])?;
     let group_request = ask::Sync(SyncRequest {
         identity: MemberIdentity {
             group: decoded.group_id.to_string(),
@@ -46,17 +43,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
                 Groups::core_of(cx.core, decoded.group_id).map(|core| permit.at(core))
             }
         });
-    let request = ClientRequest::new(arrived.hold_with(Vec::new()), encode);
+    let request = ClientRequest::bare(arrived, encode);
     cx.ask_cores(request, [(owner, group_request)]);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::Sync>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, replies: &Responses<ask::Sync>) -> Encoded {
     let answer = answer_of(replies);
     let response = SyncGroupResponse {
         error_code: as_code(answer.error),
@@ -65,5 +57,5 @@ fn encode(
         assignment: &answer.assignment,
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

@@ -9,7 +9,7 @@ use super::Context;
 use crate::base::request::HeldRequest;
 use crate::parts::coordinators::transactions::{Act, Transactions};
 use crate::parts::host::requests::{ClientRequest, Responses};
-use crate::shard::handlers::group_requests::answer_of;
+use crate::shard::handlers::answer_of;
 
 /// Sends an action to the coordinator of a transactional id.
 pub(super) fn ask(

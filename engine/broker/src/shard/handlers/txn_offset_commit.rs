@@ -6,17 +6,15 @@ use highwater_base::ErrorCode;
 use highwater_base::transaction::{Claim, ProducerEpoch, Protocol};
 use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity};
 use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 };
-use highwater_wire::{Array, EncodeError};
 
-use super::group_requests::check_group_entries;
 use super::offset_commit::merged;
-use super::{Context, Handled, Owners};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
 
@@ -26,7 +24,7 @@ const V2_FROM: i16 = 5;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(TxnOffsetCommitRequest::parse)?;
-    check_group_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
+    check_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     let (mut request, mut offsets) = (ClientRequest::new(arrived.hold(), encode), Vec::new());
     let access = cx.core.access(&arrived.request);
@@ -81,20 +79,14 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Responses<ask::CommitInTransaction>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(TxnOffsetCommitRequest::parse);
+fn encode(to: Respond<'_>, replies: &Responses<ask::CommitInTransaction>) -> Encoded {
+    let decoded = to.held.decode(TxnOffsetCommitRequest::parse);
     let results = replies.single().map_or(&[][..], |it| it);
-    let mut codes =
-        merged(&replies.refused, results).map(|code| match (code, held.request.version) {
-            (ErrorCode::ProducerFenced, _) => ErrorCode::InvalidProducerEpoch,
-            (ErrorCode::TransactionAbortable, ..ABORTABLE_FROM) => ErrorCode::InvalidTxnState,
-            _ => code,
-        });
+    let mut codes = merged(&replies.refused, results).map(|code| match (code, to.version) {
+        (ErrorCode::ProducerFenced, _) => ErrorCode::InvalidProducerEpoch,
+        (ErrorCode::TransactionAbortable, ..ABORTABLE_FROM) => ErrorCode::InvalidTxnState,
+        _ => code,
+    });
     let rows: Vec<Vec<_>> = decoded
         .topics
         .iter()
@@ -123,5 +115,5 @@ fn encode(
         topics: Array::from(&topics),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

@@ -2,14 +2,12 @@
 
 use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome};
-use highwater_wire::EncodeError;
 use highwater_wire::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use serde_json::json;
 
 use super::denial::is_change_denied;
-use super::{Context, Handled, Owners, as_code};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
+use crate::base::request::Arrived;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let broker = arrived.decode(UnregisterBrokerRequest::parse)?.broker_id;
@@ -34,22 +32,13 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
     let refused = outcome.iter().find_map(|result| result.as_ref().err());
     let refused = refused.map(|error| (error.code, error.message.as_str()));
-    respond(refused, held.request.version, bytes)
+    respond(refused, to.version, to.bytes)
 }
 
-fn respond(
-    refused: Option<(ErrorCode, &str)>,
-    version: i16,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn respond(refused: Option<(ErrorCode, &str)>, version: i16, bytes: &mut Vec<u8>) -> Encoded {
     let response = UnregisterBrokerResponse {
         error_code: refused.map_or(0, |it| as_code(it.0)),
         error_message: refused.map(|it| it.1),

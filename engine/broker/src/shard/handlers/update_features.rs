@@ -4,15 +4,15 @@
 use highwater_base::ErrorCode;
 use highwater_membership::version::{FEATURE, NEWEST, OLDEST};
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome};
+use highwater_wire::Array;
 use highwater_wire::update_features::{
     UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
 use super::denial::is_change_denied;
-use super::{Context, Handled, Owners, as_answer};
-use crate::base::request::{Arrived, HeldRequest};
+use super::{Context, Encoded, Handled, Owners, Respond, as_answer};
+use crate::base::request::Arrived;
 use crate::core::Core;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
@@ -35,7 +35,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         Err(why) => {
             let refused = vec![Err(ChangeError::new(ErrorCode::InvalidUpdateVersion, why))];
             cx.core.respond(&arrived.request, cx.out, |core, bytes| {
-                encode(core, &arrived.hold(), &refused, bytes)
+                encode(Respond::new(core, &arrived.hold(), bytes), &refused)
             });
         }
     }
@@ -65,12 +65,7 @@ fn wanted(core: &Core, decoded: &UpdateFeaturesRequest<'_>) -> Result<Change, St
     }
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    outcome: &ChangeOutcome,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
+fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
     let (error_code, error_message) = outcome.first().map(as_answer).unwrap_or_default();
     // An error is that of the whole request.
     let done = UpdatableFeatureResult {
@@ -85,5 +80,5 @@ fn encode(
         results: Array::from(&results),
         ..Default::default()
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

@@ -2,24 +2,22 @@
 
 use highwater_base::ErrorCode;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
+use highwater_wire::Array;
 use highwater_wire::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use highwater_wire::{Array, EncodeError};
 use serde_json::json;
 
-use super::group_requests::check_group_entries;
-use super::{Context, Handled, Owners};
+use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::{Arrived, HeldRequest};
-use crate::core::Core;
+use crate::base::request::Arrived;
 use crate::core::audit::ChangeLog;
 use crate::core::gather::Replies;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(WriteTxnMarkersRequest::parse)?;
-    check_group_entries(
+    check_entries(
         decoded
             .markers
             .iter()
@@ -55,24 +53,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         }
     }
     log.finish();
-    cx.queries.gather(
-        cx.core,
-        cx.policies,
-        arrived.hold(),
-        encode,
-        queries,
-        cx.out,
-    );
+    cx.query(arrived.hold(), encode, queries);
     Ok(())
 }
 
-fn encode(
-    _core: &Core,
-    held: &HeldRequest,
-    replies: &Replies<QueryResult>,
-    bytes: &mut Vec<u8>,
-) -> Result<(), EncodeError> {
-    let decoded = held.decode(WriteTxnMarkersRequest::parse);
+fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
+    let decoded = to.held.decode(WriteTxnMarkersRequest::parse);
     let mut codes = replies.iter().map(|it| {
         let QueryResult::Error(code) = it else {
             unreachable!("an abort gets a code")
@@ -123,5 +109,5 @@ fn encode(
     let response = WriteTxnMarkersResponse {
         markers: Array::from(&markers),
     };
-    response.encode(held.request.version, bytes)
+    response.encode(to.version, to.bytes)
 }

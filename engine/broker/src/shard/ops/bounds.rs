@@ -9,7 +9,7 @@ use highwater_port::CoreGauges;
 
 use crate::base::connection::Connection;
 use crate::shard::Shard;
-use crate::shard::handlers::CHANGE_ENTRIES_MAX;
+use crate::shard::handlers::REQUEST_ENTRIES_MAX;
 
 /// A bound of the process, the same on every core.
 fn process(name: &'static str, limit: usize, used: Option<usize>) -> BoundFigure {
@@ -94,7 +94,7 @@ impl Shard {
             process("topics", config.topics_max, Some(topics)),
             process("partitions", config.partitions_max, Some(partitions)),
             process("frame_bytes", config.frame_bytes_max, None),
-            process("change_entries", CHANGE_ENTRIES_MAX, None),
+            process("change_entries", REQUEST_ENTRIES_MAX, None),
             process("producers_per_partition", PRODUCERS_PER_PARTITION_MAX, None),
             process("fetch_session_partitions", session_partitions, None),
             process("mail_in_a_row", gauges.mail_in_a_row_max, None),

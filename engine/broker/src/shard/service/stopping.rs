@@ -5,7 +5,7 @@ use highwater_port::Outbox;
 
 use crate::base::message::Message;
 use crate::base::shutdown::{Progress, Stop};
-use crate::shard::Shard;
+use crate::shard::{Fetches, Shard};
 
 impl Shard {
     /// Passes through the phases of a stop that are complete.
@@ -31,8 +31,7 @@ impl Shard {
         match phase {
             Stop::Transferring(_) => self.core.replicator_mut().leave(),
             Stop::Flushing => {
-                self.fetches
-                    .stop(&mut self.core, &mut self.policies.quotas, now, out);
+                self.split(now, out).1.fetch(Fetches::stop);
                 self.core.store.shutdown(now, out.disk());
             }
             Stop::Stopped => {
