@@ -8,6 +8,7 @@
 use highwater_base::mutants::mutant;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::mem::ManuallyDrop;
 use std::net::UdpSocket;
 use std::os::fd::RawFd;
 use std::rc::Rc;
@@ -38,7 +39,7 @@ use crate::watchdog::Pulse;
 pub(crate) struct Core<S: Service> {
     pub id: CoreId,
     pub config: Rc<ReactorConfig>,
-    service: RefCell<S>,
+    service: RefCell<ManuallyDrop<S>>,
     outbox: RefCell<Outbox<S::Message>>,
     pub connections: RefCell<BTreeMap<ConnectionId, Rc<Connection<S::Message>>>>,
     /// The sockets of accepted connections that are in their TLS handshake.
@@ -80,7 +81,7 @@ impl<S: Service> Core<S> {
     pub fn new(
         id: CoreId,
         config: Rc<ReactorConfig>,
-        service: S,
+        service: ManuallyDrop<S>,
         post: Post<Envelope<S::Message>>,
         (blocking, pools): (BlockingHandle, Pools),
         open: OpenConnections,

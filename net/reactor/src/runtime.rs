@@ -2,6 +2,7 @@
 
 use highwater_base::mutants::mutant;
 use std::io::{self, ErrorKind, Write};
+use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -229,7 +230,9 @@ fn core_thread<S: Service>(
     }
     install_arena(Box::new(arena));
     let runtime = start_runtime(&seed.config);
-    let (mut runtime, service) = match runtime.and_then(|it| Ok((it, make(seed.id)?))) {
+    // A service lives as long as the process. Its destructor would be much of the code of this loop.
+    let make = || make(seed.id).map(ManuallyDrop::new);
+    let (mut runtime, service) = match runtime.and_then(|it| Ok((it, make()?))) {
         Ok(made) => made,
         Err(error) => {
             let _ = seed.made.send(Err(error));
@@ -261,7 +264,7 @@ fn start_runtime(config: &ReactorConfig) -> Result<driver::Runtime, String> {
     Ok(runtime)
 }
 
-async fn serve<S: Service>(seed: Seed<S::Message>, service: S, sockets: OpenSockets) {
+async fn serve<S: Service>(seed: Seed<S::Message>, service: ManuallyDrop<S>, sockets: OpenSockets) {
     let config = Rc::new(seed.config);
     let core = Rc::new(Core::new(
         seed.id,
