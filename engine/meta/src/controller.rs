@@ -15,6 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use highwater_base::limits::{PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use highwater_base::prng::Prng;
+use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, TopicId};
 
 use self::configure::{check_configs, configure_all};
@@ -433,7 +434,7 @@ impl Controller {
 /// The brokers of a manual assignment, by partition.
 fn assigned(topic: &NewTopic) -> Vec<&[i32]> {
     let mut assigned: Vec<&(i32, Vec<i32>)> = topic.assignments.iter().collect();
-    assigned.sort_by_key(|one| one.0);
+    assigned.cold_sort_by_key(|one| one.0);
     assigned.into_iter().map(|one| one.1.as_slice()).collect()
 }
 

@@ -17,7 +17,9 @@ use fields::EscapedFields;
 use highwater_cli::printable;
 use highwater_meta::config::{LogFormat, log_level};
 use line_queue::LineQueue;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// How long the end of the process waits for what is still to be written.
 const DRAIN_WITHIN: Duration = Duration::from_secs(1);
@@ -81,7 +83,11 @@ fn log_queue() -> io::Result<&'static LineQueue> {
 /// A level that does not parse, or no thread.
 pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
     let filter = log_level::directives(level)
-        .and_then(|directives| EnvFilter::try_new(directives).map_err(|error| error.to_string()))
+        .and_then(|directives| {
+            directives
+                .parse::<Targets>()
+                .map_err(|error| error.to_string())
+        })
         .map_err(|error| {
             let allowed = log_level::ALLOWED;
             format!("log_level is {level:?}: {error}; allowed is {allowed}")
@@ -95,15 +101,22 @@ pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
     };
     let has_color = highwater_cli::has_color(&io::stderr());
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_max_level(LevelFilter::TRACE)
         .with_target(false)
         .log_internal_errors(false)
         .with_writer(move || Line { queue, is_json });
     let installed = match is_json {
-        true => builder.json().flatten_event(true).try_init(),
+        true => builder
+            .json()
+            .flatten_event(true)
+            .finish()
+            .with(filter)
+            .try_init(),
         false => builder
             .with_ansi(has_color)
             .fmt_fields(EscapedFields)
+            .finish()
+            .with(filter)
             .try_init(),
     };
     installed.map_err(|error| error.to_string())?;

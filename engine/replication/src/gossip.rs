@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
+use highwater_base::sort::ColdSort;
 use highwater_gossip::{Gossip, Liveness, Rumour, Status};
 
 use crate::effect::{Effect, Mail, Step};
@@ -80,7 +81,7 @@ impl Replicator {
         }
         let said = gossip.rumours().filter(|it| it.liveness == Liveness::Down);
         let mut said: Vec<NodeId> = said.map(|it| it.node).collect();
-        said.sort_unstable();
+        said.cold_sort();
         if said == *down {
             return;
         }

@@ -25,6 +25,7 @@ use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::limits::FRAME_BYTES_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{CRC_COVERED_FROM, HEADER_BYTES, LENGTH_PREFIX_BYTES};
+use highwater_base::sort::ColdSort;
 use highwater_base::zeros::is_zero;
 use highwater_base::{BatchHeader, Epoch, Offset};
 
@@ -265,7 +266,7 @@ impl Search<'_, '_> {
                     && (is_last_mark || may_begin_at(self.damage, *position, *offset))
             })
             .collect();
-        known.sort_unstable();
+        known.cold_sort();
         for (position, offset) in known {
             let epoch = self.damage.epoch;
             let found = self.batches.batch_at(self.boot, position, epoch)?;

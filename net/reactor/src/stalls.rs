@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_base::mutants::mutant;
+use highwater_base::sort::ColdSort;
 use highwater_port::{CloseKind, CloseReason, ConnectionClass, Service};
 
 use crate::clock::now;
@@ -174,7 +175,7 @@ fn free_receive_memory<S: Service>(core: &Core<S>, timeout: Duration) {
         let bytes = it.large_frame.awaited_bytes.get();
         (bytes > 0 || it.is_choked()) && it.large_frame.pace.observe(bytes, timeout)
     });
-    stalled.sort_by_key(|it| Reverse(it.lease.bytes()));
+    stalled.cold_sort_by_key(|it| Reverse(it.lease.bytes()));
     stalled.truncate(if budget.is_heavy(&next) {
         CLOSED_FOR_HEAVY_MAX
     } else {
@@ -197,7 +198,7 @@ fn free_receive_memory<S: Service>(core: &Core<S>, timeout: Duration) {
             && is_older(&it.large_frame, now_ns, PATIENCE)
     });
     // The newest frames have the least to lose.
-    moving.sort_by_key(|it| Reverse(it.large_frame.began_ns.get()));
+    moving.cold_sort_by_key(|it| Reverse(it.large_frame.began_ns.get()));
     let mut room = budget.common_room()
         + stalled
             .iter()
@@ -222,7 +223,8 @@ fn free_send_memory<S: Service>(core: &Core<S>, timeout: Duration) {
         it.backlog.pieces.get() > 0 && it.send_pace.observe(it.backlog.bytes.get(), timeout)
     }));
     // The largest party goes first, which may bring the others back within their shares.
-    stalled.sort_by_key(|it| Reverse((it.account().unsent_bytes.get(), it.backlog.bytes.get())));
+    stalled
+        .cold_sort_by_key(|it| Reverse((it.account().unsent_bytes.get(), it.backlog.bytes.get())));
     let mut freed = 0;
     let mut left_by_party = BTreeMap::new();
     let excess = stalled.into_iter().filter(|connection| {

@@ -1,5 +1,6 @@
 //! Configuration of topics and brokers: describing it and changing single keys (KIP-339).
 
+use highwater_base::sort::ColdSort;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
@@ -151,7 +152,7 @@ impl Call for DescribeConfigs {
             documentation: owned(config.documentation),
         });
         let mut entries: Vec<ConfigEntry> = entries.collect();
-        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        entries.cold_sort_by(|one, other| one.name.cmp(&other.name));
         Ok(entries)
     }
 }

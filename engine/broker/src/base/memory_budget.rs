@@ -13,6 +13,7 @@
 use highwater_base::limits::{
     ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD, DISK_OPERATIONS_MAX, MAILBOX_BYTES, WRITE_COPY_BYTES_MAX,
 };
+use highwater_base::sort::ColdSort;
 use highwater_meta::config::{NodeConfig, Origin};
 use highwater_port::MemoryLimit;
 
@@ -256,7 +257,7 @@ fn heaviest_keys(config: &NodeConfig, cores: usize) -> String {
             budget.transactional_ids_bytes,
         ),
     ];
-    keys.sort_unstable_by_key(|(bytes, _, _)| std::cmp::Reverse(*bytes));
+    keys.cold_sort_by_key(|(bytes, _, _)| std::cmp::Reverse(*bytes));
     let largest = keys[..2].iter().map(|(bytes, key, value)| {
         format!(
             "{key} ({value}, which is {} MiB on {cores} core(s))",

@@ -8,6 +8,7 @@
 
 use std::sync::LazyLock;
 
+use highwater_base::sort::ColdSort;
 use highwater_wire::{OPS_LISTENER, SCRUB_REQUESTED};
 
 pub use super::dynamic::{DynamicConfig, Layer, Pairs};
@@ -297,7 +298,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
     let mut keys: Vec<BrokerKey> = defaults.chain(fixed).chain(others).collect();
     keys.extend(balancer::KEYS.into_iter().chain(super::coordinators::KEYS));
     keys.extend(super::security::KEYS);
-    keys.sort_by_key(|key| key.name);
+    keys.cold_sort_by_key(|key| key.name);
     keys
 });
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::version::{BALANCER, COMPACTION, SECURITY, TRANSACTIONS};
 use highwater_security::authorizer::{MODE_KEY, Mode};
@@ -13,10 +14,9 @@ use super::{
     check_not_internal, known_topic, refuse, repeated,
 };
 use crate::config::broker::{self, BrokerConfigError, Layer, Setting};
-use crate::config::group;
 use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
 use crate::config::topic::{self, ConfigType, TopicConfigError};
-use crate::config::units;
+use crate::config::{group, units};
 use crate::image::Image;
 use crate::image::nodes::REMOVED_DISKS;
 use crate::record::MetadataRecord;
@@ -63,7 +63,7 @@ fn check_changed_configs(
     {
         return refuse(ErrorCode::InvalidConfig, error.to_string());
     }
-    overrides.sort();
+    overrides.cold_sort();
     Ok(overrides)
 }
 
@@ -296,7 +296,7 @@ fn configure_broker(
         let stays = |key: &str| INTERNAL_KEYS.contains(&key) || key == MODE_KEY && keeps_mode;
         config.extend(current.iter().filter(|it| stays(&it.0)).cloned());
     }
-    config.sort();
+    config.cold_sort();
     Ok(MetadataRecord::BrokerConfig {
         node_id: match layer {
             Layer::Cluster => None,
@@ -354,7 +354,7 @@ fn publish(
     let mut config = current.to_vec();
     config.retain(|(key, _)| key != PUBLISHED);
     config.push((PUBLISHED.to_owned(), value.to_owned()));
-    config.sort();
+    config.cold_sort();
     let node_id = Some(node_id);
     Ok(MetadataRecord::BrokerConfig { node_id, config })
 }

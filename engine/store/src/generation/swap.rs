@@ -4,11 +4,11 @@
 //! A replica whose live log ends below the base cannot swap. It is reset to the base, and the same mark
 //! does both, so it gives up nothing before it has the replacement.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use highwater_base::disk::{DiskOperation, FileId};
 use highwater_base::mutants::mutant;
+use highwater_base::sort::cold_collect;
 use highwater_base::{Epoch, Now, Offset};
 
 use super::draft::Phase;
@@ -229,7 +229,7 @@ impl Store {
             sealed: self.logs.add(sealed),
             manifest,
             planned_start: start,
-            corrupt_files: BTreeSet::from_iter(missing),
+            corrupt_files: cold_collect(missing),
             is_lost: false,
             times,
         }));

@@ -2,6 +2,7 @@
 //! whether they can be believed.
 
 use highwater_base::mutants::mutant;
+use highwater_base::sort::ColdSort;
 use std::collections::BTreeMap;
 
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
@@ -275,7 +276,7 @@ pub(crate) fn cores_found(boot: &dyn BootDisk) -> Result<Vec<CoreId>, LedgerErro
             number.parse().ok().map(CoreId)
         })
         .collect();
-    cores.sort_unstable();
+    cores.cold_sort();
     cores.dedup();
     Ok(cores)
 }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use highwater_base::mutants::mutant;
+use highwater_base::sort::ColdSort;
 use highwater_base::{NodeId, Now};
 use highwater_consensus::Incarnation;
 use highwater_gossip::discovery::{Admission, Applicant, VOTERS_MAX, Verdict, Voter};
@@ -150,7 +151,7 @@ impl Applicants {
                 .control()
                 .map(|it| it.voters().nodes())
                 .unwrap_or_default();
-            voters.sort_by_key(|it| !core.is_up(it.0));
+            voters.cold_sort_by_key(|it| !core.is_up(it.0));
             let voter = |it: &NodeId| {
                 Some(Voter {
                     node_id: it.0,

@@ -8,8 +8,9 @@
 //! The controller's own moves count as listed on both sides. Where no rate is set they get
 //! `balancer.bytes.per.second`, plus the rate of their producers, so that they always catch up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use highwater_base::sort::cold_collect;
 use highwater_base::{CoreId, NodeId};
 use highwater_consensus::Partition;
 use highwater_meta::Topic;
@@ -170,7 +171,7 @@ fn replication_limits(core: &Core) -> Limits {
         sent: share(rate(Throttle::Leader, me.0), &|other| {
             other.from.0 == me.0 && other.bounds.of_leader
         }),
-        sent_to: sent_to.collect::<BTreeMap<_, _>>(),
+        sent_to: cold_collect(sent_to),
     }
 }
 
@@ -184,6 +185,8 @@ pub(crate) fn limit_replication(core: &mut Core) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use highwater_meta::MetadataRecord;
     use highwater_store::StoreConfig;
 

@@ -13,6 +13,7 @@ use std::net::SocketAddr;
 
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
+use highwater_base::sort::{ColdSort, cold_collect};
 use highwater_base::{DiskId, Epoch, NodeId, Offset};
 use highwater_consensus::{Partition, QuorumState, Vote, Voter, VoterSet};
 use highwater_membership::{Record, Registration, version};
@@ -163,7 +164,7 @@ fn takeover(
 /// retention in its file would delete the last copy of records as soon as the others are removed.
 fn keep_shared_settings(me: NodeId, image: &Image) -> Option<MetadataRecord> {
     let before = image.dynamic().layer(Layer::Node(me.0));
-    let mut config = BTreeMap::from_iter(before.iter().cloned());
+    let mut config: BTreeMap<_, _> = cold_collect(before.iter().cloned());
     let mut is_changed = false;
     for (key, value) in image.shared().values_of_others() {
         tracing::warn!(
@@ -189,7 +190,7 @@ fn keep_mode(image: &Image) -> Option<MetadataRecord> {
         );
         let mut config = image.dynamic().layer(Layer::Cluster).to_vec();
         config.push((MODE_KEY.to_owned(), mode.to_owned()));
-        config.sort();
+        config.cold_sort();
         MetadataRecord::BrokerConfig {
             node_id: None,
             config,
