@@ -130,8 +130,7 @@ def replicated_produce(rig: Rig, volumes: list[Volume], requests: int) -> list[C
 def waiting_consumer(rig: Rig, shards: int, laps: int) -> list[Counts]:
     """Records go to 64 partitions in turn. The counts with the consumer, then without it."""
     with (
-        # Each new log would zero its first segment during the count.
-        rig.broker(shards, "zero_ahead_bytes=0") as broker,
+        rig.broker(shards) as broker,
         contextlib.closing(WaitingConsumer(broker, TOPIC, 64)) as pair,
     ):
         def produce(partition: int) -> None:

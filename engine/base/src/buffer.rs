@@ -35,6 +35,8 @@ pub struct AlignedBuffer {
     memory: NonNull<u8>,
     capacity: usize,
     filled: Cell<usize>,
+    /// Appends may reach up to here: the capacity, or `filled` once it is sealed.
+    limit: Cell<usize>,
 }
 
 impl AlignedBuffer {
@@ -55,6 +57,7 @@ impl AlignedBuffer {
             memory: memory.start,
             capacity: memory.len,
             filled: Cell::new(0),
+            limit: Cell::new(memory.len),
             private: Cell::new(Some(memory)),
             shared: OnceCell::new(),
         }
@@ -89,7 +92,27 @@ impl AlignedBuffer {
     /// Bytes that can still be appended.
     #[must_use]
     pub fn room(&self) -> usize {
-        self.capacity - self.filled.get()
+        self.limit.get() - self.filled.get()
+    }
+
+    /// The bytes behind the filled ones, for a sole owner that encodes in place.
+    pub fn room_mut(&mut self) -> &mut [u8] {
+        // SAFETY: in bounds, and no slice reaches beyond `filled`.
+        unsafe { std::slice::from_raw_parts_mut(self.as_ptr().add(self.filled()), self.room()) }
+    }
+
+    /// Ends the appends, so that a device can read the last block without a copy.
+    pub fn seal(&self) {
+        self.limit.set(self.filled());
+    }
+
+    /// Whether the last block can no longer change. If so, it ends in zeros.
+    pub fn pad_if_sealed(&self) -> bool {
+        let is_sealed = self.room() == 0;
+        if is_sealed {
+            self.zero_block_rest();
+        }
+        is_sealed
     }
 
     /// The start of the memory, for the kernel. Writing through it is the reactor's business:
@@ -158,6 +181,7 @@ impl AlignedBuffer {
         );
         assert!(!self.is_lent(), "lent bytes do not change");
         self.filled.set(len);
+        self.limit.set(self.capacity);
     }
 
     /// Makes the buffer empty again; only its sole owner can.

@@ -53,6 +53,7 @@ pub(crate) struct TestNode {
 /// The records of the metadata log on core 0's disk, as a start reads them.
 fn metadata_of(disk: &mut SimDisk, node: &NodeIdentity) -> Vec<MetadataRecord> {
     let marks = LedgerImage::read(disk).expect("readable marks");
+    highwater_store::journal::replay(disk, &marks).expect("a readable journal");
     let ledger = MarksLedger::create(disk, CoreId(0), &marks, |_| true).expect("a ledger");
     let mut store = Store::new(StoreConfig::default(), node.cluster_id, ledger);
     let now = Now {

@@ -32,10 +32,9 @@ const SETTINGS: [(&str, &str); 7] = [
     ("delete_retention_hours", "0"),
 ];
 /// What saves a disk time only costs memory, and the warnings about the disk are known.
-const MEMORY_SETTINGS: [(&str, &str); 5] = [
+const MEMORY_SETTINGS: [(&str, &str); 4] = [
     ("allow_no_barrier", "true"),
     ("journal_bytes", "0"),
-    ("zero_ahead_bytes", "0"),
     ("topic.segment.bytes", "16777216"),
     ("log_level", "error"),
 ];

@@ -84,7 +84,6 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
         ("node_id", id.as_str()),
         ("tail_cache_mb", "16"),
         ("first_segment_bytes", "65536"),
-        ("zero_ahead_bytes", "65536"),
         ("offsets_topic_partitions", &offsets_partitions),
         ("log_retention_check_interval_ms", "50"),
         ("transaction_state_log_num_partitions", &offsets_partitions),

@@ -12,6 +12,7 @@ use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, Epoch, Now, Offset, Timestamp};
 
 use crate::index::IndexEntry;
+use crate::journal::SMALL_BATCH_BYTES_MAX;
 use crate::log::{LogEnd, LogId};
 use crate::producer_state::{ProducerVerdict, UnknownProducers};
 use crate::segment::{HEADER_BLOCK_BYTES, SEGMENT_BYTES_LIMIT, Stage, block_floor};
@@ -198,6 +199,9 @@ impl Store {
         let base_offset = self.copy_in(log, now, stored, batch, stamp);
         let state = &mut self.logs[log];
         state.tail.was_used = true;
+        if batch.len() > SMALL_BATCH_BYTES_MAX {
+            state.tail.large_batch_end = state.ends.end();
+        }
         if stored.is_idempotent() {
             let producers = state.producers.get_or_insert_default();
             let mut has_grown = producers.note(stored, base_offset, now.wall_ms);
@@ -368,7 +372,7 @@ impl Store {
     /// The window is full: a larger one takes over, beginning with the last partial block.
     fn refill_window(&mut self, log: LogId, bytes: usize) -> Result<(), AppendError> {
         let state = &self.logs[log];
-        let grown = state.tail.next_window_bytes();
+        let grown = state.next_window_bytes();
         let buffer = self.take_window(grown, BLOCK_BYTES + bytes)?;
         let state = &mut self.logs[log];
         let end = state.memory_end();

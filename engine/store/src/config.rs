@@ -38,8 +38,6 @@ pub struct StoreConfig {
     pub journal_logs_min: usize,
     /// How long something stays in the journal before it is settled, at most.
     pub journal_settle_ms: u64,
-    /// How far ahead of the appends blocks are zeroed.
-    pub zero_ahead_bytes: u64,
     /// Size of a partition's first segment; each next one is four times as large.
     pub first_segment_bytes: u64,
     /// The logs share this much space for segments that are larger than all their data so far.
@@ -67,9 +65,8 @@ impl Default for StoreConfig {
             barriers_in_flight_max: 2,
             large_write_bytes: 128 << 10,
             journal_bytes: 64 << 20,
-            journal_logs_min: 3,
+            journal_logs_min: 1,
             journal_settle_ms: 10_000,
-            zero_ahead_bytes: 8 << 20,
             first_segment_bytes: 128 << 10,
             preallocation_bytes: 256 << 20,
             producer_id_expiration_ms: 24 * 3600 * 1000,

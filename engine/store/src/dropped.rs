@@ -284,7 +284,6 @@ impl Store {
         self.buffers.retain_logs(is_live);
         self.journal.retain(is_live);
         self.creating.retain(is_live);
-        self.zeroing.retain(is_live);
         self.full_disk.retain(is_live);
         self.awaited_marks.retain(is_live);
         self.truncating.retain(is_live);

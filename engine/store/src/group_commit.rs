@@ -22,6 +22,7 @@ use crate::segment_writes::Readiness;
 use crate::shutdown::Shutdown;
 use crate::store::{Store, StoreEvent};
 use crate::tail::InFlight;
+use crate::utilization::Utilization;
 use crate::{LedgerFlush, Mark};
 
 /// With so many dirty logs or fewer, each write is its own barrier.
@@ -30,9 +31,10 @@ const FEW_DIRTY_MAX: usize = 256;
 /// `group` byte of a token whose request is a `Create`.
 pub(crate) const CREATE_GROUP: u8 = 0xff;
 /// The group that settles; those behind it are for appends.
-const SETTLING_GROUP: usize = 0;
-/// Its writes at most: an append may find them in front of its own.
+pub(crate) const SETTLING_GROUP: usize = 0;
+/// Its writes and bytes at most: an append may find them in front of its own.
 const SETTLING_WRITES_MAX: usize = 16;
+const SETTLING_BYTES_MAX: usize = 4 << 20;
 /// Times of ended groups that are kept until the host takes them; more are not kept.
 const TIMES_KEPT_MAX: usize = 64;
 
@@ -63,6 +65,7 @@ pub(crate) struct GroupCommit {
     groups: Vec<Group>,
     /// How long the groups took that ended since the host last asked.
     times_ns: Vec<u64>,
+    pub utilization: Utilization,
 }
 
 impl GroupCommit {
@@ -78,6 +81,7 @@ impl GroupCommit {
             writing: Vec::new(),
             groups: (0..=groups).map(|_| group()).collect(),
             times_ns: Vec::with_capacity(TIMES_KEPT_MAX),
+            utilization: Utilization::default(),
         }
     }
 
@@ -97,6 +101,7 @@ impl GroupCommit {
 
     /// Appends are durable whose writes were issued then.
     pub fn note_time(&mut self, now: Now, issued_ns: u64) {
+        self.utilization.note(issued_ns, now.monotonic_ns);
         if self.times_ns.len() < TIMES_KEPT_MAX {
             self.times_ns
                 .push(now.monotonic_ns.saturating_sub(issued_ns));
@@ -162,12 +167,15 @@ impl Store {
         if self.group_commit.groups[SETTLING_GROUP].state != GroupState::Free {
             return;
         }
+        let mut bytes = 0;
         while self.group_commit.writing.len() < SETTLING_WRITES_MAX
+            && bytes < SETTLING_BYTES_MAX
             && let Some(log) = self.journal.settling.due.pop()
         {
             let is_due = self.logs.live(log).is_some_and(|it| it.is_to_be_settled());
             if is_due && matches!(self.readiness(log), Readiness::Writes) {
                 self.group_commit.writing.push(log);
+                bytes += self.logs[log].tail.next_write_bytes();
             }
         }
         self.issue_group(now, SETTLING_GROUP);

@@ -150,9 +150,8 @@ impl Log {
                 file.state == FileState::Ready || durable <= segment.base_offset,
             );
             self.require(
-                "a segment is finalized when it is settled and nothing is zeroed in it",
-                segment.stage != Stage::Finalized
-                    || (segment.next_offset <= settled && file.zeroing.is_none()),
+                "a segment is finalized when it is settled",
+                segment.stage != Stage::Finalized || segment.next_offset <= settled,
             );
         }
         self.require(

@@ -32,6 +32,7 @@ use crate::store::Store;
 pub use image::{JournalError, JournalImage};
 pub use replay::{Replayed, replay};
 pub(crate) use settling::Journalled;
+pub(crate) use writing::SMALL_BATCH_BYTES_MAX;
 
 /// Where the journals are in a data directory.
 pub const DIRECTORY: &str = "journal";

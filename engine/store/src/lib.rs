@@ -64,8 +64,8 @@ mod tokens;
 mod transactions;
 mod truncate;
 mod unchecked;
+mod utilization;
 mod waiting_readers;
-mod zeroing;
 
 pub use append::{AppendError, Appended};
 pub use compare::Compared;

@@ -24,7 +24,7 @@ use crate::journal::Journalled;
 use crate::locate::KnownPositions;
 use crate::producer_state::ProducerTable;
 use crate::segment::partition_directory;
-use crate::tail::Tail;
+use crate::tail::{JOURNALLED_WINDOW_BYTES_MAX, Tail};
 use crate::truncate::Truncation;
 
 pub use ends::Quorum;
@@ -186,6 +186,14 @@ impl Log {
         self.tail.in_flight.is_empty()
             && self.tail.loading.is_none()
             && self.ends.settled().offset == self.ends.end()
+    }
+
+    /// The capacity of its next append window, if memory allows.
+    pub fn next_window_bytes(&self) -> usize {
+        let bytes = self.tail.next_window_bytes();
+        self.journalled
+            .end()
+            .map_or(bytes, |_| bytes.min(JOURNALLED_WINDOW_BYTES_MAX))
     }
 
     /// Whether the append window can be taken away.

@@ -62,7 +62,7 @@ impl Store {
         let needed = partial_bytes + bytes;
         let first = (end.position, end.offset);
         if partial_bytes == 0 {
-            let grown = self.logs[log].tail.next_window_bytes();
+            let grown = self.logs[log].next_window_bytes();
             let window = self.take_window(grown, needed)?;
             let tail = &mut self.logs[log].tail;
             tail.push(window, end.segment_base, file_start, first);
@@ -103,7 +103,7 @@ impl Store {
         if interim.filled() < partial {
             return self.roll(log, bytes);
         }
-        let grown = state.tail.next_window_bytes();
+        let grown = state.next_window_bytes();
         let buffer = self.take_window(grown, BLOCK_BYTES + bytes)?;
         buffer.append(interim.slice(interim.filled() - partial, partial));
         let first = (end.position, end.offset);

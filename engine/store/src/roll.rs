@@ -69,7 +69,7 @@ impl Store {
             "a log takes appends once an epoch has begun"
         );
         let needed = BLOCK_BYTES + bytes;
-        let grown = self.logs[log].tail.next_window_bytes();
+        let grown = self.logs[log].next_window_bytes();
         let buffer = self.take_window(grown, needed)?;
         let file = self.next_file(log, bytes);
         let cluster_id = self.cluster_id;
@@ -216,7 +216,6 @@ impl Store {
         if let Some(ahead) = &mut segments.prepared {
             assert_eq!(ahead.state, FileState::Creating, "one at a time");
             ahead.state = FileState::Ready;
-            self.queue_zeroing(log);
             self.room_ahead(now, log);
         } else if let Some(segment) = segments.being_prepared() {
             segment.file.state = FileState::Ready;
@@ -336,10 +335,8 @@ impl Store {
     pub(crate) fn finalize_sealed(&mut self, log: LogId) {
         let state = &mut self.logs[log];
         let settled = state.ends.settled().offset;
-        let may_finalize = |segment: &Segment| {
-            let is_written = segment.next_offset <= settled && segment.file.zeroing.is_none();
-            segment.stage == Stage::Sealed && is_written
-        };
+        let may_finalize =
+            |segment: &Segment| segment.stage == Stage::Sealed && segment.next_offset <= settled;
         if !state.segments.unfinished().iter().any(may_finalize) {
             return;
         }

@@ -2,14 +2,11 @@
 //! store remembers of it while running.
 //!
 //! A segment holds one run of batches of one epoch, back to back after the header block. Its file
-//! is reserved in full before the first batch and zeroed ahead of the appends, so that an append
-//! changes no file metadata. Files with old contents are never recycled: a batch of a previous life
-//! has a valid CRC and may even fit the offsets, and after a torn write it could be taken for live.
-//! Zeroing is the price of knowing that whatever parses was written by this segment.
+//! is reserved in full before the first batch. Files with old contents are never recycled: a batch of a
+//! previous life has a valid CRC and may even fit the offsets, and after a torn write it could be taken
+//! for live.
 //!
 //! The header repeats what the file name and the neighbours say; it can be rewritten from them.
-
-use std::ops::Range;
 
 use highwater_base::crc::crc32c;
 use highwater_base::disk::FileId;
@@ -145,19 +142,13 @@ pub(crate) enum Naming {
     Renaming(u32),
 }
 
-/// The file of a segment: where it is and which of its blocks are known to be written.
+/// The file of a segment.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentFile {
     pub file: FileId,
     pub state: FileState,
     pub naming: Naming,
     pub size_bytes: u64,
-    /// Blocks that zeros were durably written to ahead of the appends.
-    pub zeroed: Range<u64>,
-    /// Blocks a `Zero` under way covers: no append may touch them.
-    pub zeroing: Option<Range<u64>>,
-    /// Set when zeroing failed.
-    pub zeroing_off: bool,
 }
 
 impl SegmentFile {
@@ -167,9 +158,6 @@ impl SegmentFile {
             state: FileState::Absent,
             naming: Naming::Final,
             size_bytes,
-            zeroed: 0..0,
-            zeroing: None,
-            zeroing_off: false,
         }
     }
 }

@@ -12,7 +12,7 @@ use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation, DiskToken};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 
-use crate::group_commit::CREATE_GROUP;
+use crate::group_commit::{CREATE_GROUP, SETTLING_GROUP};
 use crate::log::{Log, LogEnd, LogId, Quorum};
 use crate::outbox::SHORT_WRITE;
 use crate::segment::{FileState, HEADER_BLOCK_BYTES, block_ceil, block_floor};
@@ -63,8 +63,7 @@ impl Log {
 impl Store {
     /// Whether the next write of a log is a large one.
     fn has_much_to_write(&self, log: LogId) -> bool {
-        let tail = self.logs[log].tail.first_unwritten();
-        tail.is_some_and(|it| it.buffer.filled() - it.written >= self.config.large_write_bytes)
+        self.logs[log].tail.next_write_bytes() >= self.config.large_write_bytes
     }
 
     pub(crate) fn readiness(&mut self, log: LogId) -> Readiness {
@@ -91,16 +90,7 @@ impl Store {
         match file.state {
             FileState::Creating => Readiness::Waits,
             FileState::Absent => Readiness::NeedsCreate,
-            FileState::Ready => {
-                let from = block_floor(buffer.file_start + buffer.written as u64);
-                let to = block_ceil(buffer.end_position());
-                match &file.zeroing {
-                    // Zeros that arrive after the data would destroy it.
-                    Some(_) if mutant("S13") => Readiness::Writes,
-                    Some(zeroing) if from < zeroing.end && zeroing.start < to => Readiness::Waits,
-                    _ => Readiness::Writes,
-                }
-            }
+            FileState::Ready => Readiness::Writes,
         }
     }
 
@@ -148,21 +138,19 @@ impl Store {
         let (barrier, is_large) = (self.config.barrier, self.has_much_to_write(log));
         let state = &mut self.logs[log];
         let tail = state.tail.first_unwritten().expect("it has bytes to write");
-        let is_followed = state.tail.is_streaming || !state.tail.in_flight.is_empty();
+        let is_followed = usize::from(group) != SETTLING_GROUP
+            && (state.tail.is_streaming || !state.tail.in_flight.is_empty());
         let (written_to, end) = state.next_write(tail, is_large && is_followed);
         let (buffer, serial) = (Rc::clone(&tail.buffer), tail.serial);
         let start = block_floor(tail.written as u64) as usize;
         let written_end = block_ceil(tail.file_start + tail.written as u64);
         let offset = tail.file_start + start as u64;
-        buffer.zero_block_rest();
         let len = written_to.next_multiple_of(BLOCK_BYTES) - start;
         let to = offset + len as u64;
         let segment = state.segments.at_base(end.segment_base);
         let file = &segment.expect("its segment exists").file;
         assert!(to <= file.size_bytes, "a write stays inside its segment");
-        let inside_written_blocks =
-            to <= written_end || (file.zeroed.start <= written_end && to <= file.zeroed.end);
-        let inside_written_blocks = inside_written_blocks || mutant("S18");
+        let inside_written_blocks = to <= written_end || mutant("S18");
         let durable = match barrier {
             Barrier::DeviceFlush => individually || is_large || !inside_written_blocks,
             Barrier::PerWrite => true,
@@ -239,7 +227,6 @@ impl Store {
         if mutant("S77") {
             in_flight.swap(0, at);
         }
-        state.tail.write_bytes = (7 * state.tail.write_bytes + in_flight[at].bytes) / 8;
         while let Some(&write) = self.logs[log]
             .tail
             .in_flight
@@ -251,14 +238,7 @@ impl Store {
         }
         self.logs[log].tail.pass_on_last_block();
         let is_streaming = self.has_much_to_write(log) || !self.logs[log].tail.in_flight.is_empty();
-        let is_direct = !self.journal_is_busy();
-        let tail = &mut self.logs[log].tail;
-        tail.is_streaming = is_streaming;
-        tail.direct_writes = match is_direct {
-            true => tail.direct_writes.saturating_add(1),
-            false => 0,
-        };
-        self.queue_zeroing(log);
+        self.logs[log].tail.is_streaming = is_streaming;
         if self.logs[log].has_unissued_appends() {
             self.group_commit.dirty.push(log);
         }

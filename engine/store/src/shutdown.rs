@@ -38,7 +38,6 @@ impl Store {
             return;
         }
         self.shutdown = Shutdown::Draining;
-        self.zeroing.give_up();
         self.full_disk.give_up();
         self.removals.remove_all(&mut self.outbox);
         self.save_scrub();
@@ -73,7 +72,6 @@ impl Store {
             && self.creating.is_idle()
             && self.journal.is_idle()
             && self.awaited_marks.is_idle()
-            && self.zeroing.is_idle()
             && self.outbox.background_is_idle()
             && self.lookups.is_idle()
             && self.logs.iter().all(|(_, log)| log.is_drained())

@@ -3,7 +3,7 @@
 //! Data path of an append: `append` copies the batch into the log's append window; `end_turn` turns what
 //! is dirty into one write per log and one barrier per group (`group_commit`), or into one write for all of
 //! them (`journal`); `complete` moves the durable end and reports it to the host.
-//! Everything else (rolling, zeroing ahead, retention, sidecars,
+//! Everything else (rolling, retention, sidecars,
 //! retries after a full disk) happens beside that path and never in front of it.
 //!
 //! Each part is in a file of its own, with the steps of the store that are its business.
@@ -42,7 +42,6 @@ use crate::shutdown::Shutdown;
 use crate::tokens::{TokenKind, may_have_lost_writes};
 use crate::truncate::quarantine::Quarantine;
 pub use crate::truncate::quarantine::TruncatedBytes;
-use crate::zeroing::Zeroing;
 use crate::{LedgerError, Mark, MarksLedger, PartitionKey};
 
 /// The logs of one core.
@@ -88,8 +87,6 @@ pub struct Store {
     /// The superblock while its format is being raised.
     pub(crate) raising: Option<Raising>,
 
-    /// Logs with blocks to write zeros to, ahead of their appends.
-    pub(crate) zeroing: Zeroing,
     /// Logs that wait for room.
     pub(crate) full_disk: FullDisk,
     /// Where the round is that applies retention to every log.
@@ -139,7 +136,6 @@ impl Store {
             generations: Generations::default(),
             raising: None,
             creating: Creating::default(),
-            zeroing: Zeroing::default(),
             full_disk: FullDisk::default(),
             housekeeping: Housekeeping::default(),
             removals: Removals::default(),
@@ -339,7 +335,6 @@ impl Store {
         self.step_settling(now);
         self.flush_awaited_marks();
         self.flush_ledger_if_due(now);
-        self.start_zeroing();
         self.issue_drafts();
         self.issue_locates();
         self.issue_checks();
@@ -381,7 +376,6 @@ impl Store {
             TokenKind::QuarantineRead | TokenKind::QuarantineWrite => {
                 self.copy_request_done(now, id, result);
             }
-            TokenKind::Zero => self.zero_done(LogId(id), result),
             TokenKind::Load => self.load_done(LogId(id), result),
             TokenKind::Rename => self.rename_done(LogId(id), result),
             TokenKind::Repair | TokenKind::RepairRead => {

@@ -6,7 +6,7 @@
 //! first, unless someone still reads from them, and only when every byte in them is settled; who
 //! may take them is the store's decision.
 
-use std::collections::VecDeque;
+use std::collections::{VecDeque, vec_deque};
 use std::rc::Rc;
 
 use highwater_base::{AlignedBuffer, BatchHeader, Offset};
@@ -18,6 +18,8 @@ use crate::reload::Loading;
 pub const WINDOW_BYTES_MIN: usize = 16 * 1024;
 /// Largest append window, unless one batch needs more.
 pub const WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The same while the journal takes the appends: each window goes to its segment in one write.
+pub const JOURNALLED_WINDOW_BYTES_MAX: usize = 1024 * 1024;
 /// A log with such windows has room for this many, so that its list does not grow step by step.
 const BUSY_BUFFERS_MIN: usize = 32;
 
@@ -98,10 +100,8 @@ pub(crate) struct Tail {
     pub in_flight: VecDeque<InFlight>,
     /// Much was appended during the last write: more is likely to follow the next one.
     pub is_streaming: bool,
-    /// The size of its last writes: a moving average.
-    pub write_bytes: usize,
-    /// Writes into its segments since the last one that found the journal busy.
-    pub direct_writes: u8,
+    /// Where the last batch ends that is not small.
+    pub large_batch_end: Offset,
     /// Appended to or read since the store last looked for a window to take: it keeps its own once more.
     pub was_used: bool,
     next_serial: u64,
@@ -127,9 +127,12 @@ impl Tail {
     ) {
         self.window_bytes = buffer.capacity();
         let tail = self.placed(buffer, segment_base, file_start, first);
-        if self.window_bytes >= WINDOW_BYTES_MAX {
+        if self.window_bytes >= JOURNALLED_WINDOW_BYTES_MAX {
             self.buffers
                 .reserve(BUSY_BUFFERS_MIN.saturating_sub(self.buffers.len()));
+        }
+        if let Some(former) = self.buffers.back() {
+            former.buffer.seal();
         }
         self.buffers.push_back(tail);
         self.count_written();
@@ -186,8 +189,14 @@ impl Tail {
             .find(|tail| !tail.is_written())
     }
 
+    /// What the file lacks of that buffer.
+    pub fn next_write_bytes(&self) -> usize {
+        self.first_unwritten()
+            .map_or(0, |it| it.buffer.filled() - it.written)
+    }
+
     /// The buffers with batches from `offset` on, which is near the end.
-    pub fn behind(&self, offset: Offset) -> impl ExactSizeIterator<Item = &TailBuffer> {
+    pub fn behind(&self, offset: Offset) -> vec_deque::Iter<'_, TailBuffer> {
         let newest = self.buffers.iter().rev();
         let count = newest.take_while(|tail| tail.end_offset > offset).count();
         self.buffers.range(self.buffers.len() - count..)

@@ -10,7 +10,6 @@ pub(crate) enum TokenKind {
     Write,
     /// A segment's file ahead of its time.
     CreatePrepared,
-    Zero,
     /// The last block of a log that rested.
     Load,
     /// The final name of a segment's file.
@@ -54,10 +53,9 @@ pub(crate) enum TokenKind {
     FormatWrite,
 }
 
-const KINDS: [TokenKind; 26] = [
+const KINDS: [TokenKind; 25] = [
     TokenKind::Write,
     TokenKind::CreatePrepared,
-    TokenKind::Zero,
     TokenKind::Load,
     TokenKind::Rename,
     TokenKind::Background,
@@ -124,7 +122,6 @@ pub(crate) fn may_have_lost_writes(kind: TokenKind, error: DiskError) -> bool {
         TokenKind::Remove | TokenKind::MoveAside => error == DiskError::Io(EIO),
         TokenKind::Write
         | TokenKind::CreatePrepared
-        | TokenKind::Zero
         | TokenKind::Rename
         | TokenKind::Background
         | TokenKind::Producers

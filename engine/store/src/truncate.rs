@@ -257,7 +257,6 @@ impl Store {
         segment.next_offset = hole.map_or(offset, |at| at.1.min(offset));
         segment.max_timestamp = to.max_timestamp;
         segment.file.size_bytes = block_ceil(position);
-        segment.file.zeroed = 0..0;
         let cut = DiskOperation::Truncate {
             file: segment.file.file,
             size_bytes: position,

@@ -35,7 +35,7 @@ impl PrivateCopy {
     pub fn pieces_of(&mut self, piece: Piece) -> (Option<Piece>, Option<Piece>) {
         let filled = piece.buffer.filled();
         let end = piece.start + piece.len;
-        if end <= filled || mutant("R09") {
+        if end <= filled || piece.buffer.pad_if_sealed() || mutant("R09") {
             return (Some(piece), None);
         }
         let copied_from = if piece.len <= WRITE_COPY_BYTES_MAX {

@@ -10,7 +10,7 @@ from kit.highwater import Highwater as HighwaterServer
 
 # Small files, so that segments are rolled, made ahead and renamed all the time.
 SETTINGS = (
-    "first_segment_bytes=131072", "zero_ahead_bytes=262144", "topic.segment.bytes=1048576",
+    "first_segment_bytes=131072", "topic.segment.bytes=1048576",
     "journal_bytes=1048576", "tail_cache_mb=32", "ops_listen=", "log_format=json",
 )
 

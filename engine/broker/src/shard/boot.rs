@@ -433,7 +433,6 @@ impl BootFacts<'_> {
             journal_bytes: config.journal_bytes,
             journal_logs_min: config.journal_logs_min,
             journal_settle_ms: config.journal_settle_ms,
-            zero_ahead_bytes: config.zero_ahead_bytes,
             first_segment_bytes: config.first_segment_bytes,
             preallocation_bytes: StoreConfig::default().preallocation_bytes
                 / self.identity.cores as u64,

@@ -75,10 +75,12 @@ impl TestCore {
         mut disk: SimDisk,
     ) -> TestCore {
         let marks = LedgerImage::read(&disk).expect("readable marks");
+        highwater_store::journal::replay(&mut disk, &marks).expect("a readable journal");
         let ledger = MarksLedger::create(&mut disk, core, &marks, |_| true).expect("a ledger");
         let config = StoreConfig {
             core,
             tail_cache_bytes: cache_bytes,
+            journal_bytes: 1 << 20,
             ..StoreConfig::default()
         };
         let mut store = Store::new(config, node.cluster_id, ledger);

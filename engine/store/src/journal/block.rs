@@ -51,19 +51,17 @@ pub struct Entry<'a> {
 
 /// Puts entries into the blocks of one write.
 pub(super) struct Encoder<'a> {
-    out: &'a AlignedBuffer,
+    out: &'a mut AlignedBuffer,
     /// Of the block that is being filled.
     header: Header,
-    block: [u8; BLOCK_BYTES],
     filled: usize,
 }
 
 impl<'a> Encoder<'a> {
-    pub fn new(out: &'a AlignedBuffer, first: Header) -> Encoder<'a> {
+    pub fn new(out: &'a mut AlignedBuffer, first: Header) -> Encoder<'a> {
         Encoder {
             out,
             header: first,
-            block: [0; BLOCK_BYTES],
             filled: HEADER_BYTES,
         }
     }
@@ -85,7 +83,8 @@ impl<'a> Encoder<'a> {
             if self.filled + ENTRY_HEADER_BYTES >= BLOCK_BYTES {
                 self.end_block();
             }
-            let (head, room) = self.block[self.filled..].split_at_mut(ENTRY_HEADER_BYTES);
+            let (head, room) =
+                self.out.room_mut()[self.filled..BLOCK_BYTES].split_at_mut(ENTRY_HEADER_BYTES);
             let (bytes, rest) = entry.bytes.split_at(entry.bytes.len().min(room.len()));
             let segment = entry.segment;
             head[0..16].copy_from_slice(&segment.key.topic_id.0);
@@ -111,7 +110,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn end_block(&mut self) {
-        let (block, header) = (&mut self.block, &mut self.header);
+        let (block, header) = (&mut self.out.room_mut()[..BLOCK_BYTES], &mut self.header);
         block[self.filled..].fill(0);
         block[0..4].copy_from_slice(MAGIC);
         block[8..16].copy_from_slice(&header.run.to_le_bytes());
@@ -122,7 +121,7 @@ impl<'a> Encoder<'a> {
         block[42..44].copy_from_slice(&(self.filled as u16).to_le_bytes());
         let crc = crc32c(&block[CHECKED_AT..]);
         block[4..CHECKED_AT].copy_from_slice(&crc.to_le_bytes());
-        self.out.append(block);
+        self.out.set_filled(self.out.filled() + BLOCK_BYTES);
         header.sequence += 1;
         self.filled = HEADER_BYTES;
     }
@@ -192,8 +191,8 @@ mod tests {
     };
 
     fn encoded(bytes: &[u8], prng: &mut Prng) -> Vec<u8> {
-        let out = AlignedBuffer::with_capacity(1 << 20);
-        let mut encoder = Encoder::new(&out, FIRST);
+        let mut out = AlignedBuffer::with_capacity(1 << 20);
+        let mut encoder = Encoder::new(&mut out, FIRST);
         let mut at = 0;
         while at < bytes.len() {
             let most = [50, 9000][prng.below(2) as usize];

@@ -1,7 +1,7 @@
 //! The journal's file: block `n` lies at `n` modulo its length.
 //!
-//! It is made when appends first want it, zeroed a little ahead of its first round, and removed by a clean
-//! stop or by the next start. A core that never has many busy logs never has one.
+//! It is made when appends first want it, zeroed ahead of its first round, and removed by a clean
+//! stop or by the next start.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,9 +16,12 @@ use crate::store::Store;
 use crate::tokens::{TokenKind, token};
 
 const BLOCK_BYTES: u64 = highwater_base::limits::BLOCK_BYTES as u64;
-/// Blocks that one request zeroes, and how far ahead.
+/// Blocks that one request zeroes, and how many are zeroed at first.
 const ZERO_BLOCKS: u64 = 256;
 const AHEAD_BLOCKS: u64 = 2 * ZERO_BLOCKS;
+/// After so many blocks the core counts as busy, and zeroes the rest of the lap at once. Otherwise its
+/// appends would meet zeros for a long time.
+const BUSY_BLOCKS: u64 = ZERO_BLOCKS;
 /// How long a disk is left alone that had no room for the file.
 const RETRY_MS: u64 = 10_000;
 
@@ -42,6 +45,8 @@ pub(super) struct Ring {
     pub blocks: u64,
     /// Blocks from the front that may be written to.
     zeroed: u64,
+    /// Zeroing has failed, so a write may change file metadata.
+    pub lacks_zeros: bool,
     /// The blocks that are needed, or under way.
     pub used: Range<u64>,
 }
@@ -52,6 +57,7 @@ impl Ring {
             state: State::Absent { again_at_ns: 0 },
             blocks: bytes / BLOCK_BYTES,
             zeroed: 0,
+            lacks_zeros: false,
             used: 0..0,
         }
     }
@@ -113,7 +119,10 @@ impl Store {
                     first_len: BLOCK_BYTES as usize,
                 }
             }
-            State::Ready(file) if ring.zeroed < ring.blocks.min(ring.used.end + AHEAD_BLOCKS) => {
+            State::Ready(file)
+                if ring.zeroed < ring.blocks
+                    && (ring.zeroed < AHEAD_BLOCKS || ring.used.end >= BUSY_BLOCKS) =>
+            {
                 ring.state = State::Zeroing(file);
                 DiskOperation::Zero {
                     file,
@@ -145,6 +154,7 @@ impl Store {
             // Without zeros the first round is slower, and as safe: each write is durable itself.
             (State::Zeroing(file), _) => {
                 ring.zeroed += ring.to_zero();
+                ring.lacks_zeros |= result.is_err();
                 ring.state = State::Ready(file);
             }
             (State::Absent { .. } | State::Ready(_), _) => unreachable!("nothing was under way"),

@@ -1,6 +1,6 @@
 //! What is only in the journal stays in its log's tail until it is *settled*: durable in its segment.
 //!
-//! A log is settled when a window of it is full, when it has much to settle, after `journal_settle_ms`,
+//! A log is settled when a window of it is full, after `journal_settle_ms`,
 //! when the journal fills up, and when somebody needs its file or its memory. Any write into a segment
 //! takes along all that is in front of it, and so does the same.
 //!
@@ -21,8 +21,6 @@ use crate::log_queue::LogQueue;
 use crate::shutdown::Shutdown;
 use crate::store::Store;
 
-/// A log with so much to settle is settled.
-const UNSETTLED_BYTES_MAX: u64 = 256 << 10;
 /// The share of the tail cache that may hold what is not settled.
 const PINNED_EIGHTHS: usize = 3;
 /// Blocks are to be released when the journal has gone on by this share of its length.
@@ -149,10 +147,10 @@ impl Settling {
         let before = journalled.unsettled_bytes;
         self.count(state);
         self.sums.journalled_bytes += state.journalled.unsettled_bytes - before;
-        let has_full_window = state.tail.behind(state.ends.settled().offset).len() > 1;
-        let is_much = has_full_window || state.journalled.unsettled_bytes >= UNSETTLED_BYTES_MAX;
-        if is_much && !state.is_to_be_settled() {
-            self.ask(log, state, end.offset);
+        let unsettled = state.tail.behind(state.ends.settled().offset);
+        let last_full = unsettled.rev().nth(1).map(|tail| tail.end_offset);
+        if let Some(upto) = last_full {
+            self.ask(log, state, upto);
         }
     }
 

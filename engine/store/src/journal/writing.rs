@@ -23,8 +23,12 @@ use crate::shutdown::Shutdown;
 use crate::store::Store;
 use crate::tokens::{TokenKind, token};
 
-/// What a log has more of in one turn is not worth writing twice.
-const APPEND_BYTES_MAX: u64 = 32 << 10;
+/// Larger batches are written twice only while the device has bandwidth to spare.
+pub(crate) const SMALL_BATCH_BYTES_MAX: usize = 32 << 10;
+/// A log with more to write amortizes the filesystem's commit by itself.
+const APPEND_BYTES_MAX: u64 = 128 << 10;
+/// On a busy device, logs with more than one small batch's worth divide this much among them.
+const SHARED_BYTES: u64 = 256 << 10;
 /// Blocks of one write at most.
 const WRITE_BLOCKS_MAX: u64 = 128;
 
@@ -78,13 +82,15 @@ impl Writes {
 impl Log {
     /// Where the log's next entry would begin, if its appends are fit for one. Their segment has a durable
     /// batch already: its file is there, with all the room that they need, and says whose it is.
-    fn journal_from(&self) -> Option<LogEnd> {
+    fn journal_from(&self, share: Option<u64>) -> Option<LogEnd> {
         let (active, durable) = (self.segments.last()?, self.ends.durable());
         let from = self.journalled.end().unwrap_or(durable);
+        let bytes = || active.end_position - from.position;
         let is_fit = self.has_unissued_appends()
             && active.stage == Stage::Active
             && (from.segment_base == active.base_offset && from.offset > active.base_offset)
-            && active.end_position - from.position <= APPEND_BYTES_MAX
+            && bytes() <= APPEND_BYTES_MAX
+            && share.is_none_or(|it| bytes() <= it && self.tail.large_batch_end <= from.offset)
             && self.holes.is_empty()
             && self.tail.loading.is_none();
         is_fit.then_some(from)
@@ -111,19 +117,26 @@ impl Log {
 }
 
 impl Store {
-    /// Whether so many logs have something in the journal that it takes what comes.
-    pub(crate) fn journal_is_busy(&self) -> bool {
-        self.journal.settling.logs() >= self.config.journal_logs_min
+    /// The most that one log may put into the next write; `None` while the device has bandwidth to spare.
+    fn journal_share(&self) -> Option<u64> {
+        let logs = (self.group_commit.dirty.len() + self.journal.writes.waiting.len()).max(1);
+        let share = (SHARED_BYTES / logs as u64).max(SMALL_BATCH_BYTES_MAX as u64);
+        (!self.group_commit.utilization.is_low()).then_some(share)
     }
 
     /// Takes from the dirty logs what is for the journal, and writes it. What finds no room is dirty again.
     pub(crate) fn issue_journal_writes(&mut self, now: Now) {
         let dirty = self.group_commit.dirty.len();
-        let is_wanted = dirty >= self.config.journal_logs_min || self.journal_is_busy();
-        if is_wanted && self.journal.ring.blocks > 0 && self.shutdown == Shutdown::Serving {
+        let is_wanted = dirty.max(self.journal.settling.logs()) >= self.config.journal_logs_min;
+        if dirty > 0
+            && is_wanted
+            && self.journal.ring.blocks > 0
+            && self.shutdown == Shutdown::Serving
+        {
+            let share = self.journal_share();
             for _ in 0..dirty {
                 let log = self.group_commit.dirty.pop().expect("counted just now");
-                match self.logs[log].journal_from() {
+                match self.logs[log].journal_from(share) {
                     Some(_) => self.journal.writes.waiting.push(log),
                     None => self.group_commit.dirty.push(log),
                 }
@@ -156,13 +169,15 @@ impl Store {
                 .oldest()
                 .map_or(sequence, |it| it.first_block),
         };
-        let mut encoder = Encoder::new(&flight.buffer, header);
+        let buffer = Rc::get_mut(&mut flight.buffer).expect("it is not issued yet");
+        let mut encoder = Encoder::new(buffer, header);
+        let share = self.journal_share();
         while let Some(log) = self.journal.writes.waiting.pop() {
             let Some(state) = self.logs.live(log) else {
                 continue;
             };
             let settling = &mut self.journal.settling;
-            let fitting = state.journal_from().and_then(|from| {
+            let fitting = state.journal_from(share).and_then(|from| {
                 let bytes = (state.memory_end().position - from.position) as usize;
                 let end = encoder.end_with(bytes, state.tail.behind(from.offset).len());
                 (end <= limit && settling.has_memory_for(state)).then_some((from, end))
@@ -189,6 +204,8 @@ impl Store {
         let file = ring.file().expect("there was room in it");
         let token = token(TokenKind::Journal, flight.first_block as u32);
         let mut start = 0;
+        let is_plain =
+            self.config.barrier == Barrier::WriteThrough && (!ring.lacks_zeros || mutant("S13"));
         for place in ring.places(flight.first_block..ring.used.end) {
             let len = (place.end - place.start) as usize;
             let write = DiskOperation::Write {
@@ -197,7 +214,7 @@ impl Store {
                 buffer: Rc::clone(&flight.buffer),
                 start,
                 len,
-                durable: !mutant("S70"),
+                durable: !is_plain && !mutant("S70"),
                 aside: false,
             };
             self.outbox.request(token, write);

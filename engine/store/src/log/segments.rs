@@ -122,17 +122,6 @@ impl Segments {
         })
     }
 
-    /// The file a `Zero` is under way for; one at a time per log.
-    pub fn zeroing_file(&mut self) -> Option<&mut SegmentFile> {
-        let ahead = self.prepared.as_ref();
-        if ahead.is_some_and(|file| file.zeroing.is_some()) {
-            return self.prepared.as_deref_mut();
-        }
-        let mut segments = self.unfinished().iter_mut();
-        let zeroing = segments.find(|segment| segment.file.zeroing.is_some());
-        zeroing.map(|segment| &mut segment.file)
-    }
-
     /// The file made ready for the next segment, if it has room for so many bytes.
     pub fn take_prepared(&mut self, bytes: u64) -> Option<SegmentFile> {
         let fitting = self.prepared.take_if(|file| file.size_bytes >= bytes);

@@ -193,7 +193,7 @@ impl Log {
             false => segment.stage == Stage::Closing && self.is_quiet(),
         };
         let file = &segment.file;
-        is_written && file.zeroing.is_none() && file.state == FileState::Ready
+        is_written && file.state == FileState::Ready
     }
 
     /// The batches of a repair are on disk. False when their segment is gone.

@@ -133,7 +133,10 @@ fn an_input_output_error_of_any_write_is_fatal() {
     ];
     for (name, is_kind) in kinds {
         for error in [DiskError::Full, DiskError::NotFound, DiskError::Io(5)] {
-            let mut world = World::new(test_config());
+            let mut world = World::new(highwater_store::StoreConfig {
+                journal_logs_min: 1,
+                ..test_config()
+            });
             let log = world.create(spec(0, small_segments()));
             let mut failed = false;
             for at in 0..400 {

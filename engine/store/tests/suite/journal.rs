@@ -1,11 +1,11 @@
 //! The journal: what it takes, what a crash leaves of that, and what a replay must not bring back.
 
-use highwater_base::disk::{BootDisk, DiskOperation, DiskRequest};
+use highwater_base::disk::{BootDisk, DiskError, DiskOperation, DiskRequest};
 use highwater_base::{BatchHeader, DiskId, Epoch, NodeId, Offset};
 use highwater_store::inspect::FindingKind;
 use highwater_store::{
-    Hole, LogConfig, LogId, Lookup, PartitionSpec, Quorum, ReadError, RecoveryReport, StoreConfig,
-    Superblock,
+    Barrier, Hole, LogConfig, LogId, Lookup, PartitionSpec, Quorum, ReadError, RecoveryReport,
+    StoreConfig, Superblock,
 };
 
 use crate::support::disk::Keep;
@@ -99,30 +99,122 @@ fn two_logs_and_large_appends_go_straight_into_their_segments() {
 }
 
 #[test]
-fn zeros_follow_several_writes_and_end_once_the_journal_takes_the_appends() {
-    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
-    let is_zero = |it: &DiskRequest| matches!(it.operation, DiskOperation::Zero { .. });
-    let execute_all_but_zeros = |world: &mut World| {
-        while let Some(at) = world.pending.iter().position(|it| !is_zero(it)) {
+fn a_single_log_acknowledges_from_the_journal_and_flushes_whole_windows() {
+    let config = StoreConfig {
+        first_segment_bytes: 32 << 20,
+        journal_bytes: 4 << 20,
+        ..StoreConfig::default()
+    };
+    let (mut world, logs) = prepared(config, Quorum::OfOne);
+    let (mut flushes, mut zeros) = (Vec::new(), 0);
+    for _ in 0..400 {
+        let appended = world
+            .append(logs[0], &Batch::of(1, (32 << 10) - 61))
+            .expect("room");
+        world.end_turn();
+        while let Some(at) = world
+            .pending
+            .iter()
+            .position(|it| written(&world, it).is_some_and(|it| it.0 == JOURNAL))
+        {
             world.execute(at);
         }
-    };
-    // One by one, so that each is written into its segment and gets in line. Each has had two writes.
-    for round in 2..4 {
-        assert!(world.pending.is_empty(), "no zeros for {round} writes");
-        for log in &logs {
-            world.append(*log, &Batch::of(1, 5000)).expect("room");
-            world.end_turn();
-            execute_all_but_zeros(&mut world);
+        assert_eq!(world.store.durable_end(logs[0]), appended.next_offset);
+        while let Some(request) = world.pending.first() {
+            flushes.extend(
+                written(&world, request)
+                    .filter(|it| it.0.ends_with(".log"))
+                    .map(|it| it.1),
+            );
+            if let DiskOperation::Zero { len, .. } = request.operation {
+                zeros += len;
+            }
+            world.execute(0);
         }
     }
-    assert_eq!(world.pending.len(), 2, "two are zeroed, two wait");
-    append_to_all(&mut world, &logs);
-    execute_all_but_zeros(&mut world);
-    assert!(world.store.journal_figures().unsettled_bytes > 0);
-    (0..2).for_each(|_| world.execute(0));
-    world.end_turn();
-    assert!(!world.pending.iter().any(is_zero));
+    assert_eq!(zeros, 3 << 20, "the rest of the first lap");
+    assert!(
+        flushes[3..]
+            .iter()
+            .all(|it| (990 << 10..=1 << 20).contains(it)),
+        "{flushes:?}"
+    );
+    assert!(flushes.len() > 12);
+}
+
+/// The path and length of a write.
+fn written<'a>(world: &'a World, request: &DiskRequest) -> Option<(&'a str, usize)> {
+    let DiskOperation::Write { file, len, .. } = request.operation else {
+        return None;
+    };
+    Some((&world.store.file_name(file)?.path, len))
+}
+
+#[test]
+fn larger_batches_are_journalled_only_on_a_mostly_idle_device() {
+    let config = StoreConfig {
+        first_segment_bytes: 32 << 20,
+        ..StoreConfig::default()
+    };
+    let (mut world, logs) = prepared(config, Quorum::OfOne);
+    for (idle_ms, bytes, expected) in [
+        (9, 100_000, true),
+        (0, 100_000, false),
+        (0, 30_000, true),
+        (9, 140_000, false),
+    ] {
+        let mut is_journalled = false;
+        for _ in 0..45 {
+            let before = world.store.journal_figures().journalled_bytes;
+            world.append(logs[0], &Batch::of(1, bytes)).expect("room");
+            world.end_turn();
+            world.pass_ms(1);
+            world.settle();
+            world.pass_ms(idle_ms);
+            is_journalled = world.store.journal_figures().journalled_bytes > before;
+        }
+        assert_eq!(is_journalled, expected, "{bytes} bytes, {idle_ms} ms idle");
+    }
+}
+
+#[test]
+fn a_write_through_device_gets_plain_writes_only_into_zeroed_blocks() {
+    for has_zeros in [true, false] {
+        let mut world = World::new(StoreConfig {
+            barrier: Barrier::WriteThrough,
+            ..StoreConfig::default()
+        });
+        let logs = [world.create(spec_of(0, Quorum::OfOne))];
+        rounds(&mut world, &logs, 1);
+        append_to_all(&mut world, &logs);
+        while !matches!(
+            world.pending[..],
+            [DiskRequest {
+                operation: DiskOperation::Zero { .. },
+                ..
+            }]
+        ) {
+            world.execute(0);
+        }
+        let mut completion = world
+            .disk
+            .execute(&world.pending.remove(0))
+            .expect("it completes");
+        completion.result = if has_zeros {
+            Ok(0)
+        } else {
+            Err(DiskError::Full)
+        };
+        world
+            .store
+            .complete(world.now, completion, &mut world.pending, &mut world.events);
+        append_to_all(&mut world, &logs);
+        let request = world.pending.last().expect("a write");
+        assert_eq!(written(&world, request), Some((JOURNAL, 4096)));
+        assert!(
+            matches!(request.operation, DiskOperation::Write { durable, .. } if durable != has_zeros)
+        );
+    }
 }
 
 #[test]

@@ -108,12 +108,13 @@ fn many_dirty_logs_share_one_barrier() {
                 highwater_base::disk::DiskOperation::Write { durable: false, .. }
             )
         };
-        if round > 30 {
-            assert!(
-                world.pending.iter().filter(|it| plain(it)).count() > 8,
-                "{round}"
-            );
-        }
+        let blocks = |rounds: u64| (161 + rounds * 1061).div_ceil(4096);
+        let stays_in_its_block = blocks(round) == blocks(round + 1);
+        assert_eq!(
+            world.pending.iter().filter(|it| plain(it)).count() >= 16,
+            stays_in_its_block,
+            "{round}"
+        );
         world.settle();
     }
     for &log in &logs {

@@ -95,6 +95,8 @@ pub fn test_config() -> StoreConfig {
         barrier: Barrier::DeviceFlush,
         retention_check_interval_ms: 1000,
         journal_bytes: 256 << 10,
+        // Tests with one log look at its segments.
+        journal_logs_min: 3,
         ..StoreConfig::default()
     }
 }
