@@ -3,9 +3,10 @@
 //! Nothing is encrypted in place, because pieces share their memory with the disk and with other readers.
 //! The buffers belong to the core; a connection keeps only the ciphertext that its socket did not take.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::ops::Range;
 use std::os::fd::RawFd;
 
 use highwater_port::{CloseKind, CloseReason, SendPiece};
@@ -134,8 +135,10 @@ pub(crate) fn send_range(
 /// The reader's state under TLS.
 #[derive(Default)]
 pub(crate) struct Decryptor {
-    ciphertext: Vec<u8>,
-    /// Plaintext for which the receive buffer had no room, from `taken` on.
+    ciphertext: Box<[u8]>,
+    /// The part of it that is not decrypted yet.
+    pending: Range<usize>,
+    /// The rest of a record for which the receive buffer had no room, from `taken` on.
     overflow: Vec<u8>,
     taken: usize,
     /// Reads in a row that would have fitted the smallest buffer.
@@ -143,8 +146,13 @@ pub(crate) struct Decryptor {
 }
 
 impl Decryptor {
-    pub fn unread(&self) -> &[u8] {
-        &self.overflow[self.taken..]
+    /// Decrypts all that has arrived, for a connection that moves. After an error the session fails there.
+    pub fn into_unread<M>(mut self, connection: &Connection<M>) -> Vec<u8> {
+        let mut unread = self.overflow.split_off(self.taken);
+        let _ = session_of(connection).receive(&mut self.ciphertext[self.pending], &mut |it| {
+            unread.extend_from_slice(it)
+        });
+        unread
     }
 
     /// Writes plaintext into `room`, and returns how much; 0 at the end of the connection.
@@ -154,50 +162,61 @@ impl Decryptor {
         stream: &mut Stream,
         mut room: &mut [u8],
     ) -> io::Result<usize> {
-        let mut filled = room.write(self.unread())?;
+        let mut filled = room.write(&self.overflow[self.taken..])?;
         self.taken += filled;
-        let is_closed = || {
-            connection
-                .tls
-                .borrow()
-                .as_ref()
-                .is_some_and(|it| it.is_closed_by_peer)
-        };
-        while filled == 0 && !is_closed() {
+        while !room.is_empty() && !session_of(connection).is_closed_by_peer {
             self.taken = 0;
             self.overflow.clear();
-            self.ciphertext
-                .resize(self.ciphertext.capacity().max(READ_BYTES.0), 0);
-            let (result, whole) = stream
-                .read(std::mem::take(&mut self.ciphertext).into_boxed_slice())
-                .await;
-            self.ciphertext = whole.into_vec();
-            let count @ 1.. = result? else { break };
-            let mut tls = connection.tls.borrow_mut();
-            let session = tls
-                .as_mut()
-                .expect("only the reader takes the session away");
-            let received = session.receive(&mut self.ciphertext[..count], &mut |plaintext| {
+            if self.pending.is_empty()
+                && (filled > 0 || self.receive(connection, stream).await? == 0)
+            {
+                break;
+            }
+            let ciphertext = &mut self.ciphertext[self.pending.clone()];
+            let received = session_of(connection).receive_record(ciphertext, &mut |plaintext| {
                 let count = room.write(plaintext).unwrap_or(0);
                 filled += count;
                 self.overflow.extend_from_slice(&plaintext[count..]);
             });
-            if let Err(why) = received {
-                connection.close(CloseReason::of(CloseKind::Tls, why));
-                return Ok(0);
-            }
-            self.small_reads = if count < READ_BYTES.0 {
-                self.small_reads.saturating_add(1)
-            } else {
-                0
-            };
-            if count == self.ciphertext.len() && !connection.awaits_login() {
-                self.ciphertext.resize((4 * count).min(READ_BYTES.1), 0);
-            } else if self.small_reads == SMALL_READS_MAX {
-                self.ciphertext = Vec::new();
-                self.overflow.shrink_to_fit();
+            match received {
+                Ok(count) => self.pending.start += count,
+                Err(why) => {
+                    connection.close(CloseReason::of(CloseKind::Tls, why));
+                    return Ok(0);
+                }
             }
         }
         Ok(filled)
     }
+
+    /// Waits for ciphertext, in a buffer whose size follows the last reads.
+    async fn receive<M>(
+        &mut self,
+        connection: &Connection<M>,
+        stream: &mut Stream,
+    ) -> io::Result<usize> {
+        let last = std::mem::take(&mut self.pending).end;
+        self.small_reads = if last < READ_BYTES.0 {
+            self.small_reads.saturating_add(1)
+        } else {
+            0
+        };
+        if self.ciphertext.is_empty() || self.small_reads == SMALL_READS_MAX {
+            (self.ciphertext, self.overflow) = (vec![0; READ_BYTES.0].into(), Vec::new());
+        } else if last == self.ciphertext.len() && last < READ_BYTES.1 && !connection.awaits_login()
+        {
+            self.ciphertext = vec![0; (4 * last).min(READ_BYTES.1)].into();
+        }
+        let result;
+        (result, self.ciphertext) = stream.read(std::mem::take(&mut self.ciphertext)).await;
+        self.pending = 0..result?;
+        Ok(self.pending.end)
+    }
+}
+
+fn session_of<M>(connection: &Connection<M>) -> RefMut<'_, Session> {
+    RefMut::map(connection.tls.borrow_mut(), |it| {
+        it.as_deref_mut()
+            .expect("only the reader takes the session away")
+    })
 }

@@ -173,8 +173,8 @@ async fn run<S: Service>(
     match end {
         End::Closed(reason) => finish(&core, &connection, &reason),
         End::Moved(to, message) => {
-            let decrypted = decryptor.as_deref().map_or(&[][..], Decryptor::unread);
-            let unread = [buffer.unread(), decrypted].concat();
+            let mut unread = buffer.unread().to_vec();
+            unread.extend(decryptor.map_or(Vec::new(), |it| it.into_unread(&connection)));
             hand_over(&core, &connection, unread, to, message);
         }
     }

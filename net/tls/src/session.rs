@@ -39,10 +39,34 @@ enum Write<'a> {
     Close(&'a mut [u8]),
 }
 
+/// Finds the ends of records in the received stream. rustls validates them.
+#[derive(Default)]
+struct Framing {
+    header: [u8; 5],
+    /// The bytes of the current record that have passed.
+    passed: usize,
+}
+
+impl Framing {
+    /// Passes the bytes that belong to the current record, and returns their number.
+    fn pass(&mut self, bytes: &[u8]) -> usize {
+        for (slot, byte) in self.header.iter_mut().skip(self.passed).zip(bytes) {
+            *slot = *byte;
+        }
+        // The length is stale only if the bytes end within the header, and then all of them pass.
+        let end =
+            self.header.len() + usize::from(u16::from_be_bytes([self.header[3], self.header[4]]));
+        let count = bytes.len().min(end - self.passed);
+        self.passed = (self.passed + count) % end;
+        count
+    }
+}
+
 /// See the module. Every call fails after the first error.
 pub struct Session {
     side: Box<Side>,
     incomplete: Vec<u8>,
+    framing: Framing,
     /// Handshake messages and alerts. The caller sends them before anything that it encrypts later.
     pub output: Vec<u8>,
     /// The other end has sent its closing notice. It may keep the socket open until it gets ours.
@@ -117,6 +141,7 @@ impl Session {
         Session {
             side: Box::new(side),
             incomplete: Vec::new(),
+            framing: Framing::default(),
             output: Vec::new(),
             is_closed_by_peer: false,
             has_failed: false,
@@ -234,22 +259,43 @@ impl Session {
     /// # Errors
     /// Why the connection has to end, after [`Session::output`] is sent.
     pub fn receive(&mut self, bytes: &mut [u8], sink: &mut dyn FnMut(&[u8])) -> Result<(), String> {
+        let mut done = self.receive_record(bytes, sink)?;
+        while done < bytes.len() {
+            done += self.receive_record(&mut bytes[done..], sink)?;
+        }
+        Ok(())
+    }
+
+    /// The same up to the end of one record; returns how many bytes that took. Only a record that arrives
+    /// in parts is copied before it is decrypted.
+    ///
+    /// # Errors
+    /// As [`Session::receive`].
+    pub fn receive_record(
+        &mut self,
+        bytes: &mut [u8],
+        sink: &mut dyn FnMut(&[u8]),
+    ) -> Result<usize, String> {
+        let count = self.framing.pass(bytes);
         let mut joined = std::mem::take(&mut self.incomplete);
-        let all = if joined.is_empty() {
-            bytes
+        if joined.is_empty() {
+            let (consumed, _) = self.run(&mut bytes[..count], sink, Write::Nothing)?;
+            joined.extend_from_slice(&bytes[consumed..count]);
         } else {
-            joined.extend_from_slice(bytes);
-            &mut joined[..]
-        };
-        let (consumed, _) = self.run(all, sink, Write::Nothing)?;
-        if all.len() - consumed > INCOMPLETE_BYTES_MAX {
+            joined.extend_from_slice(&bytes[..count]);
+            let (consumed, _) = self.run(&mut joined, sink, Write::Nothing)?;
+            joined.drain(..consumed);
+        }
+        if joined.len() > INCOMPLETE_BYTES_MAX {
             self.has_failed = true;
             return Err(format!(
                 "a TLS message is larger than {INCOMPLETE_BYTES_MAX} bytes"
             ));
         }
-        self.incomplete = all[consumed..].to_vec();
-        Ok(())
+        if !joined.is_empty() {
+            self.incomplete = joined;
+        }
+        Ok(count)
     }
 
     fn write(&mut self, write: Write<'_>) -> Result<usize, String> {

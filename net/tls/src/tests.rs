@@ -35,13 +35,23 @@ fn pair(identity: &Pem) -> CertifiedKey {
     identity.with_key(identity).expect("they match")
 }
 
-/// Returns the server's session. Both ends trust `trusted`, and the client expects the name `host`.
+/// Returns the server's session.
 fn handshake(
     suite: SupportedCipherSuite,
     trusted: &Pem,
     client: CertifiedKey,
     server: CertifiedKey,
 ) -> Result<Session, Box<dyn std::error::Error>> {
+    Ok(connect(suite, trusted, client, server)?.1)
+}
+
+/// Returns the two sessions. Both ends trust `trusted`, and the client expects the name `host`.
+fn connect(
+    suite: SupportedCipherSuite,
+    trusted: &Pem,
+    client: CertifiedKey,
+    server: CertifiedKey,
+) -> Result<(Session, Session), Box<dyn std::error::Error>> {
     let provider = Arc::new(CryptoProvider {
         cipher_suites: vec![suite],
         ..(*provider()).clone()
@@ -64,7 +74,33 @@ fn handshake(
         client.receive(&mut std::mem::take(&mut server.output), &mut |_| {})?;
         server.receive(&mut std::mem::take(&mut client.output), &mut |_| {})?;
     }
-    Ok(server)
+    client.receive(&mut std::mem::take(&mut server.output), &mut |_| {})?;
+    Ok((client, server))
+}
+
+#[test]
+fn records_are_taken_one_by_one_however_the_stream_is_cut() {
+    let trusted = identity("host", 3000);
+    let records = [1, 16_384, 300, 2, 9_000].map(|len| vec![len as u8; len]);
+    for suite in [TLS_12, provider().cipher_suites[0]] {
+        let (mut client, mut server) =
+            connect(suite, &trusted, pair(&trusted), pair(&trusted)).expect("it is trusted");
+        for read_bytes in (2..40).chain([5_000, 100_000]) {
+            records
+                .iter()
+                .for_each(|it| client.queue(it).expect("it is open"));
+            let mut received = Vec::new();
+            for mut read in std::mem::take(&mut client.output).chunks_mut(read_bytes) {
+                while !read.is_empty() {
+                    let mut record = Vec::new();
+                    let count = server.receive_record(read, &mut |it| record.extend_from_slice(it));
+                    read = &mut read[count.expect("it is intact")..];
+                    received.extend((!record.is_empty()).then_some(record));
+                }
+            }
+            assert!(received == records, "reads of {read_bytes} bytes");
+        }
+    }
 }
 
 #[test]
