@@ -9,6 +9,7 @@
 
 #![allow(unsafe_code)]
 
+mod claim;
 pub mod costs;
 pub mod memory;
 mod shared;
@@ -19,6 +20,7 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 use std::sync::Arc;
 
+pub use claim::Claim;
 use memory::Memory;
 pub use shared::{SharedBuffer, SharedSlice};
 
@@ -35,8 +37,12 @@ pub struct AlignedBuffer {
     memory: NonNull<u8>,
     capacity: usize,
     filled: Cell<usize>,
-    /// Appends may reach up to here: the capacity, or `filled` once it is sealed.
+    /// Appends may reach up to here: the capacity, or `filled` while it is sealed or claimed.
     limit: Cell<usize>,
+    /// While a [`Claim`] exists: whether appends resume after it.
+    claimed: Cell<Option<bool>>,
+    /// Where the received bytes of that claim end.
+    adoptable: Cell<usize>,
 }
 
 impl AlignedBuffer {
@@ -57,6 +63,8 @@ impl AlignedBuffer {
             memory: memory.start,
             capacity: memory.len,
             filled: Cell::new(0),
+            claimed: Cell::new(None),
+            adoptable: Cell::new(0),
             limit: Cell::new(memory.len),
             private: Cell::new(Some(memory)),
             shared: OnceCell::new(),
@@ -104,11 +112,12 @@ impl AlignedBuffer {
     /// Ends the appends, so that a device can read the last block without a copy.
     pub fn seal(&self) {
         self.limit.set(self.filled());
+        self.claimed.update(|it| it.and(Some(false)));
     }
 
     /// Whether the last block can no longer change. If so, it ends in zeros.
     pub fn pad_if_sealed(&self) -> bool {
-        let is_sealed = self.room() == 0;
+        let is_sealed = self.room() == 0 && (!self.is_claimed() || mutant("W01"));
         if is_sealed {
             self.zero_block_rest();
         }
@@ -165,6 +174,7 @@ impl AlignedBuffer {
     /// Zeroes the rest of the last, partly filled block, so that a whole-block write carries no
     /// stale bytes. Returns the end of that block.
     pub fn zero_block_rest(&self) -> usize {
+        assert!(!self.is_claimed(), "the room belongs to the claim");
         let filled = self.filled.get();
         let end = filled.next_multiple_of(BLOCK_BYTES);
         // SAFETY: within capacity (a multiple of the block size) and beyond `filled`.
@@ -179,7 +189,10 @@ impl AlignedBuffer {
             "{len} bytes in a buffer of {}",
             self.capacity
         );
-        assert!(!self.is_lent(), "lent bytes do not change");
+        assert!(
+            !self.is_lent() && !self.is_claimed(),
+            "lent or claimed bytes do not change"
+        );
         self.filled.set(len);
         self.limit.set(self.capacity);
     }

@@ -6,7 +6,7 @@
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{
-    correct_timestamps, patch_offset_and_epoch, stamp_log_append_time,
+    ATTRIBUTE_LOG_APPEND_TIME, correct_timestamps, patch_offset_and_epoch, stamp_log_append_time,
 };
 use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, Epoch, Now, Offset, Timestamp};
@@ -119,6 +119,7 @@ impl Store {
         }
         let stamped = append_time.map(|time| BatchHeader {
             max_timestamp: time,
+            attributes: header.attributes | ATTRIBUTE_LOG_APPEND_TIME,
             ..*header
         });
         let stored = stamped.as_ref().unwrap_or(header);
@@ -195,7 +196,7 @@ impl Store {
         batch: &[u8],
         stamp: impl FnOnce(&mut [u8], Offset, Epoch),
     ) -> Result<Offset, AppendError> {
-        self.make_room(log, now, batch.len(), stored)?;
+        self.make_room(log, now, batch, stored)?;
         let base_offset = self.copy_in(log, now, stored, batch, stamp);
         let state = &mut self.logs[log];
         state.tail.was_used = true;
@@ -329,16 +330,20 @@ impl Store {
         &mut self,
         log: LogId,
         now: Now,
-        bytes: usize,
+        batch: &[u8],
         header: &BatchHeader,
     ) -> Result<(), AppendError> {
+        let bytes = batch.len();
         if self.must_roll(log, now, bytes, header) {
             return self.roll(log, bytes);
         }
         let state = &self.logs[log];
         match (state.tail.buffers.back(), &state.tail.loading) {
             (Some(window), _) if window.buffer.room() >= bytes => Ok(()),
-            (Some(_), _) => self.refill_window(log, bytes),
+            (Some(_), _) => match self.is_in_place(log, header, batch) {
+                true => Ok(()),
+                false => self.refill_window(log, bytes),
+            },
             (None, Some(loading)) if loading.room() >= bytes => Ok(()),
             (None, Some(_)) => self.continue_loading_window(log, bytes),
             (None, None) => self.reopen_window(log, bytes),
@@ -387,9 +392,7 @@ impl Store {
             end.position,
             "the window ends the log"
         );
-        let partial = (end.position - file_start) as usize;
-        let from = window.buffer.filled() - partial;
-        buffer.append(window.buffer.slice(from, partial));
+        buffer.append(window.last_block());
         let first = (end.position, end.offset);
         state.tail.push(buffer, end.segment_base, file_start, first);
         self.buffers.note_cached(log);
@@ -414,10 +417,14 @@ impl Store {
             (None, Some(loading)) => &loading.interim,
             (None, None) => unreachable!("room was made"),
         };
-        target.append_with(batch.len(), |copy| {
-            copy.copy_from_slice(batch);
-            stamp(copy, base_offset, epoch);
-        });
+        if target.is_claimed() {
+            target.adopt(batch);
+        } else {
+            target.append_with(batch.len(), |copy| {
+                copy.copy_from_slice(batch);
+                stamp(copy, base_offset, epoch);
+            });
+        }
         match (state.tail.buffers.back_mut(), &mut state.tail.loading) {
             (Some(window), _) => window.end_offset = next_offset,
             (None, Some(loading)) => {

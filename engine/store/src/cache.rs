@@ -91,6 +91,16 @@ impl Buffers {
         }
     }
 
+    /// Undoes [`Buffers::release`] for a buffer that is still held.
+    pub fn take_detached(
+        &mut self,
+        is_wanted: impl Fn(&Rc<AlignedBuffer>) -> bool,
+    ) -> Option<Rc<AlignedBuffer>> {
+        let at = self.borrowed.detached.iter().position(is_wanted)?;
+        self.borrowed.bytes -= self.borrowed.detached[at].capacity();
+        Some(self.borrowed.detached.swap_remove(at))
+    }
+
     /// Whether the log is among those that have an append window.
     pub fn knows_window(&self, log: LogId) -> bool {
         self.windows.contains(log)
@@ -281,7 +291,7 @@ impl Store {
 
     /// Whether readers may borrow so many bytes more. Where they may not, it is found out first which of
     /// them are done, once a turn.
-    fn may_lend(&mut self, capacity: usize, reader: Reader) -> bool {
+    pub(crate) fn may_lend(&mut self, capacity: usize, reader: Reader) -> bool {
         if self.buffers.may_lend(capacity, reader) {
             return true;
         }

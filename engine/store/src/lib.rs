@@ -23,6 +23,7 @@ mod format;
 mod full_disk;
 pub mod generation;
 mod group_commit;
+mod in_place;
 pub mod index;
 pub mod inspect;
 mod invariants;

@@ -108,7 +108,7 @@ impl Store {
         let serial = buffer.serial;
         let (written_to, end) = state.next_write(buffer, false);
         let base = buffer.segment_base;
-        let first_len = first_block.zero_block_rest();
+        let first_len = first_block.filled().next_multiple_of(BLOCK_BYTES);
         let segment = state.segments.at_base(base).expect("its segment exists");
         segment.file.state = FileState::Creating;
         let (file, size_bytes) = (segment.file.file, segment.file.size_bytes);

@@ -9,6 +9,7 @@
 use std::collections::{VecDeque, vec_deque};
 use std::rc::Rc;
 
+use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::{AlignedBuffer, BatchHeader, Offset};
 
 use crate::log::LogEnd;
@@ -20,6 +21,8 @@ pub const WINDOW_BYTES_MIN: usize = 16 * 1024;
 pub const WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The same while the journal takes the appends: each window goes to its segment in one write.
 pub const JOURNALLED_WINDOW_BYTES_MAX: usize = 1024 * 1024;
+/// A claim that another append overtakes wastes the rest of its window. The log then declines so many.
+const DECLINED_CLAIMS: u8 = 64;
 /// A log with such windows has room for this many, so that its list does not grow step by step.
 const BUSY_BUFFERS_MIN: usize = 32;
 
@@ -48,6 +51,12 @@ impl TailBuffer {
     /// File position after the last batch in it.
     pub fn end_position(&self) -> u64 {
         self.file_start + self.buffer.filled() as u64
+    }
+
+    /// The bytes of its last, partly filled block.
+    pub fn last_block(&self) -> &[u8] {
+        let partial = self.buffer.filled() % BLOCK_BYTES;
+        self.buffer.slice(self.buffer.filled() - partial, partial)
     }
 
     /// Whether nothing of it is left to write.
@@ -102,6 +111,8 @@ pub(crate) struct Tail {
     pub is_streaming: bool,
     /// Where the last batch ends that is not small.
     pub large_batch_end: Offset,
+    /// How many claims it still declines: see `in_place`.
+    pub declined_claims: u8,
     /// Appended to or read since the store last looked for a window to take: it keeps its own once more.
     pub was_used: bool,
     next_serial: u64,
@@ -133,6 +144,9 @@ impl Tail {
         }
         if let Some(former) = self.buffers.back() {
             former.buffer.seal();
+            if former.buffer.is_claimed() {
+                self.declined_claims = DECLINED_CLAIMS;
+            }
         }
         self.buffers.push_back(tail);
         self.count_written();

@@ -12,6 +12,7 @@ mod damage;
 mod faults;
 mod generations;
 mod holes;
+mod in_place;
 mod inspect;
 mod inspect_notes;
 mod interrupted;
