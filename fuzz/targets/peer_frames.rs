@@ -25,6 +25,7 @@ fn lead() -> Vec<u8> {
 }
 
 fn read(lane: &mut Lane, frame: &[u8]) {
+    assert!(lane.sole_batches(frame, frame.len()).is_none_or(|it| it.1 <= frame.len()));
     let Ok(mut entries) = lane.decode(frame) else {
         return;
     };

@@ -11,6 +11,7 @@ use libfuzzer_sys::fuzz_target;
 use support::for_each_api;
 
 fuzz_target!(|frame: &[u8]| {
+    highwater_wire::produce_head::ProduceHead::assert_agrees(frame);
     let Ok((header, at)) = RequestHeader::parse(frame) else {
         return;
     };

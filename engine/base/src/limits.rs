@@ -57,3 +57,6 @@ pub const ABORTED_TRANSACTIONS_PER_PARTITION_MAX: usize = 1_000_000;
 pub const PARTITIONS_PER_TRANSACTION_MAX: usize = 10_000;
 /// Longest transactional id.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 1024;
+
+/// Batches of at least this size are received directly into the tail cache where that is possible.
+pub const IN_PLACE_BYTES_MIN: usize = 64 * 1024;

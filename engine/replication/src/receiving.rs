@@ -4,18 +4,17 @@
 
 use std::sync::Arc;
 
-use crate::ControlMessage;
 use crate::effect::Channel;
 use crate::outbox::{Sent, ToSend};
-use crate::{Batches, CorruptBatch};
+use crate::{Batches, ControlMessage, CorruptBatch};
 use highwater_base::mutants::mutant;
 use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::{Incarnation, Message, Partition};
 use highwater_links::{Peer, Process, RECEIPT, Received};
 use highwater_membership::version;
 use highwater_peer::{Entry, GenerationEntry};
-use highwater_port::{CloseReason, ConnectionId, FrameVerdict};
-use highwater_store::LogId;
+use highwater_port::{CloseReason, ConnectionId, Diversion, FrameVerdict};
+use highwater_store::{LogId, Store};
 
 use crate::effect::{Effect, Mail, Rejection, Step};
 use crate::in_sync::broadcast_in_sync;
@@ -76,15 +75,36 @@ struct Requests {
 }
 
 impl Replicator {
-    /// A frame of another node has arrived, without its length.
+    /// See [`highwater_port::Service::divert`].
+    pub fn divert(
+        &mut self,
+        store: &mut Store,
+        connection: ConnectionId,
+        head: &[u8],
+        len: usize,
+    ) -> Option<Diversion> {
+        let (partition, start) = self.links.on(connection)?.sole_batches(head, len)?;
+        let mut claim = store.claim(self.local.log_of(partition)?, len - start)?;
+        claim.append(&head[start..]);
+        Some(Diversion {
+            bulk: start..len,
+            arrived: head.len(),
+            claim,
+        })
+    }
+
+    /// A frame of another node has arrived, without its length, and its batches if they were diverted.
     pub fn receive<M: From<Mail>>(
         &mut self,
         step: &mut Step<'_, M>,
         connection: ConnectionId,
-        frame: &[u8],
+        (frame, diverted): (&[u8], Option<&[u8]>),
     ) -> FrameVerdict {
         let (now, heard) = (step.now, &mut self.heard);
-        let received = self.links.receive(now, connection, frame, step.out, heard);
+        let mut received = self.links.receive(now, connection, frame, step.out, heard);
+        if let (Ok(Received::Entries { entries, .. }), Some(batches)) = (&mut received, diverted) {
+            entries.replace_batches(batches);
+        }
         let mut requests = Requests::default();
         let verdict = match received {
             Ok(Received::Greeting) => FrameVerdict::Continue,
@@ -114,6 +134,18 @@ impl Replicator {
             },
             Err(reason) => FrameVerdict::Close(reason),
         };
+        self.respond(step, connection, &requests);
+        self.handle_link_events(step);
+        verdict
+    }
+
+    #[inline]
+    fn respond<M: From<Mail>>(
+        &mut self,
+        step: &mut Step<'_, M>,
+        connection: ConnectionId,
+        requests: &Requests,
+    ) {
         for question in [requests.asked, requests.wants_receipt]
             .into_iter()
             .flatten()
@@ -136,8 +168,6 @@ impl Replicator {
         if let Some(missing) = requests.missing {
             self.send_missing(step, connection, missing);
         }
-        self.handle_link_events(step);
-        verdict
     }
 }
 

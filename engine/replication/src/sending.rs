@@ -77,9 +77,14 @@ impl Replicator {
                     },
                     link,
                 ) => {
+                    let bytes = pieces.as_slice()[..of_batches.len()]
+                        .iter()
+                        .map(bytes_of)
+                        .sum();
                     let batches = pieces.by_ref().take(of_batches.len()).map(send_piece);
                     match link {
                         Some(link) => {
+                            link.expect_batches(step.now, bytes, step.out);
                             if link.version >= CORRUPTION_REPORTS {
                                 link.frame().first_offset(first);
                             }
@@ -129,5 +134,12 @@ pub(crate) fn send_piece(piece: ReadPiece) -> SendPiece {
             readable_end,
             head: None,
         },
+    }
+}
+
+fn bytes_of(piece: &ReadPiece) -> usize {
+    match piece {
+        ReadPiece::Memory(slice) => slice.len(),
+        ReadPiece::File { len, .. } => *len,
     }
 }

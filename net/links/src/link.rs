@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use highwater_base::limits::IN_PLACE_BYTES_MIN;
 use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::{Message, Partition};
 use highwater_peer::{Frame, Lane, PieceName, Refusal};
@@ -97,6 +98,19 @@ impl Link {
         &mut self.frame
     }
 
+    /// So many bytes of batches follow. Many get a frame of their own, which a follower receives in place.
+    pub fn expect_batches<M>(&mut self, now: Now, bytes: usize, out: &mut Outbox<M>) {
+        if bytes >= IN_PLACE_BYTES_MIN {
+            self.flush(now, out);
+        }
+    }
+
+    /// See [`Lane::sole_batches`].
+    #[must_use]
+    pub fn sole_batches(&self, head: &[u8], len: usize) -> Option<(Partition, usize)> {
+        self.lane.sole_batches(head, len)
+    }
+
     /// Whole batches of a log that this node leads, the first with offset `first`.
     ///
     /// # Panics
@@ -115,7 +129,7 @@ impl Link {
         let frame = &mut self.frame;
         self.lane
             .announce(frame, partition, committed, (first, bytes));
-        if frame.bytes() > FRAME_BYTES_ENOUGH {
+        if bytes >= IN_PLACE_BYTES_MIN || frame.bytes() > FRAME_BYTES_ENOUGH {
             self.send(now, out);
         }
     }

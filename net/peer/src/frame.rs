@@ -21,7 +21,7 @@ pub(crate) const ANSWER: u8 = 18;
 pub(crate) const MISSING: u8 = 22;
 pub(crate) const FOUND: u8 = 23;
 pub(crate) const DIGEST: u8 = 24;
-const FIRST_OFFSET: u8 = 25;
+pub(crate) const FIRST_OFFSET: u8 = 25;
 const CORRUPT: u8 = 26;
 const PRODUCERS_REQUEST: u8 = 27;
 const PRODUCERS: u8 = 28;
@@ -261,6 +261,11 @@ pub struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
+    /// The frame's batches were received elsewhere.
+    pub fn replace_batches(&mut self, batches: &'a [u8]) {
+        self.batches = batches;
+    }
+
     /// The next entry.
     ///
     /// # Errors

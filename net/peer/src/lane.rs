@@ -5,7 +5,7 @@ use highwater_consensus::{Ack, Lead, Message, Partition};
 
 use crate::FrameError;
 use crate::fields::{Fields, put, put_partition};
-use crate::frame::{Entries, Frame};
+use crate::frame::{Entries, FIRST_OFFSET, Frame};
 
 pub(crate) const LEAD: u8 = 1;
 pub(crate) const ACKNOWLEDGEMENT: u8 = 2;
@@ -234,4 +234,23 @@ pub(crate) fn decode_acknowledgement(
         resend: fields.take::<1>()? != [0],
     };
     Ok((alias, ack))
+}
+
+impl Lane {
+    /// Looks at the unverified head of a frame of `len` bytes. If its first entry has all of its batches,
+    /// returns their partition and their position in the frame.
+    #[must_use]
+    pub fn sole_batches(&self, head: &[u8], len: usize) -> Option<(Partition, usize)> {
+        let mut fields = Fields {
+            rest: head,
+            of: "its head",
+        };
+        let (_crc, entry_bytes) = (fields.u32().ok()?, fields.u32().ok()? as usize);
+        let start = head.len() - fields.rest.get(entry_bytes..)?.len();
+        let [FIRST_OFFSET, .., BATCHES]: [u8; 10] = fields.take().ok()? else {
+            return None;
+        };
+        let (partition, _) = self.led_there(fields.u32().ok()?).ok()?;
+        (start + fields.u32().ok()? as usize == len).then_some((partition, start))
+    }
 }

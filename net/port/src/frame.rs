@@ -1,6 +1,8 @@
 //! A frame that has arrived, and what becomes of its connection.
 
+use highwater_base::buffer::Claim;
 use highwater_base::{SharedBuffer, SharedSlice};
+use std::ops::Range;
 
 use crate::connection::CloseReason;
 
@@ -17,6 +19,35 @@ pub enum FrameVerdict {
     Close(CloseReason),
 }
 
+/// Memory of a service into which its host receives the bulk of a frame: see [`crate::Service::divert`].
+#[derive(Debug)]
+pub struct Diversion {
+    /// The bulk's place in the frame.
+    pub bulk: Range<usize>,
+    /// How much of the frame had arrived. The service has put that part of the bulk into the claim, and may
+    /// have changed it there.
+    pub arrived: usize,
+    /// For the frame from the start of the bulk to its end.
+    pub claim: Claim,
+}
+
+impl Diversion {
+    /// The part of the frame that is not in the receive buffer, and its bytes.
+    #[must_use]
+    pub fn gap(&self) -> (Range<usize>, &[u8]) {
+        (
+            self.arrived..self.bulk.end,
+            &self.claim.bytes()[self.arrived - self.bulk.start..self.bulk.len()],
+        )
+    }
+
+    /// What follows the bulk. The host copies it to the receive buffer.
+    #[must_use]
+    pub fn trailer(&self) -> &[u8] {
+        &self.claim.bytes()[self.bulk.len()..]
+    }
+}
+
 /// A whole frame as it lies in the receive buffer, without its length prefix.
 #[derive(Debug)]
 pub struct Frame<'a> {
@@ -24,6 +55,7 @@ pub struct Frame<'a> {
     /// Where it begins in the buffer.
     pub start: usize,
     pub len: usize,
+    pub diversion: Option<&'a Diversion>,
 }
 
 impl Frame<'_> {
@@ -31,19 +63,27 @@ impl Frame<'_> {
     pub fn show<R>(bytes: Vec<u8>, step: impl FnOnce(&Frame<'_>) -> R) -> R {
         step(&Frame {
             start: 0,
+            diversion: None,
             len: bytes.len(),
             buffer: &bytes.into(),
         })
     }
 
-    /// The frame's bytes.
+    /// The bulk of a diverted frame.
+    #[must_use]
+    #[inline]
+    pub fn diverted(&self) -> Option<&[u8]> {
+        self.diversion.map(|it| &it.claim.bytes()[..it.bulk.len()])
+    }
+
+    /// The frame's bytes. Those in the gap of a diversion are arbitrary.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.buffer.bytes()[self.start..self.start + self.len]
     }
 
     /// Keeps a part of the frame's bytes alive beyond this call, without a copy. An empty part may lie
-    /// anywhere; panics when any other lies outside the frame.
+    /// anywhere; panics when any other lies outside the frame. A diverted frame is copied as it was sent.
     #[must_use]
     pub fn share(&self, part: &[u8]) -> SharedSlice {
         let start = if part.is_empty() {
@@ -54,6 +94,10 @@ impl Frame<'_> {
         let end = start.checked_add(part.len());
         let is_inside = end.is_some_and(|end| end <= self.len);
         assert!(is_inside, "what is shared lies in the frame");
+        if let Some((gap, bytes)) = self.diversion.map(Diversion::gap) {
+            let whole = [&self.bytes()[..gap.start], bytes, &self.bytes()[gap.end..]].concat();
+            return SharedSlice::from(whole).slice(start, part.len());
+        }
         self.buffer.share(self.start + start, part.len())
     }
 }

@@ -20,7 +20,7 @@ pub use connect::{ConnectError, ConnectFailure};
 pub use connection::{
     CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo, Principal,
 };
-pub use frame::{Frame, FrameVerdict};
+pub use frame::{Diversion, Frame, FrameVerdict};
 pub use gauges::{BoundCounts, ClassCounts, CoreCounts, CoreGauges};
 pub use machine::{MemoryLimit, VolumeGauge, VolumeSpace};
 pub use memory_host::{Input, MemoryHost};

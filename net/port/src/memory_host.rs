@@ -10,9 +10,12 @@ use highwater_base::{CoreId, Now};
 
 use crate::connect::ConnectError;
 use crate::connection::{CloseReason, ConnectionId, ConnectionInfo};
-use crate::frame::{Frame, FrameVerdict};
+use crate::frame::{Diversion, Frame, FrameVerdict};
 use crate::outbox::Outbox;
 use crate::service::Service;
+
+/// How much of a frame the service sees when it may divert the rest.
+const HEAD_BYTES: usize = 512;
 
 /// Something that has arrived for a core.
 #[derive(Debug)]
@@ -41,6 +44,8 @@ pub enum Input<M> {
 struct Socket {
     received: Vec<u8>,
     is_paused: bool,
+    /// Of the first frame.
+    diversion: Option<Diversion>,
 }
 
 impl Socket {
@@ -48,6 +53,7 @@ impl Socket {
         Socket {
             received,
             is_paused: false,
+            diversion: None,
         }
     }
 }
@@ -181,19 +187,32 @@ impl<S: Service> MemoryHost<S> {
 
     /// Hands over whole frames until the service wants no more of them.
     fn read_frames(&mut self, now: Now, id: ConnectionId) {
-        while let Some(socket) = self.sockets.get(&id)
+        while let Some(socket) = self.sockets.get_mut(&id)
             && !socket.is_paused
         {
             let Some((length, rest)) = socket.received.split_first_chunk::<4>() else {
                 return;
             };
             let length = u32::from_be_bytes(*length) as usize;
-            let Some(frame) = rest.get(..length) else {
+            if socket.diversion.is_none() && rest.len() >= HEAD_BYTES && length >= 4 * HEAD_BYTES {
+                socket.diversion = self.service.divert(now, id, &rest[..HEAD_BYTES], length);
+            }
+            let Some(mut bytes) = rest.get(..length).map(<[u8]>::to_vec) else {
                 return;
             };
-            let verdict = self.step_frame(now, id, frame.to_vec());
-            let socket = self.sockets.get_mut(&id);
-            let socket = socket.expect("a frame does not remove its connection");
+            if let Some(diversion) = &mut socket.diversion {
+                diversion
+                    .claim
+                    .append(&bytes[length - diversion.claim.missing()..]);
+                bytes[diversion.gap().0].fill(0xaa);
+            }
+            let frame = Frame {
+                buffer: &bytes.into(),
+                start: 0,
+                len: length,
+                diversion: socket.diversion.as_ref(),
+            };
+            let verdict = self.service.on_frame(now, id, &frame, &mut self.out);
             match verdict {
                 FrameVerdict::Continue => {}
                 FrameVerdict::Pause => socket.is_paused = true,
@@ -208,6 +227,7 @@ impl<S: Service> MemoryHost<S> {
                 }
             }
             socket.received.drain(..4 + length);
+            socket.diversion = None;
         }
     }
 }

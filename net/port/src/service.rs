@@ -7,7 +7,7 @@ use highwater_base::{CoreId, Now};
 
 use crate::connect::ConnectError;
 use crate::connection::{CloseReason, ConnectionId, ConnectionInfo};
-use crate::frame::{Frame, FrameVerdict};
+use crate::frame::{Diversion, Frame, FrameVerdict};
 use crate::gauges::CoreGauges;
 use crate::outbox::Outbox;
 
@@ -98,6 +98,18 @@ pub trait Service: Sized + 'static {
         frame: &Frame<'_>,
         out: &mut Outbox<Self::Message>,
     ) -> FrameVerdict;
+
+    /// The `head` of a large frame of `len` bytes has arrived. The service may provide memory for its bulk.
+    /// The frame then follows in [`Service::on_frame`], unless the connection ends.
+    fn divert(
+        &mut self,
+        _now: Now,
+        _connection: ConnectionId,
+        _head: &[u8],
+        _len: usize,
+    ) -> Option<Diversion> {
+        None
+    }
 
     /// Bytes of an incomplete frame have arrived. A host reports this at least for connections between
     /// nodes, and at least every 10 ms while bytes arrive.

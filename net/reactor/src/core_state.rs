@@ -153,6 +153,11 @@ impl<S: Service> Core<S> {
         look(&self.service.borrow())
     }
 
+    /// Asks the service something that leaves no work for the end of the turn.
+    pub fn ask<R>(&self, question: impl FnOnce(&mut S) -> R) -> R {
+        question(&mut self.service.borrow_mut())
+    }
+
     /// Works on the outbox, outside of a step.
     pub fn outbox<R>(&self, work: impl FnOnce(&mut Outbox<S::Message>) -> R) -> R {
         work(&mut self.outbox.borrow_mut())

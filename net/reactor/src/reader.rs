@@ -151,6 +151,7 @@ async fn run<S: Service>(
         budget.trim(lease, needed);
         core.stalls
             .note(&connection.large_frame, buffer.large_frame_bytes());
+        buffer.offer(|head, len| core.ask(|it| it.divert(now(), connection.id, head, len)));
         let result;
         match &mut decryptor {
             None => (result, buffer) = stream.read(buffer).await,
@@ -173,7 +174,7 @@ async fn run<S: Service>(
     match end {
         End::Closed(reason) => finish(&core, &connection, &reason),
         End::Moved(to, message) => {
-            let mut unread = buffer.unread().to_vec();
+            let mut unread = buffer.copy_unread();
             unread.extend(decryptor.map_or(Vec::new(), |it| it.into_unread(&connection)));
             hand_over(&core, &connection, unread, to, message);
         }

@@ -2,7 +2,8 @@
 //! parts of it can outlive it as shared slices.
 
 use highwater_base::SharedBuffer;
-use highwater_port::Frame;
+use highwater_base::limits::IN_PLACE_BYTES_MIN;
+use highwater_port::{Diversion, Frame};
 use monoio::buf::IoBufMut;
 
 use crate::receive_pool::{Pages, ReceivePool, capacity_for};
@@ -12,6 +13,10 @@ const SHRINK_AFTER_FRAMES: u32 = 64;
 /// What a connection starts with: enough for most requests, and little where thousands of
 /// connections are idle.
 const QUIET_BYTES: usize = 2048;
+/// How much of a large frame is read before the service may divert the rest.
+const HEAD_BYTES: usize = 1024;
+/// For so many frames after a large one, reads stop at the head of the next.
+const HEADS_AFTER_LARGE: u8 = 8;
 
 /// Bytes received and not yet taken: those of `memory` from `start` on.
 #[derive(Debug)]
@@ -26,6 +31,10 @@ pub(crate) struct ReceiveBuffer {
     /// The base of a connection that was once sent more at a time than it had room for.
     busy_bytes: usize,
     small_frames: u32,
+    heads_left: u8,
+    /// Whether the service has seen the head of the front frame, and where it wants the rest.
+    is_offered: bool,
+    diversion: Option<Diversion>,
 }
 
 /// What is at the front of the buffer.
@@ -54,6 +63,9 @@ impl ReceiveBuffer {
             base_bytes,
             busy_bytes,
             small_frames: 0,
+            heads_left: 0,
+            is_offered: false,
+            diversion: None,
         }
     }
 
@@ -63,6 +75,36 @@ impl ReceiveBuffer {
 
     pub fn unread(&self) -> &[u8] {
         &self.memory.bytes()[self.start..]
+    }
+
+    /// A copy of the unread bytes as they were sent.
+    pub fn copy_unread(&self) -> Vec<u8> {
+        let mut unread = self.unread().to_vec();
+        if let Some((gap, bytes)) = self.diversion.as_ref().map(Diversion::gap) {
+            unread[4..][gap].copy_from_slice(bytes);
+        }
+        unread
+    }
+
+    /// Shows the head and length of a large front frame, once, unless much of it has arrived already.
+    #[inline]
+    pub fn offer(&mut self, divert: impl FnOnce(&[u8], usize) -> Option<Diversion>) {
+        let unread = self.unread();
+        if unread.len() >= HEAD_BYTES
+            && !self.is_offered
+            && let len @ IN_PLACE_BYTES_MIN.. = self.front_bytes() - 4
+        {
+            self.diversion = (unread.len() <= len / 2)
+                .then(|| divert(&unread[4..], len))
+                .flatten();
+            self.is_offered = true;
+        }
+    }
+
+    /// The size of the front frame with its prefix; 0 while that is incomplete.
+    fn front_bytes(&self) -> usize {
+        let prefix = self.unread().first_chunk::<4>();
+        prefix.map_or(0, |it| 4 + i32::from_be_bytes(*it).max(0) as usize)
     }
 
     pub fn front(&self, frame_bytes_max: usize) -> Front {
@@ -87,6 +129,7 @@ impl ReceiveBuffer {
         Frame {
             buffer: &self.memory,
             start: self.start + 4,
+            diversion: self.diversion.as_ref(),
             len,
         }
     }
@@ -94,6 +137,10 @@ impl ReceiveBuffer {
     /// Drops the front frame.
     pub fn consume(&mut self, frame: usize) {
         self.start += 4 + frame;
+        self.heads_left = self.heads_left.saturating_sub(1);
+        if frame >= IN_PLACE_BYTES_MIN {
+            (self.heads_left, self.is_offered, self.diversion) = (HEADS_AFTER_LARGE, false, None);
+        }
         if frame + 4 <= self.busy_bytes {
             self.small_frames = self.small_frames.saturating_add(1);
         } else {
@@ -125,12 +172,7 @@ impl ReceiveBuffer {
 
     /// Room for the front frame, or for some bytes where its length is not known.
     fn wanted(&self) -> usize {
-        self.unread()
-            .first_chunk::<4>()
-            .map_or(self.base_bytes, |prefix| {
-                let length = i32::from_be_bytes(*prefix).max(0) as usize;
-                (4 + length).max(self.base_bytes)
-            })
+        self.front_bytes().max(self.base_bytes)
     }
 
     /// Whether it grew for a large frame and has seen only small ones for long.
@@ -174,13 +216,29 @@ impl ReceiveBuffer {
 
     /// The room for the next read.
     pub fn room(&mut self) -> &mut [u8] {
-        let end = self.memory.bytes().len();
-        assert!(end < self.size, "there is room to read into");
-        &mut self.memory.room()[..self.size - end]
+        let (end, mut limit) = (self.memory.bytes().len(), self.size);
+        if self.heads_left > 0 {
+            let front = self.front_bytes();
+            let awaits_head = front >= 4 + IN_PLACE_BYTES_MIN && !self.is_offered;
+            limit = limit.min(self.start + HEAD_BYTES + if awaits_head { 0 } else { front });
+        }
+        assert!(end < limit, "there is room to read into");
+        match &mut self.diversion {
+            Some(diversion) => diversion.claim.room(),
+            None => &mut self.memory.room()[..limit - end],
+        }
     }
 
     /// Counts bytes the kernel has appended.
     pub fn received(&mut self, count: usize) {
+        if let Some(diversion) = &mut self.diversion {
+            diversion.claim.advance(count);
+            if diversion.claim.missing() == 0 {
+                self.memory.advance(diversion.gap().0.len());
+                self.memory.append(diversion.trailer());
+            }
+            return;
+        }
         self.memory.advance(count);
         if self.memory.bytes().len() == self.size {
             // There may be more where that came from.
@@ -197,7 +255,7 @@ unsafe impl IoBufMut for ReceiveBuffer {
     }
 
     fn bytes_total(&mut self) -> usize {
-        self.size - self.memory.bytes().len()
+        self.room().len()
     }
 
     unsafe fn set_init(&mut self, _pos: usize) {}
@@ -209,6 +267,9 @@ mod tests {
 
     use highwater_base::buffer::costs::{copied_bytes, zeroed_bytes};
     use highwater_base::prng::Prng;
+
+    use highwater_base::buffer::AlignedBuffer;
+    use std::rc::Rc;
 
     use super::*;
 
@@ -224,6 +285,18 @@ mod tests {
             pool.reclaim();
             buffer.replace(pool, Pages::Ahead);
         }
+        // Frames of odd length are diverted.
+        buffer.offer(|head, len| {
+            (len % 2 == 1).then(|| {
+                let mut claim = Rc::new(AlignedBuffer::with_capacity(len)).claim(len - 10);
+                claim.append(&head[10..]);
+                Diversion {
+                    bulk: 10..len - 3,
+                    arrived: head.len(),
+                    claim,
+                }
+            })
+        });
         let count = bytes.len().min(buffer.room().len());
         buffer.room()[..count].copy_from_slice(&bytes[..count]);
         buffer.received(count);
@@ -301,7 +374,7 @@ mod tests {
 
     /// Receives frames of these sizes while the last five stay shared, and checks each when it is dropped.
     fn receive_shared(sizes: &[usize], mut read_bytes: impl FnMut() -> usize) {
-        let body = |size: usize| vec![size as u8; size];
+        let body = |size: usize| [size as u8, 1, 2].repeat(size.div_ceil(3))[..size].to_vec();
         let frames = sizes
             .iter()
             .map(|size| [(*size as u32).to_be_bytes().to_vec(), body(*size)].concat());
@@ -317,6 +390,7 @@ mod tests {
                 let is_scarce = count.is_multiple_of(4);
                 rest = &rest[read(&mut buffer, &mut pool, offered, is_scarce)..];
             }
+            assert!(buffer.copy_unread()[4..][..size] == body(size));
             let frame = buffer.frame(size);
             shared.push_back(frame.share(frame.bytes()));
             buffer.consume(size);
@@ -334,7 +408,7 @@ mod tests {
         for seed in 0..50 {
             let mut prng = Prng::new(seed);
             let mut any_size = || {
-                let bits = prng.below(10 + seed % 9);
+                let bits = prng.below(10 + seed % 10);
                 1 + prng.below(1 << bits) as usize
             };
             let sizes = Vec::from_iter((0..300).map(|_| any_size()));

@@ -25,6 +25,7 @@ pub mod header;
 pub mod offered;
 pub mod pack;
 pub mod pattern;
+pub mod produce_head;
 pub mod produce_request;
 pub mod produce_response;
 pub mod reader;

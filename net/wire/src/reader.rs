@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
 
     /// A length prefix: `None` for null.
     #[inline(always)]
-    fn length(
+    pub(crate) fn length(
         &mut self,
         short: bool,
         flexible: bool,

@@ -105,7 +105,38 @@ impl BatchCheck {
         now: Now,
         unpacker: &mut Unpacker,
     ) -> Result<BatchCheck, Refusal> {
-        let mut header = whole_batch(records, config)?;
+        BatchCheck::of(
+            whole_batch(records, config)?,
+            config,
+            version,
+            now,
+            unpacker,
+        )
+    }
+
+    /// The same for a batch whose base offset was 0 until the broker set it.
+    pub fn begin_stamped(
+        records: &[u8],
+        config: &TopicConfig,
+        version: i16,
+        now: Now,
+        unpacker: &mut Unpacker,
+    ) -> Result<BatchCheck, Refusal> {
+        let header = BatchHeader {
+            base_offset: 0,
+            ..whole_batch(records, config)?
+        };
+        BatchCheck::of(header, config, version, now, unpacker)
+    }
+
+    #[inline(always)]
+    fn of(
+        mut header: BatchHeader,
+        config: &TopicConfig,
+        version: i16,
+        now: Now,
+        unpacker: &mut Unpacker,
+    ) -> Result<BatchCheck, Refusal> {
         let codec = check_fields(&header, version)?;
         let walks = codec == Codec::None || config.walks_compressed || config.compacts;
         if config.compacts && header.record_count > BATCH_RECORDS_MAX {

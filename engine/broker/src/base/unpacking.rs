@@ -129,6 +129,20 @@ impl Unpacking {
         is_through.then(|| check.finish().ok())?
     }
 
+    /// Checks all of an uncompressed batch that already has its offset.
+    pub fn check_stamped(
+        &mut self,
+        records: &[u8],
+        config: &TopicConfig,
+        version: i16,
+        now: Now,
+    ) -> Result<BatchHeader, Refusal> {
+        let mut check =
+            BatchCheck::begin_stamped(records, config, version, now, &mut self.unpacker)?;
+        while !check.walk_on(records, &mut self.unpacker, TURN_WORK)? {}
+        check.finish()
+    }
+
     /// The work that a new batch may still take in this turn. Half of a turn is kept for the line.
     #[inline]
     pub fn work_at_once(&mut self) -> usize {

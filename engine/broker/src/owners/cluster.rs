@@ -75,7 +75,8 @@ impl Member {
         connection: ConnectionId,
         frame: &Frame<'_>,
     ) -> FrameVerdict {
-        let verdict = cx.replicate(|it, step| it.receive(step, connection, frame.bytes()));
+        let verdict = cx
+            .replicate(|it, step| it.receive(step, connection, (frame.bytes(), frame.diverted())));
         if verdict == Some(FrameVerdict::Defer) {
             // The connection moves to another core.
             self.remove(connection);

@@ -9,6 +9,7 @@
 mod answer;
 pub mod backlog;
 mod forwarding;
+mod in_place;
 mod pauses;
 pub mod pending;
 mod queued;
@@ -73,6 +74,12 @@ fn refusal_of(error: &AppendError) -> Refusal {
         }
     };
     Refusal::new(code, error.to_string())
+}
+
+/// Whether an earlier batch of the log is queued, or this one has to be compressed again.
+#[inline]
+fn must_queue(core: &Core, place: &Place<'_>, records: &[u8]) -> bool {
+    core.unpacking.holds(place.log) || recompression::target(place.config, records).is_some()
 }
 
 fn requests_of(core: &Core, connection: ConnectionId) -> usize {
@@ -201,8 +208,7 @@ impl Produces {
         place: &Place<'_>,
         records: &[u8],
     ) -> bool {
-        if core.unpacking.holds(place.log) || recompression::target(place.config, records).is_some()
-        {
+        if must_queue(core, place, records) {
             return false;
         }
         if let Some(header) = place.checked {

@@ -9,8 +9,8 @@ use highwater_base::disk::{DiskCompletion, FileId};
 use highwater_base::{CoreId, Now};
 use highwater_meta::change::Origin;
 use highwater_port::{
-    CloseReason, ConnectError, ConnectionClass, ConnectionId, ConnectionInfo, CoreGauges, Frame,
-    FrameVerdict, Outbox, Service, UserSignal,
+    CloseReason, ConnectError, ConnectionClass, ConnectionId, ConnectionInfo, CoreGauges,
+    Diversion, Frame, FrameVerdict, Outbox, Service, UserSignal,
 };
 use highwater_replication::{Effect, Replicator, Step};
 use highwater_wire::ApiKey;
@@ -186,6 +186,17 @@ impl Service for Shard {
             .resolved(now, name, addresses);
         let (owners, mut cx) = self.split(now, out);
         owners.member.beacons.resolved(&mut cx, name, addresses);
+    }
+
+    fn divert(&mut self, now: Now, id: ConnectionId, head: &[u8], len: usize) -> Option<Diversion> {
+        let core = &mut self.core;
+        match self.owners.member.has(id) {
+            true => core
+                .replicator
+                .as_mut()?
+                .divert(&mut core.store, id, head, len),
+            false => self.produces.divert(core, now, id, head, len),
+        }
     }
 
     fn on_partial_frame(&mut self, now: Now, connection: ConnectionId) {

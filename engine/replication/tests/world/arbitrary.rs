@@ -34,7 +34,7 @@ pub fn inject(world: &mut World, to: Place, from: NodeId, frame: &[u8]) -> bool 
     };
     let received = world.machines.step(to, |core, now, out| {
         core.replicate(now, out, |replicator, step| {
-            replicator.receive(step, connection, frame)
+            replicator.receive(step, connection, (frame, None))
         })
     });
     received.is_some()

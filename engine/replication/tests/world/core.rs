@@ -430,7 +430,7 @@ impl Service for Core {
             tamper(&mut bytes);
         }
         self.replicate(now, out, |replicator, step| {
-            replicator.receive(step, connection, &bytes)
+            replicator.receive(step, connection, (&bytes, None))
         })
     }
 

@@ -176,10 +176,7 @@ impl Walk<'_> {
                         config,
                         &part,
                     );
-                } else if !self
-                    .produces
-                    .append(self.core, self.policies, self.now, &place, records)
-                {
+                } else if !self.append(&place, records) {
                     let part = self.part(index, &entry, partition, is_oldest);
                     self.produces.append_later(self.core, key, index, log, part);
                 }
@@ -195,11 +192,27 @@ impl Walk<'_> {
                 self.core.counters.forwarded_bytes += records.len() as u64;
                 let mut part = self.part(index, &entry, partition, is_oldest);
                 let unpacking = &mut self.core.unpacking;
-                part.checked = unpacking.check_for_owner(records, &entry.config, version, self.now);
+                part.checked = unpacking.check_for_owner(
+                    part.records.bytes(),
+                    &entry.config,
+                    version,
+                    self.now,
+                );
                 self.produces.forwards.add(owner, part);
             }
         }
         Ok(())
+    }
+
+    #[inline]
+    fn append(&mut self, place: &Place<'_>, records: &[u8]) -> bool {
+        let (core, policies, now) = (&mut *self.core, &mut *self.policies, self.now);
+        match self.arrived.frame.diverted() {
+            Some(batch) => self
+                .produces
+                .append_diverted(core, policies, now, place, batch),
+            None => self.produces.append(core, policies, now, place, records),
+        }
     }
 
     fn count(&mut self, owner: CoreId, records: &[u8]) {
