@@ -53,6 +53,8 @@ pub(crate) struct Connection<M> {
     /// The writer task holds the front of the queue; nobody else sends.
     pub writer_busy: Cell<bool>,
     pub writer_started: Cell<bool>,
+    /// The writer task begins with a send in the ring.
+    pub sends_in_ring: Cell<bool>,
     pub writer: Signal,
     /// Wakes the reader when it is paused or waits for memory.
     pub reader: Rc<Signal>,
@@ -100,6 +102,7 @@ impl<M> Connection<M> {
             send_pace: Pace::default(),
             writer_busy: Cell::new(false),
             writer_started: Cell::new(false),
+            sends_in_ring: Cell::new(false),
             writer: Signal::default(),
             reader: Rc::default(),
             paused: Cell::new(false),

@@ -7,7 +7,7 @@ use std::os::fd::{FromRawFd, IntoRawFd, RawFd};
 use std::rc::{Rc, Weak};
 
 use monoio::buf::IoBufMut;
-use monoio::io::AsyncReadRent;
+use monoio::io::{AsyncReadRent, AsyncWriteRent};
 use monoio::net::TcpStream;
 
 use crate::driver::is_epoll;
@@ -48,7 +48,14 @@ impl Stream {
     /// Returns how many bytes it has put into the buffer, and the buffer.
     pub async fn read<B: IoBufMut>(&mut self, mut buffer: B) -> (io::Result<usize>, B) {
         match self {
-            Stream::Ring(stream) => stream.read(buffer).await,
+            Stream::Ring(stream) => loop {
+                let result;
+                (result, buffer) = stream.read(buffer).await;
+                // A socket that has sent a file is non-blocking, and a ring may then decline to wait.
+                if !would_block(&result) || stream.readable(false).await.is_err() {
+                    return (result, buffer);
+                }
+            },
             Stream::Epoll(stream) => (readiness::receive(stream, &mut buffer).await, buffer),
         }
     }
@@ -68,6 +75,15 @@ impl View {
         ))
     }
 
+    /// Sends through the ring; returns how many bytes, possibly none, and the buffer.
+    pub async fn send(&mut self, bytes: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
+        let View::Ring(stream) = self else {
+            return (Ok(0), bytes);
+        };
+        let (result, bytes) = stream.write(bytes).await;
+        (if would_block(&result) { Ok(0) } else { result }, bytes)
+    }
+
     /// Frees the view's memory. Nobody waits on it any more.
     pub fn release(self) {
         if let View::Ring(stream) = self {
@@ -85,4 +101,10 @@ impl Deref for View {
             View::Epoll(stream) => stream,
         }
     }
+}
+
+fn would_block(result: &io::Result<usize>) -> bool {
+    result
+        .as_ref()
+        .is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock)
 }

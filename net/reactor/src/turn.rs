@@ -12,6 +12,7 @@ use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::mailbox::Envelope;
 use crate::security::PeerSecurity;
+use crate::writer::Company;
 use crate::{admission, datagrams, dial, disk, listener, signal, stalls, timer, writer};
 
 /// Runs after all inputs that were ready, as often as there were any.
@@ -58,11 +59,15 @@ fn end_turn<S: Service>(
     for command in commands.drain(..) {
         carry_out(core, command, touched);
     }
+    let company = Company {
+        has_disk_requests: !requests.is_empty(),
+        connections: touched.len(),
+    };
     disk::dispatch(core, requests);
     for id in touched.drain(..) {
         // It may have ended while the outbox was carried out.
         if let Some(connection) = core.connection(id) {
-            writer::flush(core, &connection);
+            writer::flush(core, &connection, company);
         }
     }
     core.post.borrow_mut().flush();

@@ -1,9 +1,9 @@
 //! Sends what is queued on a connection: memory pieces gathered into one system call, files by
 //! sendfile.
 //!
-//! The turn sends what it can at once ([`flush`]): an answer leaves without another round through
-//! the ring. What does not fit the socket, and everything from files, is the writer task's, which
-//! is started when a connection first needs one.
+//! A turn with little else to do sends at once ([`flush`]). Otherwise small responses go through the ring,
+//! behind the turn's disk writes and in the same system call. Those, what does not fit the socket, and
+//! everything from files is the writer task's, which is started when a connection first needs one.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,23 +11,48 @@ use std::os::fd::RawFd;
 use std::rc::Rc;
 
 use highwater_base::disk::FileId;
-use highwater_port::{CloseKind, CloseReason, ConnectionClass, SendPiece, Service};
+use highwater_port::{CloseKind, CloseReason, ConnectionClass, Outbox, SendPiece, Service};
 use highwater_tls::{KeyWear, Session};
 use monoio::net::TcpStream;
 
 use crate::connection::Connection;
 use crate::core_state::Core;
-use crate::encrypted;
-use crate::readiness;
-use crate::send_budget::Backlog;
+use crate::driver::is_epoll;
 use crate::send_file::{self, Socket};
 use crate::stream::View;
+use crate::{encrypted, readiness};
 
 /// Pieces gathered into one call.
 const PIECES_PER_CALL_MAX: usize = 64;
 
 /// Plaintext that one connection encrypts before the others get their turn.
 const ENCRYPTED_PER_TURN_MAX: usize = 128 * 1024;
+
+/// Bytes that are gathered for one send in the ring.
+const RING_BYTES_MAX: usize = 1024;
+/// So many sends of a turn share a system call even without a disk request.
+const RING_CONNECTIONS_MIN: usize = 4;
+/// A send of this size would delay the turn's disk writes, so its first piece goes through the ring.
+const SLOW_SEND_BYTES_MIN: usize = 64 * 1024;
+
+/// What else a turn has to submit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Company {
+    pub has_disk_requests: bool,
+    pub connections: usize,
+}
+
+impl Company {
+    fn prefers_ring<M>(self, connection: &Connection<M>) -> bool {
+        let pays = match connection.queued_bytes.get() {
+            1..=RING_BYTES_MAX => {
+                self.has_disk_requests || self.connections >= RING_CONNECTIONS_MIN
+            }
+            bytes => self.has_disk_requests && bytes >= SLOW_SEND_BYTES_MIN,
+        };
+        pays && !is_epoll() && connection.tls.borrow().is_none() && !connection.is_closing()
+    }
+}
 
 /// How far sending got.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,11 +66,18 @@ enum Progress {
 }
 
 /// Sends as much as possible without waiting; the rest goes to the writer task.
-pub(crate) fn flush<S: Service>(core: &Rc<Core<S>>, connection: &Rc<Connection<S::Message>>) {
+pub(crate) fn flush<S: Service>(
+    core: &Rc<Core<S>>,
+    connection: &Rc<Connection<S::Message>>,
+    company: Company,
+) {
     if connection.ended.get() {
         return;
     }
-    if !connection.writer_busy.get() {
+    if !connection.writer_busy.get() && company.prefers_ring(connection) {
+        connection.sends_in_ring.set(true);
+        wake_writer(core, connection);
+    } else if !connection.writer_busy.get() {
         match send_memory(core, connection) {
             Ok(Progress::Empty) => return drained(core, connection),
             Ok(Progress::Full | Progress::File) => wake_writer(core, connection),
@@ -147,19 +179,7 @@ fn send_memory<S: Service>(
         };
         match sent {
             None => return Ok(Progress::Full),
-            Some(count) => {
-                connection
-                    .queued_bytes
-                    .set(connection.queued_bytes.get() - count);
-                connection.send_pace.add(count);
-                let left = advance(
-                    core,
-                    &connection.backlog,
-                    &mut queue,
-                    connection.sent.get() + count,
-                );
-                connection.sent.set(left);
-            }
+            Some(count) => advance(core, connection, &mut queue, count),
         }
     }
 }
@@ -181,24 +201,51 @@ fn send_encrypted<M>(
     Ok(encrypted::send_output(connection.fd, session)?.then(|| connection.encrypted.take()))
 }
 
-/// Drops `sent` bytes from the front of the queue; returns how far into the new front they reach.
+/// Drops `count` sent bytes from the front of the queue.
 fn advance<S: Service>(
     core: &Core<S>,
-    backlog: &Backlog,
+    connection: &Connection<S::Message>,
     queue: &mut VecDeque<SendPiece>,
-    mut sent: usize,
-) -> usize {
+    count: usize,
+) {
+    connection.queued_bytes.update(|it| it - count);
+    connection.send_pace.add(count);
+    let mut sent = connection.sent.get() + count;
     while let Some(front) = queue.front() {
         if sent < front.len() {
             break;
         }
         sent -= front.len();
-        core.send_budget.remove(backlog, front);
+        core.send_budget.remove(&connection.backlog, front);
         if let Some(SendPiece::Bytes(bytes)) = queue.pop_front() {
             core.outbox(|out| out.recycle(bytes));
         }
     }
-    sent
+    connection.sent.set(sent);
+}
+
+/// Sends the small pieces at the front of the queue.
+async fn send_in_ring<S: Service>(
+    core: &Core<S>,
+    connection: &Connection<S::Message>,
+    view: &mut View,
+) -> io::Result<()> {
+    let (mut bytes, mut skip) = (core.outbox(Outbox::take_bytes), connection.sent.get());
+    for piece in connection.queue.borrow().iter().map_while(SendPiece::bytes) {
+        if bytes.len() + piece.len() > RING_BYTES_MAX {
+            break;
+        }
+        bytes.extend_from_slice(&piece[std::mem::take(&mut skip)..]);
+    }
+    let (result, bytes) = view.send(bytes).await;
+    core.outbox(|out| out.recycle(bytes));
+    advance(
+        core,
+        connection,
+        &mut connection.queue.borrow_mut(),
+        result?,
+    );
+    Ok(())
 }
 
 /// One sendmsg over the memory pieces at the front. `None` when the socket is full.
@@ -247,11 +294,17 @@ async fn run<S: Service>(core: Rc<Core<S>>, connection: Rc<Connection<S::Message
         return let_go(&core, &connection);
     }
     // SAFETY: the reader has not ended, and keeps its stream until this task is not busy any more.
-    let view = unsafe { View::new(connection.fd, &connection.registration) };
+    let mut view = unsafe { View::new(connection.fd, &connection.registration) };
     let mut sender = send_file::Sender::new(&core.config);
     while !connection.ended.get() {
         connection.writer_busy.set(true);
-        let result = send_all(&core, &connection, &view, &mut sender).await;
+        let mut result = Ok(());
+        if connection.sends_in_ring.take() {
+            result = send_in_ring(&core, &connection, &mut view).await;
+        }
+        if result.is_ok() {
+            result = send_all(&core, &connection, &view, &mut sender).await;
+        }
         connection.writer_busy.set(false);
         if connection.ended.get() {
             break;
