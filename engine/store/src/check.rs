@@ -46,7 +46,7 @@ const CHUNKS_KEPT: usize = 32;
 /// How long they wait for them.
 const CHUNKS_KEPT_MS: u64 = 1000;
 /// Chunks that are checked ahead of a reader, so that the disk works while the last one is sent.
-const CHECKS_AHEAD: usize = 3;
+const CHECKS_AHEAD: usize = 8;
 
 /// What is being read for a check.
 #[derive(Debug)]

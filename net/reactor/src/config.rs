@@ -124,8 +124,7 @@ pub struct ReactorConfig {
     pub cold_reads_in_flight_max: usize,
     /// How far one core reads ahead of what it sends from files, over all connections that do.
     pub cold_read_ahead_bytes: usize,
-    /// How much of the time a core that makes records durable reads what is not in memory, in
-    /// percent.
+    /// The least share of the time that background requests get beside writes, in percent.
     pub cold_read_share_percent: usize,
     /// Disk operations under way at once on one core.
     pub disk_operations_max: usize,

@@ -12,6 +12,7 @@ use std::mem::ManuallyDrop;
 use std::net::UdpSocket;
 use std::os::fd::RawFd;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use highwater_base::{CoreId, Now};
 use highwater_port::{ConnectionId, Outbox, Service};
@@ -22,8 +23,8 @@ use crate::class::{Classes, OpenConnections};
 use crate::clock::now;
 use crate::config::ReactorConfig;
 use crate::connection::Connection;
+use crate::device::{Device, Schedule};
 use crate::disk::DiskQueues;
-use crate::durable_writes::DurableWrites;
 use crate::file_table::FileTable;
 use crate::file_turns::FileTurns;
 use crate::listener::Bound;
@@ -67,8 +68,7 @@ pub(crate) struct Core<S: Service> {
     pub turn: Signal,
     pub timer: Signal,
     pub idle: Signal,
-    /// Durable writes in flight: the core does not spin meanwhile.
-    pub durable_writes: DurableWrites,
+    pub device: Device,
     pub last_activity_ns: Cell<u64>,
     pub armed_deadline_ns: Cell<u64>,
     pub shutting_down: Cell<bool>,
@@ -84,7 +84,7 @@ impl<S: Service> Core<S> {
         service: ManuallyDrop<S>,
         post: Post<Envelope<S::Message>>,
         (blocking, pools): (BlockingHandle, Pools),
-        open: OpenConnections,
+        (open, schedule): (OpenConnections, Arc<Schedule>),
         datagrams: Option<UdpSocket>,
     ) -> Core<S> {
         let files = FileTable::new(
@@ -94,7 +94,6 @@ impl<S: Service> Core<S> {
         );
         let classes = Classes::new(&config, open);
         let file_turns = FileTurns::new(config.cold_reads_in_flight_max);
-        let durable_writes = DurableWrites::new(config.cold_read_share_percent);
         let send_budget = SendBudget::new(config.unsent_bytes_max);
         let pulse = config.pulse.filter(|_| id == CoreId(0));
         Core {
@@ -123,7 +122,7 @@ impl<S: Service> Core<S> {
             turn: Signal::default(),
             timer: Signal::default(),
             idle: Signal::default(),
-            durable_writes,
+            device: Device::new(schedule),
             last_activity_ns: Cell::new(0),
             armed_deadline_ns: Cell::new(u64::MAX),
             shutting_down: Cell::new(false),

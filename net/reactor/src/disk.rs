@@ -2,10 +2,8 @@
 //!
 //! A fixed set of worker tasks takes requests from a queue, so that no task is made per write.
 //! Zeroing has a worker of its own, one chunk at a time, so that it never starves appends, and so
-//! have requests that nobody waits for: one slice at a time, in the gaps between writes
-//! ([`DurableWrites`]). Large reads for consumers and followers use the same gaps while the core writes.
-//!
-//! [`DurableWrites`]: crate::durable_writes::DurableWrites
+//! have requests that nobody waits for: one slice at a time. Those and large reads wait for the
+//! schedule of the [`crate::device`].
 
 use highwater_base::mutants::mutant;
 use std::cell::RefCell;
@@ -34,9 +32,9 @@ use crate::stable_write::{Piece, PrivateCopy};
 const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 /// A larger read makes way for durable writes.
 const HOT_READ_BYTES_MAX: usize = 64 * 1024;
-/// While the core writes, a request that nobody waits for transfers this much in one gap.
+/// Beside writes, a request that nobody waits for transfers slices of at least this size.
 const ASIDE_SLICE_BYTES: usize = 64 * 1024;
-/// Large reads under way at once on a core that does not write.
+/// Large reads under way at once on a core.
 const BULK_READS_MAX: usize = 16;
 
 /// Requests that wait for a worker.
@@ -144,15 +142,6 @@ pub(crate) fn dispatch<S: Service>(core: &Rc<Core<S>>, requests: &mut Vec<DiskRe
 
 fn queue_transfer<S: Service>(core: &Core<S>, request: DiskRequest) {
     match request.operation {
-        DiskOperation::Write {
-            durable: true,
-            aside,
-            ..
-        } => {
-            assert!(!aside, "a durable write would wait for itself");
-            core.durable_writes.started();
-            core.disk.hot.push(request);
-        }
         DiskOperation::Write { aside: true, .. } | DiskOperation::Read { aside: true, .. } => {
             core.disk.aside.push(request)
         }
@@ -189,22 +178,33 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>) {
     monoio::spawn(async move { zero_work(&zeroing).await });
     for _ in 0..BULK_READS_MAX {
         let core = Rc::clone(core);
-        monoio::spawn(async move { read_in_gaps(&core).await });
+        monoio::spawn(async move { read_in_bulk(&core).await });
     }
     let core = Rc::clone(core);
     monoio::spawn(async move { work_aside(&core).await });
 }
 
-/// Serves large reads in the gaps that cold file ranges wait for too.
-async fn read_in_gaps<S: Service>(core: &Rc<Core<S>>) {
+async fn read_in_bulk<S: Service>(core: &Rc<Core<S>>) {
     let turn = Rc::new(Signal::default());
     let mut private = PrivateCopy::default();
     loop {
-        let request = core.disk.bulk.next().await;
-        let gap = core.durable_writes.gap(&turn).await;
-        serve(core, request, &mut private).await;
-        drop(gap);
+        let DiskRequest { token, operation } = core.disk.bulk.next().await;
+        let (_, len) = transfer_of(&operation);
+        let grant = core.device.admit(len as u64, &turn).await;
+        let result = perform(core, &operation, 0..len, &mut private).await;
+        drop(grant);
+        finish(core, DiskRequest { token, operation }, result);
     }
+}
+
+/// The file and length of a read or write.
+fn transfer_of(operation: &DiskOperation) -> (FileId, usize) {
+    let (DiskOperation::Write { file, len, .. } | DiskOperation::Read { file, len, .. }) =
+        *operation
+    else {
+        unreachable!("{operation:?} does not go through the ring");
+    };
+    (file, len)
 }
 
 async fn work_aside<S: Service>(core: &Rc<Core<S>>) {
@@ -212,17 +212,15 @@ async fn work_aside<S: Service>(core: &Rc<Core<S>>) {
     let mut private = PrivateCopy::default();
     loop {
         let DiskRequest { token, operation } = core.disk.aside.next().await;
-        let (DiskOperation::Write { file, len, .. } | DiskOperation::Read { file, len, .. }) =
-            operation
-        else {
-            unreachable!("{operation:?} does not go through the ring");
-        };
+        let (_, len) = transfer_of(&operation);
         let (mut done, mut result) = (0, Ok(0));
         while done < len {
-            let gap = core.durable_writes.gap(&turn).await;
-            let end = gap
-                .as_ref()
-                .map_or(len, |_| len.min(done + ASIDE_SLICE_BYTES));
+            let slice = |limit: u64| (limit as usize / 2).next_multiple_of(ASIDE_SLICE_BYTES);
+            let end = core
+                .device
+                .limit()
+                .map_or(len, |it| len.min(done + slice(it)));
+            let _grant = core.device.admit((end - done) as u64, &turn).await;
             result = perform(core, &operation, done..end, &mut private).await;
             // A read ends early at the end of the file.
             done = if result.as_ref().is_ok_and(|it| *it == end) {
@@ -231,9 +229,7 @@ async fn work_aside<S: Service>(core: &Rc<Core<S>>) {
                 len
             };
         }
-        core.files.borrow_mut().release(file);
-        drop(operation);
-        complete(core, token, result);
+        finish(core, DiskRequest { token, operation }, result);
     }
 }
 
@@ -241,27 +237,28 @@ async fn work<S: Service>(core: &Rc<Core<S>>) {
     let mut private = PrivateCopy::default();
     loop {
         let request = core.disk.hot.next().await;
-        serve(core, request, &mut private).await;
+        let (_, len) = transfer_of(&request.operation);
+        let write = match request.operation {
+            DiskOperation::Write { durable, .. } => {
+                Some((core.device.begin_write(durable), durable))
+            }
+            _ => None,
+        };
+        let result = perform(core, &request.operation, 0..len, &mut private).await;
+        if let Some((started_ns, durable)) = write {
+            core.device.end_write(started_ns, len, durable);
+        }
+        finish(core, request, result);
     }
 }
 
-async fn serve<S: Service>(core: &Rc<Core<S>>, request: DiskRequest, private: &mut PrivateCopy) {
-    let DiskRequest { token, operation } = request;
-    let (file, len, durable) = match operation {
-        DiskOperation::Write {
-            file, len, durable, ..
-        } => (file, len, durable),
-        DiskOperation::Read { file, len, .. } => (file, len, false),
-        other => unreachable!("{other:?} does not go through the ring"),
-    };
-    let result = perform(core, &operation, 0..len, private).await;
+fn finish<S: Service>(core: &Rc<Core<S>>, request: DiskRequest, result: io::Result<usize>) {
+    core.files
+        .borrow_mut()
+        .release(transfer_of(&request.operation).0);
     // The service may reuse the buffer.
-    drop(operation);
-    core.files.borrow_mut().release(file);
-    if durable {
-        core.durable_writes.ended();
-    }
-    complete(core, token, result);
+    drop(request.operation);
+    complete(core, request.token, result);
 }
 
 fn complete<S: Service>(core: &Rc<Core<S>>, token: DiskToken, result: io::Result<usize>) {

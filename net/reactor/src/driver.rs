@@ -1,7 +1,7 @@
 //! Which of monoio's drivers a core runs on: io_uring, or epoll where the kernel refuses a ring.
 //!
 //! Each core decides for itself, because the locked memory for rings may run out after some of them.
-//! Sockets are blocking under both drivers, so a connection can move between any two cores.
+//! Both drivers take blocking and non-blocking sockets, so a connection can move between any two cores.
 
 use std::cell::Cell;
 use std::io;

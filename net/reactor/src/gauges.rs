@@ -38,7 +38,7 @@ pub(crate) fn read<S: Service>(
         unsent_bytes_max: core.send_budget.bytes_max,
         open_files: files.open_count(),
         open_files_max: core.config.open_files_max,
-        durable_in_flight: core.durable_writes.in_flight(),
+        durable_in_flight: core.device.durable_in_flight(),
         receive_bytes: clients.receive_budget.taken(),
         receive_bytes_max: core.config.receive_bytes_max,
         file_sends: core.file_turns.wanted(),

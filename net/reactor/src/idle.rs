@@ -21,7 +21,7 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     };
     loop {
         core.idle.wait().await;
-        while !core.durable_writes.any() && !core.stopped.get() {
+        while core.device.durable_in_flight() == 0 && !core.stopped.get() {
             let current = now().monotonic_ns;
             if current.saturating_sub(core.last_activity_ns.get()) >= spin_ns {
                 break;

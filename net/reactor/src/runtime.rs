@@ -19,6 +19,7 @@ use crate::blocking::{self, BlockingHandle};
 use crate::class::OpenConnections;
 use crate::config::{Deal, ReactorConfig};
 use crate::core_state::Core;
+use crate::device::Schedule;
 use crate::file_threads::FileThreads;
 use crate::mailbox::{
     Arrival, CONTROL_COMPLETED, CONTROL_COUNTERS, CONTROL_OFFLOADED, CONTROL_OUTSIDE, CONTROL_ROOM,
@@ -99,7 +100,7 @@ struct Seed<M> {
     post: Post<Envelope<M>>,
     letterbox: Letterbox<M>,
     helpers: (BlockingHandle, Pools),
-    open: OpenConnections,
+    shared: (OpenConnections, Arc<Schedule>),
     made: Sender<Result<(), String>>,
     go: Receiver<OpenSockets>,
     accepting: Sender<()>,
@@ -145,6 +146,7 @@ pub fn run<S: Service>(
     let post = outside.iter().cloned().zip(doorbells.iter().cloned());
     let outside_post = OutsidePost::new(post.collect());
     let open = OpenConnections::default();
+    let schedule = Arc::new(Schedule::new(config.cold_read_share_percent));
     let make = Arc::new(make);
     let (made, made_results) = channel();
     let (accepting, accepting_signals) = channel();
@@ -166,7 +168,7 @@ pub fn run<S: Service>(
                 outside: Arc::clone(&outside[index]),
             },
             helpers: (blocking, pools.clone()),
-            open: open.clone(),
+            shared: (open.clone(), Arc::clone(&schedule)),
             made: made.clone(),
             go,
             accepting: accepting.clone(),
@@ -272,7 +274,7 @@ async fn serve<S: Service>(seed: Seed<S::Message>, service: ManuallyDrop<S>, soc
         service,
         seed.post,
         seed.helpers,
-        seed.open,
+        seed.shared,
         sockets.datagrams,
     ));
     disk::start(&core);

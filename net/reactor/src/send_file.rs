@@ -1,15 +1,13 @@
 //! Zero-copy from a file to a socket, without ever blocking the core on a cold page.
 //!
-//! The socket stays blocking, because io_uring answers EAGAIN on non-blocking ones instead of
-//! waiting; it is made non-blocking just around sendfile(2). Before a chunk is sent its first and
-//! last page are looked for with cachestat(2) and RWF_NOWAIT; a missing one is waited for by a
-//! one-byte read through the ring.
+//! The socket becomes non-blocking with its first file. Pages are looked for with cachestat(2) and
+//! RWF_NOWAIT, and missing ones are waited for by a read through the ring.
 //!
 //! Pages are read ahead in a window. It covers the range at hand; once ranges follow each other
 //! without a gap it runs on beyond it, up to what may be read, so that the disk works while the
 //! client digests the last answer. The connections that send files at the same time share the
-//! window, and take turns ([`FileTurns`]): of many, each reads no further than its next chunk, and
-//! so does each while the core makes records durable ([`DurableWrites`]).
+//! window, and take turns ([`FileTurns`]): of many, each reads no further than its next chunk.
+//! Beside writes, each reads what the [`Device`] admits.
 //!
 //! Each batch is read from the page cache and verified before any byte of it is sent ([`VerifiedRange`]).
 
@@ -29,20 +27,19 @@ use highwater_base::batch_verifier::ExpectedBatches;
 
 use crate::config::ReactorConfig;
 use crate::counters::{self, Count};
-use crate::durable_writes::DurableWrites;
+use crate::device::Device;
 use crate::file_turns::{FileTurns, Turn};
 use crate::signal::{Signal, yield_now};
 use crate::verified_range::VerifiedRange;
 use crate::{encrypted, file_io, readiness};
 
-/// Bytes handed to one sendfile call, after which other connections get their turn: less than the
-/// core needs a third of a millisecond for.
-const CHUNK_BYTES: u64 = 256 * 1024;
-/// The same while the core makes records durable: a write waits behind one such read at most.
+/// Bytes handed to one sendfile call, after which other connections get their turn.
+const CHUNK_BYTES: u64 = 512 * 1024;
+/// The same beside writes, whose completions wait for the core.
 const CHUNK_BESIDE_WRITES_BYTES: u64 = 128 * 1024;
 /// Pages requested by one call on a running window: a request costs about 0.2 ms per MiB
 /// (allocating pages and submitting the reads), during which the core does nothing else.
-const READ_AHEAD_STEP_BYTES: u64 = 512 * 1024;
+const READ_AHEAD_STEP_BYTES: u64 = 1024 * 1024;
 /// The least that one call requests, however little the device is set to read ahead.
 const WILL_NEED_BYTES_MIN: usize = 128 * 1024;
 /// How often verified pages may be evicted before one chunk is sent. Then the range is reported as
@@ -71,6 +68,7 @@ pub(crate) struct Sender {
     verified: Option<VerifiedRange>,
     /// A page was seen in the page cache. Some filesystems, such as ZFS, never show one.
     sees_page_cache: bool,
+    is_non_blocking: bool,
     /// Set when its turn to send has come.
     turn: Rc<Signal>,
 }
@@ -116,6 +114,7 @@ impl Sender {
             probe: Vec::new(),
             verified: None,
             sees_page_cache: false,
+            is_non_blocking: false,
             turn: Rc::default(),
         }
     }
@@ -135,26 +134,26 @@ impl Sender {
     /// `readable_end` may be read ahead.
     pub async fn send(
         &mut self,
-        (turns, writes): (&FileTurns, &DurableWrites),
+        (turns, device): (&FileTurns, &Device),
         source: &Rc<File>,
         socket: Socket<'_>,
         range: Range<u64>,
         readable_end: u64,
     ) -> io::Result<usize> {
-        let file = source.as_raw_fd();
-        let at = range.start;
-        let chunk_bytes = if writes.are_recent() {
-            CHUNK_BESIDE_WRITES_BYTES
-        } else {
-            CHUNK_BYTES
-        };
+        let (file, at) = (source.as_raw_fd(), range.start);
+        if !std::mem::replace(&mut self.is_non_blocking, true) {
+            set_non_blocking(socket.fd)?;
+        }
+        let chunk_bytes = device
+            .limit()
+            .map_or(CHUNK_BYTES, |_| CHUNK_BESIDE_WRITES_BYTES);
         let chunk_at = |start: u64| start..range.end.min(start + chunk_bytes);
         let ahead_end = if self.sent == Some((file, at)) {
             readable_end.max(range.end)
         } else {
             range.end
         };
-        let mut evictions = 0;
+        let (mut evictions, mut has_yielded) = (0, false);
         let count = loop {
             let turn = turns.take(&self.turn).await;
             // A turn reads one chunk at most: the next one to verify, or the one to send unverified.
@@ -165,8 +164,11 @@ impl Sender {
             };
             if let Some(chunk) = to_read {
                 let ahead = (ahead_end, chunk_bytes);
-                self.load((turns, writes), source, &chunk, ahead).await?;
+                self.load((turns, device), source, &chunk, ahead).await?;
+                let first = chunk.start;
                 self.verify(&turn, source, chunk, at).await?;
+                self.sees_page_cache = self.sees_page_cache || is_resident(file, first);
+                has_yielded = self.verified.is_some();
             }
             let verified_end = self.verified.as_ref().map(VerifiedRange::end);
             let end = chunk_at(at).end.min(verified_end.unwrap_or(range.end));
@@ -194,7 +196,9 @@ impl Sender {
             }
         };
         socket.flush().await?;
-        yield_now().await;
+        if !has_yielded {
+            yield_now().await;
+        }
         self.sent = Some((file, at + count as u64));
         Ok(count)
     }
@@ -202,31 +206,38 @@ impl Sender {
     /// Brings a chunk into the page cache, and reads ahead up to `ahead_end`.
     async fn load(
         &mut self,
-        (turns, writes): (&FileTurns, &DurableWrites),
+        (turns, device): (&FileTurns, &Device),
         source: &Rc<File>,
         chunk: &Range<u64>,
         (ahead_end, chunk_bytes): (u64, u64),
     ) -> io::Result<()> {
         let file = source.as_raw_fd();
-        let cold = !is_resident(file, chunk.start) || !is_resident(file, chunk.end - 1);
-        let _gap = if cold {
-            writes.gap(&self.turn).await
-        } else {
-            None
-        };
-        let share = if writes.are_recent() {
-            0
-        } else {
-            self.window_bytes / turns.wanted().max(1) as u64
-        };
-        if cold || share > 0 {
-            self.read_ahead(file, chunk.start, ahead_end, share.max(chunk_bytes));
+        let (is_cold, senders) = (!is_cached(file, chunk), turns.wanted().max(1) as u64);
+        let share = |bytes: u64| (bytes.min(self.window_bytes) / senders).max(chunk_bytes);
+        if is_cold {
+            counters::add(Count::ColdReads);
         }
-        if cold {
-            self.wait_for_chunk(source, chunk.clone()).await?;
+        match device.limit() {
+            Some(limit) if is_cold => {
+                let range = chunk.start..ahead_end.min(chunk.start + share(limit));
+                let _grant = device.admit(range.end - range.start, &self.turn).await;
+                self.will_need(file, range.clone());
+                // An unreadable page is an error only when its own chunk is sent.
+                let _ = self.wait_for_ends(source, range).await;
+            }
+            Some(_) => {}
+            None => {
+                let window_bytes = share(u64::MAX);
+                // Pages that were requested may have been dropped again.
+                self.ahead.take_if(|_| is_cold);
+                self.read_ahead(file, chunk.start, ahead_end, window_bytes);
+            }
         }
-        self.sees_page_cache = self.sees_page_cache || is_resident(file, chunk.start);
-        Ok(())
+        // Verification reads all pages anyway.
+        match self.verified {
+            Some(_) => Ok(()),
+            None => self.wait_for_ends(source, chunk.clone()).await,
+        }
     }
 
     /// Reads a chunk through the page cache and verifies it. After a failure the file's pages leave the
@@ -265,9 +276,7 @@ impl Sender {
         let Some(verified) = self.verified.as_mut().filter(|_| self.sees_page_cache) else {
             return false;
         };
-        let is_present = cached(file, &chunk)
-            .unwrap_or_else(|| is_resident(file, chunk.start) && is_resident(file, chunk.end - 1));
-        if is_present || mutant("R20") {
+        if is_cached(file, &chunk) || mutant("R20") {
             return false;
         }
         verified.rewind();
@@ -275,7 +284,7 @@ impl Sender {
     }
 
     /// Requests the pages of the window from `at` on that were not requested yet, never beyond
-    /// `end`. Pages that are all there cost two look-ups.
+    /// `end`. Pages that are all there cost one look-up.
     fn read_ahead(&mut self, file: RawFd, at: u64, end: u64, window_bytes: u64) {
         let reach = at + self.window_bytes.max(CHUNK_BYTES);
         let from = match self.ahead {
@@ -287,7 +296,7 @@ impl Sender {
             return;
         }
         self.ahead = Some((file, upto));
-        if !(is_resident(file, from) && is_resident(file, upto - 1)) {
+        if !is_cached(file, &(from..upto)) {
             self.will_need(file, from..upto);
         }
     }
@@ -307,19 +316,10 @@ impl Sender {
         }
     }
 
-    /// Waits in the ring until the chunk's first and last page are in memory. Pages that were
-    /// requested may have been dropped again; then the whole chunk is requested once more, so that
-    /// sendfile does not read what lies between by itself.
-    async fn wait_for_chunk(&mut self, source: &Rc<File>, chunk: Range<u64>) -> io::Result<()> {
-        let file = source.as_raw_fd();
-        let ends = [chunk.start, chunk.end - 1];
-        if ends.iter().all(|page| is_resident(file, *page)) {
-            return Ok(());
-        }
-        counters::add(Count::ColdReads);
-        self.will_need(file, chunk);
-        for page in ends {
-            if !is_resident(file, page) {
+    /// Waits in the ring until the first and last page of a requested range are in memory.
+    async fn wait_for_ends(&mut self, source: &Rc<File>, range: Range<u64>) -> io::Result<()> {
+        for page in [range.start, range.end - 1] {
+            if read_cached(source.as_raw_fd(), page, &mut [0]) == 0 {
                 self.wait_for(source, page).await?;
             }
         }
@@ -334,6 +334,12 @@ impl Sender {
         self.probe = probe;
         result.map(|_| ())
     }
+}
+
+/// Whether all pages are in memory or on their way. Older kernels only tell of the first and the last.
+fn is_cached(file: RawFd, range: &Range<u64>) -> bool {
+    cached(file, range)
+        .unwrap_or_else(|| is_resident(file, range.start) && is_resident(file, range.end - 1))
 }
 
 /// Whether the page at `at` can be read without waiting.
@@ -381,19 +387,19 @@ fn cached(file: RawFd, range: &Range<u64>) -> Option<bool> {
     (result == 0).then_some(found[0] >= pages)
 }
 
-/// One sendfile on a socket made non-blocking for its duration. `None` when the socket is full.
+fn set_non_blocking(socket: RawFd) -> io::Result<()> {
+    // SAFETY: no memory is involved.
+    match unsafe { libc::fcntl(socket, libc::F_SETFL, libc::O_NONBLOCK) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// One sendfile. `None` when the socket is full.
 fn send_chunk(socket: RawFd, file: RawFd, at: u64, len: usize) -> io::Result<Option<usize>> {
     let mut offset = at as libc::off_t;
-    // SAFETY: plain system calls on open descriptors; `offset` lives for the call.
-    let sent = unsafe {
-        let flags = libc::fcntl(socket, libc::F_GETFL);
-        libc::fcntl(socket, libc::F_SETFL, flags | libc::O_NONBLOCK);
-        let sent = libc::sendfile(socket, file, &mut offset, len);
-        let error = *libc::__errno_location();
-        libc::fcntl(socket, libc::F_SETFL, flags & !libc::O_NONBLOCK);
-        *libc::__errno_location() = error;
-        sent
-    };
+    // SAFETY: `offset` lives for the call.
+    let sent = unsafe { libc::sendfile(socket, file, &mut offset, len) };
     if sent >= 0 {
         return Ok(Some(sent as usize));
     }

@@ -360,7 +360,7 @@ async fn send_all<S: Service>(
                     stream,
                     tls: &connection.tls,
                 };
-                let places = (&core.file_turns, &core.durable_writes);
+                let places = (&core.file_turns, &core.device);
                 let sent = sender.send(places, &source, socket, range, readable_end);
                 let count = match sent.await {
                     Err(error) if send_file::is_of_file(&error) => {
@@ -369,7 +369,7 @@ async fn send_all<S: Service>(
                     }
                     sent => sent?,
                 };
-                if core.durable_writes.any() {
+                if core.device.durable_in_flight() > 0 {
                     // The kernel worker that finishes the write may need this very CPU.
                     std::thread::yield_now();
                 }

@@ -72,8 +72,10 @@ pub(super) fn examine(sys: &Path, (major, minor): (u32, u32)) -> Device {
             read_ahead_bytes: 0,
         };
     };
-    let read_ahead = queue_value(&disk, "read_ahead_kb");
-    let kibibytes = read_ahead.and_then(|text| text.parse::<usize>().ok());
+    // The kernel honours a request for pages up to the larger of the two.
+    let values =
+        ["read_ahead_kb", "max_sectors_kb"].map(|it| queue_value(&disk, it)?.parse::<usize>().ok());
+    let kibibytes = values[0].max(values[1]);
     Device {
         name,
         write_cache: write_cache(&disk),

@@ -1,0 +1,145 @@
+//! One core's use of the data device: the writes that somebody waits for, and the background requests that
+//! make way for them. Cold reads, catch-up, compaction and the scrubber of all cores share one
+//! [`Schedule`].
+
+mod latency;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use latency::Latencies;
+pub(crate) use schedule::Schedule;
+
+use crate::clock::now;
+use crate::signal::Signal;
+
+/// Other cores do not announce that their requests have ended.
+const POLL: Duration = Duration::from_millis(1);
+/// Without a write for so long, the next one is not expected soon.
+const QUIET_NS: u64 = 2_000_000;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Device {
+    schedule: Arc<Schedule>,
+    latencies: RefCell<Latencies>,
+    durable_in_flight: Cell<usize>,
+    /// When a write last started or ended, and how many have ended.
+    written_ns: Cell<u64>,
+    writes_ended: Cell<u64>,
+    /// Background requests in order of arrival. Only the first asks the schedule, whenever `changed` is
+    /// set.
+    line: RefCell<VecDeque<Rc<Signal>>>,
+    changed: Signal,
+}
+
+/// A background request in flight; dropping it ends the request.
+#[derive(Debug)]
+pub(crate) struct Grant<'a> {
+    device: &'a Device,
+    started_ns: u64,
+    bytes: u64,
+}
+
+impl Device {
+    pub fn new(schedule: Arc<Schedule>) -> Device {
+        Device {
+            schedule,
+            latencies: RefCell::default(),
+            durable_in_flight: Cell::new(0),
+            written_ns: Cell::new(0),
+            writes_ended: Cell::new(0),
+            line: RefCell::default(),
+            changed: Signal::default(),
+        }
+    }
+
+    /// Returns the time for [`Device::end_write`].
+    pub fn begin_write(&self, is_durable: bool) -> u64 {
+        let now_ns = now().monotonic_ns;
+        self.durable_in_flight
+            .update(|it| it + usize::from(is_durable));
+        self.written_ns.set(now_ns);
+        self.schedule.note_writing(now_ns);
+        now_ns
+    }
+
+    pub fn end_write(&self, started_ns: u64, bytes: usize, is_durable: bool) {
+        let (now_ns, was_shared) = (now().monotonic_ns, self.schedule.was_shared(started_ns));
+        self.durable_in_flight
+            .update(|it| it - usize::from(is_durable));
+        let is_slow =
+            self.latencies
+                .borrow_mut()
+                .note((bytes, is_durable), now_ns - started_ns, was_shared);
+        if was_shared {
+            self.schedule.judge(started_ns, now_ns, is_slow);
+        }
+        self.schedule.note_writing(now_ns);
+        self.written_ns.set(now_ns);
+        self.writes_ended.update(|it| it + 1);
+        self.changed.set();
+    }
+
+    /// Writes in flight that a kernel worker has to finish.
+    pub fn durable_in_flight(&self) -> usize {
+        self.durable_in_flight.get()
+    }
+
+    /// The background bytes that may be in flight; `None` while no core writes.
+    pub fn limit(&self) -> Option<u64> {
+        self.schedule.limit(now().monotonic_ns)
+    }
+
+    /// Waits until a background request may start. `own` is used for nothing else meanwhile, and the caller
+    /// does not cancel the wait.
+    pub async fn admit(&self, bytes: u64, own: &Rc<Signal>) -> Grant<'_> {
+        self.line.borrow_mut().push_back(Rc::clone(own));
+        if self.line.borrow().len() > 1 {
+            own.wait().await;
+        }
+        let (since_ns, mut writes_ended) = (now().monotonic_ns, self.writes_ended.get());
+        let started_ns = loop {
+            let now_ns = now().monotonic_ns;
+            if self.durable_in_flight() > 0 {
+                self.schedule.note_writing(now_ns);
+            }
+            // On a device that cannot do both, the next write is furthest away just after one has ended.
+            let is_gap = writes_ended < self.writes_ended.get()
+                || now_ns >= self.written_ns.get() + QUIET_NS;
+            if (is_gap || !self.schedule.is_scarce(now_ns, bytes))
+                && self.schedule.try_begin(since_ns, now_ns, bytes)
+            {
+                break now_ns;
+            }
+            writes_ended = self.writes_ended.get();
+            self.changed.clear();
+            let _ = monoio::time::timeout(POLL, self.changed.wait()).await;
+        };
+        let mut line = self.line.borrow_mut();
+        line.pop_front();
+        if let Some(next) = line.front() {
+            next.set();
+        }
+        Grant {
+            device: self,
+            started_ns,
+            bytes,
+        }
+    }
+}
+
+impl Drop for Grant<'_> {
+    fn drop(&mut self) {
+        self.device
+            .schedule
+            .end(self.started_ns, now().monotonic_ns, self.bytes);
+        self.device.changed.set();
+    }
+}
