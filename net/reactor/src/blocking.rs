@@ -421,24 +421,23 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 
 /// Creates a directory and its parents, each durably entered in its own parent.
 pub(crate) fn create_directories(path: &Path) -> io::Result<()> {
-    // Whoever finds a directory takes it for durable: so nobody looks while another thread makes one.
-    static MAKING: Mutex<()> = Mutex::new(());
-    let _making = MAKING.lock();
-    create_missing_directories(path)
-}
-
-fn create_missing_directories(path: &Path) -> io::Result<()> {
-    if path.as_os_str().is_empty() || path.is_dir() {
+    /// Directories that may exist without being durable: one for each thread that is making it. The lock is
+    /// never held during I/O, or thousands of new partitions would delay the files of all others.
+    static MAKING: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+    let making = || MAKING.lock().expect("a panic ends the process");
+    if path.as_os_str().is_empty() || path.is_dir() && !making().iter().any(|it| it == path) {
         return Ok(());
     }
     if let Some(parent) = path.parent() {
-        create_missing_directories(parent)?;
+        create_directories(parent)?;
     }
-    match fs::create_dir(path) {
-        Ok(()) => sync_parent(path),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        Err(error) => Err(error),
-    }
+    making().push(path.to_owned());
+    let result = match fs::create_dir(path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => sync_parent(path),
+    };
+    making().extract_if(.., |it| it == path).next();
+    result
 }
 
 pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
