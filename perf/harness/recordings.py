@@ -17,6 +17,7 @@ from .bench import Bench
 from .kafka import fetch
 from .machine import say
 from .processes import run_tool
+from .stock_producer import LZ4, ZSTD, write_payloads
 from .volumes import MIB
 
 TOPIC, PARTITIONS, CONNECTIONS = "replay", 16, 4
@@ -34,6 +35,8 @@ sys.exit(producer.flush(120) > 0)
 CLIENTS = {
     "java": ("acks=all",),
     "java-128k": ("acks=all", "linger.ms=5", "batch.size=131072"),
+    "java-lz4": ("acks=all", *LZ4.settings),
+    "java-zstd": ("acks=all", *ZSTD.settings),
     "librdkafka": ("enable.idempotence=true",),
 }
 
@@ -63,15 +66,27 @@ def recording_proxy(port: int, broker_port: int) -> Iterator[list[bytes]]:
             server.shutdown()
 
 
-def run_client(client: str, address: str) -> None:
+def java_records(client: str, work: Path) -> list[object]:
+    """Random bytes, or for a codec so much JSON that it compresses to more than is kept."""
+    count, path = SENT_BYTES // RECORD_BYTES, work / "payloads"
+    if not CLIENTS[client][-1].startswith("compression"):
+        return ["--num-records", count, "--record-size", RECORD_BYTES]
+    write_payloads(path)
+    text = path.read_text().replace("\n", " ")
+    ends = range(RECORD_BYTES, len(text), RECORD_BYTES)
+    path.write_text("\n".join(text[it - RECORD_BYTES:it] for it in ends))
+    return ["--num-records", 4 * count, "--payload-file", path]
+
+
+def run_client(client: str, address: str, work: Path) -> None:
     if client == "librdkafka":
         words = [environments.CONFLUENT.install(), "-c", LIBRDKAFKA, f"bootstrap.servers={address}"]
     else:
         fetch()
         words = [
             apache_kafka.SCRIPT, "java", "org.apache.kafka.tools.ProducerPerformance",
-            "--topic", TOPIC, "--num-records", SENT_BYTES // RECORD_BYTES, "--throughput=-1",
-            "--record-size", RECORD_BYTES, "--bootstrap-server", address, "--command-property",
+            "--topic", TOPIC, *java_records(client, work), "--throughput=-1",
+            "--bootstrap-server", address, "--command-property",
         ]
     commands.output(*words, *CLIENTS[client], limit_s=180)
 
@@ -89,7 +104,7 @@ def record(bench: Bench, client: str) -> Path:
         recording_proxy(port, broker.port) as requests,
     ):
         bench.create_topic(broker, TOPIC, PARTITIONS)
-        run_client(client, address)
+        run_client(client, address, path.parent)
     position = 0
     with path.open("wb") as file:
         for request in requests:

@@ -132,6 +132,21 @@ def broker_table(results: dict[str, dict[str, Rounds]], figure: Callable[[Sample
         for names, rounds in rows.items()))
 
 
+def targets_table(results: dict[str, dict[str, Rounds]]) -> str:
+    """Medians of the rounds' ratios."""
+    rows = []
+    for volume, clients in results.items():
+        for client, rounds in clients.items():
+            if "Highwater" in rounds:
+                pairs = list(zip(rounds["Highwater"], rounds["Kafka, not synced"], strict=True))
+                rate = median([ours.mb_per_s / theirs.mb_per_s for ours, theirs in pairs])
+                cpu = median([theirs.cpu_s_per_gb / ours.cpu_s_per_gb for ours, theirs in pairs])
+                target = 1.3 if client.endswith(("lz4", "zstd")) else 2
+                rows.append([volume, client, judged(rate, rate >= 1.3), judged(cpu, cpu >= target)])
+    return pages.table(["over Kafka, not synced", "client", "throughput; target ≥ 1.3",
+                        "bytes per CPU second; ≥ 2, compressed ≥ 1.3"], rows)
+
+
 def generator_row(client: str, by_volume: Sequence[Rounds]) -> list[str]:
     alone = [it for rounds in by_volume for it in rounds[GENERATOR]]
     best = max(median([it.mb_per_s for it in samples]) for rounds in by_volume
@@ -159,6 +174,7 @@ def measure(bench: Bench, options: Namespace, mounted: Sequence[Volume]) -> list
             "over the best broker; target ≥ 2"]
     rows = (generator_row(it, [one[it] for one in results.values()]) for it in options.clients)
     return [
+        *([targets_table(results)] if peer else []),
         "Throughput in MB/s:", broker_table(results, lambda it: it.mb_per_s),
         "CPU seconds per GB, of the whole machine less the generator:",
         broker_table(results, lambda it: it.cpu_s_per_gb), pages.table(head, rows),
