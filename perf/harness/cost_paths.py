@@ -1,13 +1,14 @@
 """The requests whose costs are counted. Each function starts a broker, warms it up and counts."""
 
 import contextlib
+import signal
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from pathlib import Path
 from statistics import median
 
-from kit import kafka, logins, machine
+from kit import kafka, logins, machine, waiting
 from kit.cluster import Cluster, loopback_places
 from kit.connection import Connection
 from kit.highwater import Highwater
@@ -25,6 +26,8 @@ TOPIC = "floor"
 SETTINGS = ("idle=sleep", "pin_cores=false")
 # A new log rolls small segments at first, which a short run would not amortise.
 LARGE_SEGMENTS = f"first_segment_bytes={64 * MIB}"
+# Whether batches of 124 KiB use the journal would depend on the speed of the machine.
+DIRECT = ("journal_bytes=0",)
 GROUP_RECORDS, WINDOW_RECORDS = 4, 8
 
 
@@ -48,15 +51,16 @@ class Rig:
 
     @contextlib.contextmanager
     def connected(
-        self, shards: int, partitions: int, tls: bool = False,
+        self, shards: int, partitions: int, tls: bool = False, sets: tuple[str, ...] = (),
     ) -> Iterator[tuple[Highwater, Connection]]:
         """A broker that has `TOPIC`."""
         with machine.directory("site", self.work) as directory:
-            sets = [LARGE_SEGMENTS]
+            sets = (LARGE_SEGMENTS, *sets)
             if tls:
                 site = Site(self.binary, directory / "site")
                 keys = site.directory / "node-1/server.pem"
-                sets += site.listener("SSL", f"tls_cert_file={keys}", f"tls_key_file={keys}")
+                files = (f"tls_{it}_file={keys}" for it in ("cert", "key"))
+                sets += tuple(site.listener("SSL", *files))
             with self.broker(shards, *sets) as broker, (
                 logins.connect(f"127.0.0.1:{site.port + 2}", site.tls) if tls else broker.connect()
             ) as connection:
@@ -98,13 +102,56 @@ def small_produce(rig: Rig, requests: int) -> Counts:
 
 def large_produce(rig: Rig, shards: int, tls: bool = False) -> Counts:
     """It ends before the tail caches are full, so that first touches of their pages count."""
-    with rig.connected(shards, 4, tls) as (broker, connection):
+    with rig.connected(shards, 4, tls, DIRECT) as (broker, connection):
         produce = producer(connection, 124, partitions=4, in_flight=5)
         produce(200)
         return rig.count(broker, lambda: produce(800))
 
 
-def replicated_produce(rig: Rig, volumes: list[Volume], requests: int) -> list[Counts]:
+def default_batches(rig: Rig, requests: int) -> Counts:
+    """As the Java client sends them by default while the broker keeps up."""
+    with rig.connected(1, 16, sets=(f"first_segment_bytes={24 * MIB}",)) as (broker, connection):
+        produce = producer(connection, 15, partitions=16, in_flight=5)
+        # More than the journal's first lap.
+        produce(5000)
+        return rig.count(broker, lambda: produce(requests))
+
+
+def largest_produce(rig: Rig) -> Counts:
+    with rig.connected(1, 1) as (broker, connection):
+        produce = producer(connection, 1000, in_flight=5)
+        produce(10)
+        return rig.count(broker, lambda: produce(100))
+
+
+def simultaneous_produces(rig: Rig, rounds: int) -> Counts:
+    """64 connections send while the broker is stopped, so they are ready at once on any machine."""
+    with rig.connected(1, 1) as (broker, _), contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(broker.connect()) for _ in range(64)]
+        batch = record_batch([bytes(1024)])
+        body = kafka.produce_body(TOPIC, 0, batch)
+        meter = Meter(broker, None)
+        calls = []
+        # A stop also restarts the waits of all other threads.
+        with meter.tracing("core-"):
+            for _ in range(rounds):
+                broker.process.send_signal(signal.SIGSTOP)
+                waiting.until(lambda: counters.stat_of(meter.shards[0])[0] == b"T", "it stops")
+                for connection in connections:
+                    connection.send(Api.PRODUCE, kafka.PRODUCE_VERSION, body)
+                before = meter.traced()["system calls"]
+                broker.process.send_signal(signal.SIGCONT)
+                for connection in connections:
+                    while not (responses := list(connection.receive())):
+                        pass
+                    assert kafka.parse_produce(responses[0][1])[1] == 0
+                calls.append(meter.traced()["system calls"] - before)
+        return {"system calls": median(calls) / len(connections)}
+
+
+def replicated_produce(
+    rig: Rig, volumes: list[Volume], requests: int, kibibytes: int = 1,
+) -> list[Counts]:
     """The leader's counts, then those of the followers. Each node has one of the volumes."""
     with contextlib.ExitStack() as stack:
         directory = stack.enter_context(machine.directory("cluster", rig.work))
@@ -118,7 +165,7 @@ def replicated_produce(rig: Rig, volumes: list[Volume], requests: int) -> list[C
         topic = Topic(rig.binary, cluster, TOPIC, partitions=1)
         topic.write(record_batch())
         leader = topic.placements()[0].leader
-        produce = producer(stack.enter_context(topic.connect(leader)), 1)
+        produce = producer(stack.enter_context(topic.connect(leader)), kibibytes)
         produce(requests // 4)
         nodes = sorted(cluster.nodes, key=lambda it: it != leader)
         meters = [Meter(cluster[it], volumes[it - 1]) for it in nodes]

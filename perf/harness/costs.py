@@ -33,7 +33,6 @@ Rows = Iterator[tuple[str, Counts]]
 
 
 def small_requests(bench: Bench) -> int:
-    """In a full run, enough to amortise the 8 MiB that a log zeroes ahead."""
     return bench.fill_bytes >> 15
 
 
@@ -49,22 +48,14 @@ def many_connections(bench: Bench, rig: Rig) -> Counts:
         return rig.count(broker, load)
 
 
-def default_batches(bench: Bench, rig: Rig) -> Counts:
-    """As the Java client sends them by default while the broker keeps up."""
-    with rig.broker(1) as broker, broker.connect() as connection:
-        bench.create_topic(broker, cost_paths.TOPIC, 16)
-        send = cost_paths.producer(connection, 15, partitions=16, in_flight=5)
-        send(small_requests(bench) // 2)
-        return rig.count(broker, lambda: send(small_requests(bench) // 2))
-
-
 def produce(bench: Bench, rig: Rig) -> Rows:
     yield "1 KiB, one in flight", cost_paths.small_produce(rig, small_requests(bench))
     yield "1 KiB, 64 connections", many_connections(bench, rig)
-    yield "15 KiB, five in flight, 16 partitions", default_batches(bench, rig)
+    yield "15 KiB, five in flight, 16 partitions", cost_paths.default_batches(rig, 8000)
     yield "124 KiB, five in flight", cost_paths.large_produce(rig, 1)
     yield "124 KiB, 4 shards", cost_paths.large_produce(rig, 4)
     yield "124 KiB, TLS", cost_paths.large_produce(rig, 1, tls=True)
+    yield "1 MiB, five in flight", cost_paths.largest_produce(rig)
 
 
 def replicas(bench: Bench, rig: Rig) -> Rows:
@@ -75,8 +66,10 @@ def replicas(bench: Bench, rig: Rig) -> Rows:
     ):
         leader, one, other = cost_paths.replicated_produce(
             rig, [rig.volume, second, third], small_requests(bench) // 2)
+        _, large, _ = cost_paths.replicated_produce(rig, [rig.volume, second, third], 100, 256)
     yield "1 KiB, three replicas: leader", leader
     yield "1 KiB, three replicas: follower", {it: (one[it] + other[it]) / 2 for it in one}
+    yield "256 KiB, three replicas: follower", large
 
 
 def consumer(_bench: Bench, rig: Rig) -> Rows:

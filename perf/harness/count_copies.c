@@ -25,7 +25,8 @@ static void count(int kind, size_t bytes) {
 void *memmove(void *to, const void *from, size_t bytes) {
     static void *(*next)(void *, const void *, size_t);
     if (!next) next = dlsym(RTLD_NEXT, "memmove");
-    count(COPIED, bytes);
+    // aws-lc-rs moves each decrypted record onto itself, which the C library skips.
+    if (to != from) count(COPIED, bytes);
     return next(to, from, bytes);
 }
 

@@ -122,11 +122,11 @@ class Meter:
         self.copies = re.search(r"/.*\.copies$", maps, re.MULTILINE)
 
     @contextlib.contextmanager
-    def tracing(self) -> Iterator[None]:
+    def tracing(self, thread_name: str = "") -> Iterator[None]:
         with contextlib.ExitStack() as stack:
             for name, tracepoint in ({} if tracing_obstacle() else tracepoint_ids()).items():
                 opened = self.descriptors[name] = []
-                for thread in threads(self.broker):
+                for thread in threads(self.broker, thread_name):
                     with contextlib.suppress(ProcessLookupError):
                         opened.append(open_counter(tracepoint, int(thread.name)))
                         stack.callback(os.close, opened[-1])
