@@ -264,11 +264,8 @@ async fn frames<S: Service>(
             class.count(|counts| counts.send_queue_full += 1);
         }
         while connection.paused.get() || connection.is_choked() {
-            if let Some((to, message)) = connection.moving.borrow_mut().take() {
-                return Some(End::Moved(to, message));
-            }
-            if let Some(reason) = connection.closing.borrow().clone() {
-                return Some(End::Closed(reason));
+            if let Some(end) = end_of_paused(connection) {
+                return Some(end);
             }
             connection.reader.wait().await;
         }
@@ -315,6 +312,24 @@ async fn frames<S: Service>(
             yield_now().await;
         }
     }
+}
+
+/// Why a connection ends that is not being read.
+fn end_of_paused<M>(connection: &Connection<M>) -> Option<End<M>> {
+    // `on_drained` may have concerned an earlier response than the last one of the turn.
+    if connection.queued_bytes.get() == 0
+        && let Some((to, message)) = connection.moving.borrow_mut().take()
+    {
+        return Some(End::Moved(to, message));
+    }
+    if let Some(reason) = connection.closing.borrow().clone() {
+        if connection.moving.borrow().is_none() {
+            return Some(End::Closed(reason));
+        }
+        // The service has given it away. This empties the queue, and the other core sees the end.
+        writer::abandon(connection);
+    }
+    None
 }
 
 /// Closes behind the answers that are queued or still in the outbox.

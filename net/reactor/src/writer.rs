@@ -113,6 +113,12 @@ fn fail<S: Service>(core: &Core<S>, connection: &Connection<S::Message>, error: 
     connection.shut_down();
 }
 
+/// Makes the sends of a connection fail, without waking its reader.
+pub(crate) fn abandon<M>(connection: &Connection<M>) {
+    // SAFETY: the caller is the reader, which keeps the descriptor open.
+    unsafe { libc::shutdown(connection.fd, libc::SHUT_RDWR) };
+}
+
 /// Forgets what is queued; files that were kept for it may be closed.
 pub(crate) fn let_go<S: Service>(core: &Core<S>, connection: &Connection<S::Message>) {
     for piece in connection.queue.borrow_mut().drain(..) {

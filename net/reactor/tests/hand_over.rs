@@ -47,6 +47,11 @@ impl Script for Moves {
         self.frames += 1;
         let line = line_of(usize::from(self.core.0), self.frames, frame.bytes());
         answer(out, from, &line);
+        if frame.bytes() == b"rush" {
+            answer(out, from, &pattern(1, 16 << 20));
+            out.hand_over(from, CoreId(1), self.frames);
+            return FrameVerdict::Pause;
+        }
         if frame.bytes() == b"move" {
             self.leaving = Some(from);
             return FrameVerdict::Pause;
@@ -86,6 +91,17 @@ fn unread_frames_move_along_in_order() {
     for (payload, number) in payloads.iter().zip(3..) {
         assert_eq!(client.receive(), line_of(1, number, payload));
     }
+    node.stop();
+}
+
+#[test]
+fn a_response_of_the_same_turn_leaves_before_the_move() {
+    let node = Node::start(CORES, Moves::new);
+    let mut client = node.client(0);
+    client.send_raw(&[framed(b"rush"), framed(b"next")].concat());
+    assert_eq!(client.receive(), line_of(0, 1, b"rush"));
+    assert!(client.receive() == pattern(1, 16 << 20));
+    assert_eq!(client.receive(), line_of(1, 2, b"next"));
     node.stop();
 }
 
