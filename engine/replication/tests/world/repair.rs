@@ -138,6 +138,7 @@ fn what_every_replica_has_lost_halts_the_partition() {
     // Nobody has it in memory.
     (0..NODES).for_each(|node| world.kill(node));
     for node in 0..NODES {
+        crate::run::replay_journal(world.machines.disk(node));
         damage(&mut world, node, 3);
         world.start(node);
         scrub(&mut world, node);

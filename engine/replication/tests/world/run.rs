@@ -357,7 +357,8 @@ impl World {
         for (partition, written) in &self.written {
             let mut logs = Vec::new();
             for place in &places {
-                let disk = self.machines.disk(place.machine).clone();
+                let mut disk = self.machines.disk(place.machine).clone();
+                replay_journal(&mut disk);
                 let core = self.machines.service(*place).expect("it runs");
                 if let Some(log) = core.logs.get(partition) {
                     let (mut all, start) = (Vec::new(), core.store.log_start(*log));
@@ -371,6 +372,12 @@ impl World {
             check_replicas(&logs, &written.acknowledged);
         }
     }
+}
+
+/// Moves what only the journal has into the segments.
+pub fn replay_journal(disk: &mut dyn highwater_base::disk::BootDisk) {
+    let ledgers = highwater_store::ledger::LedgerImage::read(disk).expect("the disk is well");
+    highwater_store::journal::replay(disk, &ledgers).expect("the disk is well");
 }
 
 /// Whether all are the same, and none is `None`.

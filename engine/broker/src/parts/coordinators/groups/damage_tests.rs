@@ -117,6 +117,8 @@ fn damaged(core: u32, batch: usize) -> (TestNode, ConnectionId, String, String) 
     }
     // The marks ledger says so too.
     node.pass_ms(60_000);
+    // Its replay would repair the batch.
+    node.remove(core as usize, "journal");
     let partition = offsets_partition(&group, OFFSETS_PARTITIONS);
     let path = format!("{}/{:020}-0.log", directory_of(&node, partition), 0);
     node.damage(core as usize, &path, |bytes| {
