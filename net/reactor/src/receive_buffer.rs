@@ -217,8 +217,12 @@ impl ReceiveBuffer {
     /// The room for the next read.
     pub fn room(&mut self) -> &mut [u8] {
         let (end, mut limit) = (self.memory.bytes().len(), self.size);
+        let front = self.front_bytes();
+        if self.start + 2 * front > self.size && front > self.size / 4 {
+            // A next frame of this size would not fit, so its beginning would have to be copied.
+            limit = self.start + front;
+        }
         if self.heads_left > 0 {
-            let front = self.front_bytes();
             let awaits_head = front >= 4 + IN_PLACE_BYTES_MIN && !self.is_offered;
             limit = limit.min(self.start + HEAD_BYTES + if awaits_head { 0 } else { front });
         }
