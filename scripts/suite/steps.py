@@ -120,6 +120,7 @@ def of_one_node(is_full: bool) -> list[Step]:
         Step("surroundings", "limits, signals and filters around a node", _chaos("surroundings")),
         _full("damage", "every kind of corruption, once", _chaos("damage", "--short")),
         Step("journal", "a journal after a kill, intact and corrupt", _chaos("journal")),
+        Step("in-place", "large batches that stall, race or are corrupt", _chaos("in_place")),
         Step("storage-format", "files match their documented format", _chaos("storage_format")),
         Step("security", "TLS, logins, ACLs and quotas", _chaos("security"), (OPENSSL,)),
         _full("pipelined", "pipelined requests see earlier ones", _chaos("pipelined")),
