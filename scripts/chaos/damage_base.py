@@ -38,6 +38,8 @@ SETS = [
     f"offsets_topic_partitions={OFFSETS_PARTITIONS}",
     "idle=sleep", "ledger_lag_ms=10", "open_files_max=512", "tail_cache_mb=32",
     "group_initial_rebalance_delay_ms=0",
+    # The kinds of damage need the records in their segments; `journal` damages the journal.
+    "journal_logs_min=3",
 ]
 CORES = 2
 EPOCH = 0

@@ -253,6 +253,14 @@ impl World {
                 self.machines.network.break_any(now_ns);
             }
             12..14 => self.delete_records(),
+            // It dies with records that no other node has.
+            14 if self.machines.is_running(node) => {
+                for other in (0..self.nodes.len()).filter(|it| *it != node) {
+                    self.machines.network.cut(node, other, now_ns + 1_000 * MS);
+                }
+                self.pass(20 * MS);
+                self.kill(node);
+            }
             _ => {}
         }
     }

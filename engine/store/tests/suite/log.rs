@@ -139,8 +139,9 @@ fn a_mark_is_never_ahead_of_its_data() {
         world.settle();
     }
     let acked = world.store.committed_end(logs[0]);
+    // These stay within their blocks, so their writes are plain.
     for &log in &logs {
-        world.append(log, &Batch::of(1, 1000)).expect("room");
+        world.append(log, &Batch::of(1, 100)).expect("room");
     }
     world.write_without_flush();
     assert_eq!(world.store.committed_end(logs[0]), acked);
