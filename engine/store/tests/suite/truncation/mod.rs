@@ -349,6 +349,23 @@ fn so_does_one_whose_appends_go_through_the_journal() {
     });
 }
 
+#[test]
+fn the_epoch_before_the_log_start_stays_known() {
+    let mut replica = Replica::new(config_of(0));
+    for epoch in 1..=3 {
+        replica.begin_epoch(Epoch(epoch));
+        assert!(replica.append(&Batch::of(1, 100)));
+        replica.world.settle();
+    }
+    replica.commit(Offset(2));
+    replica.delete_records(Offset(2));
+    replica.world.outlast_removals();
+    assert_eq!(
+        replica.world.store.epoch_end(replica.log, Epoch(2)),
+        Some((Epoch(2), Offset(2)))
+    );
+}
+
 fn lose_power_everywhere(config: &StoreConfig) {
     let (mut losses, mut during_cuts, mut cuts) = (0, 0, 0);
     for seed in 0..SEEDS {
