@@ -81,6 +81,15 @@ fn a_batch_with_another_stamp_is_copied() {
 }
 
 #[test]
+fn a_window_for_another_position_is_not_adopted() {
+    let (mut world, log) = started(config());
+    let claim = receive(&mut world, log, &Batch::of(1, 100_000), 1).expect("a claim");
+    world.append(log, &Batch::of(1, 100)).expect("room");
+    append(&mut world, log, &claim, None);
+    assert_eq!(recovered(&mut world).len(), 3);
+}
+
+#[test]
 fn stalled_senders_leave_half_of_the_cache() {
     let (mut world, log) = started(config());
     let claims = Vec::from_iter((0..1000).filter_map(|_| world.store.claim(log, 1_000_000)));
