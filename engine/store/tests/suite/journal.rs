@@ -198,7 +198,7 @@ fn a_write_through_device_gets_plain_writes_only_into_zeroed_blocks() {
         }
         let mut completion = world
             .disk
-            .execute(&world.pending.remove(0))
+            .execute(world.pending.remove(0))
             .expect("it completes");
         completion.result = if has_zeros {
             Ok(0)
