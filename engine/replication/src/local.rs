@@ -175,7 +175,7 @@ impl Local {
     }
 
     pub fn close(&mut self, log: LogId) {
-        if let Some(opened) = self.opened[log.0 as usize].take() {
+        if let Some(opened) = self.opened.get_mut(log.0 as usize).and_then(Option::take) {
             self.logs.remove(&opened.partition);
             self.replicas.remove(log);
             self.arriving.remove(&log);

@@ -58,7 +58,10 @@ impl Context<'_> {
     /// Fails the requests that wait for a log, which the store is about to drop.
     pub fn close_log(&mut self, log: LogId) {
         assert_ne!(self.core.logs[log].tenant, Tenant::Metadata);
-        self.replicate(|replicator, _| replicator.close(log));
+        // A stopping node no longer steps its replicator, but still applies deletions.
+        if let Some(replicator) = &mut self.core.replicator {
+            replicator.close(log);
+        }
         self.policies
             .compaction
             .cleaner
