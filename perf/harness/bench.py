@@ -70,6 +70,8 @@ class Bench:
     cores: Cores = field(default_factory=lambda: Cores(server=0, client=1))
     # What `warm_kafka` gives, where Kafka is measured too.
     kafka: object = None
+    # One volume for each node of a cluster; none if they share `work`.
+    devices: list = field(default_factory=list)
 
     def serve_where_the_disk_interrupts(self):
         """Puts servers of one core where the disk's interrupts are handled, if that is one of ours.
@@ -223,7 +225,7 @@ class Bench:
 
     def device_rates(self, *flags):
         """The device's sequential direct write rates on a quiet machine."""
-        file = self.work / "sequential"
+        file = (self.devices[0].path if self.devices else self.work) / "sequential"
         return self.noise.steady(
             ended_ticks,
             lambda: run_tool(self.floor, "sequential-write", "--file", file, "--core", 0, *flags),

@@ -3,16 +3,16 @@
 import contextlib
 import functools
 import time
+from argparse import Namespace
 from collections import namedtuple
 
-from kit import machine
 from kit.checks import FAILURES, reason
-from kit.cluster import Cluster
+from kit.cluster import NODES, Cluster
 from kit.kafka_cluster import KafkaCluster
 from node_losses import loss_of
 
-from . import catching_up, leader_changes, overload, replicated, scale
-from .bench import Line
+from . import catching_up, leader_changes, overload, replicated, scale, volumes
+from .bench import Bench, Line
 from .changes import Stage
 from .machine import CannotMeasure, say
 
@@ -79,6 +79,8 @@ KAFKA_PROPERTIES = "auto.leader.rebalance.enable=false\n"
 def add_options(command):
     command.add_argument("--only", nargs="+", choices=NAMES, metavar="PART",
                          help="measure only these parts")
+    command.add_argument("--volume", choices=volumes.NAMES,
+                         help="give each node its own loop device of this kind, with 5 GiB")
     command.add_argument("--kafka", action="store_true",
                          help="beside three nodes of Apache Kafka, too")
     command.add_argument("--alternate", action="store_true",
@@ -89,6 +91,13 @@ def add_options(command):
 
 def measure(bench, options):
     """All lines, and what could not be measured and why."""
+    with contextlib.ExitStack() as stack:
+        bench.devices = [stack.enter_context(volumes.mounted(options.volume, bench.work, 5120))
+                         for _ in range(NODES) if options.volume]
+        return measure_parts(bench, options)
+
+
+def measure_parts(bench: Bench, options: Namespace) -> tuple[list[Line], list[tuple[str, str]]]:
     names = options.only or NAMES
     kafka_names = options.only or [name for name in NAMES if name not in KAFKA_WHEN_NAMED]
     kafka_names = [name for name in kafka_names if options.kafka and name not in NOT_FOR_KAFKA]
@@ -142,7 +151,7 @@ def samples_of(bench, side, make_cluster, names, rounds, failures):
 def new_stage(bench, make_cluster, rounds):
     bench.noise.settle()
     with (
-        machine.directory("cluster", where=bench.work) as directory,
+        volumes.cluster_directory(bench.work, bench.devices) as directory,
         loss_of("cut") as cut,
         cut.start(make_cluster, directory) as cluster,
     ):

@@ -96,6 +96,7 @@ def parse(arguments):
         description=ISOLATION_HELP,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
+    isolated.add_argument("--seconds", type=float, help="of each window (default 20)")
     isolated.add_argument("--rate", type=float, default=1000, metavar="N",
                           help="records due per second (default 1000)")
     isolated.add_argument("--connections", type=int, default=10_000, metavar="N",
@@ -215,7 +216,7 @@ def measure(bench, names):
 
 def measure_isolation(bench, options):
     """Longer windows and more data than elsewhere: a thousandth of the requests is what counts."""
-    bench.seconds = 5.0 if options.quick else 20.0
+    bench.seconds = options.seconds or (5.0 if options.quick else 20.0)
     bench.fill_bytes = (512 if options.quick else 3072) << 20
     try:
         check_descriptors(options.connections + DESCRIPTORS_BESIDE)

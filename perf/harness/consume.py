@@ -14,7 +14,7 @@ HOT_BYTES = 16 << 20
 HOT_WARM_UP_S = 0.5
 # A cold read is over in half a second and depends on what the device (or the host below it) has in
 # its own cache; many short alternating pairs even that out.
-COLD_PAIRS_PER_ROUND = 4
+COLD_PAIRS_PER_ROUND = 2
 
 
 def measure_hot(bench):
@@ -59,6 +59,7 @@ def measure_cold(bench):
     broker verifies the pages of these two before it sends them.
     """
     first, second, cached = defaultdict(list), defaultdict(list), defaultdict(list)
+    direct = []
 
     def read(side, protocol, server, arguments, files):
         drop = partial(drop_page_cache, files)
@@ -80,6 +81,7 @@ def measure_cold(bench):
         with bench.sendfile_server() as server:
             arguments = ["--file-bytes", bench.fill_bytes]
             read("floor", "floor", server, arguments, bench.work / "sendfile-floor")
+        direct.append({"gb_per_s": bench.device_rates()["read_gb_per_s"]})
         # A restarted broker has an empty tail cache, and has checked nothing.
         with bench.start_broker(fresh=False) as broker:
             read("broker", "kafka", broker, ["--topic", "cold"], bench.data_dir)
@@ -87,6 +89,8 @@ def measure_cold(bench):
         *compared("cold_consume_ratio", "cold consume, 1 MiB a fetch", "GB/s", first, "gb_per_s",
                   (at_least, 0.8)),
         *compared("", "  the same, how busy the server's core is", "%", first, "busy"),
+        *compared("cold_direct_ratio", "  the same, over direct reads", "GB/s",
+                  first | {"floor": direct}, "gb_per_s", (at_least, 0.8)),
         *compared("", "  again, by sendfile and cold", "GB/s", second, "gb_per_s"),
         *compared("", "  the same, how busy the server's core is", "%", second, "busy"),
         *compared("", "  again, pages cached", "GB/s", cached, "gb_per_s"),

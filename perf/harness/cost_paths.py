@@ -19,7 +19,7 @@ from kit.topic import Topic
 
 from . import callgrind, counters
 from .counters import Counts, Meter, Work
-from .volumes import MIB, Volume
+from .volumes import MIB, Volume, cluster_directory
 from .waiting_consumer import WaitingConsumer
 
 TOPIC = "floor"
@@ -154,10 +154,7 @@ def replicated_produce(
 ) -> list[Counts]:
     """The leader's counts, then those of the followers. Each node has one of the volumes."""
     with contextlib.ExitStack() as stack:
-        directory = stack.enter_context(machine.directory("cluster", rig.work))
-        for node, volume in enumerate(volumes, 1):
-            data = stack.enter_context(machine.directory("data", volume.path))
-            (directory / str(node)).symlink_to(data)
+        directory = stack.enter_context(cluster_directory(rig.work, volumes))
         places = [replace(it, prefix=counters.counting_copies(rig.work, it.host))
                   for it in loopback_places(machine.free_ports())]
         sets = [*SETTINGS, LARGE_SEGMENTS]

@@ -28,7 +28,6 @@ def appended(bench, protocol, server, *arguments):
 def measure_durable(bench):
     """Round by round the yardstick, then each broker: 1 connection, a fixed rate, and 64."""
     single, many, paced = defaultdict(list), defaultdict(list), defaultdict(list)
-    unzeroed = []
     for number in range(1, bench.rounds + 1):
         for side, start in ({"floor": bench.durable_server} | bench.brokers()).items():
             say(f"durable appends, round {number} of {bench.rounds}: {side}")
@@ -37,15 +36,11 @@ def measure_durable(bench):
                 if side != "floor":
                     bench.open_topic(server, "floor")
                 single[side].append(appended(*target))
-                # Before the large writes, behind which the zeros have to get ahead again.
                 paced[side].append(appended(*target, "--rate", PACED_PER_S, "--in-flight", 64))
                 if side == "broker":
                     # The first use of the tail cache's pages costs a sixth of this load's CPU.
                     bench.fill(server, "floor", TAIL_CACHE_BYTES)
                 many[side].append(appended(*target, "--connections", CONNECTIONS))
-        with bench.durable_server("--fallocated") as server:
-            unzeroed.append(appended(bench, "floor", server, "--connections", CONNECTIONS))
-    alike = {"floor": unzeroed, "broker": many["broker"]}
     return [
         *compared("durable_p50_ratio", "1 KiB, one in flight, p50", "us", single, "p50_us",
                   (at_most, 1.1)),
@@ -53,12 +48,10 @@ def measure_durable(bench):
                   (at_most, 1.2)),
         *compared("durable_64_rate_ratio", f"1 KiB, {CONNECTIONS} connections", "/s", many,
                   "rate_per_s", (at_least, 0.9)),
-        *compared("", "    the floor into allocated blocks, as ours", "/s", alike, "rate_per_s"),
         *compared("", "  the same, p50", "us", many, "p50_us"),
         *compared("", "  the same, p99", "us", many, "p99_us"),
         *compared("produce_cpu_ratio", "  the same, CPU for a record", "us", many, "cpu_us",
                   (at_most, 1.2)),
-        *compared("", "    the floor into allocated blocks", "us", alike, "cpu_us"),
         *compared("written_bytes_ratio", f"1 KiB, {PACED_PER_S:,} a second, written for one", "B",
                   paced, "written_bytes", (at_most, 1.2)),
     ]
@@ -120,7 +113,8 @@ def measure_batched(bench):
         against("batched_write_ratio", "1 MiB batches, 4 in flight", ("plain", "allocated"), 0.8),
         against("batched_durable_ratio", "  each write durable", ("durable", "allocated"), 0.85),
         against("", "  written blocks", ("plain", "written")),
-        against("", "  written blocks, each write durable", ("durable", "written")),
+        against("batched_written_ratio", "  written blocks, each write durable",
+                ("durable", "written"), 0.9),
     ]
     lines[0].note = "floor column: the device, into allocated blocks as ours, and never flushed"
     if bench.kafka:

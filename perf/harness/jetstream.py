@@ -3,20 +3,21 @@
 import contextlib
 import csv
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from kit import commands, machine, packages
+from kit import commands, machine, packages, pages
 from kit.server import Server
 
 from .bench import Bench
 from .machine import say
 from .processes import pinned
-from .recordings import CONNECTIONS, RECORD_BYTES
+from .recordings import CONNECTIONS, RECORD_BYTES, TOPIC
+from .report import spread
 from .volumes import Volume
-from .windows import Sample, timed
+from .windows import Sample, alternate, highwater, timed
 
 # Debian 12 has 2.9, which lacks `sync_interval`.
 VERSION = "2.15.0"
@@ -60,6 +61,7 @@ class JetStream(Server):
             "--maxbytes", self.bench.fill_bytes, preexec_fn=pinned({self.bench.cores.client}))
         clients = list(csv.DictReader(results.read_text().splitlines()))
         return {"records": sum(int(it["MsgCount"]) for it in clients),
+                "p99_us": max(float(it["P99LatencyMicroSecs"]) for it in clients),
                 "seconds": max(float(it["DurationSecs"]) for it in clients)}
 
 
@@ -73,7 +75,7 @@ def running(bench: Bench, volume: Volume) -> Iterator[JetStream]:
 def window(bench: Bench, volume: Volume, mode: str, records: int) -> Sample:
     with running(bench, volume) as server:
         server.publish(mode, records // 4)
-        return timed(volume, lambda: server.publish(mode, records))
+        return timed([volume], lambda: server.publish(mode, records))
 
 
 def fastest(bench: Bench, volume: Volume) -> tuple[str, Callable[[], Sample]]:
@@ -83,3 +85,20 @@ def fastest(bench: Bench, volume: Volume) -> tuple[str, Callable[[], Sample]]:
     mode = max(MODES, key=rates.__getitem__)
     records = min(int(rates[mode] * 1e6 * bench.seconds), bench.fill_bytes // 2) // RECORD_BYTES
     return mode, partial(window, bench, volume, mode, max(records, RECORDS_MIN))
+
+
+def latency_table(bench: Bench, mounted: Sequence[Volume]) -> str:
+    """Each client waits for one record at a time."""
+    def ours(volume: Volume) -> float:
+        with highwater(bench, volume) as broker:
+            flags = [*bench.window(), "--topic", TOPIC, "--connections", CONNECTIONS]
+            return float(bench.load("durable-load", "kafka", broker, *flags).result()["p99_us"])
+
+    def theirs(volume: Volume) -> float:
+        return float(window(bench, volume, "sync", RECORDS_MIN).figures["p99_us"])
+
+    rows = []
+    for it in mounted:
+        sides = {"ours": partial(ours, it), "theirs": partial(theirs, it)}
+        rows.append([it.name, *map(spread, alternate("latency", bench.rounds, sides).values())])
+    return pages.table(["p99 of single records, µs", "Highwater", "JetStream, synced"], rows)

@@ -13,13 +13,14 @@ from typing import Any
 from kit import checks, commands, pages
 from kit.binary import ROOT, existing
 
-from . import costs, recordings, replay, scaling, volumes
+from . import costs, recordings, replay, replay_cluster, scaling, volumes
 from .bench import Bench
 from .machine import QUIET_BUSY_MAX, CannotMeasure, busy_share
 
 PAGE = ROOT / "docs/performance.md"
 COMMANDS = {
     "replay": (replay, "recorded requests, beside Apache Kafka and NATS JetStream"),
+    "replay-cluster": (replay_cluster, "recorded requests on three nodes, beside Apache Kafka"),
     "costs": (costs, "system calls, copies and writes per request"),
     "scaling": (scaling, "the cost of more shards and more partitions"),
 }
@@ -38,7 +39,7 @@ def add_commands(parsers: Any, add_common: Callable[..., None]) -> None:
         if module is replay:
             command.add_argument("--peers", nargs="*", choices=replay.PEERS, default=replay.PEERS,
                                  help="the other brokers (default: both)")
-        else:
+        elif module is not replay_cluster:
             command.add_argument("--only", nargs="+", choices=module.PARTS, default=module.PARTS,
                                  help="measure only these")
         if module is not costs:

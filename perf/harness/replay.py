@@ -61,7 +61,7 @@ class Kafka:
             self.bench.open_topic(self.server, TOPIC, PARTITIONS)
             if messages.errors(created) or len(list(logs.glob(f"{TOPIC}-*"))) != PARTITIONS:
                 raise CannotMeasure(f"Kafka has not created the topic in {logs}: {created}")
-            sample = replayed(self.bench, volume, recording, self.server.address)
+            sample = replayed(self.bench, [volume], recording, self.server.address)
             delete_topic(connection, TOPIC)
         waiting.until(lambda: not any(logs.glob(f"{TOPIC}-*")), "Kafka deletes the topic")
         self.server.process.send_signal(signal.SIGSTOP)
@@ -95,7 +95,7 @@ def running_kafka(bench: Bench, mounted: Sequence[Volume]) -> Iterator[Kafka]:
 def on_responder(bench: Bench, volume: Volume, recording: Path) -> Sample:
     with FloorServer(bench.floor, bench.cores.server, "responder") as server:
         replay = Replay(bench, recording, server.address)
-        return timed(volume, lambda: replay.run(bench.seconds, bench.fill_bytes))
+        return timed([volume], lambda: replay.run(bench.seconds, bench.fill_bytes))
 
 
 def measure_volume(
@@ -178,5 +178,6 @@ def measure(bench: Bench, options: Namespace, mounted: Sequence[Volume]) -> list
         "Throughput in MB/s:", broker_table(results, lambda it: it.mb_per_s),
         "CPU seconds per GB, of the whole machine less the generator:",
         broker_table(results, lambda it: it.cpu_s_per_gb), pages.table(head, rows),
+        *([jetstream.latency_table(bench, mounted)] if "nats" in options.peers else []),
         "\n".join(f"{it}." for it in notes),
     ]

@@ -4,8 +4,6 @@ Three nodes on this machine share its cores and its disk with each other and the
 machines would do at the same time is done one after the other here.
 """
 
-import shutil
-
 from kit.cluster import NODES, Cluster
 from kit.kafka_cluster import KafkaCluster
 from kit.network import Network
@@ -13,6 +11,7 @@ from kit.network import Network
 from .bench import Line, at_least, at_most, median
 from .load_generator import PRODUCE, LoadGenerator, series_of
 from .machine import say
+from .volumes import cluster_directory
 
 RECORD_BYTES = 1024
 SINGLE = ("--connections", 1, "--closed-loop")
@@ -26,7 +25,7 @@ KNEE_P99_MS = 200
 LADDER = ("--connections", 4, "--ladder", "--p99-bound-ms", KNEE_P99_MS, "--rate-from", 100,
           "--rate-to", 200_000, "--warm-up-seconds", 0.5)
 STEP_S = 2
-P50_RATIO_MAX = 1.6
+P50_RATIO_MAX = 1.5
 KAFKA_RATIO_MIN = 3
 # A batch of one record has more around it than this: it holds where records share batches.
 WIRE_RATIO_MAX = 1.03
@@ -44,8 +43,8 @@ def measure_cluster(bench, with_kafka):
     steady, knees = ({"Highwater": [], "Kafka, synced": [], "Kafka": []} for _ in range(2))
     for number in range(1, bench.rounds + 1):
         say(f"cluster, round {number} of {bench.rounds}")
-        directory = bench.work / "cluster"
         with (
+            cluster_directory(bench.work, bench.devices) as directory,
             Network(NODES) as network,
             Cluster(bench.broker, directory, places=network.places()) as cluster,
         ):
@@ -64,16 +63,17 @@ def measure_cluster(bench, with_kafka):
             if with_kafka:
                 steady["Highwater"].append(produce_steadily(bench, load, cluster))
                 knees["Highwater"].append(knee(load, cluster))
-        shutil.rmtree(directory)
         if with_kafka:
             with bench.durable_server() as server:
                 floor.append(bench.append("floor", server, "--rate", RATE)["p99_us"])
         for name, properties in (("Kafka, synced", SYNCED), ("Kafka", "")) if with_kafka else ():
             say(f"  {name}")
-            with KafkaCluster(directory, properties=properties) as cluster:
+            with (
+                cluster_directory(bench.work, bench.devices) as directory,
+                KafkaCluster(directory, properties=properties) as cluster,
+            ):
                 steady[name].append(produce_steadily(bench, load, cluster))
                 knees[name].append(knee(load, cluster))
-            shutil.rmtree(directory)
     found = lines_of(single, many, wire)
     return found + (kafka_lines(steady, knees, floor) if with_kafka else [])
 

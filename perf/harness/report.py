@@ -21,6 +21,8 @@ KEYS = [
     "consume_cpu_ratio",
     "hot_consume_gbps",
     "cold_consume_ratio",
+    "cold_direct_ratio",
+    "batched_written_ratio",
     "hot_path_allocs_per_request",
     "start_20k_partitions_s",
     "idle_partition_bytes",

@@ -7,7 +7,7 @@ import functools
 import os
 import re
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -108,3 +108,14 @@ def mounted(name: str, work: Path, mebibytes: int) -> Iterator[Volume]:
             yield Volume(name, device, path)
         finally:
             machine.run("umount", "--lazy", path)
+
+
+@contextlib.contextmanager
+def cluster_directory(work: Path, devices: Sequence[Volume]) -> Iterator[Path]:
+    """A directory for a cluster. Its nodes get one of the devices each, if there are any."""
+    with contextlib.ExitStack() as stack:
+        directory = stack.enter_context(machine.directory("cluster", work))
+        for node, volume in enumerate(devices, 1):
+            data = stack.enter_context(machine.directory("data", volume.path))
+            (directory / str(node)).symlink_to(data)
+        yield directory

@@ -3,7 +3,8 @@
 import contextlib
 import os
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -50,22 +51,27 @@ def machine_cpu_s() -> float:
     return len(cpus) * time.monotonic() - (idle_ticks + ended_ticks()) / os.sysconf("SC_CLK_TCK")
 
 
-def timed(volume: Volume, generate: Callable[[], dict[str, Any]]) -> Sample:
+def sync(volumes: Sequence[Volume]) -> None:
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(Volume.sync, volumes))
+
+
+def timed(volumes: Sequence[Volume], generate: Callable[[], dict[str, Any]]) -> Sample:
     """Both clocks end after a final sync. `generate` runs the generator as a child process."""
-    volume.sync()
+    sync(volumes)
     cpu_s = machine_cpu_s()
     figures = generate()
     ended = time.monotonic()
-    volume.sync()
+    sync(volumes)
     return Sample(figures, time.monotonic() - ended, machine_cpu_s() - cpu_s)
 
 
-def replayed(bench: Bench, volume: Volume, recording: Path, address: str) -> Sample:
+def replayed(bench: Bench, volumes: Sequence[Volume], recording: Path, address: str) -> Sample:
     """A warm-up and a window on a broker that has the topic."""
     Replay.to_broker(bench, recording, address).run(bench.seconds, bench.fill_bytes // 3)
     replay = Replay.to_broker(bench, recording, address)
     before = replay.stored_records()
-    sample = timed(volume, lambda: replay.run(bench.seconds, bench.fill_bytes))
+    sample = timed(volumes, lambda: replay.run(bench.seconds, bench.fill_bytes))
     # A broker also acknowledges a duplicate, without writing it.
     if (stored := replay.stored_records() - before) != sample.figures["records"]:
         raise CannotMeasure(f"{sample.figures['records']} records were sent, {stored} are stored")
@@ -87,7 +93,7 @@ def highwater(bench: Bench, volume: Volume, shards: int = 1) -> Iterator[Broker]
 
 def on_highwater(bench: Bench, volume: Volume, recording: Path, shards: int = 1) -> Sample:
     with highwater(bench, volume, shards) as broker:
-        return replayed(bench, volume, recording, broker.address)
+        return replayed(bench, [volume], recording, broker.address)
 
 
 def alternate(

@@ -1,5 +1,5 @@
 //! The device's sequential write rate: 1 MiB direct writes, eight in flight, onto allocated blocks
-//! and then onto the very blocks that pass has written.
+//! and then onto the very blocks that pass has written. A third pass reads them.
 
 use std::fs::File;
 use std::io;
@@ -19,6 +19,7 @@ use crate::ring::{Idle, Ring, moved, unpack, user_data};
 const PIECE_BYTES: usize = 1 << 20;
 const QUEUE_DEPTH: usize = 8;
 const WRITE: u32 = 1;
+const READ: u32 = 2;
 
 /// Flags of `sequential-write`.
 #[derive(Debug, Args)]
@@ -37,7 +38,7 @@ pub struct SequentialWriteArgs {
     dsync: bool,
 }
 
-/// Measures both rates and prints them.
+/// Measures the rates and prints them.
 ///
 /// # Errors
 /// Whatever the kernel says.
@@ -46,7 +47,7 @@ pub fn run(args: &SequentialWriteArgs) -> io::Result<()> {
     let result = measure(&args.file, args.file_bytes, args.dsync);
     // Measured or not, the file must not stay.
     let removed = std::fs::remove_file(&args.file);
-    let (fallocated, written) = result?;
+    let [fallocated, written, read] = result?;
     removed?;
     let rate = |elapsed: Duration| args.file_bytes as f64 / 1e9 / elapsed.as_secs_f64();
     println!(
@@ -54,6 +55,7 @@ pub fn run(args: &SequentialWriteArgs) -> io::Result<()> {
         json!({
             "fallocated_gb_per_s": rate(fallocated),
             "written_gb_per_s": rate(written),
+        "read_gb_per_s": rate(read),
             "file_bytes": args.file_bytes,
             "dsync": args.dsync,
         })
@@ -61,7 +63,7 @@ pub fn run(args: &SequentialWriteArgs) -> io::Result<()> {
     Ok(())
 }
 
-fn measure(path: &Path, file_bytes: u64, dsync: bool) -> io::Result<(Duration, Duration)> {
+fn measure(path: &Path, file_bytes: u64, dsync: bool) -> io::Result<[Duration; 3]> {
     let flags = if dsync { libc::O_DSYNC } else { 0 };
     let file = prepared_file::create(path, file_bytes, Blocks::Fallocated, flags)?;
     let mut buffers: Vec<AlignedMemory> = (0..QUEUE_DEPTH)
@@ -70,27 +72,38 @@ fn measure(path: &Path, file_bytes: u64, dsync: bool) -> io::Result<(Duration, D
     for buffer in &mut buffers {
         buffer.bytes_mut().fill(0x5a);
     }
-    let fallocated = pass(&file, file_bytes, &buffers)?;
-    let written = pass(&file, file_bytes, &buffers)?;
-    Ok((fallocated, written))
+    let fallocated = pass(&file, file_bytes, &mut buffers, WRITE)?;
+    let written = pass(&file, file_bytes, &mut buffers, WRITE)?;
+    let read = pass(&file, file_bytes, &mut buffers, READ)?;
+    Ok([fallocated, written, read])
 }
 
-/// Writes the whole file once.
-fn pass(file: &File, file_bytes: u64, buffers: &[AlignedMemory]) -> io::Result<Duration> {
+/// Writes or reads the whole file once.
+fn pass(
+    file: &File,
+    file_bytes: u64,
+    buffers: &mut [AlignedMemory],
+    kind: u32,
+) -> io::Result<Duration> {
     let mut ring = Ring::new(Idle::Sleep, Duration::ZERO)?;
     let pieces = file_bytes / PIECE_BYTES as u64;
     let start = Instant::now();
     let mut submitted = 0;
     let mut completed = 0;
-    let submit = |ring: &mut Ring, slot: usize, submitted: &mut u64| {
+    let mut submit = |ring: &mut Ring, slot: usize, submitted: &mut u64| {
         if *submitted == pieces {
             return Ok(());
         }
-        let memory = buffers[slot].as_ptr();
-        let entry = opcode::Write::new(types::Fd(file.as_raw_fd()), memory, PIECE_BYTES as u32)
-            .offset(*submitted * PIECE_BYTES as u64)
-            .build()
-            .user_data(user_data(WRITE, slot));
+        let (fd, memory) = (
+            types::Fd(file.as_raw_fd()),
+            buffers[slot].bytes_mut().as_mut_ptr(),
+        );
+        let (len, offset) = (PIECE_BYTES as u32, *submitted * PIECE_BYTES as u64);
+        let entry = match kind {
+            READ => opcode::Read::new(fd, memory, len).offset(offset).build(),
+            _ => opcode::Write::new(fd, memory, len).offset(offset).build(),
+        };
+        let entry = entry.user_data(user_data(kind, slot));
         *submitted += 1;
         // SAFETY: the buffers outlive this function, which waits for every completion.
         unsafe { ring.push(&entry) }
@@ -109,7 +122,7 @@ fn pass(file: &File, file_bytes: u64, buffers: &[AlignedMemory]) -> io::Result<D
                     submit(&mut ring, unpack(completion.user_data()).1, &mut submitted)?;
                 }
                 Ok(PIECE_BYTES) => {}
-                Ok(bytes) => failure = Some(io::Error::other(format!("short write: {bytes}"))),
+                Ok(bytes) => failure = Some(io::Error::other(format!("short transfer: {bytes}"))),
                 Err(error) => failure = Some(error),
             }
         }
