@@ -14,6 +14,7 @@ use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::{Now, Offset};
 
 use crate::index::SparseIndex;
+use crate::journal::SMALL_BATCH_BYTES_MAX;
 use crate::log::LogId;
 use crate::log_file::LogFile;
 use crate::segment::{
@@ -29,6 +30,9 @@ const SIZE_GROWTH: u64 = 4;
 /// ...and at most so many times what the log holds: a log that rolls with nearly every record, because its
 /// leader changes or `segment.ms` is short, stays small.
 const SIZE_TO_DATA_MAX: u64 = 16;
+/// A log with large batches skips the sizes below so many first segments. It would fill them faster than
+/// they can be created, and each costs several commits of the filesystem.
+const LARGE_BATCH_GROWTH: u64 = 64;
 /// With less room than this left, the next segment's file is made ready even when the active one is
 /// not half full...
 const PREPARE_ROOM_BYTES: u64 = 4 << 20;
@@ -43,6 +47,12 @@ impl Store {
         let largest = state.config.segment_bytes.min(SEGMENT_BYTES_LIMIT);
         let largest = (largest - largest % block).max(2 * block);
         let held = state.segments.data_bytes() + bytes as u64;
+        let share = self.config.preallocation_bytes / self.logs.id_count() as u64;
+        let has_large_batches = bytes > SMALL_BATCH_BYTES_MAX
+            || state
+                .segments
+                .last()
+                .is_some_and(|it| it.base_offset < state.tail.large_batch_end);
         // A finalized segment is as small as its data; growth continues from what it had reserved.
         let wanted = match state.segments.last() {
             Some(last) => last
@@ -51,9 +61,19 @@ impl Store {
                 .saturating_mul(SIZE_GROWTH)
                 .min(held.saturating_mul(SIZE_TO_DATA_MAX))
                 // Beyond its share of the core's allowance, a log reserves no more than it holds.
-                .min(held.max(self.config.preallocation_bytes / self.logs.id_count() as u64))
+                .min(held.max(share))
                 .max(self.config.first_segment_bytes),
             None => self.config.first_segment_bytes,
+        };
+        let wanted = match has_large_batches {
+            true => wanted.max(
+                share.min(
+                    self.config
+                        .first_segment_bytes
+                        .saturating_mul(LARGE_BATCH_GROWTH),
+                ),
+            ),
+            false => wanted,
         };
         // What a nearly full disk still has room for is found by trying smaller files.
         let fitting = state.room.size_to_try(wanted.min(largest));
