@@ -25,7 +25,7 @@ use crate::mailbox::Doorbell;
 use crate::reserve::Reserve;
 
 /// Threads that create segments. The filesystem commits their syncs together.
-const CREATING_THREADS: usize = 4;
+const CREATING_THREADS: usize = 8;
 
 /// The directory with second copies of the vote and the superblock.
 const SPARE_DIRECTORY: &str = "spare";
@@ -352,7 +352,9 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
         create_directories(parent)?;
     }
     move_to_free_name(from, to)?;
-    sync_parent(to)?;
+    if from.parent() != to.parent() {
+        sync_parent(to)?;
+    }
     sync_parent(from)
 }
 
