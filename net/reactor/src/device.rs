@@ -23,6 +23,9 @@ use crate::signal::Signal;
 const POLL: Duration = Duration::from_millis(1);
 /// Without a write for so long, the next one is not expected soon.
 const QUIET_NS: u64 = 2_000_000;
+/// Nor is it for so long after one has ended. With only one request per write, a fast device would give
+/// background requests much less than their share.
+const GAP_NS: u64 = 500_000;
 
 /// See the module.
 #[derive(Debug)]
@@ -30,9 +33,9 @@ pub(crate) struct Device {
     schedule: Arc<Schedule>,
     latencies: RefCell<Latencies>,
     durable_in_flight: Cell<usize>,
-    /// When a write last started or ended, and how many have ended.
+    /// When a write last started or ended, and when one last ended.
     written_ns: Cell<u64>,
-    writes_ended: Cell<u64>,
+    ended_ns: Cell<u64>,
     /// Background requests in order of arrival. Only the first asks the schedule, whenever `changed` is
     /// set.
     line: RefCell<VecDeque<Rc<Signal>>>,
@@ -54,7 +57,7 @@ impl Device {
             latencies: RefCell::default(),
             durable_in_flight: Cell::new(0),
             written_ns: Cell::new(0),
-            writes_ended: Cell::new(0),
+            ended_ns: Cell::new(0),
             line: RefCell::default(),
             changed: Signal::default(),
         }
@@ -83,7 +86,7 @@ impl Device {
         }
         self.schedule.note_writing(now_ns);
         self.written_ns.set(now_ns);
-        self.writes_ended.update(|it| it + 1);
+        self.ended_ns.set(now_ns);
         self.changed.set();
     }
 
@@ -97,6 +100,12 @@ impl Device {
         self.schedule.limit(now().monotonic_ns)
     }
 
+    fn is_between_writes(&self, now_ns: u64) -> bool {
+        let written_ns = self.written_ns.get();
+        now_ns >= written_ns + QUIET_NS
+            || self.ended_ns.get() == written_ns && now_ns < written_ns + GAP_NS
+    }
+
     /// Waits until a background request may start. `own` is used for nothing else meanwhile, and the caller
     /// does not cancel the wait.
     pub async fn admit(&self, bytes: u64, own: &Rc<Signal>) -> Grant<'_> {
@@ -104,21 +113,20 @@ impl Device {
         if self.line.borrow().len() > 1 {
             own.wait().await;
         }
-        let (since_ns, mut writes_ended) = (now().monotonic_ns, self.writes_ended.get());
+        let (since_ns, mut ended_ns) = (now().monotonic_ns, self.ended_ns.get());
         let started_ns = loop {
             let now_ns = now().monotonic_ns;
             if self.durable_in_flight() > 0 {
                 self.schedule.note_writing(now_ns);
             }
             // On a device that cannot do both, the next write is furthest away just after one has ended.
-            let is_gap = writes_ended < self.writes_ended.get()
-                || now_ns >= self.written_ns.get() + QUIET_NS;
+            let is_gap = ended_ns < self.ended_ns.get() || self.is_between_writes(now_ns);
             if (is_gap || !self.schedule.is_scarce(now_ns, bytes))
                 && self.schedule.try_begin(since_ns, now_ns, bytes)
             {
                 break now_ns;
             }
-            writes_ended = self.writes_ended.get();
+            ended_ns = self.ended_ns.get();
             self.changed.clear();
             let _ = monoio::time::timeout(POLL, self.changed.wait()).await;
         };

@@ -106,3 +106,13 @@ fn a_device_without_writes_has_no_limit() {
     assert!(schedule.try_begin(0, 0, READ_BYTES) && !schedule.try_begin(0, 0, READ_BYTES));
     assert!((0..100).all(|_| schedule.try_begin(0, 50_000_000, READ_BYTES)));
 }
+
+#[test]
+fn several_requests_fit_between_two_writes() {
+    let device = super::Device::new(Schedule::new(25).into());
+    let started_ns = device.begin_write(true);
+    assert!(!device.is_between_writes(started_ns + 100_000));
+    device.end_write(started_ns, 4096, true);
+    let is_gap = |us: u64| device.is_between_writes(device.ended_ns.get() + 1000 * us);
+    assert_eq!([100, 400, 900, 2000].map(is_gap), [true, true, false, true]);
+}
