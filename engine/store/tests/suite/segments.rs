@@ -73,3 +73,21 @@ fn a_prepared_file_is_named_behind_its_first_durable_batch() {
     }
     assert!(renames > 5, "only {renames} renames");
 }
+
+#[test]
+fn large_batches_skip_the_small_segments_within_the_allowance() {
+    let segments = |preallocation_bytes: u64, batch_bytes: usize| {
+        let mut config = test_config();
+        config.preallocation_bytes = preallocation_bytes;
+        let mut world = World::new(config);
+        let log = world.create(spec(0, LogConfig::default()));
+        for _ in 0..1_000_000 / batch_bytes {
+            world.append(log, &Batch::of(1, batch_bytes)).expect("room");
+            world.settle();
+        }
+        world.store.segments(log).count()
+    };
+    assert_eq!(segments(256 << 20, 50_000), 1);
+    assert_eq!(segments(256 << 20, 10_000), 3);
+    assert!(segments(0, 50_000) > 3);
+}
