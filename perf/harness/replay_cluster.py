@@ -59,7 +59,7 @@ def window(bench: Bench, cluster: Nodes, devices: Sequence[Volume], recording: P
 
 def measure_volume(bench: Bench, options: Namespace, first: Volume) -> list[list[str]]:
     recordings = {it: record(bench, it) for it in options.clients}
-    work, rows = Path(str(bench.work)), []
+    work, rows = Path(str(bench.work)), list[list[str]]()
     with contextlib.ExitStack() as stack:
         enter = stack.enter_context
         devices = [first]
