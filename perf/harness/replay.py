@@ -69,14 +69,20 @@ class Kafka:
 
     def warm_up(self, volume: Volume, recordings: Sequence[Path]) -> str:
         """Returns a sentence for the report."""
-        began, rates = time.monotonic(), list[float]()
+        began = time.monotonic()
         for recording, syncs in itertools.product(recordings, (False, True)):
             self.window(volume, recording, syncs)
-        while not warm_kafka.has_levelled(rates) and time.monotonic() - began < WARM_UP_S_MAX:
-            rates.append(self.window(volume, recordings[0], syncs=False).mb_per_s)
-            say(f"Kafka warms up: {rates[-1]:,.0f} MB/s")
-        state = "had" if warm_kafka.has_levelled(rates) else "had **not**"
-        return f"Kafka's rate {state} levelled after a warm-up of {time.monotonic() - began:.0f} s"
+        return level_off(partial(self.window, volume, recordings[0], syncs=False), began)
+
+
+def level_off(window: Callable[[], Sample], began: float) -> str:
+    """Repeats a window until Kafka's rate stops growing. Returns a sentence for the report."""
+    rates = list[float]()
+    while not warm_kafka.has_levelled(rates) and time.monotonic() - began < WARM_UP_S_MAX:
+        rates.append(window().mb_per_s)
+        say(f"Kafka warms up: {rates[-1]:,.0f} MB/s")
+    state = "had" if warm_kafka.has_levelled(rates) else "had **not**"
+    return f"Kafka's rate {state} levelled after a warm-up of {time.monotonic() - began:.0f} s"
 
 
 @contextlib.contextmanager

@@ -14,9 +14,9 @@ from kit.connection import Connection
 from kit.kafka import delete_topic
 from kit.kafka_cluster import KafkaCluster
 
-from . import replay, volumes, warm_kafka
+from . import replay, volumes
 from .bench import Bench, median
-from .machine import CannotMeasure
+from .machine import CannotMeasure, say
 from .recordings import PARTITIONS, TOPIC, record
 from .report import judged, spread
 from .stock_producer import DELETES_AT_ONCE
@@ -67,13 +67,12 @@ def measure_volume(bench: Bench, options: Namespace, first: Volume) -> list[list
         homes = [enter(volumes.cluster_directory(work, devices)) for _ in range(2)]
         ours = enter(Cluster(bench.broker, homes[0], sets=SETTINGS))
         theirs = enter(KafkaCluster(homes[1], properties=PROPERTIES))
+        if not options.quick:
+            warming = partial(window, bench, theirs, devices, next(iter(recordings.values())))
+            say(replay.level_off(warming, time.monotonic()))
         for client, recording in recordings.items():
             sides = {it[1].NAME: partial(window, bench, it, devices, recording)
                      for it in (ours, theirs)}
-            ends, warming = time.monotonic() + replay.WARM_UP_S_MAX, list[float]()
-            while not (rows or options.quick or warm_kafka.has_levelled(warming)
-                       or time.monotonic() > ends):
-                warming.append(window(bench, theirs, devices, recording).mb_per_s)
             rates = [[it.mb_per_s for it in side]
                      for side in alternate(client, bench.rounds, sides).values()]
             ratio = median([one / other for one, other in zip(*rates, strict=True)])
