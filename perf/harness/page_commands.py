@@ -69,6 +69,8 @@ def others_share() -> float:
 def run(bench: Bench, options: argparse.Namespace) -> int:
     if options.write and options.quick:
         raise CannotMeasure("--quick measures nothing to publish; leave out it or --write")
+    if options.baseline and options.command == "replay-cluster":
+        raise CannotMeasure("replay-cluster measures one build; leave out --baseline")
     bench.seconds, bench.fill_bytes = (0.3, 48 << 20) if options.quick else (1.0, 1 << 30)
     # Logs preallocate up to four times what they hold.
     work, mebibytes = Path(str(bench.work)), 1024 if options.quick else 4096
