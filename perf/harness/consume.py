@@ -14,7 +14,7 @@ HOT_BYTES = 16 << 20
 HOT_WARM_UP_S = 0.5
 # A cold read is over in half a second and depends on what the device (or the host below it) has in
 # its own cache; many short alternating pairs even that out.
-COLD_PAIRS_PER_ROUND = 2
+COLD_PAIRS_PER_ROUND = 4
 
 
 def measure_hot(bench):

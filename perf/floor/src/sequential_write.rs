@@ -55,7 +55,7 @@ pub fn run(args: &SequentialWriteArgs) -> io::Result<()> {
         json!({
             "fallocated_gb_per_s": rate(fallocated),
             "written_gb_per_s": rate(written),
-        "read_gb_per_s": rate(read),
+            "read_gb_per_s": rate(read),
             "file_bytes": args.file_bytes,
             "dsync": args.dsync,
         })
