@@ -1,32 +1,17 @@
 //! Regular expressions in requests. They have RE2's syntax and match whole names in linear time.
 
+mod re2;
+
 use regex::{Regex, RegexBuilder};
 
 /// Longest pattern.
-pub const PATTERN_BYTES_MAX: usize = 4096;
+pub const PATTERN_BYTES_MAX: usize = i16::MAX as usize;
 /// Largest compiled pattern, and largest cache of its matcher.
-const COMPILED_BYTES_MAX: usize = 1 << 20;
+const COMPILED_BYTES_MAX: usize = 2 << 20;
 
 /// A compiled pattern.
 #[derive(Clone, Debug)]
 pub struct Pattern(Regex);
-
-/// Replaces `\Q...\E`, which Java's `Pattern.quote` writes and the regex crate lacks.
-fn unquote(mut text: &str) -> String {
-    let mut plain = String::new();
-    while let Some(at) = text.find('\\') {
-        let end = at + 1 + text[at + 1..].chars().next().map_or(0, char::len_utf8);
-        if &text[at..end] == r"\Q" {
-            let (literal, rest) = text[end..].split_once(r"\E").unwrap_or((&text[end..], ""));
-            plain.extend([&text[..at], &regex::escape(literal)]);
-            text = rest;
-        } else {
-            plain += &text[..end];
-            text = &text[end..];
-        }
-    }
-    plain + text
-}
 
 impl Pattern {
     /// # Errors
@@ -40,11 +25,12 @@ impl Pattern {
         }
         let build = |text: &str| {
             RegexBuilder::new(text)
+                .octal(true)
                 .size_limit(COMPILED_BYTES_MAX)
                 .dfa_size_limit(COMPILED_BYTES_MAX)
                 .build()
         };
-        let text = &unquote(text);
+        let text = &re2::translate(text)?;
         // By itself first: `a)(b` would be valid between the parentheses.
         build(text)
             .and_then(|_| build(&format!("^(?:{text})$")))
