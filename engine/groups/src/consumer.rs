@@ -29,7 +29,9 @@ use self::member::{Member, Owners, Profile, Subscription};
 use self::messages::Rejection;
 use self::topics::Partitions;
 use crate::MemberIdentity;
+use crate::consumer::topics::Topics;
 use crate::memory::{ALLOCATION_BYTES, free_if_empty, tree_bytes};
+use crate::request::{CommitRequest, CommittedOffset};
 use crate::turn::Turn;
 
 /// See the module.
@@ -45,8 +47,8 @@ pub(crate) struct ConsumerGroup {
     topics_version: Option<u64>,
     members: BTreeMap<Arc<str>, Member>,
     instances: BTreeMap<String, Arc<str>>,
-    /// Members with equal subscriptions share one.
-    subscriptions: BTreeSet<Arc<Subscription>>,
+    /// Members with equal subscriptions share one. With the number of its members.
+    subscriptions: BTreeMap<Arc<Subscription>, usize>,
     owners: Owners,
     /// Of all profiles, against `group_bytes_max`.
     bytes: usize,
@@ -76,14 +78,14 @@ impl ConsumerGroup {
     /// Frees empty tables, and returns the heap bytes of the members, in constant time.
     pub fn measure(&mut self) -> usize {
         /// A partition in a target, an assignment and the table of owners.
-        const PARTITION_BYTES: usize = 128;
+        const PARTITION_BYTES: usize = 176;
         free_if_empty(&mut self.members);
         free_if_empty(&mut self.instances);
         free_if_empty(&mut self.owners.0);
         if self.members.is_empty() {
             self.subscriptions.clear();
         }
-        let member = 3 * tree_bytes::<[u8; 24]>(1) + 8 * ALLOCATION_BYTES;
+        let member = 4 * tree_bytes::<[u8; 24]>(1) + 8 * ALLOCATION_BYTES;
         size_of::<ConsumerGroup>()
             + 8 * ALLOCATION_BYTES
             + tree_bytes::<(Arc<str>, Member)>(self.members.len())
@@ -105,10 +107,14 @@ impl ConsumerGroup {
 
     fn insert(&mut self, id: &str, mut member: Member) {
         let (id, profile) = (Arc::<str>::from(id), &mut member.profile);
-        match self.subscriptions.get(&profile.subscription) {
-            Some(shared) => profile.subscription = Arc::clone(shared),
-            None => drop(self.subscriptions.insert(Arc::clone(&profile.subscription))),
+        match self.subscriptions.get_key_value(&profile.subscription) {
+            Some((shared, _)) => profile.subscription = Arc::clone(shared),
+            None => self.bytes += profile.subscription.bytes(),
         }
+        *self
+            .subscriptions
+            .entry(Arc::clone(&profile.subscription))
+            .or_default() += 1;
         self.instances
             .extend(profile.instance.clone().map(|it| (it, Arc::clone(&id))));
         self.bytes += id.len() + profile.bytes();
@@ -130,6 +136,16 @@ impl ConsumerGroup {
         }
         self.bytes -= id.len() + member.profile.bytes();
         self.owners.remove(member.held());
+        let subscription = &member.profile.subscription;
+        let sharers = self
+            .subscriptions
+            .get_mut(subscription)
+            .expect("the member has it");
+        *sharers -= 1;
+        if *sharers == 0 {
+            self.subscriptions.remove(subscription);
+            self.bytes -= subscription.bytes();
+        }
         records::OF_MEMBER
             .into_iter()
             .for_each(|kind| self.save(kind, id));
@@ -153,11 +169,16 @@ impl ConsumerGroup {
         if former == id && known == Some(&profile) {
             return Ok(());
         }
-        let (config, bytes) = (
-            turn.config,
-            self.bytes + id.len() + profile.bytes()
-                - known.map_or(0, |it| former.len() + it.bytes()),
-        );
+        let config = turn.config;
+        // A subscription counts with its first member, and until its last.
+        let bytes_if = |it: &Profile, sharers: Option<&usize>| {
+            let is_changed = known.is_none_or(|it| it.subscription != profile.subscription);
+            it.bytes()
+                + usize::from(is_changed && self.subscriptions.get(&it.subscription) == sharers)
+                    * it.subscription.bytes()
+        };
+        let bytes = self.bytes + id.len() + bytes_if(&profile, None)
+            - known.map_or(0, |it| former.len() + bytes_if(it, Some(&1)));
         if known.is_none() && self.members.len() >= config.group_members_max
             || bytes > turn.group_bytes_max.max(self.bytes)
         {
@@ -233,16 +254,33 @@ impl ConsumerGroup {
         }
     }
 
-    pub fn validate_commit(&self, identity: &MemberIdentity) -> Result<(), ErrorCode> {
-        if identity.generation < 0 && self.members.is_empty() {
+    /// An earlier epoch is good for the partitions that the member has held ever since (KIP-1251).
+    pub fn validate_commit(
+        &self,
+        request: &CommitRequest,
+        topics: &Topics,
+    ) -> Result<(), ErrorCode> {
+        let identity = &request.identity;
+        let epoch = identity.generation;
+        if epoch < 0 && self.members.is_empty() {
             return Ok(());
         }
-        self.validate_epoch(
-            &identity.member,
-            identity.instance.as_deref(),
-            identity.generation,
-        )
-        .map(drop)
+        let member = self.identify(&identity.member, identity.instance.as_deref())?;
+        let has_kept = |(topic, offsets): &(Arc<str>, Vec<CommittedOffset>)| {
+            let id = topics.by_name.get(topic).map(|(id, _)| *id);
+            id.is_some_and(|id| {
+                offsets
+                    .iter()
+                    .all(|it| member.has_kept(&(id, it.partition), epoch))
+            })
+        };
+        if !member.is_classic()
+            && (1..member.epoch).contains(&epoch)
+            && request.offsets.iter().all(has_kept)
+        {
+            return Ok(());
+        }
+        self.validate_epoch(&identity.member, None, epoch).map(drop)
     }
 
     pub fn validate_fetch(&self, (id, epoch): (&str, i32)) -> Result<(), ErrorCode> {

@@ -8,8 +8,9 @@ use highwater_base::{ErrorCode, Timestamp};
 use crate::classic::{Classic, GroupState};
 use crate::consumer::ConsumerGroup;
 use crate::consumer::classic::PROTOCOL_TYPE;
+use crate::consumer::topics::Topics;
 use crate::log_records::{StoredGroup, StoredOffset};
-use crate::request::MemberIdentity;
+use crate::request::{CommitRequest, MemberIdentity};
 use crate::slot::Slot;
 
 /// Offsets of a group, by topic and partition. Boxed, because most groups have few: a node of the map
@@ -116,11 +117,15 @@ impl Group {
         self.classic().into_iter().flat_map(|it| &it.members)
     }
 
-    /// Whether the member of this identity may commit offsets.
-    pub(crate) fn validate_commit(&self, identity: &MemberIdentity) -> Result<(), ErrorCode> {
+    /// Whether the sender may commit these offsets.
+    pub(crate) fn validate_commit(
+        &self,
+        request: &CommitRequest,
+        topics: &Topics,
+    ) -> Result<(), ErrorCode> {
         match &self.membership {
-            Membership::Classic(it) => it.validate_commit(identity),
-            Membership::Consumer(it, _) => it.validate_commit(identity),
+            Membership::Classic(it) => it.validate_commit(&request.identity),
+            Membership::Consumer(it, _) => it.validate_commit(request, topics),
         }
     }
 

@@ -92,9 +92,9 @@ impl Coordinator {
                 Err(ErrorCode::UnknownMemberId)
             }
             group if producer.is_some() && (group.is_some() || !self.is_full()) => {
-                validate_member(group, identity)
+                validate_member(group, request, &self.topics)
             }
-            Some(group) => group.validate_commit(identity),
+            Some(group) => group.validate_commit(request, &self.topics),
             None if identity.generation >= 0 => {
                 Err(match here.is_some_and(Partition::may_lack_groups) {
                     // Its group may be lost, and it will find one by joining again.

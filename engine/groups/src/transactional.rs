@@ -9,8 +9,10 @@ use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Marker, Outcome};
 
+use crate::consumer::topics::Topics;
 use crate::group::Group;
 use crate::partition::{Partition, RecordKey, Records};
+use crate::request::CommitRequest;
 use crate::{Coordinator, MemberIdentity, StoredOffset, WriteId};
 use highwater_base::coordinator::Phase;
 
@@ -181,12 +183,14 @@ impl Partition {
 /// A producer need not name a member. One that it names may commit during a rebalance too.
 pub(crate) fn validate_member(
     group: Option<&Group>,
-    identity: &MemberIdentity,
+    request: &CommitRequest,
+    topics: &Topics,
 ) -> Result<(), ErrorCode> {
+    let identity = &request.identity;
     let checked = match group {
         _ if identity.generation < 0 && identity.member.is_empty() => Ok(()),
         None => Err(ErrorCode::IllegalGeneration),
-        Some(group) => group.validate_commit(identity),
+        Some(group) => group.validate_commit(request, topics),
     };
     match checked {
         Err(ErrorCode::StaleMemberEpoch) => Err(ErrorCode::IllegalGeneration),

@@ -221,7 +221,7 @@ impl ConsumerGroup {
                 || self.topics_version != Some(turn.topics.version))
         {
             self.topics_version = Some(turn.topics.version);
-            self.subscriptions.retain(|it| Arc::strong_count(it) > 1);
+
             self.job = Some(Box::new(self.new_job(turn.topics)));
         }
         let mut work = 0;

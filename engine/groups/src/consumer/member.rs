@@ -40,18 +40,25 @@ pub(super) struct Profile {
     pub protocols: Vec<Protocol>,
 }
 
-impl Profile {
+impl Subscription {
     pub fn bytes(&self) -> usize {
-        let texts = [
-            &self.client_id,
-            &self.client_host,
-            &self.subscription.pattern,
-        ]
-        .into_iter()
-        .chain(&self.instance)
-        .chain(&self.rack)
-        .chain(&self.principal)
-        .chain(&self.subscription.topics);
+        self.pattern.len()
+            + self
+                .topics
+                .iter()
+                .map(|it| it.len() + size_of::<String>())
+                .sum::<usize>()
+    }
+}
+
+impl Profile {
+    /// Without the subscription, which members share.
+    pub fn bytes(&self) -> usize {
+        let texts = [&self.client_id, &self.client_host]
+            .into_iter()
+            .chain(&self.instance)
+            .chain(&self.rack)
+            .chain(&self.principal);
         texts
             .map(String::len)
             .chain(
@@ -99,6 +106,8 @@ pub(super) struct Member {
     pub assigned: Partitions,
     /// What it was told to give up, and may still use.
     pub revoking: Partitions,
+    /// The member epoch since which it holds each partition, unless that is the current one (KIP-1251).
+    pub kept_since: BTreeMap<(TopicId, i32), i32>,
     pub session_ends_ns: u64,
     /// By then it has to give those up or, in the classic protocol, to join again.
     pub rebalance_ends_ns: Option<u64>,
@@ -111,6 +120,20 @@ impl Member {
 
     pub fn held(&self) -> impl Iterator<Item = &(TopicId, i32)> {
         self.assigned.iter().chain(&self.revoking)
+    }
+
+    /// The epoch since which the member holds one of its partitions.
+    pub fn since(&self, partition: &(TopicId, i32)) -> i32 {
+        self.kept_since
+            .get(partition)
+            .copied()
+            .unwrap_or(self.epoch)
+    }
+
+    /// Whether no other member can have had a partition since this one had `epoch`.
+    pub fn has_kept(&self, partition: &(TopicId, i32), epoch: i32) -> bool {
+        (self.assigned.contains(partition) || self.revoking.contains(partition))
+            && (self.since(partition) <= epoch || mutant("Q01"))
     }
 
     pub fn has_converged(&self, target_epoch: i32) -> bool {
@@ -179,6 +202,11 @@ impl Member {
                 .copied(),
         );
         owners.add(&free);
+        self.kept_since = self
+            .assigned
+            .iter()
+            .map(|it| (*it, self.since(it)))
+            .collect();
         self.assigned.extend(free);
         self.epoch = target_epoch;
         true

@@ -40,6 +40,8 @@ enum Value {
         previous_epoch: i32,
         assigned: Partitions,
         revoking: Partitions,
+        /// For each of those partitions, in order.
+        kept_since: Vec<i32>,
     },
 }
 
@@ -67,6 +69,17 @@ fn read_partitions(reader: &mut Reader<'_>) -> Result<Partitions, DecodeError> {
         reader.skip_tags().map(|()| partitions)
     })?;
     Ok(topics.into_iter().flatten().collect())
+}
+
+fn read_kept_since(reader: &mut Reader<'_>) -> Result<Vec<i32>, DecodeError> {
+    let mut epochs = Vec::new();
+    stored::tagged(reader, |tag, field| {
+        if tag == OWN_TAG {
+            epochs = stored::list(field, |it| it.fixed("epoch"))?;
+        }
+        Ok(())
+    })?;
+    Ok(epochs)
 }
 
 impl Profile {
@@ -181,6 +194,7 @@ impl Value {
                     previous_epoch,
                     assigned: read_partitions(reader)?,
                     revoking: read_partitions(reader)?,
+                    kept_since: read_kept_since(reader)?,
                 }
             }
             _ => return Err(stored::unknown("kind of key", kind)),
@@ -225,6 +239,12 @@ impl ConsumerGroup {
                 });
                 put_partitions(out, &member.assigned);
                 put_partitions(out, &member.revoking);
+                put_list(
+                    tags.begin(OWN_TAG),
+                    Vec::from_iter(member.held()),
+                    |out, it| member.since(it).put(out),
+                );
+                tags.end();
             }
         }
         tags.finish(out);
@@ -263,7 +283,14 @@ impl ConsumerGroup {
                     previous_epoch,
                     assigned,
                     revoking,
+                    kept_since,
                 }) => {
+                    member.kept_since = assigned
+                        .iter()
+                        .chain(&revoking)
+                        .copied()
+                        .zip(kept_since)
+                        .collect();
                     (
                         member.epoch,
                         member.previous_epoch,

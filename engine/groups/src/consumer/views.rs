@@ -47,10 +47,7 @@ impl ConsumerGroup {
         &'a self,
         candidates: impl Iterator<Item = &'a str>,
     ) -> BTreeSet<&'a str> {
-        let in_use = self
-            .subscriptions
-            .iter()
-            .filter(|it| Arc::strong_count(it) > 1);
+        let in_use = self.subscriptions.keys();
         let patterns = Vec::from_iter(
             in_use
                 .clone()
@@ -99,7 +96,7 @@ impl Coordinator {
                 client_host: profile.client_host,
                 topics: profile.subscription.topics.iter().cloned().collect(),
                 pattern: profile.subscription.pattern.clone(),
-                assigned: it.assigned.clone(),
+                assigned: it.held().copied().collect(),
                 target: (*it.target).clone(),
                 is_classic: it.is_classic(),
             }

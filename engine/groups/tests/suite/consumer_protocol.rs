@@ -155,7 +155,24 @@ fn a_join_moves_only_its_share_and_fences_the_old_epoch() {
             .zip(&before)
             .all(|(it, before)| it.owned.is_subset(before))
     );
-    assert_eq!(world.commit("0", epoch, 1), ErrorCode::StaleMemberEpoch);
+    world.restart();
+    set_partitions(&mut world, 900);
+    let mut commit = |member, partitions: &Partitions| {
+        let request = crate::harness::commit_of(
+            "topic",
+            partitions.first().unwrap().1,
+            crate::harness::identity(member, epoch),
+            1,
+        );
+        let GroupAnswer::Commit(topics) = world.answer_to(request) else {
+            panic!("it is a commit")
+        };
+        topics[0].partitions[0].1
+    };
+    let (kept, moved) = (&members[0].owned, &(&before[0] - &members[0].owned));
+    assert_eq!(commit("0", kept), ErrorCode::None);
+    assert_eq!(commit("0", moved), ErrorCode::StaleMemberEpoch);
+    assert_eq!(commit("9", moved), ErrorCode::StaleMemberEpoch);
     assert_eq!(world.commit("0", members[0].epoch, 1), ErrorCode::None);
     world.pass_ms(46_000);
     assert_eq!(
