@@ -98,7 +98,7 @@ pub struct Core {
     pub connections: Connections,
     pub unpacking: Unpacking,
     /// See [`crate::core::format`].
-    pub is_format_raised: bool,
+    pub raised_format: u32,
     pub audit: AuditState,
     pub meters: Meters,
     pub counters: CoreCounters,

@@ -125,7 +125,7 @@ impl Shard {
                     .as_ref()
                     .map(|_| ClusterView::new(NodeId(config.node_id))),
                 connections: Connections::new(config),
-                is_format_raised: false,
+                raised_format: 0,
                 audit: AuditState::default(),
                 node: parts.node,
                 image: parts.image,

@@ -79,7 +79,7 @@ pub enum StoreEvent {
         bytes: Result<BufferSlice, PieceError>,
     },
     /// Earlier releases reject the data directory from now on, unless this failed.
-    FormatRaised(Result<(), DiskError>),
+    FormatRaised(Result<u32, DiskError>),
     /// Bytes were truncated: the path of their copy in quarantine, or why there is none.
     Quarantined(Box<(TruncatedBytes, Result<String, String>)>),
     /// What no log needs any more could not be moved or removed.

@@ -1,4 +1,4 @@
-//! Raises the format of the data directory before its first compacted topic exists, so that earlier
+//! Raises the format of the data directory before the first use of a feature, so that earlier
 //! releases reject it. The superblock is replaced as a whole, and changes in nothing else.
 
 use std::rc::Rc;
@@ -15,27 +15,24 @@ use crate::{Store, StoreEvent, Superblock, SuperblockError};
 
 const CORRUPT: DiskError = DiskError::Io(5);
 
-/// The request that is under way.
+/// The request that is under way, with the new version.
 #[derive(Debug)]
 pub(crate) enum Raising {
-    Reading(FileId, Rc<AlignedBuffer>),
-    Writing,
+    Reading(u32, FileId, Rc<AlignedBuffer>),
+    Writing(u32),
 }
 
 /// The new content of the superblock; `None` if earlier releases reject the directory already.
-fn raised(boot: &dyn BootDisk) -> Result<Option<Vec<u8>>, DiskError> {
+fn raised(boot: &dyn BootDisk, format_version: u32) -> Result<Option<Vec<u8>>, DiskError> {
     match Superblock::open(boot) {
-        Ok(it) if it.format_version < FORMAT_VERSION_COMPACTED => {
-            let format_version = FORMAT_VERSION_COMPACTED;
-            Ok(Some(
-                Superblock {
-                    format_version,
-                    ..it
-                }
-                .encode()
-                .repeat(COPIES),
-            ))
-        }
+        Ok(it) if it.format_version < format_version => Ok(Some(
+            Superblock {
+                format_version,
+                ..it
+            }
+            .encode()
+            .repeat(COPIES),
+        )),
         Ok(_) | Err(SuperblockError::Absent) => Ok(None),
         Err(SuperblockError::Disk(error)) => Err(error),
         Err(_) => Err(CORRUPT),
@@ -48,20 +45,22 @@ impl Superblock {
     /// # Errors
     /// The superblock cannot be read or written.
     pub fn raise_format(boot: &mut dyn BootDisk) -> Result<(), DiskError> {
-        raised(boot)?.map_or(Ok(()), |bytes| boot.write_whole(PATH, &bytes))
+        raised(boot, FORMAT_VERSION_COMPACTED)?
+            .map_or(Ok(()), |bytes| boot.write_whole(PATH, &bytes))
     }
 }
 
 impl Store {
-    /// Raises the format while the node serves. [`StoreEvent::FormatRaised`] follows.
-    pub fn raise_format(&mut self) {
+    /// Raises the format while the node serves. [`StoreEvent::FormatRaised`] follows, with the version of an
+    /// earlier request if that is still under way.
+    pub fn raise_format(&mut self, version: u32) {
         if self.raising.is_some() {
             return;
         }
         let file = self.files.attach(PATH.to_owned(), &mut self.outbox);
         let len = COPIES * BLOCK_BYTES;
         let buffer = Rc::new(AlignedBuffer::with_capacity(len));
-        self.raising = Some(Raising::Reading(file, Rc::clone(&buffer)));
+        self.raising = Some(Raising::Reading(version, file, Rc::clone(&buffer)));
         let read = DiskOperation::Read {
             file,
             offset: 0,
@@ -75,23 +74,27 @@ impl Store {
 
     pub(crate) fn format_step_done(&mut self, result: Result<usize, DiskError>) {
         self.outbox.background_done();
-        let next = match self.raising.take().expect("a request was under way") {
-            Raising::Reading(file, buffer) => {
+        let raising = self.raising.take().expect("a request was under way");
+        let (Raising::Reading(version, ..) | Raising::Writing(version)) = raising;
+        let next = match raising {
+            Raising::Reading(_, file, buffer) => {
                 self.files.detach(file, &mut self.outbox);
                 let bytes = buffer.slice(0, buffer.filled());
                 match result {
                     Ok(_) | Err(DiskError::NotFound) => {
-                        raised(&ReadOnly(InMemory { bytes, start: 0 }))
+                        raised(&ReadOnly(InMemory { bytes, start: 0 }), version)
                     }
                     Err(error) => Err(error),
                 }
             }
-            Raising::Writing => result.map(|_| None),
+            Raising::Writing(_) => result.map(|_| None),
         };
         let Ok(Some(bytes)) = next else {
-            return self.outbox.event(StoreEvent::FormatRaised(next.map(drop)));
+            return self
+                .outbox
+                .event(StoreEvent::FormatRaised(next.map(|_| version)));
         };
-        self.raising = Some(Raising::Writing);
+        self.raising = Some(Raising::Writing(version));
         let write = DiskOperation::WriteWhole {
             path: PATH.to_owned(),
             bytes,

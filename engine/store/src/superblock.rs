@@ -29,6 +29,8 @@ const FORMAT_VERSION_AT_REST: u32 = 1;
 /// Format of one that has or had a compacted topic, served or not. Earlier releases would delete such a
 /// topic's records by retention.
 pub const FORMAT_VERSION_COMPACTED: u32 = 3;
+/// Format of one that has coordinated a share or Streams group. Earlier releases would drop their records.
+pub const FORMAT_VERSION_QUEUES: u32 = 4;
 pub(crate) const COPIES: usize = 4;
 const AGREEING_MIN: usize = 2;
 pub(crate) const CONTENT_BYTES: usize = 64;
@@ -146,7 +148,7 @@ impl Superblock {
         }
         for copy in &copies {
             if let Copy::Foreign(found) = copy {
-                let supported = FORMAT_VERSION_COMPACTED;
+                let supported = FORMAT_VERSION_QUEUES;
                 return Err(SuperblockError::UnknownFormat {
                     found: *found,
                     supported,
@@ -275,8 +277,8 @@ impl Superblock {
     ) -> Result<(), SuperblockError> {
         // Core 0 may have raised the format since this copy was read.
         let stored = Superblock::open(boot).map_or(0, |it| it.format_version);
-        if stored.max(self.format_version) == FORMAT_VERSION_COMPACTED && !mutant("K13") {
-            next.format_version = FORMAT_VERSION_COMPACTED;
+        if stored.max(self.format_version) >= FORMAT_VERSION_COMPACTED && !mutant("K13") {
+            next.format_version = stored.max(self.format_version);
         }
         next.write(boot)?;
         *self = next;
@@ -341,7 +343,7 @@ pub(crate) fn decode(block: &[u8]) -> Copy {
         return Copy::Damaged;
     }
     let format_version = u32::from_le_bytes(take(block, 4));
-    if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION_COMPACTED).contains(&format_version) {
+    if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION_QUEUES).contains(&format_version) {
         return Copy::Foreign(format_version);
     }
     Copy::Good(Superblock {

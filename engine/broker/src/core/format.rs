@@ -1,6 +1,6 @@
 //! When the data directory gets the format that earlier releases reject: before its first compacted topic,
 //! transaction, group of KIP-848, user, ACL or quota. They would serve aborted records, drop the records of
-//! such groups, and ignore the ACLs.
+//! such groups, and ignore the ACLs. The first share or Streams group raises it once more.
 
 use highwater_base::CoreId;
 use highwater_base::disk::DiskError;
@@ -60,15 +60,14 @@ fn may_compact(record: &MetadataRecord, image: &Image) -> bool {
 }
 
 /// Only core 0 writes the superblock. Every core gets [`Message::FormatRaised`].
-pub fn request(out: &mut Outbox<Message>) {
-    out.mail(CoreId(0), Message::RaiseFormat);
+pub fn request(version: u32, out: &mut Outbox<Message>) {
+    out.mail(CoreId(0), Message::RaiseFormat(version));
 }
 
 /// On core 0: the write has ended.
-pub fn announce(core: &Core, result: Result<(), DiskError>, out: &mut Outbox<Message>) {
+pub fn announce(core: &Core, result: Result<u32, DiskError>, out: &mut Outbox<Message>) {
     if let Err(error) = result {
         tracing::error!(%error, "cannot update the superblock; retrying");
     }
-    (0..core.cores as u16)
-        .for_each(|to| out.mail(CoreId(to), Message::FormatRaised(result.is_ok())));
+    (0..core.cores as u16).for_each(|to| out.mail(CoreId(to), Message::FormatRaised(result.ok())));
 }

@@ -73,9 +73,9 @@ pub trait Coordinator: Sized + 'static {
     }
     /// Performs an [`Output::Order`].
     fn perform(host: &mut Host<Self>, cx: &mut HostContext<'_>, order: Self::Order);
-    /// Whether a request writes records that need [`crate::core::format`].
-    fn needs_format(_request: &Self::Request) -> bool {
-        false
+    /// The [`crate::core::format`] that the records of a request need.
+    fn needed_format(_request: &Self::Request) -> u32 {
+        0
     }
     /// Whether a partition lacks records that its state depends on.
     fn has_lost_records(&self, partition: u32) -> bool;

@@ -555,12 +555,12 @@ impl Shard {
             Message::Call(node, envelope) => {
                 transactions::receive(&mut self.split(now, out).1, node, *envelope)
             }
-            Message::RaiseFormat => core.store.raise_format(),
-            Message::FormatRaised(is_raised) => {
-                core.is_format_raised |= is_raised;
+            Message::RaiseFormat(version) => core.store.raise_format(version),
+            Message::FormatRaised(version) => {
+                core.raised_format = core.raised_format.max(version.unwrap_or(0));
                 self.split(now, out)
                     .1
-                    .notify(Event::FormatRaised(is_raised));
+                    .notify(Event::FormatRaised(version.is_some()));
             }
             Message::Offline(partitions) => core.offline.learn(&partitions),
             Message::Counters(counters) => self.counter_report.add(core, *counters, out),

@@ -19,6 +19,7 @@ use highwater_groups::{
 use highwater_meta::config::NodeConfig;
 use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Image, internal_topics};
+use highwater_store::superblock::FORMAT_VERSION_COMPACTED;
 
 use crate::base::client_state::{self, Limits};
 use crate::core::Core;
@@ -86,8 +87,12 @@ impl Coordinator for GroupCoordinator {
         match order {}
     }
 
-    fn needs_format(request: &GroupRequest) -> bool {
-        matches!(request, GroupRequest::ConsumerHeartbeat(_))
+    fn needed_format(request: &GroupRequest) -> u32 {
+        if let GroupRequest::ConsumerHeartbeat(_) = request {
+            FORMAT_VERSION_COMPACTED
+        } else {
+            0
+        }
     }
 
     fn has_lost_records(&self, partition: u32) -> bool {

@@ -13,9 +13,9 @@ use crate::policies::guards::Access;
 
 impl<C: Coordinator> Host<C> {
     pub(super) fn admit(&mut self, cx: &mut HostContext<'_>, ticket: Ticket, request: C::Request) {
-        if C::needs_format(&request) && !cx.core.is_format_raised {
+        if C::needed_format(&request) > cx.core.raised_format {
             if self.unformatted.is_empty() {
-                format::request(cx.out);
+                format::request(C::needed_format(&request), cx.out);
             }
             return self.unformatted.push((ticket, request));
         }

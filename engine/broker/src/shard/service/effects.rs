@@ -8,6 +8,7 @@ use highwater_membership::Change;
 use highwater_meta::change::Origin;
 use highwater_meta::image;
 use highwater_replication::{Channel, Effect};
+use highwater_store::superblock::FORMAT_VERSION_COMPACTED;
 use highwater_store::{LogId, StoreEvent};
 
 use crate::base::log_facts::Tenant;
@@ -222,9 +223,9 @@ fn handle_compaction_event(cx: &mut Context<'_>, event: StoreEvent) {
     let compaction = &mut cx.policies.compaction;
     if let StoreEvent::LookupRead { result, .. } = event {
         compaction.cleaner.take_read(result);
-    } else if !cx.core.is_format_raised {
+    } else if cx.core.raised_format < FORMAT_VERSION_COMPACTED {
         // A replica may copy a generation of a topic that is no longer compacted.
-        format::request(cx.out);
+        format::request(FORMAT_VERSION_COMPACTED, cx.out);
     }
     cx.policies.compaction.wake(cx.core, cx.out);
 }
