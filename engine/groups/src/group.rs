@@ -10,7 +10,7 @@ use crate::consumer::ConsumerGroup;
 use crate::consumer::classic::PROTOCOL_TYPE;
 use crate::consumer::topics::Topics;
 use crate::log_records::{StoredGroup, StoredOffset};
-use crate::request::{CommitRequest, MemberIdentity};
+use crate::request::CommitRequest;
 use crate::slot::Slot;
 
 /// Offsets of a group, by topic and partition. Boxed, because most groups have few: a node of the map

@@ -23,6 +23,9 @@ pub struct GroupConfig {
     pub offset_metadata_bytes_max: usize,
     /// How long offsets are kept after their group became empty.
     pub offsets_retention_ms: u64,
+    /// Whether a group with members may change from the classic protocol to KIP-848, and back.
+    pub may_upgrade: bool,
+    pub may_downgrade: bool,
 }
 
 /// An action for the host.

@@ -13,7 +13,7 @@ use crate::consumer::topics::Topics;
 use crate::group::Group;
 use crate::partition::{Partition, RecordKey, Records};
 use crate::request::CommitRequest;
-use crate::{Coordinator, MemberIdentity, StoredOffset, WriteId};
+use crate::{Coordinator, StoredOffset, WriteId};
 use highwater_base::coordinator::Phase;
 
 /// A transactional batch.

@@ -208,6 +208,9 @@ impl ConsumerGroup {
             .cloned();
         let former = former.as_deref().unwrap_or(&id);
         let fits = request.protocol_type == PROTOCOL_TYPE
+            && (turn.config.may_upgrade
+                || turn.config.may_downgrade
+                || self.members.contains_key(former))
             && self.common_protocol(former, &request.protocols).is_some();
         let (subscription, mut owned) = read_subscription(&request.protocols, turn.topics)
             .ok()

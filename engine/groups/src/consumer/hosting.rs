@@ -34,6 +34,7 @@ impl Group {
         };
         let result = step(consumers, turn);
         if !consumers.unsaved.is_empty()
+            && turn.config.may_downgrade
             && !consumers.members.is_empty()
             && consumers.members.values().all(Member::is_classic)
         {
@@ -164,6 +165,10 @@ impl Group {
         };
         if request.epoch != 0 {
             return Err(ErrorCode::UnknownMemberId.into());
+        }
+        if !classic.members.is_empty() && !turn.config.may_upgrade {
+            let why = "group_consumer_migration_policy forbids the upgrade; stop the classic members first";
+            return Err(Rejection::new(ErrorCode::GroupIdNotFound, why));
         }
         let why = "the group has classic members that are no consumers or use a custom assignor; \
                    stop them first";

@@ -1,7 +1,6 @@
 //! What administrators and metrics see of a group.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use highwater_base::ErrorCode;
 use highwater_wire::pattern::Pattern;

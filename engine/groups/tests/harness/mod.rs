@@ -23,6 +23,8 @@ pub const GROUP: &str = "group";
 pub fn config() -> GroupConfig {
     GroupConfig {
         offsets_partitions: 1,
+        may_upgrade: true,
+        may_downgrade: true,
         session_timeout_min_ms: 1000,
         session_timeout_max_ms: 300_000,
         initial_rebalance_delay_ms: 3000,

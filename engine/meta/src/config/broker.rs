@@ -37,6 +37,8 @@ pub enum Setting {
     Choice(&'static [&'static str], fn(&NodeConfig) -> String),
     /// A positive number, with the value at startup.
     Positive(fn(&NodeConfig) -> String),
+    /// A number from the first to the second.
+    Within(i64, i64, fn(&NodeConfig) -> i64),
     /// Something of the configuration file.
     Fixed(fn(&NodeConfig) -> String),
     /// The address that clients connect to, which is known only when the node listens.
@@ -298,6 +300,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
     let mut keys: Vec<BrokerKey> = defaults.chain(fixed).chain(others).collect();
     keys.extend(balancer::KEYS.into_iter().chain(super::coordinators::KEYS));
     keys.extend(super::security::KEYS);
+    keys.extend(super::group::broker_keys());
     keys.cold_sort_by_key(|key| key.name);
     keys
 });
@@ -351,6 +354,7 @@ impl BrokerKey {
             | Setting::ReplicaSelector
             | Setting::Choice(..)
             | Setting::Positive(_)
+            | Setting::Within(..)
             | Setting::ScrubRequested => true,
             Setting::Fixed(_) | Setting::AdvertisedListeners => false,
         }
@@ -390,6 +394,7 @@ impl BrokerKey {
             ),
             Setting::Throttle | Setting::ScrubRequested => range(0, i64::MAX),
             Setting::Positive(_) => range(1, i64::MAX),
+            Setting::Within(low, high, _) => range(low, high),
             Setting::Choice(words, _) => (
                 words.contains(&value).then(|| value.to_owned()),
                 format!("one of {}", words.join(", ")),
@@ -420,6 +425,7 @@ impl BrokerKey {
                 BUILT_IN.default_replication_factor.to_string(),
             ),
             Setting::Throttle => (String::new(), String::new()),
+            Setting::Within(_, _, read) => (read(node).to_string(), read(&BUILT_IN).to_string()),
             Setting::ReplicaSelector => (
                 node.replica_selector_class.clone(),
                 BUILT_IN.replica_selector_class.clone(),

@@ -1,4 +1,4 @@
-//! The broker keys of transactions and of the consumer protocol (KIP-848).
+//! The broker keys of transactions.
 
 use super::broker::{BrokerKey, Setting};
 use super::node::NodeConfig;
@@ -16,10 +16,8 @@ const fn key(name: &'static str, documentation: &'static str, setting: Setting) 
 
 pub const TRANSACTION_TIMEOUT_MAX: &str = "transaction.max.timeout.ms";
 pub const ID_EXPIRATION: &str = "transactional.id.expiration.ms";
-pub const SESSION_TIMEOUT: &str = "group.consumer.session.timeout.ms";
-pub const HEARTBEAT_INTERVAL: &str = "group.consumer.heartbeat.interval.ms";
 
-pub(super) const KEYS: [BrokerKey; 5] = [
+pub(super) const KEYS: [BrokerKey; 3] = [
     key(
         TRANSACTION_TIMEOUT_MAX,
         "Longest transaction.timeout.ms that a producer may request.",
@@ -34,16 +32,6 @@ pub(super) const KEYS: [BrokerKey; 5] = [
         "transaction.state.log.num.partitions",
         "Partitions of __transaction_state, when it is created.",
         Setting::Fixed(|node| node.transaction_state_log_num_partitions.to_string()),
-    ),
-    key(
-        SESSION_TIMEOUT,
-        "Session timeout of members with group.protocol=consumer.",
-        Setting::Positive(|node| node.group_consumer_session_timeout_ms.to_string()),
-    ),
-    key(
-        HEARTBEAT_INTERVAL,
-        "Heartbeat interval of KIP-848 members. At most a third of the session timeout is used.",
-        Setting::Positive(|node| node.group_consumer_heartbeat_interval_ms.to_string()),
     ),
 ];
 
@@ -60,7 +48,7 @@ impl Image {
 
 impl NodeConfig {
     /// Each key with its value, and the lowest and highest one allowed.
-    pub(super) fn coordinator_ranges(&self) -> [(&'static str, i64, i64, i64); 10] {
+    pub(super) fn coordinator_ranges(&self) -> [(&'static str, i64, i64, i64); 8] {
         let max = i64::from(i32::MAX);
         let memory = |key, bytes| {
             (
@@ -80,18 +68,6 @@ impl NodeConfig {
             memory(
                 "transactional_id_memory_bytes",
                 self.transactional_id_memory_bytes,
-            ),
-            (
-                "group_consumer_session_timeout_ms",
-                self.group_consumer_session_timeout_ms,
-                1000,
-                max,
-            ),
-            (
-                "group_consumer_heartbeat_interval_ms",
-                self.group_consumer_heartbeat_interval_ms,
-                10,
-                max,
             ),
             (
                 "transaction_state_log_num_partitions",

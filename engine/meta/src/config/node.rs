@@ -140,6 +140,19 @@ pub struct NodeConfig {
     pub offsets_topic_partitions: u32,
     pub group_consumer_session_timeout_ms: i64,
     pub group_consumer_heartbeat_interval_ms: i64,
+    pub group_share_session_timeout_ms: i64,
+    pub group_share_heartbeat_interval_ms: i64,
+    pub group_share_record_lock_duration_ms: i64,
+    pub group_share_delivery_count_limit: i64,
+    pub group_share_partition_max_record_locks: i64,
+    pub group_streams_session_timeout_ms: i64,
+    pub group_streams_heartbeat_interval_ms: i64,
+    pub group_streams_num_standby_replicas: i64,
+    pub group_streams_initial_rebalance_delay_ms: i64,
+    pub group_share_max_size: i64,
+    pub group_share_max_share_sessions: i64,
+    pub group_consumer_migration_policy: String,
+    pub group_coordinator_rebalance_protocols: String,
     pub transaction_state_log_num_partitions: u32,
     pub transaction_max_timeout_ms: i64,
     pub transactional_id_expiration_ms: i64,
@@ -450,13 +463,17 @@ impl NodeConfig {
                 GROUP_BYTES_LIMIT as i64,
             ),
         ];
-        for (key, value, low, high) in rows.into_iter().chain(self.coordinator_ranges()) {
+        for (key, value, low, high) in rows
+            .into_iter()
+            .chain(self.coordinator_ranges())
+            .chain(self.group_ranges())
+        {
             if !(low..=high).contains(&value) {
                 let allowed = format!("{low} to {high}");
                 return Err(ConfigError::of(key, &value.into(), &allowed));
             }
         }
-        Ok(())
+        self.check_group_protocols()
     }
 
     /// The bounds that cannot be just any number.

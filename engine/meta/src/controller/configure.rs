@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, NodeId};
-use highwater_membership::version::{BALANCER, COMPACTION, SECURITY, TRANSACTIONS};
+use highwater_membership::version::{BALANCER, COMPACTION, QUEUES, SECURITY, TRANSACTIONS};
 use highwater_security::authorizer::{MODE_KEY, Mode};
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
 
@@ -14,9 +14,9 @@ use super::{
     check_not_internal, known_topic, refuse, repeated,
 };
 use crate::config::broker::{self, BrokerConfigError, Layer, Setting};
+use crate::config::group;
 use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
 use crate::config::topic::{self, ConfigType, TopicConfigError};
-use crate::config::{group, units};
 use crate::image::Image;
 use crate::image::nodes::REMOVED_DISKS;
 use crate::record::MetadataRecord;
@@ -77,6 +77,7 @@ fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeErr
         BALANCER_MODE | NODE_MODE => BALANCER,
         MODE_KEY => SECURITY,
         _ if name.starts_with("consumer.") => TRANSACTIONS,
+        _ if group::KEYS.iter().any(|it| it.name == name) => QUEUES,
         _ if name.ends_with("cleanup.policy") && value.contains("compact") => COMPACTION,
         _ => 0,
     };
@@ -195,7 +196,7 @@ fn configure_group(
     if name.is_empty() {
         return refuse(
             ErrorCode::InvalidRequest,
-            "the group id is empty; defaults are the broker keys group.consumer.*",
+            "the group id is empty; defaults are the broker keys group.*",
         );
     }
     if current.is_empty() && image.group_settings.groups().len() >= group::GROUPS_MAX {
@@ -213,7 +214,7 @@ fn configure_group(
             ErrorCode::InvalidConfig,
             format!(
                 "unknown group configuration {name}; allowed are {}",
-                group::KEYS.map(|it| it.name).join(", ")
+                Vec::from_iter(group::KEYS.iter().map(|it| it.name)).join(", ")
             ),
         ),
     };
@@ -221,16 +222,16 @@ fn configure_group(
         find(name).map(|_| (ConfigType::Int, String::new()))
     })?;
     for (name, value) in &mut config {
-        let (min, max) = (find(name)?.min, i32::MAX.into());
-        match units::number(name, value.trim()).filter(|it| (min..=max).contains(it)) {
-            Some(number) => *value = number.to_string(),
-            None => {
-                return refuse(
-                    ErrorCode::InvalidConfig,
-                    format!("{name} is {value:?}; allowed is {min} to {max}"),
-                );
-            }
+        if current.iter().any(|(key, old)| key == name && old == value) {
+            continue;
         }
+        check_version(name, value, image)?;
+        *value = find(name)?.parse(value, image).or_else(|allowed| {
+            refuse(
+                ErrorCode::InvalidConfig,
+                format!("{name} is {value:?}; allowed is {allowed}"),
+            )
+        })?;
     }
     Ok(MetadataRecord::GroupConfig {
         group: name.to_owned(),

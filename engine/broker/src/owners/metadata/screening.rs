@@ -5,6 +5,7 @@ use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_meta::change::{Changed, ConfigChange, ConfigTarget, SecurityChange, TopicRef};
 use highwater_meta::config::broker::Layer;
+use highwater_meta::config::group::DEAD_LETTER_TOPIC;
 use highwater_meta::config::shared::PUBLISHED;
 use highwater_meta::{Change, ChangeError, ChangeOutcome};
 use highwater_ops::access::{CUT_OFF, Freshness};
@@ -93,7 +94,23 @@ fn check_security(access: Access<'_>, entry: &SecurityChange) -> Checked {
 fn check_configuration(access: Access<'_>, change: &ConfigChange) -> Checked {
     let broker = match &change.target {
         ConfigTarget::Topic(name) => return access.to(ResourceType::Topic, name).map_err(denied),
-        ConfigTarget::Group(name) => return access.to(ResourceType::Group, name).map_err(denied),
+        ConfigTarget::Group(name) => {
+            let permit = access.to(ResourceType::Group, name).map_err(denied)?;
+            for (key, _, topic) in &change.operations {
+                let topic = topic.as_deref().unwrap_or_default().trim();
+                if key == DEAD_LETTER_TOPIC.name && !topic.is_empty() {
+                    access
+                        .require(Operation::Write, ResourceType::Topic, topic)
+                        .map_err(|code| {
+                            ChangeError::new(
+                                code,
+                                format!("setting {key} requires Write on that topic"),
+                            )
+                        })?;
+                }
+            }
+            return Ok(permit);
+        }
         ConfigTarget::Broker(name) => name.parse().ok().map(Layer::Node),
     };
     // These keys turn ACLs off or move replicas, so they need Alter instead of AlterConfigs.

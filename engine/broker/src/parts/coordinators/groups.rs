@@ -41,7 +41,10 @@ impl Coordinator for GroupCoordinator {
 
     fn create(config: &NodeConfig, limits: &Limits, id_seed: u64) -> Self {
         let cache_share = (config.tail_cache_mb << 20) / GROUP_BYTES_SHARES;
+        let policy = config.group_consumer_migration_policy.as_str();
         let config = GroupConfig {
+            may_upgrade: matches!(policy, "bidirectional" | "upgrade"),
+            may_downgrade: matches!(policy, "bidirectional" | "downgrade"),
             offsets_partitions: config.offsets_topic_partitions,
             session_timeout_min_ms: config.group_session_timeout_min_ms,
             session_timeout_max_ms: config.group_session_timeout_max_ms,

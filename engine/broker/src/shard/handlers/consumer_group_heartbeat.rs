@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat (key 68): all of the membership of KIP-848.
 
 use highwater_base::ErrorCode;
-use highwater_groups::{ConsumerHeartbeat, by_topic};
+use highwater_groups::{ConsumerHeartbeat, GroupKind, by_topic};
 use highwater_port::Outbox;
 use highwater_security::acl::ResourceType;
 use highwater_wire::consumer_group_heartbeat::{
@@ -35,9 +35,9 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     }
     let repeats_assignment = cx.core.has_new_acls(arrived.request.connection);
     let (core, request) = (&*cx.core, ClientRequest::bare(arrived, encode));
-    let (interval_ms, session_timeout_ms) = core
-        .image
-        .consumer_timing_ms(&core.node.config, decoded.group_id);
+    let (interval_ms, session_timeout_ms) =
+        core.image
+            .group_timing_ms(&core.node.config, decoded.group_id, GroupKind::Consumer);
     let heartbeat = ConsumerHeartbeat {
         group: decoded.group_id.to_owned(),
         member: decoded.member_id.to_owned(),

@@ -217,19 +217,27 @@ fn describe(
 
 fn group_entries(core: &Core, name: &str) -> Resource {
     let entries = group::KEYS.iter().map(|key| {
-        let default = broker::find(key.default).expect("it is a broker key");
+        let default = key.broker_key();
+        let defaults = match &default {
+            Some(default) => broker_chain(core, default),
+            None => vec![(
+                key.name.to_owned(),
+                key.default().to_owned(),
+                SOURCE_DEFAULT,
+            )],
+        };
         let own = core
             .image
             .group_settings
             .value(name, key)
             .map(|it| (key.name.to_owned(), it.to_owned(), SOURCE_GROUP));
-        let chain = Vec::from_iter(own.into_iter().chain(broker_chain(core, default)));
+        let chain = Vec::from_iter(own.into_iter().chain(defaults));
         Entry {
             name: key.name.to_owned(),
             value: chain.first().map(|it| it.1.clone()),
             source: source_of(&chain),
-            kind: default.kind,
-            documentation: default.documentation,
+            kind: default.map_or(ConfigType::String, |it| it.kind),
+            documentation: key.documentation,
             read_only: false,
             synonyms: chain,
         }
