@@ -230,9 +230,27 @@ error_codes! {
     TransactionAbortable = 120,
         "the transaction must be aborted",
         "TRANSACTION_ABORTABLE";
+    InvalidRecordState = 121,
+        "the member does not hold the record; its lock may have expired",
+        "INVALID_RECORD_STATE";
+    ShareSessionNotFound = 122,
+        "the share session does not exist; open one with epoch 0",
+        "SHARE_SESSION_NOT_FOUND";
+    InvalidShareSessionEpoch = 123,
+        "the share session has another epoch; open it again with epoch 0",
+        "INVALID_SHARE_SESSION_EPOCH";
+    FencedStateEpoch = 124,
+        "the state of the share partition was reset or taken over",
+        "FENCED_STATE_EPOCH";
     InvalidRegularExpression = 128,
         "the regular expression is invalid",
         "INVALID_REGULAR_EXPRESSION";
+    StreamsInvalidTopology = 130,
+        "the topology is invalid",
+        "STREAMS_INVALID_TOPOLOGY";
+    ShareSessionLimitReached = 133,
+        "the broker has reached group_share_max_share_sessions or group_memory_bytes",
+        "SHARE_SESSION_LIMIT_REACHED";
 }
 
 impl ErrorCode {

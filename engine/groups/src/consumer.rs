@@ -6,6 +6,7 @@
 //!
 //! Memory is ahead of the log (`records`), and a response with news waits for the commit. `classic` serves
 //! members of the old protocol while a group migrates, and `hosting` keeps all this inside a `Group`.
+//! Share groups and `streams` groups are other `kind`s of the same.
 
 pub(crate) mod access;
 mod assigning;
@@ -17,6 +18,7 @@ pub(crate) mod kind;
 mod member;
 pub(crate) mod messages;
 pub(crate) mod records;
+pub(crate) mod streams;
 pub(crate) mod topics;
 mod views;
 
@@ -29,6 +31,9 @@ use highwater_base::{ErrorCode, Now, Timestamp};
 use self::member::{Member, Owners, Profile, Subscription};
 use self::messages::Rejection;
 use self::topics::Partitions;
+use crate::consumer::kind::GroupKind;
+use crate::consumer::member::Sharing;
+use crate::consumer::streams::Application;
 use crate::consumer::topics::Topics;
 use crate::memory::{ALLOCATION_BYTES, free_if_empty, tree_bytes};
 use crate::request::{CommitRequest, CommittedOffset};
@@ -37,6 +42,9 @@ use crate::turn::Turn;
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
+    pub kind: GroupKind,
+    /// Of a Streams group, from its first member on.
+    application: Option<Box<Application>>,
     pub epoch: i32,
     /// The group epoch for which the targets were computed.
     assignment_epoch: i32,
@@ -92,11 +100,15 @@ impl ConsumerGroup {
             + tree_bytes::<(String, Arc<str>)>(self.instances.len())
             + self.members.len() * member
             + self.subscriptions.len() * 2 * tree_bytes::<String>(1)
-            + self.owners.0.len() * PARTITION_BYTES
+            + self.owners.1 * PARTITION_BYTES
+            + self.application.as_ref().map_or(0, |it| it.bytes())
             + 2 * self.bytes
     }
 
     fn save(&mut self, kind: i16, member: &str) {
+        if let Some(application) = &mut self.application {
+            application.note_change();
+        }
         self.unsaved.insert((kind, Arc::from(member)));
     }
 
@@ -191,6 +203,7 @@ impl ConsumerGroup {
         }
         if known.is_none_or(|it| {
             (&it.subscription, it.assignor) != (&profile.subscription, profile.assignor)
+                || it.process != profile.process
                 || turn.topics.viewer(it) != turn.topics.viewer(&profile)
         }) {
             self.raise_epoch(turn.now);
@@ -215,8 +228,19 @@ impl ConsumerGroup {
         id: &str,
         (epoch, owned): (i32, Option<&Partitions>),
     ) -> bool {
+        let sharing = match self.kind {
+            GroupKind::Consumer => Sharing::Exclusive,
+            GroupKind::Share => Sharing::Shared,
+            GroupKind::Streams => Sharing::Tasks(self.tasks_in_process_of(id)),
+        };
         let member = self.members.get_mut(id).expect("it was admitted");
-        let has_changed = member.reconcile(now, self.assignment_epoch, owned, &mut self.owners);
+        let has_changed = member.reconcile(
+            now,
+            self.assignment_epoch,
+            owned,
+            &mut self.owners,
+            &sharing,
+        );
         if has_changed {
             member.previous_epoch = epoch;
             self.save(records::CURRENT, id);
@@ -262,12 +286,18 @@ impl ConsumerGroup {
     ) -> Result<(), ErrorCode> {
         let identity = &request.identity;
         let epoch = identity.generation;
+        if self.kind == GroupKind::Share {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
         }
         let member = self.identify(&identity.member, identity.instance.as_deref())?;
         let has_kept = |(topic, offsets): &(Arc<str>, Vec<CommittedOffset>)| {
-            let id = topics.by_name.get(topic).map(|(id, _)| *id);
+            let id = match &self.application {
+                Some(application) => application.reader_of(topic),
+                None => topics.by_name.get(topic).map(|(id, _)| *id),
+            };
             id.is_some_and(|id| {
                 offsets
                     .iter()
@@ -316,7 +346,11 @@ impl ConsumerGroup {
     fn wake_ns(&self, now: Now) -> u64 {
         let is_assigning = self.job.is_some() || self.assignment_epoch < self.epoch;
         let slice_ns = if is_assigning {
-            now.monotonic_ns + assigning::PAUSE_NS
+            (now.monotonic_ns + assigning::PAUSE_NS).max(
+                self.application
+                    .as_ref()
+                    .map_or(0, |it| it.delayed_until_ns),
+            )
         } else {
             u64::MAX
         };

@@ -154,9 +154,9 @@ impl Coordinator {
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
                 self.consumer_heartbeat(now, ticket, index, &heartbeat, out)
             }
-            GroupRequest::DescribeConsumers { .. } => self.answer(
+            GroupRequest::DescribeConsumers { kind, .. } => self.answer(
                 ticket,
-                GroupAnswer::DescribeConsumers(self.describe_consumers(index, &id)),
+                GroupAnswer::DescribeConsumers(self.describe_consumers(index, &id, kind)),
                 out,
             ),
             GroupRequest::CommitInTransaction(claim, commit) => {

@@ -127,13 +127,6 @@ impl Group {
             Membership::Consumer(it, _) => it.state(),
         }
     }
-
-    fn type_name(&self) -> &'static str {
-        match self.membership {
-            Membership::Classic(_) => "classic",
-            Membership::Consumer(..) => "consumer",
-        }
-    }
 }
 
 fn passes(filter: &[String], value: &str) -> bool {

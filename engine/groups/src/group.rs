@@ -7,7 +7,7 @@ use highwater_base::{ErrorCode, Timestamp};
 
 use crate::classic::{Classic, GroupState};
 use crate::consumer::ConsumerGroup;
-use crate::consumer::classic::PROTOCOL_TYPE;
+use crate::consumer::kind::GroupKind;
 use crate::consumer::topics::Topics;
 use crate::log_records::{StoredGroup, StoredOffset};
 use crate::request::CommitRequest;
@@ -74,6 +74,15 @@ impl Group {
         }
     }
 
+    /// `None` for a classic group.
+    pub(crate) fn kind(&self) -> Option<GroupKind> {
+        self.consumers().map(|it| it.kind)
+    }
+
+    pub(crate) fn type_name(&self) -> &'static str {
+        self.kind().map_or("classic", GroupKind::name)
+    }
+
     pub(crate) fn wake_ns(&self) -> u64 {
         match &self.membership {
             Membership::Classic(it) => it.wake_ns,
@@ -98,7 +107,7 @@ impl Group {
     pub(crate) fn protocol_type(&self) -> Option<&str> {
         match &self.membership {
             Membership::Classic(it) => it.protocol_type.as_deref(),
-            Membership::Consumer(..) => Some(PROTOCOL_TYPE),
+            Membership::Consumer(it, _) => Some(it.kind.name()),
         }
     }
 

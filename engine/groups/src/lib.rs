@@ -48,9 +48,13 @@ pub use consumer::access::{TopicAccess, Viewer};
 pub use consumer::kind::GroupKind;
 pub use consumer::messages::{
     ConsumerHeartbeat, ConsumerHeartbeatAnswer, DescribedConsumer, DescribedConsumerGroup,
-    Rejection,
+    Extension, Rejection,
 };
 pub use consumer::records::describe as describe_consumer_record;
+pub use consumer::streams::messages::{
+    Endpoint, Obstacle, Process, StreamsAnswer, StreamsHeartbeat, TaskLists,
+};
+pub use consumer::streams::topology::{ManagedTopic, Topology};
 pub use consumer::topics::{Partitions, by_topic};
 pub use coordinator::Coordinator;
 pub use damage::DamagedPartition;

@@ -5,7 +5,8 @@
 //! where an offset carries its own time of expiry), group key 2 and value 3. Read are all versions
 //! up to 4, the first one with compact fields. Other kinds of keys are named, not read.
 
-use crate::consumer::records::{ASSIGNMENT_EPOCH, CURRENT, GROUP_EPOCH, MEMBER, TARGET};
+use crate::consumer::kind::GroupKind;
+use crate::consumer::records::{ASSIGNMENT_EPOCH, CURRENT, GROUP_EPOCH, MEMBER, TARGET, TOPOLOGY};
 
 use std::sync::Arc;
 
@@ -307,12 +308,16 @@ pub fn decode_key(bytes: &[u8]) -> Result<Key<'_>, DecodeError> {
         GROUP_KEY_VERSION => Key::Group {
             group: reader.string(false, "group")?,
         },
-        kind @ (GROUP_EPOCH | ASSIGNMENT_EPOCH) => Key::Consumer {
-            kind,
-            group: reader.string(false, "group")?,
-            member: "",
-        },
-        kind @ (MEMBER | TARGET | CURRENT) => Key::Consumer {
+        kind if let (_, GROUP_EPOCH | ASSIGNMENT_EPOCH) | (GroupKind::Streams, TOPOLOGY) =
+            GroupKind::split(kind) =>
+        {
+            Key::Consumer {
+                kind,
+                group: reader.string(false, "group")?,
+                member: "",
+            }
+        }
+        kind if let (_, MEMBER | TARGET | CURRENT) = GroupKind::split(kind) => Key::Consumer {
             kind,
             group: reader.string(false, "group")?,
             member: reader.string(false, "member")?,

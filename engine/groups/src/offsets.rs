@@ -10,6 +10,7 @@ use highwater_base::{ErrorCode, Now};
 
 use crate::answer::{FetchedOffset, GroupAnswer, GroupOffsets, PartitionResults};
 use crate::classic::GroupState;
+use crate::consumer::kind::GroupKind;
 use crate::coordinator::Coordinator;
 use crate::damage::{INCOMPLETE, UNCERTAIN};
 use crate::group::{Group, Offsets};
@@ -320,7 +321,8 @@ impl Group {
         missing: ErrorCode,
         is_uncertain: impl Fn(&RecordKey) -> bool,
     ) -> Result<(Records, Vec<PartitionResults>), ErrorCode> {
-        let is_consumer = self.protocol_type() == Some("consumer");
+        let is_consumer =
+            self.protocol_type() == Some("consumer") || self.kind() == Some(GroupKind::Streams);
         if self.is_unknown() {
             return Err(missing);
         }

@@ -8,6 +8,7 @@ use highwater_base::transaction::Claim;
 
 use crate::ConsumerHeartbeat;
 use crate::answer::PartitionResults;
+use crate::consumer::kind::GroupKind;
 
 /// One request to the coordinator of one group. Each gets exactly one answer, of the variant with
 /// the matching name.
@@ -28,10 +29,10 @@ pub enum GroupRequest {
     Commit(CommitRequest),
     /// TxnOffsetCommit (key 28). The host has verified the transaction.
     CommitInTransaction(Claim, CommitRequest),
-    /// ConsumerGroupHeartbeat (key 68).
+    /// ConsumerGroupHeartbeat, ShareGroupHeartbeat or StreamsGroupHeartbeat.
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
-    /// ConsumerGroupDescribe (key 69) of one group.
-    DescribeConsumers { group: String },
+    /// ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe of one group.
+    DescribeConsumers { group: String, kind: GroupKind },
     /// OffsetFetch (key 9) of one group; `None` stands for all its topics. `member` is empty and
     /// `member_epoch` -1 for classic groups.
     FetchOffsets {
@@ -75,7 +76,7 @@ impl GroupRequest {
             | GroupRequest::FetchOffsets { group, .. }
             | GroupRequest::DeleteOffsets { group, .. }
             | GroupRequest::Describe { group }
-            | GroupRequest::DescribeConsumers { group }
+            | GroupRequest::DescribeConsumers { group, .. }
             | GroupRequest::Delete { group } => group,
             GroupRequest::List { .. } => "",
         }

@@ -9,6 +9,7 @@ use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Marker, Outcome};
 
+use crate::consumer::kind::GroupKind;
 use crate::consumer::topics::Topics;
 use crate::group::Group;
 use crate::partition::{Partition, RecordKey, Records};
@@ -188,6 +189,7 @@ pub(crate) fn validate_member(
 ) -> Result<(), ErrorCode> {
     let identity = &request.identity;
     let checked = match group {
+        Some(group) if group.kind() == Some(GroupKind::Share) => Err(ErrorCode::GroupIdNotFound),
         _ if identity.generation < 0 && identity.member.is_empty() => Ok(()),
         None => Err(ErrorCode::IllegalGeneration),
         Some(group) => group.validate_commit(request, topics),

@@ -169,7 +169,7 @@ pub fn parse(text: &str) -> Result<Api, String> {
         open.truncate(indent);
         let field = field(line.trim(), api.versions)?;
         let owner = *open
-            .last()
+            .get(indent - 1)
             .ok_or_else(|| format!("{line:?} belongs to nothing"))?;
         let nested = match &field.kind {
             Type::Struct(name) => Some(name.clone()),
@@ -180,7 +180,7 @@ pub fn parse(text: &str) -> Result<Api, String> {
             _ => None,
         };
         api.structs[owner].fields.push(field);
-        if let Some(name) = nested {
+        if let Some(name) = nested.filter(|name| api.structs.iter().all(|it| it.name != *name)) {
             open.push(api.structs.len());
             api.structs.push(Struct {
                 name,

@@ -199,4 +199,4 @@ macro_rules! numbers {
     )*};
 }
 
-numbers!(i8, i32, i64);
+numbers!(i8, i16, i32, i64);

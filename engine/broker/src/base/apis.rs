@@ -177,6 +177,18 @@ macro_rules! with_apis {
         SaslHandshake: sasl::handle_handshake {
             reads [] changes [] needs []
         }
+        ShareGroupDescribe: share_group_describe::handle {
+            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since QUEUES
+        }
+        ShareGroupHeartbeat: share_group_heartbeat::handle {
+            reads [] changes [] needs [Read Group, Describe Topic] since QUEUES
+        }
+        StreamsGroupDescribe: streams_group_describe::handle {
+            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since QUEUES
+        }
+        StreamsGroupHeartbeat: streams_group_heartbeat::handle {
+            reads [] changes [] needs [Read Group, Describe Topic] since QUEUES
+        }
         SyncGroup: sync_group::handle {
             reads [] changes [] needs [Read Group]
         }

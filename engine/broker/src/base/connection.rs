@@ -73,6 +73,8 @@ struct Traffic {
 /// What is known of a client, and moments of its requests, for the operations endpoint.
 #[derive(Debug, Default)]
 pub struct ClientFacts {
+    /// Why its last `Message::ChangeAfter` has failed.
+    pub change_error: Option<Box<str>>,
     /// The beginning of the `client.id` of its first request on this core.
     pub id: Option<Box<[u8]>>,
     pub info: Option<ConnectionInfo>,

@@ -18,6 +18,7 @@ use highwater_wire::produce_response::RecordError;
 
 use crate::base::connection::Travelling;
 use crate::base::fetch::mail::FetchMail;
+use crate::base::request::Request;
 
 /// One message. Tickets are the sender's keys and come back with the answer.
 #[derive(Debug)]
@@ -51,6 +52,8 @@ pub enum Message {
     Coordinator(Box<dyn Any + Send>),
     /// From this same core: the coordinator of this topic requests a change of the metadata.
     ChangeFor(&'static InternalTopic, Box<Change>),
+    /// From this same core: a request that is answered already causes a change, with the rights of its client.
+    ChangeAfter(Box<(Request, Change)>),
     /// A call to the leader of a partition or its reply, with the node that sent it.
     Call(NodeId, Box<Envelope>),
     /// To core 0: see [`crate::core::format`].

@@ -74,6 +74,14 @@ pub struct HeldRequest {
 }
 
 impl HeldRequest {
+    /// A request whose body is no longer needed.
+    pub fn bare(request: Request) -> HeldRequest {
+        HeldRequest {
+            request,
+            body: Vec::new(),
+        }
+    }
+
     /// Decodes the body again: it is shorter than what was decoded, and that would borrow from it.
     ///
     /// # Panics

@@ -14,7 +14,7 @@ use highwater_port::Outbox;
 use crate::base::message::{Message, ReplyTo};
 use crate::base::request::HeldRequest;
 use crate::base::slab::{Key, Slab};
-use crate::core::{Core, Encoded, Respond};
+use crate::core::{Core, Encoder, Respond};
 
 /// The replies to the queries of one request, in the order of the queries.
 #[derive(Debug)]
@@ -51,13 +51,28 @@ impl<R> Replies<R> {
     }
 }
 
-/// Writes the body of a response from all replies.
-pub type Encode<R> = Box<dyn FnOnce(Respond<'_>, Replies<R>) -> Encoded>;
+/// Takes over a request with all its replies, and responds now or later.
+pub type Finish<R> = Box<dyn FnOnce(&mut Core, &mut Outbox<Message>, HeldRequest, Replies<R>)>;
+
+impl HeldRequest {
+    /// Sends the response that `encode` writes from `replies`.
+    pub fn respond<T>(
+        &self,
+        core: &mut Core,
+        out: &mut Outbox<Message>,
+        encode: Encoder<T>,
+        replies: &T,
+    ) {
+        core.respond(&self.request, out, |core, bytes| {
+            encode(Respond::new(core, self, bytes), replies)
+        });
+    }
+}
 
 /// A request that waits for replies.
 pub struct Gather<R> {
     held: HeldRequest,
-    encode: Encode<R>,
+    finish: Finish<R>,
     replies: Replies<R>,
     missing: usize,
     /// Cores that have queries of it.
@@ -65,12 +80,12 @@ pub struct Gather<R> {
 }
 
 impl<R> Gather<R> {
-    /// For a request that waits for `queries` replies; `encode` writes the response from them.
+    /// For a request that waits for `queries` replies.
     #[must_use]
-    pub fn new(held: HeldRequest, encode: Encode<R>, queries: usize) -> Gather<R> {
+    pub fn new(held: HeldRequest, finish: Finish<R>, queries: usize) -> Gather<R> {
         Gather {
             held,
-            encode,
+            finish,
             replies: Replies {
                 refused: Vec::new(),
                 replies: std::iter::repeat_with(|| None).take(queries).collect(),
@@ -99,9 +114,7 @@ impl<R> Gather<R> {
     /// When a reply is missing.
     pub fn respond(self, core: &mut Core, out: &mut Outbox<Message>) {
         assert_eq!(self.missing, 0, "all replies are in");
-        core.respond(&self.held.request, out, |core, bytes| {
-            (self.encode)(Respond::new(core, &self.held, bytes), self.replies)
-        });
+        (self.finish)(core, out, self.held, self.replies);
     }
 }
 

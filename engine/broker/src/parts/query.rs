@@ -29,7 +29,7 @@ use crate::base::slab::Slab;
 use crate::base::timestamp_lookup::{TimeSearch, Wanted};
 use crate::base::unpacking::{Waiting, WaitingSearch};
 use crate::core::access::Permit;
-use crate::core::gather::{Encode, Gather, Gathers, Replies};
+use crate::core::gather::{Finish, Gather, Gathers, Replies};
 use crate::core::{Core, Encoder};
 use crate::parts::query::look_up::{Visited, look_up, lookup_failed, visit};
 use crate::parts::query::timestamps::{OPERATIONS_THREAD, PendingTimestamps};
@@ -94,8 +94,9 @@ impl Queries {
             let refused = Err(ErrorCode::InvalidRequest);
             queries.iter_mut().for_each(|(topic, ..)| *topic = refused);
         }
-        let encode: Encode<_> = Box::new(move |to, all| encode(to, &all));
-        let gather = Gather::new(held, encode, queries.len());
+        let finish: Finish<_> =
+            Box::new(move |core, out, held, all| held.respond(core, out, encode, &all));
+        let gather = Gather::new(held, finish, queries.len());
         if queries.is_empty() {
             return gather.respond(core, out);
         }

@@ -33,6 +33,7 @@ mod elect_leaders;
 mod end_txn;
 mod fetch;
 mod find_coordinator;
+mod group_members;
 mod heartbeat;
 mod init_producer_id;
 mod join_group;
@@ -50,6 +51,10 @@ mod partition_reassignments;
 mod produce;
 mod sasl;
 mod scram_credentials;
+mod share_group_describe;
+mod share_group_heartbeat;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod transaction_requests;
 mod txn_offset_commit;
@@ -57,10 +62,11 @@ mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
 
+use bumpalo::Bump;
 use highwater_base::ErrorCode;
 use highwater_meta::change::{ChangeError, Changed};
 use highwater_meta::{Change, ChangeOutcome};
-use highwater_wire::{ApiKey, DecodeError};
+use highwater_wire::{ApiKey, Array, DecodeError};
 
 use crate::base::request::Arrived;
 use crate::core::gather::Replies;
@@ -89,6 +95,13 @@ fn check_entries(entries: impl IntoIterator<Item = usize>) -> Result<(), DecodeE
 /// The response of the only coordinator that had a request.
 fn answer_of<R>(replies: &Replies<R>) -> &R {
     replies.single().expect("there was one request")
+}
+
+/// An array of a response, which lives as long as `arena`.
+fn list<T: Copy>(arena: &Bump, items: impl IntoIterator<Item = T>) -> Array<'_, T> {
+    bumpalo::collections::Vec::from_iter_in(items, arena)
+        .into_bump_slice()
+        .into()
 }
 
 /// The number of an error code on the wire.

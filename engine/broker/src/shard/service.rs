@@ -552,6 +552,7 @@ impl Shard {
             Message::ChangeFor(topic, it) => {
                 self.owners.metadata.changes.request_for(topic, *it, out)
             }
+            Message::ChangeAfter(it) => self.owners.metadata.changes.request_after(core, *it, out),
             Message::Call(node, envelope) => {
                 transactions::receive(&mut self.split(now, out).1, node, *envelope)
             }

@@ -15,6 +15,7 @@ use super::assignors::{Assignor, Plan, Topic};
 use super::member::Subscription;
 use super::topics::{Partitions, Topics};
 use super::{ConsumerGroup, records};
+use crate::consumer::kind::GroupKind;
 use crate::turn::Turn;
 
 /// The work of one slice, in units of about 20 ns, and the time between two slices.
@@ -202,6 +203,9 @@ impl Job {
 impl ConsumerGroup {
     /// The one that most members name.
     pub(super) fn assignor(&self) -> Assignor {
+        if self.kind == GroupKind::Share {
+            return Assignor::Simple;
+        }
         let votes = self
             .members
             .values()
@@ -216,6 +220,9 @@ impl ConsumerGroup {
 
     /// Does one slice, if the targets may be out of date.
     pub(super) fn assign(&mut self, turn: &mut Turn<'_>) {
+        if self.kind == GroupKind::Streams {
+            return self.assign_tasks(turn);
+        }
         if self.job.is_none()
             && (self.assignment_epoch < self.epoch
                 || self.topics_version != Some(turn.topics.version))
@@ -276,9 +283,17 @@ impl ConsumerGroup {
             self.raise_epoch(turn.now);
         }
         self.topics_hash = job.topics_hash;
+        self.set_targets(turn, job.targets);
+    }
+
+    pub(super) fn set_targets(
+        &mut self,
+        turn: &mut Turn<'_>,
+        targets: Vec<(Arc<str>, Partitions)>,
+    ) {
         self.save(records::GROUP_EPOCH, "");
         self.save(records::ASSIGNMENT_EPOCH, "");
-        for (id, target) in job.targets {
+        for (id, target) in targets {
             if let Some(member) = self.members.get_mut(&id) {
                 member.target = Arc::new(target);
                 self.save(records::TARGET, &id);

@@ -1,8 +1,9 @@
-//! The two assignors, as steps of bounded work. Members, topics and subscriptions are indexes here.
+//! The assignors, as steps of bounded work. Members, topics and subscriptions are indexes here.
 //!
 //! `uniform` leaves every partition where it is, gives each free one to the subscriber with the fewest, and
 //! then moves partitions from the fullest members while that evens the group out. `range` cuts each topic
-//! into ranges in the order of the members, so equal topics are cut equally.
+//! into ranges in the order of the members, so equal topics are cut equally. `simple`, for share groups,
+//! cuts ranges that overlap, so every member gets a part of every topic.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +17,7 @@ pub(super) enum Assignor {
     #[default]
     Uniform,
     Range,
+    Simple,
 }
 
 impl Assignor {
@@ -23,6 +25,7 @@ impl Assignor {
         match self {
             Assignor::Uniform => "uniform",
             Assignor::Range => "range",
+            Assignor::Simple => "simple",
         }
     }
 
@@ -99,7 +102,7 @@ impl Plan {
         if self.next.0 < self.topics.len() {
             return Some(match self.assignor {
                 Assignor::Uniform => self.place_next(),
-                Assignor::Range => self.cut_next(),
+                Assignor::Range | Assignor::Simple => self.cut_next(),
             });
         }
         if let Some((_, donor)) = self.donors.pop_last() {
@@ -188,6 +191,14 @@ impl Plan {
             .shares
             .iter_mut()
             .filter(|it| topic.subscriptions.binary_search(&it.subscription).is_ok());
+        if self.assignor == Assignor::Simple {
+            for (place, share) in shares.enumerate() {
+                let range =
+                    place * count / subscribers..((place + 1) * count).div_ceil(subscribers);
+                share.partitions.extend(range.map(|it| (index, it as i32)));
+            }
+            return count + subscribers;
+        }
         for (place, share) in shares.take(count).enumerate() {
             share.partitions.extend(
                 partitions

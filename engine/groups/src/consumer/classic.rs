@@ -12,6 +12,8 @@ use super::ConsumerGroup;
 use super::member::{Member, Profile, Subscription};
 use super::topics::{Partitions, Topics, by_topic};
 use crate::classic::Classic;
+use crate::consumer::kind::GroupKind;
+use crate::consumer::member::Sharing;
 use crate::join::member_id;
 use crate::turn::Turn;
 use crate::{
@@ -207,7 +209,8 @@ impl ConsumerGroup {
             .and_then(|it| self.instances.get(it))
             .cloned();
         let former = former.as_deref().unwrap_or(&id);
-        let fits = request.protocol_type == PROTOCOL_TYPE
+        let fits = self.kind == GroupKind::Consumer
+            && request.protocol_type == PROTOCOL_TYPE
             && (turn.config.may_upgrade
                 || turn.config.may_downgrade
                 || self.members.contains_key(former))
@@ -291,7 +294,8 @@ impl ConsumerGroup {
             .members
             .get_mut(identity.member.as_str())
             .expect("it was there just now");
-        let must_join = member.can_advance(self.assignment_epoch, &self.owners);
+        let must_join =
+            member.can_advance(self.assignment_epoch, &self.owners, &Sharing::Exclusive);
         if must_join {
             member.begin_rebalance(turn.now);
         }
@@ -312,7 +316,10 @@ impl ConsumerGroup {
             .filter(|_| leaving.member.is_empty())
             .cloned();
         let id = by_instance.as_deref().unwrap_or(&leaving.member);
-        let error = self.identify(id, leaving.instance.as_deref()).err();
+        let error = self
+            .identify(id, leaving.instance.as_deref())
+            .err()
+            .or((self.kind != GroupKind::Consumer).then_some(ErrorCode::UnknownMemberId));
         if error.is_none() {
             self.remove(now, id);
         }

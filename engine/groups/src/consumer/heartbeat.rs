@@ -9,6 +9,8 @@ use super::assignors::Assignor;
 use super::member::{AWAY, Profile, Subscription};
 use super::messages::{ConsumerHeartbeat, ConsumerHeartbeatAnswer, Rejection};
 use super::{ConsumerGroup, records};
+use crate::consumer::kind::GroupKind;
+use crate::consumer::messages::Extension;
 use crate::join::member_id;
 use crate::turn::Turn;
 
@@ -21,10 +23,15 @@ impl ConsumerHeartbeat {
         let (joins, is_blank) = (self.epoch == 0, |text: &Option<String>| {
             text.as_ref().is_some_and(|it| it.trim().is_empty())
         });
+        let kind = self.extension.kind();
         let flaws = [
+            (
+                joins && kind == GroupKind::Share && self.topics.as_ref().is_none_or(Vec::is_empty),
+                "a join requires subscribed_topic_names",
+            ),
             (self.group.trim().is_empty(), "group_id must not be empty"),
             (
-                !joins && self.member.is_empty(),
+                (!joins || kind != GroupKind::Consumer) && self.member.is_empty(),
                 "member_id must not be empty",
             ),
             (
@@ -42,11 +49,16 @@ impl ConsumerHeartbeat {
                 "a join requires rebalance_timeout_ms",
             ),
             (
-                joins && self.owned.as_ref().is_none_or(|it| !it.is_empty()),
+                joins
+                    && kind != GroupKind::Streams
+                    && self.owned.as_ref().is_none_or(|it| !it.is_empty()),
                 "a join requires empty topic_partitions",
             ),
             (
-                joins && self.topics.is_none() && self.pattern.is_none(),
+                joins
+                    && kind == GroupKind::Consumer
+                    && self.topics.is_none()
+                    && self.pattern.is_none(),
                 "a join requires subscribed_topic_names or subscribed_topic_regex",
             ),
         ];
@@ -115,6 +127,10 @@ impl ConsumerHeartbeat {
                 .or(known.assignor),
             session_timeout_ms: self.session_timeout_ms,
             protocols: Vec::new(),
+            process: match &self.extension {
+                Extension::Streams(it) => Some(Box::new(it.process(known.process.as_deref()))),
+                Extension::Consumer | Extension::Share { .. } => None,
+            },
         }
     }
 }
@@ -125,13 +141,40 @@ impl ConsumerGroup {
         turn: &mut Turn<'_>,
         request: &ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatAnswer, Rejection> {
+        match &request.extension {
+            Extension::Streams(streams) => self.streams_heartbeat(turn, request, streams),
+            Extension::Share { members_max }
+                if request.epoch == 0
+                    && self.members.len() >= *members_max
+                    && !self.members.contains_key(&*request.member) =>
+            {
+                let message = format!("the group is full: group_share_max_size is {members_max}");
+                Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message))
+            }
+            Extension::Consumer | Extension::Share { .. } => self.step_member(turn, request),
+        }
+    }
+
+    pub(super) fn step_member(
+        &mut self,
+        turn: &mut Turn<'_>,
+        request: &ConsumerHeartbeat,
+    ) -> Result<ConsumerHeartbeatAnswer, Rejection> {
         let id = match request.member.is_empty() {
             true => member_id(turn.ids, &request.client_id),
             false => request.member.clone(),
         };
         match request.epoch {
             ..0 => return self.leave(turn.now, request),
-            0 => self.join(turn, &id, request)?,
+            0 => {
+                let was_empty = self.members.is_empty();
+                self.join(turn, &id, request)?;
+                if let Extension::Streams(streams) = &request.extension
+                    && was_empty
+                {
+                    self.start_application(turn, streams);
+                }
+            }
             1.. => self.admit(
                 turn,
                 (&id, &id),
@@ -149,6 +192,7 @@ impl ConsumerGroup {
             || member.assigned.is_empty() && self.job.is_some();
         Ok(ConsumerHeartbeatAnswer {
             member: id,
+            streams: None,
             epoch: member.epoch,
             interval_ms: if waits {
                 request.interval_ms.min(WAITING_INTERVAL_MS)

@@ -11,6 +11,7 @@ use super::classic::PROTOCOL_TYPE;
 use super::member::Member;
 use super::messages::{ConsumerHeartbeat, ConsumerHeartbeatAnswer, Rejection};
 use super::{ConsumerGroup, records};
+use crate::consumer::kind::GroupKind;
 use crate::group::{Group, Membership};
 use crate::partition::{PendingWrite, RecordKey, Records};
 use crate::turn::{Action, Turn};
@@ -44,7 +45,7 @@ impl Group {
         let mut batch = Records::at(turn.now.wall_ms);
         for (kind, member) in std::mem::take(&mut consumers.unsaved) {
             let (key, value) = (
-                records::key(kind, &self.id, &member),
+                records::key(consumers.kind, kind, &self.id, &member),
                 consumers.encode(kind, &member),
             );
             if self
@@ -160,11 +161,23 @@ impl Group {
         turn: &mut Turn<'_>,
         request: &ConsumerHeartbeat,
     ) -> Result<ConsumerHeartbeatAnswer, Rejection> {
+        let kind = request.extension.kind();
+        if self.kind().is_some_and(|it| it != kind) {
+            return Err(kind.mismatch(self.type_name()));
+        }
         let Some(classic) = self.classic() else {
             return self.step_consumers(turn, |it, turn| it.heartbeat(turn, request));
         };
         if request.epoch != 0 {
             return Err(ErrorCode::UnknownMemberId.into());
+        }
+        let may_convert = match kind {
+            GroupKind::Consumer => true,
+            GroupKind::Share => self.is_unknown(),
+            GroupKind::Streams => classic.members.is_empty(),
+        };
+        if !may_convert {
+            return Err(kind.mismatch(self.type_name()));
         }
         if !classic.members.is_empty() && !turn.config.may_upgrade {
             let why = "group_consumer_migration_policy forbids the upgrade; stop the classic members first";
@@ -174,13 +187,17 @@ impl Group {
                    stop them first";
         let mut consumers = ConsumerGroup::from_classic(turn, classic)
             .ok_or(Rejection::new(ErrorCode::GroupIdNotFound, why))?;
+        consumers.kind = kind;
         let answer = consumers.heartbeat(turn, request)?;
         self.adopt(turn, consumers);
         Ok(answer)
     }
 
     pub(crate) fn join_any(&mut self, turn: &mut Turn<'_>, ticket: Ticket, request: &JoinRequest) {
-        if self.consumers().is_some_and(|it| it.members.is_empty()) {
+        if self
+            .consumers()
+            .is_some_and(|it| it.members.is_empty() && it.kind != GroupKind::Share)
+        {
             self.convert_to_classic(turn);
         }
         if let Some(classic) = self.classic_mut() {

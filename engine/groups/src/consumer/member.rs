@@ -12,6 +12,8 @@ use highwater_base::{Now, TopicId};
 use super::assignors::Assignor;
 use super::topics::Partitions;
 use crate::Protocol;
+use crate::consumer::streams::messages::Process;
+use crate::consumer::streams::topology::{Role, Task};
 
 /// The epoch of a static member that has left and keeps its partitions.
 pub(super) const AWAY: i32 = -2;
@@ -38,6 +40,8 @@ pub(super) struct Profile {
     pub session_timeout_ms: i32,
     /// Only a member of the classic protocol has any.
     pub protocols: Vec<Protocol>,
+    /// Only a member of a Streams group has one.
+    pub process: Option<Box<Process>>,
 }
 
 impl Subscription {
@@ -61,6 +65,7 @@ impl Profile {
             .chain(&self.principal);
         texts
             .map(String::len)
+            .chain(self.process.as_ref().map(|it| it.bytes()))
             .chain(
                 self.protocols
                     .iter()
@@ -70,29 +75,50 @@ impl Profile {
     }
 }
 
-/// How many members hold each partition. Only a classic leader can have given one to several.
+/// How many members hold each partition. With the sum of those numbers.
 #[derive(Debug, Default)]
-pub(super) struct Owners(pub BTreeMap<(TopicId, i32), u32>);
+pub(super) struct Owners(pub BTreeMap<(TopicId, i32), u32>, pub usize);
+
+/// When a member may have a partition of its target.
+pub(super) enum Sharing {
+    Exclusive,
+    Shared,
+    /// An active task has one owner, and a process has a task once. With what its other members hold.
+    Tasks(Partitions),
+}
 
 impl Owners {
     pub fn add<'a>(&mut self, partitions: impl IntoIterator<Item = &'a (TopicId, i32)>) {
-        partitions
-            .into_iter()
-            .for_each(|it| *self.0.entry(*it).or_default() += 1);
+        partitions.into_iter().for_each(|it| {
+            *self.0.entry(*it).or_default() += 1;
+            self.1 += 1;
+        });
     }
 
     pub fn remove<'a>(&mut self, partitions: impl IntoIterator<Item = &'a (TopicId, i32)>) {
         for partition in partitions {
             let count = self.0.get_mut(partition).expect("a member holds it");
             *count -= 1;
+            self.1 -= 1;
             if *count == 0 {
                 self.0.remove(partition);
             }
         }
     }
 
-    fn is_free(&self, partition: &(TopicId, i32)) -> bool {
-        !self.0.contains_key(partition) || mutant("T23")
+    fn is_free(&self, partition: &(TopicId, i32), sharing: &Sharing) -> bool {
+        let is_unowned = !self.0.contains_key(partition) || mutant("T23");
+        match sharing {
+            Sharing::Exclusive => is_unowned,
+            Sharing::Shared => true,
+            Sharing::Tasks(in_process) => {
+                let (role, task) = Task::of(*partition);
+                let has_twin = [Role::Active, Role::Standby]
+                    .iter()
+                    .any(|it| in_process.contains(&task.with(*it)));
+                (is_unowned || role == Role::Standby) && (!has_twin || mutant("Q02"))
+            }
+        }
     }
 }
 
@@ -143,14 +169,14 @@ impl Member {
     }
 
     /// Whether it can do more than wait for other members.
-    pub fn can_advance(&self, target_epoch: i32, owners: &Owners) -> bool {
+    pub fn can_advance(&self, target_epoch: i32, owners: &Owners, sharing: &Sharing) -> bool {
         self.epoch != target_epoch
             || !self.revoking.is_empty()
             || !self.has_converged(target_epoch)
                 && self
                     .target
                     .difference(&self.assigned)
-                    .any(|it| owners.is_free(it))
+                    .any(|it| owners.is_free(it, sharing))
     }
 
     pub fn deadline_ns(&self) -> u64 {
@@ -177,11 +203,14 @@ impl Member {
         target_epoch: i32,
         owned: Option<&Partitions>,
         owners: &mut Owners,
+        sharing: &Sharing,
     ) -> bool {
         let may_use = |partitions: &Partitions| {
-            !partitions.is_empty() && owned.is_none_or(|it| !it.is_disjoint(partitions))
+            !matches!(sharing, Sharing::Shared)
+                && !partitions.is_empty()
+                && owned.is_none_or(|it| !it.is_disjoint(partitions))
         };
-        if !self.can_advance(target_epoch, owners) || may_use(&self.revoking) {
+        if !self.can_advance(target_epoch, owners, sharing) || may_use(&self.revoking) {
             return false;
         }
         owners.remove(&self.revoking);
@@ -198,7 +227,7 @@ impl Member {
         let free = Vec::from_iter(
             self.target
                 .difference(&self.assigned)
-                .filter(|it| owners.is_free(it))
+                .filter(|it| owners.is_free(it, sharing))
                 .copied(),
         );
         owners.add(&free);

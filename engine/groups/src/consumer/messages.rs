@@ -3,10 +3,36 @@
 use highwater_base::ErrorCode;
 
 use super::topics::Partitions;
+use crate::consumer::kind::GroupKind;
+use crate::consumer::streams::messages::{Process, StreamsAnswer, StreamsHeartbeat};
+use crate::consumer::streams::topology::Topology;
 
-/// ConsumerGroupHeartbeat. A field that is `None` has not changed.
+/// What the heartbeat of each kind of group adds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Extension {
+    #[default]
+    Consumer,
+    Share {
+        members_max: usize,
+    },
+    Streams(StreamsHeartbeat),
+}
+
+impl Extension {
+    #[must_use]
+    pub fn kind(&self) -> GroupKind {
+        match self {
+            Extension::Consumer => GroupKind::Consumer,
+            Extension::Share { .. } => GroupKind::Share,
+            Extension::Streams(_) => GroupKind::Streams,
+        }
+    }
+}
+
+/// The heartbeat of any [`GroupKind`]. A field that is `None` has not changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerHeartbeat {
+    pub extension: Extension,
     pub group: String,
     /// Empty if a member of version 0 joins.
     pub member: String,
@@ -37,6 +63,7 @@ pub struct ConsumerHeartbeatAnswer {
     pub interval_ms: i32,
     /// `None` if the member knows it.
     pub assignment: Option<Partitions>,
+    pub streams: Option<Box<StreamsAnswer>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +94,8 @@ pub struct DescribedConsumerGroup {
     pub assignment_epoch: i32,
     pub assignor: &'static str,
     pub members: Vec<DescribedConsumer>,
+    /// Of a Streams group, with the partitions of internal topics as far as they are known.
+    pub topology: Option<Topology>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,4 +111,5 @@ pub struct DescribedConsumer {
     pub assigned: Partitions,
     pub target: Partitions,
     pub is_classic: bool,
+    pub process: Option<Box<Process>>,
 }

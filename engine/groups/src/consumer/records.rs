@@ -1,4 +1,6 @@
 //! A group as records of `__consumer_offsets`, in version 0 of Kafka's `ConsumerGroup*` keys and values.
+//!
+//! Share and Streams groups have the same values under keys of our own, which Kafka's tools skip.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +15,9 @@ use super::assignors::Assignor;
 use super::member::{Member, Profile, Subscription};
 use super::topics::{Partitions, by_topic};
 use crate::Protocol;
+use crate::consumer::kind::GroupKind;
+use crate::consumer::streams::Application;
+use crate::consumer::streams::messages::Process;
 use crate::log_records::{Key, decode_key};
 
 /// The kinds of keys.
@@ -21,9 +26,12 @@ pub(crate) const MEMBER: i16 = 5;
 pub(crate) const ASSIGNMENT_EPOCH: i16 = 6;
 pub(crate) const TARGET: i16 = 7;
 pub(crate) const CURRENT: i16 = 8;
+/// Only of Streams groups.
+pub(crate) const TOPOLOGY: i16 = 4;
 pub(super) const OF_MEMBER: [i16; 3] = [MEMBER, TARGET, CURRENT];
 /// The tagged field of a member's record with [`Profile::principal`].
 const PRINCIPAL_TAG: u32 = OWN_TAG + 1;
+const PROCESS_TAG: u32 = OWN_TAG + 2;
 
 #[derive(Debug)]
 enum Value {
@@ -34,6 +42,7 @@ enum Value {
     },
     AssignmentEpoch(i32),
     Member(Profile),
+    Topology(Box<Application>),
     Target(Partitions),
     Current {
         epoch: i32,
@@ -45,9 +54,9 @@ enum Value {
     },
 }
 
-pub(super) fn key(kind: i16, group: &str, member: &str) -> Vec<u8> {
+pub(super) fn key(of: GroupKind, kind: i16, group: &str, member: &str) -> Vec<u8> {
     stored::key(
-        kind,
+        of as i16 + kind,
         &[group, member][..1 + usize::from(OF_MEMBER.contains(&kind))],
     )
 }
@@ -117,6 +126,10 @@ impl Profile {
             put_text(tags.begin(PRINCIPAL_TAG), principal.as_str());
             tags.end();
         }
+        if let Some(process) = &self.process {
+            process.encode(tags.begin(PROCESS_TAG));
+            tags.end();
+        }
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Profile, DecodeError> {
@@ -144,6 +157,9 @@ impl Profile {
             if is_classic || tag == OWN_TAG {
                 profile.session_timeout_ms = field.fixed("session timeout")?;
             }
+            if tag == PROCESS_TAG {
+                profile.process = Some(Box::new(Process::decode(field)?));
+            }
             if tag == PRINCIPAL_TAG {
                 profile.principal = optional(field)?;
             }
@@ -165,7 +181,8 @@ impl Profile {
 impl Value {
     fn decode(kind: i16, bytes: &[u8]) -> Result<Value, DecodeError> {
         let reader = &mut stored::of_version(bytes, 0)?;
-        Ok(match kind {
+        Ok(match GroupKind::split(kind).1 {
+            TOPOLOGY => Value::Topology(Box::new(Application::decode(reader)?)),
             GROUP_EPOCH => {
                 let (epoch, mut topics_hash, mut changed_ms) = (reader.fixed("epoch")?, 0, -1);
                 stored::tagged(reader, |tag, field| {
@@ -224,6 +241,7 @@ impl ConsumerGroup {
                     tags.end();
                 }
             }
+            TOPOLOGY => self.application.as_ref()?.encode(out),
             ASSIGNMENT_EPOCH => self.assignment_epoch.put(out),
             MEMBER => member?.profile.encode(out, &mut tags),
             TARGET => put_partitions(out, &member?.target),
@@ -265,6 +283,7 @@ impl ConsumerGroup {
             let Ok(Key::Consumer { kind, member, .. }) = decode_key(key) else {
                 continue;
             };
+            group.kind = GroupKind::split(kind).0;
             let (member, found) = members.entry(member).or_default();
             match Value::decode(kind, value) {
                 Ok(Value::GroupEpoch {
@@ -276,6 +295,7 @@ impl ConsumerGroup {
                         (epoch, topics_hash, changed_ms)
                 }
                 Ok(Value::AssignmentEpoch(epoch)) => group.assignment_epoch = epoch,
+                Ok(Value::Topology(it)) => group.application = Some(it),
                 Ok(Value::Member(profile)) => member.profile = profile,
                 Ok(Value::Target(target)) => member.target = Arc::new(target),
                 Ok(Value::Current {
@@ -304,10 +324,11 @@ impl ConsumerGroup {
         }
         members.remove("");
         group.epoch = group.epoch.max(group.assignment_epoch);
+        let lacks_topology = group.kind == GroupKind::Streams && group.application.is_none();
         let incomplete = Vec::from_iter(
             members
                 .iter()
-                .filter(|(_, it)| it.1 < OF_MEMBER.len())
+                .filter(|(_, it)| it.1 < OF_MEMBER.len() || lacks_topology)
                 .map(|it| *it.0),
         );
         for (id, (mut member, _)) in members {

@@ -7,6 +7,8 @@ use highwater_wire::pattern::Pattern;
 
 use super::ConsumerGroup;
 use super::messages::{DescribedConsumer, DescribedConsumerGroup, Rejection};
+use crate::consumer::kind::GroupKind;
+use crate::consumer::streams::topology::Subtopology;
 use crate::damage::INCOMPLETE;
 use crate::{Coordinator, GroupState, MemberSummary};
 
@@ -15,6 +17,14 @@ impl ConsumerGroup {
     pub fn state(&self) -> (GroupState, &'static str) {
         if self.members.is_empty() {
             (GroupState::Empty, "Empty")
+        } else if self
+            .application
+            .as_ref()
+            .is_some_and(|it| it.layout.obstacle.is_some())
+        {
+            (GroupState::PreparingRebalance, "NotReady")
+        } else if self.kind == GroupKind::Share {
+            (GroupState::Stable, "Stable")
         } else if self.assignment_epoch < self.epoch {
             (GroupState::PreparingRebalance, "Assigning")
         } else if self
@@ -56,6 +66,12 @@ impl ConsumerGroup {
         in_use
             .flat_map(|it| &it.topics)
             .map(String::as_str)
+            .chain(
+                self.application
+                    .iter()
+                    .flat_map(|it| &it.topology.subtopologies)
+                    .flat_map(Subtopology::inputs),
+            )
             .chain(candidates.filter(|name| patterns.iter().any(|it| it.matches(name))))
             .collect()
     }
@@ -66,6 +82,7 @@ impl Coordinator {
         &self,
         index: u32,
         id: &str,
+        kind: GroupKind,
     ) -> Result<DescribedConsumerGroup, Rejection> {
         let here = &self.partitions[&index];
         let group = match here
@@ -74,13 +91,8 @@ impl Coordinator {
             .filter(|it| !it.is_unknown())
             .map(|it| it.consumers())
         {
-            Some(Some(group)) => group,
-            Some(None) => {
-                return Err(Rejection::new(
-                    ErrorCode::GroupIdNotFound,
-                    "it is a classic group, not a consumer group",
-                ));
-            }
+            Some(Some(group)) if group.kind == kind => group,
+            Some(other) => return Err(kind.mismatch(other.map_or("classic", |it| it.kind.name()))),
             None if here.may_lack_groups() => return Err(INCOMPLETE.into()),
             None => return Err(ErrorCode::GroupIdNotFound.into()),
         };
@@ -90,6 +102,7 @@ impl Coordinator {
                 member: id.to_string(),
                 instance: profile.instance,
                 rack: profile.rack,
+                process: profile.process,
                 epoch: it.epoch,
                 client_id: profile.client_id,
                 client_host: profile.client_host,
@@ -106,6 +119,7 @@ impl Coordinator {
             assignment_epoch: group.assignment_epoch,
             assignor: group.assignor().name(),
             members: members.collect(),
+            topology: group.application.as_ref().map(|it| it.described()),
         })
     }
 }

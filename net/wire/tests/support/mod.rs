@@ -265,6 +265,14 @@ macro_rules! for_each_api {
             offset_commit OffsetCommitRequest OffsetCommitResponse,
             offset_delete OffsetDeleteRequest OffsetDeleteResponse,
             offset_fetch OffsetFetchRequest OffsetFetchResponse,
+            share_group_heartbeat
+                ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse,
+            share_group_describe
+                ShareGroupDescribeRequest ShareGroupDescribeResponse,
+            streams_group_heartbeat
+                StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse,
+            streams_group_describe
+                StreamsGroupDescribeRequest StreamsGroupDescribeResponse,
             sync_group SyncGroupRequest SyncGroupResponse,
         }
     };

@@ -1,7 +1,7 @@
 //! The changes of the metadata that this core has requested, until their outcomes arrive.
 
-use highwater_base::Offset;
 use highwater_base::mutants::mutant;
+use highwater_base::{ErrorCode, Offset};
 use highwater_meta::METADATA_LEADER;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion, SecurityChange};
 use highwater_meta::internal_topics::InternalTopic;
@@ -16,7 +16,7 @@ use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::base::slab::{Key, Slab};
 use crate::core::access::Permit;
 use crate::core::freshness::may_check_users;
-use crate::core::{Core, Encoder, Respond};
+use crate::core::{Core, Encoder};
 use crate::owners::balancing::loads::LoadReports;
 use crate::owners::metadata::screening::Screening;
 use crate::parts::context::Context;
@@ -28,10 +28,15 @@ const FIRST_USER_RETRY_MS: u64 = 1000;
 #[derive(Debug)]
 enum Pending {
     /// A client's request, and the function that encodes its response.
-    Client(HeldRequest, Encoder<ChangeOutcome>, Screening),
+    Client(HeldRequest, Option<Encoder<ChangeOutcome>>, Screening),
     /// The same before its change is sent. The controller's response to a query arrives only once this
     /// node knows all earlier decisions, such as the deletion of the client's user.
-    Unconfirmed(HeldRequest, Encoder<ChangeOutcome>, Screening, Change),
+    Unconfirmed(
+        HeldRequest,
+        Option<Encoder<ChangeOutcome>>,
+        Screening,
+        Change,
+    ),
     FirstUser,
     ProducerIds,
     Coordinator(&'static InternalTopic),
@@ -56,15 +61,20 @@ pub struct Changes {
 fn respond(
     core: &mut Core,
     held: &HeldRequest,
-    encode: Encoder<ChangeOutcome>,
+    encode: Option<Encoder<ChangeOutcome>>,
     screening: Screening,
     outcome: &ChangeOutcome,
     out: &mut Outbox<Message>,
 ) {
     let outcome = &screening.merge(core, held.request.api_key, outcome);
-    core.respond(&held.request, out, |core, bytes| {
-        encode(Respond::new(core, held, bytes), outcome)
-    });
+    if let Some(encode) = encode {
+        held.respond(core, out, encode, outcome);
+    } else if let Some(connection) = core.connections.get_mut(held.request.connection) {
+        let mut errors = outcome.iter().filter_map(|it| it.as_ref().err());
+        connection.client.change_error = errors
+            .find(|it| it.code != ErrorCode::TopicAlreadyExists)
+            .map(|it| it.message.as_str().into());
+    }
 }
 
 impl Changes {
@@ -85,11 +95,31 @@ impl Changes {
         core: &mut Core,
         arrived: &Arrived<'_>,
         encode: Encoder<ChangeOutcome>,
+        change: Change,
+        out: &mut Outbox<Message>,
+    ) {
+        self.screen(core, arrived.hold(), Some(encode), change, out);
+    }
+
+    /// The same for a request that is answered already. Its connection keeps the error.
+    pub(crate) fn request_after(
+        &mut self,
+        core: &mut Core,
+        (request, change): (Request, Change),
+        out: &mut Outbox<Message>,
+    ) {
+        self.screen(core, HeldRequest::bare(request), None, change, out);
+    }
+
+    fn screen(
+        &mut self,
+        core: &mut Core,
+        held: HeldRequest,
+        encode: Option<Encoder<ChangeOutcome>>,
         mut change: Change,
         out: &mut Outbox<Message>,
     ) {
-        let screening = Screening::of(core.access(&arrived.request), &mut change);
-        let held = arrived.hold();
+        let screening = Screening::of(core.access(&held.request), &mut change);
         let is_query = matches!(
             change,
             Change::DescribeQuorum | Change::DescribeBalancer { .. }
@@ -124,7 +154,7 @@ impl Changes {
         out: &mut Outbox<Message>,
     ) {
         self.send(
-            Pending::Client(arrived.hold(), encode, Screening::default()),
+            Pending::Client(arrived.hold(), Some(encode), Screening::default()),
             change.place(),
             out,
         );

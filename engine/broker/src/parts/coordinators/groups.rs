@@ -13,13 +13,13 @@ use highwater_base::coordinator::WriteId;
 use highwater_base::transaction::{Claim, Marker};
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
-    Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupLimits,
-    GroupRequest, OFFSETS_TOPIC, Output, offsets_partition,
+    Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupKind,
+    GroupLimits, GroupRequest, OFFSETS_TOPIC, Output, offsets_partition,
 };
 use highwater_meta::config::NodeConfig;
 use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Image, internal_topics};
-use highwater_store::superblock::FORMAT_VERSION_COMPACTED;
+use highwater_store::superblock::{FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES};
 
 use crate::base::client_state::{self, Limits};
 use crate::core::Core;
@@ -91,8 +91,11 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn needed_format(request: &GroupRequest) -> u32 {
-        if let GroupRequest::ConsumerHeartbeat(_) = request {
-            FORMAT_VERSION_COMPACTED
+        if let GroupRequest::ConsumerHeartbeat(it) = request {
+            match it.extension.kind() {
+                GroupKind::Consumer => FORMAT_VERSION_COMPACTED,
+                GroupKind::Share | GroupKind::Streams => FORMAT_VERSION_QUEUES,
+            }
         } else {
             0
         }

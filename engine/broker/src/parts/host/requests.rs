@@ -13,7 +13,7 @@ use crate::base::message::{Message, ReplyTo};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::base::slab::Key;
 use crate::core::access::Permit;
-use crate::core::gather::{Encode, Gather, Replies};
+use crate::core::gather::{Finish, Gather, Replies};
 use crate::core::{Core, Encoder};
 use crate::parts::host::HostContext;
 use crate::policies::guards::calls::Caller;
@@ -67,10 +67,9 @@ macro_rules! asks {
 pub(crate) use asks;
 
 /// A client's request that coordinators answer with responses of type `R`.
-#[derive(Debug)]
 pub struct ClientRequest<R> {
     pub held: HeldRequest,
-    pub encode: Encoder<Replies<R>>,
+    finish: Finish<R>,
     /// One code for each entry that the handler has checked itself.
     pub refused: Vec<ErrorCode>,
 }
@@ -78,13 +77,21 @@ pub struct ClientRequest<R> {
 /// The core of the coordinator, or why a request does not get there.
 pub type Route = Result<Permit<CoreId>, ErrorCode>;
 
-impl<R> ClientRequest<R> {
+impl<R: 'static> ClientRequest<R> {
     /// A request without such entries.
     pub fn new(held: HeldRequest, encode: Encoder<Replies<R>>) -> ClientRequest<R> {
+        ClientRequest::then(
+            held,
+            Box::new(move |core, out, held, all| held.respond(core, out, encode, &all)),
+        )
+    }
+
+    /// The same for a request that needs more than a response when the coordinators have answered.
+    pub fn then(held: HeldRequest, finish: Finish<R>) -> ClientRequest<R> {
         let refused = Vec::new();
         ClientRequest {
             held,
-            encode,
+            finish,
             refused,
         }
     }
@@ -113,9 +120,10 @@ impl<C: Coordinator> Host<C> {
         parts: impl Iterator<Item = (Option<Route>, A)>,
     ) {
         let parts = Vec::from_iter(parts.map(|(route, part)| (route, part.request())));
-        let encode: Encode<_> =
-            Box::new(move |to, all| (request.encode)(to, &all.map(A::response)));
-        let gather = Gather::new(request.held, encode, parts.len());
+        let finish: Finish<_> = Box::new(move |core, out, held, all| {
+            (request.finish)(core, out, held, all.map(A::response))
+        });
+        let gather = Gather::new(request.held, finish, parts.len());
         self.scatter(cx, gather.with_refused(request.refused), parts);
     }
 

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
-use highwater_membership::version::{FEATURE, NEWEST, OLDEST};
+use highwater_membership::version::{FEATURE, NEWEST, OLDEST, QUEUES, TRANSACTIONS};
 use highwater_wire::api_versions::{ApiVersionsRequest, FinalizedFeatureKey, SupportedFeatureKey};
 use highwater_wire::offered::{api_versions_response, offered_apis};
 use highwater_wire::{ApiKey, Array};
@@ -22,7 +22,12 @@ const SOFTWARE_FROM: i16 = 3;
 /// First version whose clients accept a feature that is supported from level 0.
 const MINIMUM_ZERO_FROM: i16 = 4;
 /// They follow the cluster version: KIP-848, and the second version of KIP-890.
-const KAFKA_FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
+const KAFKA_FEATURES: [(&str, i16, u16); 4] = [
+    ("group.version", 1, TRANSACTIONS),
+    ("share.version", 1, QUEUES),
+    ("streams.version", 1, QUEUES),
+    ("transaction.version", 2, TRANSACTIONS),
+];
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let known = ApiKey::ApiVersions.answers(arrived.request.version);
@@ -52,7 +57,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         min_version_level: level,
         max_version_level: level,
     }];
-    for (name, max_version) in KAFKA_FEATURES {
+    for (name, max_version, since) in KAFKA_FEATURES {
         if version >= MINIMUM_ZERO_FROM {
             supported.push(SupportedFeatureKey {
                 name,
@@ -60,7 +65,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
                 max_version,
             });
         }
-        if cx.core.has_transactions() {
+        if cx.core.cluster_version() >= since {
             finalized.push(FinalizedFeatureKey {
                 name,
                 min_version_level: max_version,

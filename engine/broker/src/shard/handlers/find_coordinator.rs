@@ -30,7 +30,7 @@ const KEYS_FROM: i16 = 4;
 
 const TRANSACTION_MESSAGE: &str =
     "transactions need cluster version 4; update all nodes and run `highwater cluster upgrade`";
-const SHARE_MESSAGE: &str = "this broker has no share groups";
+const SHARE_MESSAGE: &str = "the coordinator of a share group also has its state; use key type 0";
 const TYPE_MESSAGE: &str = "unknown type of key; allowed are 0 (group) and 1 (transaction)";
 const OFFLINE_MESSAGE: &str =
     "the coordinator's partition is offline; the broker's log has the cause";

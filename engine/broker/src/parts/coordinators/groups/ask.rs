@@ -24,7 +24,7 @@ asks! { groups::Coordinator;
         Vec<PartitionResults> { A::Commit(it) => it }
     ConsumerHeartbeat(it: Box<groups::ConsumerHeartbeat>) = R::ConsumerHeartbeat(it),
         Result<groups::ConsumerHeartbeatAnswer, Rejection> { A::ConsumerHeartbeat(it) => it }
-    DescribeConsumers(group: String) = R::DescribeConsumers { group },
+    DescribeConsumers(group: String, kind: groups::GroupKind) = R::DescribeConsumers { group, kind },
         Result<groups::DescribedConsumerGroup, Rejection> { A::DescribeConsumers(it) => it }
     FetchOffsets(
         group: String, member: String, member_epoch: i32, topics: Option<Partitions>, require_stable: bool

@@ -1,0 +1,210 @@
+//! What the heartbeats and descriptions of consumer, share and Streams groups have in common.
+
+use std::collections::BTreeSet;
+
+use bumpalo::Bump;
+use highwater_base::{ErrorCode, TopicId};
+use highwater_groups::{
+    ConsumerHeartbeat, ConsumerHeartbeatAnswer, DescribedConsumerGroup, GroupKind, ManagedTopic,
+    Partitions, Rejection, Topology, by_topic,
+};
+use highwater_meta::change::{Change, NewTopic};
+use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
+
+use super::{Handled, check_entries};
+use crate::base::message::Message;
+use crate::base::request::{Arrived, HeldRequest, Request};
+use crate::core::access::Access;
+use crate::core::gather::Finish;
+use crate::core::{Core, Encoder};
+use crate::parts::context::Context;
+use crate::parts::coordinators::groups::ask;
+use crate::parts::host::requests::{ClientRequest, Responses};
+
+/// Messages repeat parts of the request.
+const MESSAGE_BYTES_MAX: usize = 1024;
+
+pub(super) type Outcome = Result<ConsumerHeartbeatAnswer, Rejection>;
+
+pub(super) fn bounded(message: &str) -> &str {
+    &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
+}
+
+/// Whether the client may be a member of such a group.
+pub(super) fn check_member(
+    core: &Core,
+    request: &Request,
+    group: &str,
+    kind: GroupKind,
+) -> Result<(), Rejection> {
+    core.access(request).to(ResourceType::Group, group)?;
+    if core
+        .node
+        .config
+        .group_protocols()
+        .any(|it| it == kind.name())
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "{} groups are disabled; add them to group_coordinator_rebalance_protocols",
+        kind.name()
+    );
+    Err(Rejection::new(ErrorCode::UnsupportedVersion, message))
+}
+
+/// Authorizes a heartbeat, and adds what the connection and the settings determine.
+fn complete(
+    core: &mut Core,
+    arrived: &Arrived<'_>,
+    mut it: ConsumerHeartbeat,
+) -> Result<ConsumerHeartbeat, Rejection> {
+    let request = &arrived.request;
+    let kind = it.extension.kind();
+    check_member(core, request, &it.group, kind)?;
+    let access = core.access(request);
+    for topic in it.topics.iter().flatten() {
+        access.to(ResourceType::Topic, topic)?;
+    }
+    if request.version > 0 && it.member.is_empty() {
+        return Err(Rejection::new(
+            ErrorCode::InvalidRequest,
+            "member_id must not be empty from version 1 on",
+        ));
+    }
+    (it.interval_ms, it.session_timeout_ms) =
+        core.image
+            .group_timing_ms(&core.node.config, &it.group, kind);
+    it.client_id = String::from_utf8_lossy(arrived.client_id()).into();
+    it.client_host = core
+        .connections
+        .get(request.connection)
+        .map_or_else(String::new, |it| format!("/{}", it.peer));
+    it.principal = access
+        .caller()
+        .map_or_else(String::new, |(_, subject)| subject.principal.clone());
+    // Responses leave out hidden topics, so new ACLs may change what the member has to know.
+    it.repeats_assignment = core.has_new_acls(request.connection);
+    Ok(it)
+}
+
+/// Sends a heartbeat to its coordinator, and afterwards creates the topics that the group lacks.
+pub(super) fn send_heartbeat(
+    cx: &mut Context<'_>,
+    arrived: &Arrived<'_>,
+    heartbeat: Result<ConsumerHeartbeat, Rejection>,
+    encode: Encoder<Outcome>,
+) {
+    let held = HeldRequest::bare(arrived.request);
+    let heartbeat = match heartbeat.and_then(|it| complete(cx.core, arrived, it)) {
+        Ok(it) => Box::new(it),
+        Err(rejection) => return held.respond(cx.core, cx.out, encode, &Err(rejection)),
+    };
+    let finish: Finish<Outcome> = Box::new(move |core, out, held, replies| {
+        let outcome = super::answer_of(&replies);
+        held.respond(core, out, encode, outcome);
+        let topics = Vec::from_iter(
+            outcome
+                .iter()
+                .flat_map(|it| &it.streams)
+                .flat_map(|it| &it.missing_topics)
+                .map(new_topic),
+        );
+        if !topics.is_empty() {
+            let change = Change::CreateTopics {
+                topics,
+                validate_only: false,
+            };
+            out.mail(
+                core.id,
+                Message::ChangeAfter(Box::new((held.request, change))),
+            );
+        }
+    });
+    cx.ask(
+        ClientRequest::then(held, finish),
+        [ask::ConsumerHeartbeat(heartbeat)],
+    );
+}
+
+fn new_topic(it: &ManagedTopic) -> NewTopic {
+    NewTopic {
+        name: it.name.clone(),
+        partitions: it.partitions,
+        replication_factor: if it.replication_factor == 0 {
+            -1
+        } else {
+            it.replication_factor.into()
+        },
+        assignments: Vec::new(),
+        configs: it
+            .configs
+            .iter()
+            .map(|(key, value)| (key.clone(), Some(value.clone())))
+            .collect(),
+    }
+}
+
+/// The id, name and partitions of each topic that the client may describe. An unknown topic has no name.
+pub(super) fn visible<'a>(
+    access: Access<'a>,
+    arena: &'a Bump,
+    partitions: &Partitions,
+) -> impl Iterator<Item = (TopicId, Option<&'a str>, Array<'a, i32>)> + use<'a> {
+    by_topic(partitions)
+        .into_iter()
+        .filter_map(move |(id, numbers)| {
+            let name = access.core.image.topic(id).map(|it| &*it.name);
+            name.is_none_or(|it| access.sees(ResourceType::Topic, it))
+                .then(|| (id, name, super::list(arena, numbers)))
+        })
+}
+
+/// Asks for each group once.
+pub(super) fn describe_each<'a>(
+    cx: &mut Context<'_>,
+    arrived: &Arrived<'_>,
+    ids: Array<'a, &'a str>,
+    kind: GroupKind,
+    encode: Encoder<Responses<ask::DescribeConsumers>>,
+) -> Handled {
+    check_entries([ids.len()])?;
+    let parts = BTreeSet::from_iter(ids)
+        .into_iter()
+        .map(|id| ask::DescribeConsumers(id.to_owned(), kind));
+    cx.ask(ClientRequest::new(arrived.hold(), encode), parts);
+    Ok(())
+}
+
+/// The results of [`describe_each`], as far as the client may see them.
+pub(super) fn described<'a>(
+    access: Access<'a>,
+    ids: Array<'a, &'a str>,
+    replies: &'a Responses<ask::DescribeConsumers>,
+) -> impl Iterator<
+    Item = (
+        &'a str,
+        Result<&'a DescribedConsumerGroup, (ErrorCode, &'a str)>,
+    ),
+> {
+    let results = replies.iter().map(move |result| {
+        let group = result.as_ref().map_err(|it| (it.code, &it.message[..]))?;
+        let subscribed = group
+            .members
+            .iter()
+            .flat_map(|it| &it.topics)
+            .map(String::as_str);
+        if subscribed
+            .chain(group.topology.iter().flat_map(Topology::topics))
+            .all(|it| access.sees(ResourceType::Topic, it))
+        {
+            return Ok(group);
+        }
+        Err((
+            ErrorCode::TopicAuthorizationFailed,
+            "the group reads a topic that you may not describe",
+        ))
+    });
+    BTreeSet::from_iter(ids).into_iter().zip(results)
+}

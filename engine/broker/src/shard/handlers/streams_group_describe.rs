@@ -1,0 +1,132 @@
+//! StreamsGroupDescribe (key 89): Streams groups with their topologies and members.
+
+use bumpalo::Bump;
+use highwater_groups::{DescribedConsumer, GroupKind, ManagedTopic, Topology};
+use highwater_security::acl::ResourceType;
+use highwater_wire::streams_group_describe as wire;
+
+use super::authorized_operations::if_requested;
+use super::group_members::{describe_each, described};
+use super::{Handled, list};
+use crate::base::request::Arrived;
+use crate::core::{Encoded, Respond};
+use crate::parts::context::Context;
+use crate::parts::coordinators::groups::ask;
+use crate::parts::host::requests::Responses;
+use crate::shard::Owners;
+
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
+    let decoded = arrived.decode(wire::StreamsGroupDescribeRequest::parse)?;
+    describe_each(cx, arrived, decoded.group_ids, GroupKind::Streams, encode)
+}
+
+fn encode(to: Respond<'_>, replies: &Responses<ask::DescribeConsumers>) -> Encoded {
+    let decoded = to.held.decode(wire::StreamsGroupDescribeRequest::parse);
+    let access = to.core.access(&to.held.request);
+    let arena = &Bump::new();
+    let groups =
+        described(access, decoded.group_ids, replies).map(|(group_id, result)| match result {
+            Ok(group) => wire::DescribedGroup {
+                group_id,
+                group_state: group.state,
+                group_epoch: group.epoch,
+                assignment_epoch: group.assignment_epoch,
+                topology: group.topology.as_ref().map(|it| topology(arena, it)),
+                members: list(
+                    arena,
+                    group
+                        .members
+                        .iter()
+                        .map(|it| member(group.topology.as_ref(), arena, it)),
+                ),
+                authorized_operations: if_requested(
+                    decoded.include_authorized_operations,
+                    access,
+                    ResourceType::Group,
+                    group_id,
+                ),
+                ..Default::default()
+            },
+            Err((code, message)) => wire::DescribedGroup {
+                group_id,
+                error_code: code.code(),
+                error_message: Some(message),
+                ..Default::default()
+            },
+        });
+    let response = wire::StreamsGroupDescribeResponse {
+        groups: list(arena, groups),
+        ..Default::default()
+    };
+    response.encode(to.version, to.bytes)
+}
+
+fn topology<'a>(arena: &'a Bump, it: &'a Topology) -> wire::Topology<'a> {
+    let topic = |it: &'a ManagedTopic| wire::TopicInfo {
+        name: &it.name,
+        partitions: it.partitions,
+        replication_factor: it.replication_factor,
+        topic_configs: list(
+            arena,
+            it.configs
+                .iter()
+                .map(|(key, value)| wire::KeyValue { key, value }),
+        ),
+    };
+    let parts = it.subtopologies.iter().map(|it| wire::Subtopology {
+        subtopology_id: &it.id,
+        source_topics: list(arena, it.sources.iter().map(String::as_str)),
+        repartition_sink_topics: list(arena, it.repartition_sinks.iter().map(String::as_str)),
+        state_changelog_topics: list(arena, it.changelogs.iter().map(topic)),
+        repartition_source_topics: list(arena, it.repartition_sources.iter().map(topic)),
+    });
+    wire::Topology {
+        epoch: it.epoch,
+        subtopologies: Some(list(arena, parts)),
+    }
+}
+
+fn member<'a>(
+    topology: Option<&Topology>,
+    arena: &'a Bump,
+    it: &'a DescribedConsumer,
+) -> wire::Member<'a> {
+    let row = |(id, numbers): (String, Vec<i32>)| wire::TaskIds {
+        subtopology_id: arena.alloc_str(&id),
+        partitions: list(arena, numbers),
+    };
+    let assignment = |tasks| {
+        let lists = topology.map(|it| it.lists(tasks)).unwrap_or_default();
+        wire::Assignment {
+            active_tasks: list(arena, lists.active.into_iter().map(row)),
+            standby_tasks: list(arena, lists.standby.into_iter().map(row)),
+            ..Default::default()
+        }
+    };
+    let mut member = wire::Member {
+        member_id: &it.member,
+        rack_id: it.rack.as_deref(),
+        member_epoch: it.epoch,
+        client_id: &it.client_id,
+        client_host: &it.client_host,
+        assignment: assignment(&it.assigned),
+        target_assignment: assignment(&it.target),
+        ..Default::default()
+    };
+    if let Some(process) = &it.process {
+        member.topology_epoch = process.topology_epoch;
+        member.process_id = &process.id;
+        member.user_endpoint = process.endpoint.as_ref().map(|it| wire::Endpoint {
+            host: &it.host,
+            port: it.port,
+        });
+        member.client_tags = list(
+            arena,
+            process
+                .tags
+                .iter()
+                .map(|(key, value)| wire::KeyValue { key, value }),
+        );
+    }
+    member
+}
