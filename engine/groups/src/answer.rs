@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use highwater_base::ErrorCode;
 
+use crate::ShareStates;
 use crate::consumer::messages::{ConsumerHeartbeatAnswer, DescribedConsumerGroup, Rejection};
 use crate::request::{CommittedOffset, GroupRequest, LeavingMember};
 
@@ -31,6 +32,7 @@ pub enum GroupAnswer {
     },
     Describe(DescribedGroup),
     Delete(ErrorCode),
+    Share(Result<ShareStates, ErrorCode>),
     ConsumerHeartbeat(Result<ConsumerHeartbeatAnswer, Rejection>),
     DescribeConsumers(Result<DescribedConsumerGroup, Rejection>),
 }
@@ -75,6 +77,7 @@ impl GroupAnswer {
                 GroupAnswer::Describe(DescribedGroup::without_members(group, "", error))
             }
             GroupRequest::Delete { .. } => GroupAnswer::Delete(error),
+            GroupRequest::Share(..) => GroupAnswer::Share(Err(error)),
         }
     }
 
@@ -116,6 +119,7 @@ impl GroupAnswer {
             }
             GroupAnswer::FetchOffsets(offsets) => offsets.error = error,
             GroupAnswer::Describe(group) => group.error = error,
+            GroupAnswer::Share(result) => *result = Err(error),
             GroupAnswer::ConsumerHeartbeat(result) => *result = Err(error.into()),
             GroupAnswer::DescribeConsumers(result) => *result = Err(error.into()),
         }

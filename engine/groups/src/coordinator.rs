@@ -167,6 +167,7 @@ impl Coordinator {
             GroupRequest::DeleteOffsets { topics, .. } => {
                 self.delete_offsets(now, ticket, index, (id, topics), out);
             }
+            GroupRequest::Share(_, it) => self.share(now, ticket, (index, &id), *it, out),
             GroupRequest::Delete { .. } => self.delete(now, ticket, index, &id, out),
             GroupRequest::FetchOffsets {
                 topics,

@@ -130,6 +130,8 @@ impl Coordinator {
         let all_gone = group.expire(now, retention_ms, budget, pending, &mut records)
             && pending.keys_of(id).next().is_none();
         self.counters.offsets_expired += records.count() as u64;
+        let before_ms = now.wall_ms.saturating_sub_unsigned(retention_ms);
+        let all_gone = group.expire_states(&self.topics, before_ms, &mut records) && all_gone;
         if all_gone
             && group.record.latest().is_some()
             && group.classic().is_none_or(|it| it.pending_joins.is_empty())

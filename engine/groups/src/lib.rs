@@ -31,6 +31,7 @@ mod partition;
 mod port;
 mod rebalance;
 mod request;
+mod share;
 mod slot;
 mod snapshot;
 mod subscription;
@@ -68,6 +69,12 @@ pub use port::{GroupConfig, Outbox, Output, Ticket, WriteId};
 pub use request::{
     CommitRequest, CommittedOffset, GroupRequest, JoinRequest, LeavingMember, MemberIdentity,
     Protocol, SyncRequest,
+};
+pub use share::call::QueueCall;
+pub use share::keeping::{ShareCommand, ShareStates};
+pub use share::state::DeliveryState;
+pub use share::window::{
+    Acknowledgement, Acquired, Cause, DeadLetter, Disposition, Holder, Lock, Window,
 };
 pub use turn::GroupCounters;
 

@@ -6,7 +6,9 @@
 //! up to 4, the first one with compact fields. Other kinds of keys are named, not read.
 
 use crate::consumer::kind::GroupKind;
-use crate::consumer::records::{ASSIGNMENT_EPOCH, CURRENT, GROUP_EPOCH, MEMBER, TARGET, TOPOLOGY};
+use crate::consumer::records::{
+    ASSIGNMENT_EPOCH, CURRENT, DELIVERY, GROUP_EPOCH, MEMBER, TARGET, TOPOLOGY,
+};
 
 use std::sync::Arc;
 
@@ -317,11 +319,15 @@ pub fn decode_key(bytes: &[u8]) -> Result<Key<'_>, DecodeError> {
                 member: "",
             }
         }
-        kind if let (_, MEMBER | TARGET | CURRENT) = GroupKind::split(kind) => Key::Consumer {
-            kind,
-            group: reader.string(false, "group")?,
-            member: reader.string(false, "member")?,
-        },
+        kind if let (_, MEMBER | TARGET | CURRENT) | (GroupKind::Share, DELIVERY) =
+            GroupKind::split(kind) =>
+        {
+            Key::Consumer {
+                kind,
+                group: reader.string(false, "group")?,
+                member: reader.string(false, "member")?,
+            }
+        }
         other => return Ok(Key::Other(other)),
     };
     reader.finish()?;

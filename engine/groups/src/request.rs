@@ -6,9 +6,9 @@ use std::sync::Arc;
 use highwater_base::ErrorCode;
 use highwater_base::transaction::Claim;
 
-use crate::ConsumerHeartbeat;
 use crate::answer::PartitionResults;
 use crate::consumer::kind::GroupKind;
+use crate::{ConsumerHeartbeat, ShareCommand};
 
 /// One request to the coordinator of one group. Each gets exactly one answer, of the variant with
 /// the matching name.
@@ -58,6 +58,8 @@ pub enum GroupRequest {
     Describe { group: String },
     /// DeleteGroups (key 42) of one group.
     Delete { group: String },
+    /// About the states of a share group.
+    Share(String, Box<ShareCommand>),
 }
 
 impl GroupRequest {
@@ -76,6 +78,7 @@ impl GroupRequest {
             | GroupRequest::FetchOffsets { group, .. }
             | GroupRequest::DeleteOffsets { group, .. }
             | GroupRequest::Describe { group }
+            | GroupRequest::Share(group, _)
             | GroupRequest::DescribeConsumers { group, .. }
             | GroupRequest::Delete { group } => group,
             GroupRequest::List { .. } => "",
@@ -92,6 +95,7 @@ impl GroupRequest {
                 | GroupRequest::Heartbeat(_)
                 | GroupRequest::DescribeConsumers { .. }
                 | GroupRequest::Leave { .. }
+                | GroupRequest::Share(..)
                 | GroupRequest::DeleteOffsets { .. }
         )
     }

@@ -115,6 +115,17 @@ impl Group {
         }
     }
 
+    /// Becomes an empty group of this kind.
+    pub(crate) fn found(&mut self, turn: &mut Turn<'_>, kind: GroupKind) {
+        self.adopt(
+            turn,
+            ConsumerGroup {
+                kind,
+                ..ConsumerGroup::new(turn.now, 1)
+            },
+        );
+    }
+
     fn adopt(&mut self, turn: &mut Turn<'_>, consumers: ConsumerGroup) {
         self.replace_members(turn, None);
         self.membership = Membership::Consumer(Box::new(consumers), u64::MAX);

@@ -14,11 +14,11 @@ use super::ConsumerGroup;
 use super::assignors::Assignor;
 use super::member::{Member, Profile, Subscription};
 use super::topics::{Partitions, by_topic};
-use crate::Protocol;
 use crate::consumer::kind::GroupKind;
 use crate::consumer::streams::Application;
 use crate::consumer::streams::messages::Process;
 use crate::log_records::{Key, decode_key};
+use crate::{DeliveryState, Protocol};
 
 /// The kinds of keys.
 pub(crate) const GROUP_EPOCH: i16 = 3;
@@ -28,6 +28,8 @@ pub(crate) const TARGET: i16 = 7;
 pub(crate) const CURRENT: i16 = 8;
 /// Only of Streams groups.
 pub(crate) const TOPOLOGY: i16 = 4;
+/// Only of share groups. Its key has a partition in place of a member.
+pub(crate) const DELIVERY: i16 = 9;
 pub(super) const OF_MEMBER: [i16; 3] = [MEMBER, TARGET, CURRENT];
 /// The tagged field of a member's record with [`Profile::principal`].
 const PRINCIPAL_TAG: u32 = OWN_TAG + 1;
@@ -54,10 +56,10 @@ enum Value {
     },
 }
 
-pub(super) fn key(of: GroupKind, kind: i16, group: &str, member: &str) -> Vec<u8> {
+pub(crate) fn key(of: GroupKind, kind: i16, group: &str, member: &str) -> Vec<u8> {
     stored::key(
         of as i16 + kind,
-        &[group, member][..1 + usize::from(OF_MEMBER.contains(&kind))],
+        &[group, member][..1 + usize::from(OF_MEMBER.contains(&kind) || kind == DELIVERY)],
     )
 }
 
@@ -224,6 +226,9 @@ impl Value {
 /// # Errors
 /// The bytes are no value of this kind.
 pub fn describe(kind: i16, value: &[u8]) -> Result<String, DecodeError> {
+    if GroupKind::split(kind).1 == DELIVERY {
+        return DeliveryState::decode(value).map(|it| format!("{it:?}"));
+    }
     Value::decode(kind, value).map(|it| format!("{it:?}"))
 }
 
@@ -284,6 +289,9 @@ impl ConsumerGroup {
                 continue;
             };
             group.kind = GroupKind::split(kind).0;
+            if GroupKind::split(kind).1 == DELIVERY {
+                continue;
+            }
             let (member, found) = members.entry(member).or_default();
             match Value::decode(kind, value) {
                 Ok(Value::GroupEpoch {

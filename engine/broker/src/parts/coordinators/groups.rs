@@ -14,7 +14,7 @@ use highwater_base::transaction::{Claim, Marker};
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
     Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupKind,
-    GroupLimits, GroupRequest, OFFSETS_TOPIC, Output, offsets_partition,
+    GroupLimits, GroupRequest, OFFSETS_TOPIC, Output, ShareCommand, offsets_partition,
 };
 use highwater_meta::config::NodeConfig;
 use highwater_meta::internal_topics::InternalTopic;
@@ -71,7 +71,9 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn partition_to_confirm(&self, request: &GroupRequest) -> Option<u32> {
-        matches!(request, GroupRequest::FetchOffsets { .. })
+        let describes =
+            matches!(request, GroupRequest::Share(_, it) if **it == ShareCommand::Describe);
+        (describes || matches!(request, GroupRequest::FetchOffsets { .. }))
             .then(|| offsets_partition(request.group(), self.config().offsets_partitions))
     }
 
@@ -96,6 +98,8 @@ impl Coordinator for GroupCoordinator {
                 GroupKind::Consumer => FORMAT_VERSION_COMPACTED,
                 GroupKind::Share | GroupKind::Streams => FORMAT_VERSION_QUEUES,
             }
+        } else if matches!(request, GroupRequest::Share(_, it) if **it != ShareCommand::Describe) {
+            FORMAT_VERSION_QUEUES
         } else {
             0
         }
@@ -241,6 +245,7 @@ fn refusal(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
         | GroupRequest::Sync(_)
         | GroupRequest::Heartbeat(_)
         | GroupRequest::Leave { .. }
+        | GroupRequest::Share(..)
         | GroupRequest::Commit(_)
         | GroupRequest::CommitInTransaction(..)
         | GroupRequest::ConsumerHeartbeat(_)

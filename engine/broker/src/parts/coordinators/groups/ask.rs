@@ -36,4 +36,6 @@ asks! { groups::Coordinator;
         (ErrorCode, Vec<groups::ListedGroup>) { A::List { error, groups } => (error, groups) }
     Describe(group: String) = R::Describe { group }, groups::DescribedGroup { A::Describe(it) => it }
     Delete(group: String) = R::Delete { group }, ErrorCode { A::Delete(it) => it }
+    Share(group: String, it: groups::ShareCommand) = R::Share(group, Box::new(it)),
+        Result<groups::ShareStates, ErrorCode> { A::Share(it) => it }
 }
