@@ -6,4 +6,5 @@ pub mod fetch;
 pub mod host;
 pub mod produce;
 pub mod query;
+pub mod queues;
 pub mod steering;

@@ -49,6 +49,7 @@ use crate::parts::coordinators::Coordinators;
 use crate::parts::fetch::table::Fetches;
 use crate::parts::produce::Produces;
 use crate::parts::query::Queries;
+use crate::parts::queues::Queues;
 use crate::parts::steering::Steering;
 use crate::policies::Policies;
 use crate::policies::compaction::Compaction;
@@ -62,6 +63,7 @@ pub struct Shard {
     pub(crate) produces: Produces,
     pub(crate) fetches: Fetches,
     pub(crate) queries: Queries,
+    pub(crate) queues: Queues,
     pub(crate) coordinators: Coordinators,
     pub(crate) owners: Owners,
     pub(crate) steering: Steering,
@@ -117,6 +119,7 @@ impl Shard {
             produces: Produces::new(config.tail_cache_mb << 20),
             fetches: Fetches::new(limits.subscribed_partitions.clone()),
             queries: Queries::default(),
+            queues: Queues::new(&limits),
             coordinators: Coordinators::new(config, &limits, parts.group_id_seed),
             core: Core {
                 id: parts.core,
@@ -185,6 +188,7 @@ impl Shard {
             produces: &mut self.produces,
             fetches: &mut self.fetches,
             queries: &mut self.queries,
+            queues: &mut self.queues,
             coordinators: &mut self.coordinators,
         };
         (&mut self.owners, context)

@@ -160,6 +160,12 @@ impl Store {
         self.find_timestamp(log, Timestamp::MIN, from, lookup, disk)
     }
 
+    /// Whether the tail cache has the batch with an offset.
+    #[must_use]
+    pub fn is_cached(&self, log: LogId, offset: Offset) -> bool {
+        self.logs[log].tail.find(offset).is_some()
+    }
+
     /// The largest timestamp the log is known to have in front of the high-water mark, -1 when it
     /// knows of none. Records between the last index entry and the mark may have a larger one, and
     /// the one that has it may lie below the log start.

@@ -26,6 +26,8 @@ pub enum Call {
     },
     /// To a coordinator. The reply is a [`Verdict`]. Earlier releases drop this call.
     Inquire(Inquiry),
+    /// A call of another feature, which encodes it and its reply.
+    Opaque(Vec<u8>),
 }
 
 /// A leader's question about a transaction that is open in its log.
@@ -56,6 +58,7 @@ pub enum Body {
     },
     Reply(Result<Stamp, ErrorCode>),
     Verdict(Verdict),
+    Opaque(Vec<u8>),
 }
 
 /// A call or its reply, with the caller's core and its name for the call.
@@ -105,6 +108,10 @@ impl Call {
                 put_text(out, &*claim.transactional_id);
                 put_address(out, *partition);
             }
+            Call::Opaque(bytes) => {
+                out.push(6);
+                out.extend_from_slice(bytes);
+            }
             Call::Inquire(inquiry) => {
                 out.push(4 + u8::from(inquiry.is_suspect));
                 put_producer(out, inquiry.producer);
@@ -114,7 +121,11 @@ impl Call {
     }
 
     fn decode(reader: &mut Reader<'_>) -> Result<Call, DecodeError> {
-        let (kind, producer) = (reader.fixed::<i8>("kind of call")?, read_producer(reader)?);
+        let kind = reader.fixed::<i8>("kind of call")?;
+        if kind == 6 {
+            return Ok(Call::Opaque(reader.take(reader.left(), "call")?.to_vec()));
+        }
+        let producer = read_producer(reader)?;
         if producer.id < 0 || producer.epoch < 0 {
             return Err(unknown("producer", producer.id.min(producer.epoch.into())));
         }
@@ -165,6 +176,10 @@ impl Envelope {
                 out.push(2);
                 code.code().put(out);
             }
+            Body::Opaque(bytes) => {
+                out.push(7);
+                out.extend_from_slice(bytes);
+            }
             Body::Verdict(Verdict::Unknown) => out.push(3),
             Body::Verdict(Verdict::Open) => out.push(4),
             Body::Verdict(Verdict::Ended(outcome)) => out.push(5 + *outcome as u8),
@@ -196,6 +211,7 @@ impl Envelope {
             4 => Body::Verdict(Verdict::Open),
             5 => Body::Verdict(Verdict::Ended(Outcome::Abort)),
             6 => Body::Verdict(Verdict::Ended(Outcome::Commit)),
+            7 => Body::Opaque(reader.take(reader.left(), "reply")?.to_vec()),
             kind => return Err(unknown("kind", kind)),
         };
         reader.finish().map(|()| Envelope { core, ticket, body })

@@ -34,6 +34,9 @@ macro_rules! with_apis {
         AlterReplicaLogDirs: alter_replica_log_dirs::handle {
             reads [Topics] changes [] needs [Alter Cluster]
         }
+        AlterShareGroupOffsets: share_offsets::handle_alter {
+            reads [Topics, Groups] changes [Groups] needs [Read Group, Read Topic] since QUEUES
+        }
         AlterUserScramCredentials: scram_credentials::handle_alter {
             reads [Topics] changes [Topics] needs [Alter Cluster]
         }
@@ -63,6 +66,9 @@ macro_rules! with_apis {
         }
         DeleteRecords: delete_records::handle {
             reads [Topics, Records] changes [Records] needs [Delete Topic]
+        }
+        DeleteShareGroupOffsets: share_offsets::handle_delete {
+            reads [Topics, Groups] changes [Groups] needs [Delete Group, Read Topic] since QUEUES
         }
         DeleteTopics: delete_topics::handle {
             reads [Topics] changes [Topics] needs [Delete Topic] or [Delete Cluster]
@@ -95,6 +101,9 @@ macro_rules! with_apis {
         DescribeQuorum: describe_quorum::handle {
             reads [Topics] changes [] needs [Describe Cluster]
             denied AtAdmission describe_quorum::DescribeQuorumResponse
+        }
+        DescribeShareGroupOffsets: share_offsets::handle_describe {
+            reads [Topics, Groups] changes [Groups] needs [Describe Group, Describe Topic] since QUEUES
         }
         DescribeTopicPartitions: describe_topic_partitions::handle {
             reads [Topics] changes [] needs [Describe Topic]
@@ -176,6 +185,12 @@ macro_rules! with_apis {
         }
         SaslHandshake: sasl::handle_handshake {
             reads [] changes [] needs []
+        }
+        ShareAcknowledge: share_fetch::handle_acknowledge {
+            reads [Topics] changes [] needs [Read Group, Read Topic] since QUEUES
+        }
+        ShareFetch: share_fetch::handle {
+            reads [Topics] changes [] needs [Read Group, Read Topic] since QUEUES
         }
         ShareGroupDescribe: share_group_describe::handle {
             reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since QUEUES

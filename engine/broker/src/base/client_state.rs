@@ -14,6 +14,7 @@ const SUBSCRIBED_BYTES: usize = 1024;
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
     groups: Total,
+    share_sessions: Total,
     group_bytes: Total,
     group_partitions: Total,
     transactional_ids: Total,
@@ -27,6 +28,7 @@ pub struct Totals {
 #[derive(Debug)]
 pub struct Limits {
     pub groups: NodeLimit,
+    pub share_sessions: NodeLimit,
     pub group_bytes: NodeLimit,
     /// The partitions of `__consumer_offsets` that the node leads. They are only counted.
     pub group_partitions: NodeLimit,
@@ -48,6 +50,10 @@ impl Totals {
         };
         Limits {
             groups: limit(&self.groups, config.groups_max),
+            share_sessions: limit(
+                &self.share_sessions,
+                config.group_share_max_share_sessions as usize,
+            ),
             group_partitions: limit(&self.group_partitions, 0),
             group_bytes: limit(&self.group_bytes, budget.groups_bytes),
             transactional_ids: limit(

@@ -4,7 +4,7 @@
 //! Each request takes a slot; answers may become ready in any order but leave in slot order. What
 //! moves when the connection is steered to another core is [`Travelling`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -73,6 +73,8 @@ struct Traffic {
 /// What is known of a client, and moments of its requests, for the operations endpoint.
 #[derive(Debug, Default)]
 pub struct ClientFacts {
+    /// The cores on which it has opened share sessions.
+    pub session_cores: BTreeSet<CoreId>,
     /// Why its last `Message::ChangeAfter` has failed.
     pub change_error: Option<Box<str>>,
     /// The beginning of the `client.id` of its first request on this core.

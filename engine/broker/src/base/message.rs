@@ -50,6 +50,10 @@ pub enum Message {
     },
     /// Between the hosts of one coordinator on two cores. The type of the mail tells which coordinator.
     Coordinator(Box<dyn Any + Send>),
+    /// The mail of share groups.
+    Queue(Box<dyn Any + Send>),
+    /// From this same core: the result of a search by time that no client waits for.
+    Found(u64, Box<QueryResult>),
     /// From this same core: the coordinator of this topic requests a change of the metadata.
     ChangeFor(&'static InternalTopic, Box<Change>),
     /// From this same core: a request that is answered already causes a change, with the rights of its client.

@@ -24,6 +24,8 @@ pub enum PendingRead {
     /// A coordinator that loads a partition, and the offset that it reads.
     Coordinator(Tenant, Offset),
     Metadata,
+    /// The queue of a share group.
+    Queue(u64),
 }
 
 /// A DeleteRecords that waits until the metadata has it and the new log start is durable.

@@ -1,6 +1,7 @@
 //! Sends the calls that are due, performs those that arrive, and passes results to what waits for them.
 
 pub mod markers;
+mod queue_calls;
 
 use std::sync::Arc;
 
@@ -43,7 +44,9 @@ fn send(cx: &mut Context<'_>) {
             Some((
                 ticket,
                 _,
-                Purpose::Verify { until_ns, .. } | Purpose::Inquire { until_ns, .. },
+                Purpose::Verify { until_ns, .. }
+                | Purpose::Inquire { until_ns, .. }
+                | Purpose::Queue { until_ns },
             )) if now.reached(*until_ns) => {
                 conclude(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
@@ -80,6 +83,10 @@ pub fn route(cx: &mut Context<'_>, node: NodeId, envelope: Envelope) {
 
 /// An envelope has reached the core that it is for.
 pub fn receive(cx: &mut Context<'_>, node: NodeId, Envelope { core, ticket, body }: Envelope) {
+    let is_of_queue = matches!(
+        cx.policies.guards.calls.purpose(ticket),
+        Some(Purpose::Queue { .. })
+    );
     match body {
         Body::Call {
             to,
@@ -93,6 +100,15 @@ pub fn receive(cx: &mut Context<'_>, node: NodeId, Envelope { core, ticket, body
                     .calls
                     .reply(cx.core, caller, Body::Reply(Err(code)), cx.out);
             }
+        }
+        Body::Opaque(bytes) => {
+            if is_of_queue {
+                cx.policies.guards.calls.end(ticket);
+                cx.queues.called(ticket, Ok(bytes));
+            }
+        }
+        Body::Reply(Err(code)) if is_of_queue && queue_calls::is_final(code) => {
+            conclude(cx, ticket, Err(code))
         }
         Body::Reply(Err(code))
             if !is_verdict(code)
@@ -148,6 +164,7 @@ fn perform(
         Tenant::Clients | Tenant::Metadata => None,
     };
     match (call, coordinated) {
+        (Call::Opaque(bytes), _) => queue_calls::perform(cx, caller, log, &bytes)?,
         (
             Call::Mark {
                 producer,
@@ -233,6 +250,7 @@ fn conclude(cx: &mut Context<'_>, ticket: u64, result: Result<Stamp, ErrorCode>)
                 .verified(cx.core, cx.policies, now, (log, producer), verdict, cx.out);
             cx.notify(Event::Verified(log, producer, verdict));
         }
+        Some(Purpose::Queue { .. }) => cx.queues.called(ticket, result.map(|_| Vec::new())),
         Some(Purpose::Inquire { asked, .. }) => conclude_inquiry(cx, ticket, asked, None),
         None => {}
     }

@@ -6,8 +6,7 @@ use highwater_replication::{Replicator, Step};
 use highwater_store::LogId;
 
 use crate::base::log_facts::{LogFacts, Tenant};
-use crate::base::message::Message;
-use crate::base::message::QueryResult;
+use crate::base::message::{Message, QueryResult};
 use crate::base::request::HeldRequest;
 use crate::core::gather::Replies;
 use crate::core::{Core, Encoder};
@@ -18,6 +17,7 @@ use crate::parts::host::requests::{Ask, ClientRequest, Route};
 use crate::parts::host::{Event, HostContext, LogEvent};
 use crate::parts::produce::Produces;
 use crate::parts::query::{Queries, TopicQuery};
+use crate::parts::queues::Queues;
 use crate::policies::Policies;
 use crate::policies::guards::inquiries;
 
@@ -30,6 +30,7 @@ pub struct Context<'a> {
     pub produces: &'a mut Produces,
     pub fetches: &'a mut Fetches,
     pub queries: &'a mut Queries,
+    pub queues: &'a mut Queues,
     pub coordinators: &'a mut Coordinators,
 }
 
@@ -69,12 +70,14 @@ impl Context<'_> {
         self.produces.close_log(self.core, log, self.out);
         self.queries.close_log(self.core, log, self.out);
         self.fetches.close_log(log);
+        self.queues.touch(log);
         self.core.counters.partitions -= 1;
     }
 
-    /// Passes an event to the coordinator that lives on a log, if there is one.
+    /// Passes an event to the coordinator that lives on a log, and to the queues that read it.
     #[inline]
     pub fn notify_coordinator(&mut self, log: LogId, event: LogEvent) {
+        self.queues.touch(log);
         if let LogEvent::Leads = event {
             inquiries::inherit(self.core, &mut self.policies.guards, self.now, log);
         }

@@ -10,6 +10,7 @@ mod timestamps;
 
 use std::collections::BTreeMap;
 
+use self::timestamps::OWN_SEARCH;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Isolation, Marker};
@@ -426,6 +427,8 @@ impl Queries {
     ) {
         if to.core == core.id {
             self.replied(core, to.ticket, [(to.index, reply)], out);
+        } else if to.core == OWN_SEARCH {
+            out.mail(core.id, Message::Found(to.ticket, Box::new(reply)));
         } else if to.core == OPERATIONS_THREAD {
             self.timestamp_found(to, &reply);
         } else {

@@ -31,6 +31,10 @@ impl Steering {
         let Some(target) = connection.steer(core.id) else {
             return false;
         };
+        // Share sessions know their connection by its core.
+        if !connection.client.session_cores.is_empty() {
+            return false;
+        }
         connection.moving_to = Some(target);
         self.moving.push(id);
         true

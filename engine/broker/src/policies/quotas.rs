@@ -108,7 +108,10 @@ impl Quotas {
         self.resolve_limits(core, now, id, client_id);
         for (kind, applies) in [
             (Kind::Produce, api == ApiKey::Produce),
-            (Kind::Fetch, api == ApiKey::Fetch),
+            (
+                Kind::Fetch,
+                matches!(api, ApiKey::Fetch | ApiKey::ShareFetch),
+            ),
             (Kind::RequestTime, true),
         ] {
             if applies

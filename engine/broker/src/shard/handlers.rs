@@ -5,6 +5,7 @@
 //! Whoever holds the request knows `encode` and calls it at the end. A body that does not decode closes the
 //! connection with the reason logged: after it the byte stream cannot be trusted.
 
+mod acknowledgements;
 mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -51,8 +52,10 @@ mod partition_reassignments;
 mod produce;
 mod sasl;
 mod scram_credentials;
+mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
+mod share_offsets;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;

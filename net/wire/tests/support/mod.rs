@@ -273,6 +273,16 @@ macro_rules! for_each_api {
                 StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse,
             streams_group_describe
                 StreamsGroupDescribeRequest StreamsGroupDescribeResponse,
+            share_fetch
+                ShareFetchRequest ShareFetchResponse,
+            share_acknowledge
+                ShareAcknowledgeRequest ShareAcknowledgeResponse,
+            describe_share_group_offsets
+                DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse,
+            alter_share_group_offsets
+                AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse,
+            delete_share_group_offsets
+                DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse,
             sync_group SyncGroupRequest SyncGroupResponse,
         }
     };

@@ -18,6 +18,8 @@ use crate::core::Core;
 
 /// Stands for the operations thread where a reply names the core that it goes to.
 pub(super) const OPERATIONS_THREAD: CoreId = CoreId(u16::MAX);
+/// The same for a search of the broker itself.
+pub(super) const OWN_SEARCH: CoreId = CoreId(u16::MAX - 1);
 
 /// A question whose look-ups have not all ended.
 #[derive(Debug)]
@@ -38,6 +40,25 @@ impl PendingTimestamps {
 }
 
 impl Queries {
+    /// Searches a log for the broker itself. [`Message::Found`] follows.
+    pub fn search(
+        &mut self,
+        core: &mut Core,
+        ticket: u64,
+        log: LogId,
+        search: TimeSearch,
+        out: &mut Outbox<Message>,
+    ) {
+        let reply_to = ReplyTo {
+            core: OWN_SEARCH,
+            ticket,
+            index: 0,
+        };
+        if let Some(reply) = look_up(core, reply_to, log, search, out) {
+            self.reply(core, reply_to, reply, out);
+        }
+    }
+
     /// Answers with the timestamps of these records; `None` stands for one of another core.
     pub fn look_up_timestamps(
         &mut self,

@@ -34,6 +34,10 @@ pub struct Caller {
 /// What waits for the result.
 #[derive(Clone, Debug)]
 pub enum Purpose {
+    /// A share group, which knows the call by its ticket.
+    Queue {
+        until_ns: u64,
+    },
     Verify {
         log: LogId,
         producer: ProducerEpoch,
@@ -103,6 +107,12 @@ impl Calls {
     }
 
     #[inline]
+    /// A number that this process has not used, nor probably any other.
+    pub fn unique(&mut self) -> u64 {
+        self.next_ticket += 1;
+        self.next_ticket
+    }
+
     pub fn deadline_ns(&self) -> Option<u64> {
         if self.due.is_empty() {
             None
@@ -185,7 +195,9 @@ impl Calls {
         let due_ns = match self.outstanding[&ticket].purpose {
             // An earlier release logs each inquiry and never replies.
             Purpose::Inquire { until_ns, .. } => until_ns,
-            Purpose::Verify { .. } | Purpose::Mark { .. } => now.plus_ms(SILENCE_MS),
+            Purpose::Verify { .. } | Purpose::Queue { .. } | Purpose::Mark { .. } => {
+                now.plus_ms(SILENCE_MS)
+            }
         };
         match leader.is_some_and(|(node, leader_epoch)| {
             self.transmit(
@@ -270,7 +282,7 @@ pub fn destination(core: &Core, envelope: &Envelope) -> CoreId {
             .topic(topic)
             .filter(|it| (partition as u32) < it.partitions)
             .and_then(|it| core.image.core_of(it, partition as u32, core.cores)),
-        Body::Reply(_) | Body::Verdict(_) => Some(envelope.core),
+        Body::Reply(_) | Body::Verdict(_) | Body::Opaque(_) => Some(envelope.core),
     };
     owner
         .filter(|it| usize::from(it.0) < core.cores)

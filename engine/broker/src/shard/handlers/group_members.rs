@@ -9,7 +9,8 @@ use highwater_groups::{
     Partitions, Rejection, Topology, by_topic,
 };
 use highwater_meta::change::{Change, NewTopic};
-use highwater_security::acl::ResourceType;
+use highwater_meta::config::group::DEAD_LETTER_TOPIC;
+use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::Array;
 
 use super::{Handled, check_entries};
@@ -66,6 +67,18 @@ fn complete(
     let access = core.access(request);
     for topic in it.topics.iter().flatten() {
         access.to(ResourceType::Topic, topic)?;
+    }
+    let letters = core.image.group_text(&it.group, &DEAD_LETTER_TOPIC);
+    if kind == GroupKind::Share && it.epoch >= 0 && !letters.is_empty() {
+        let explain = |code| {
+            Rejection::new(
+                code,
+                format!("workers of this group need Write on its dead-letter topic {letters}"),
+            )
+        };
+        access
+            .require(Operation::Write, ResourceType::Topic, letters)
+            .map_err(explain)?;
     }
     if request.version > 0 && it.member.is_empty() {
         return Err(Rejection::new(

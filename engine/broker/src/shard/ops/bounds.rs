@@ -55,6 +55,7 @@ impl Shard {
         bounds.extend(self.connection_bounds(gauges));
         bounds.extend(self.memory_bounds(gauges));
         bounds.extend(self.coordinators.groups.group_bounds());
+        bounds.push(of_node("share_sessions", self.queues.sessions()));
         let memory = self.core.store.producer_memory();
         let coordinator = self.coordinators.transactions.coordinator();
         let [ids, id_bytes] = coordinator.allowances();

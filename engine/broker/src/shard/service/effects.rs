@@ -2,7 +2,7 @@
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, NodeId, Offset};
+use highwater_base::{BufferSlice, ErrorCode, NodeId, Offset};
 use highwater_compaction::READ_TICKET;
 use highwater_membership::Change;
 use highwater_meta::change::Origin;
@@ -167,8 +167,7 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         | StoreEvent::Drafted { .. } => handle_compaction_event(cx, event),
         StoreEvent::FormatRaised(result) => format::announce(cx.core, result, cx.out),
         StoreEvent::LookupRead { lookup, result } => {
-            let bytes = result.as_ref().map(|slice| slice.bytes());
-            read_done(owners, cx, lookup, bytes.map_err(|error| *error));
+            read_done(owners, cx, lookup, result);
         }
         StoreEvent::Located { log } => cx.fetches.touch(log),
         StoreEvent::FileWritten { ticket, result } => {
@@ -250,12 +249,17 @@ fn read_done(
     owners: &mut Owners,
     cx: &mut Context<'_>,
     ticket: u64,
-    bytes: Result<&[u8], DiskError>,
+    result: Result<BufferSlice, DiskError>,
 ) {
+    let bytes = result
+        .as_ref()
+        .map(BufferSlice::bytes)
+        .map_err(|error| *error);
     let read = cx.core.reads.remove(Key::from_ticket(ticket));
     match read.expect("somebody waits for every read") {
         PendingRead::Time(pending) => cx.queries.lookup_read(cx.core, pending, bytes, cx.out),
         PendingRead::Coordinator(tenant, from) => cx.notify(Event::Read(tenant, from, bytes)),
+        PendingRead::Queue(id) => cx.queues.read_done(cx.core, cx.now, id, result),
         PendingRead::Metadata => {
             for batch in owners.metadata.node().log.read_done(cx, bytes) {
                 owners.metadata.receive(batch);

@@ -1,0 +1,111 @@
+//! Performs the calls of share groups at the leader that they have reached.
+
+use highwater_base::{BatchHeader, ErrorCode};
+use highwater_groups::{DeliveryState, QueueCall, ShareCommand};
+use highwater_store::LogId;
+use highwater_transactions::call::Body;
+
+use crate::base::log_facts::Tenant;
+use crate::parts::context::Context;
+use crate::parts::coordinators::groups::ask;
+use crate::parts::host::requests::Ask;
+use crate::policies::guards::calls::Caller;
+use crate::policies::guards::{Sender, Uncommitted};
+
+/// Whether the caller has to see an error, instead of repeating the call.
+pub(super) fn is_final(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound | ErrorCode::KafkaStorageError
+    )
+}
+
+pub(super) fn perform(
+    cx: &mut Context<'_>,
+    caller: Caller,
+    log: LogId,
+    bytes: &[u8],
+) -> Result<(), ErrorCode> {
+    let (group, command) = match QueueCall::decode(bytes).map_err(|_| ErrorCode::InvalidRequest)? {
+        QueueCall::Load {
+            group,
+            partition,
+            leader_epoch,
+            lease,
+        } => (
+            group,
+            ShareCommand::Load {
+                partition,
+                leader_epoch,
+                lease,
+            },
+        ),
+        QueueCall::Save {
+            group,
+            partition,
+            state,
+        } => (group, ShareCommand::Save(partition, state)),
+        QueueCall::Append(batch) => return append(cx, caller, log, &batch),
+        QueueCall::End => {
+            cx.core.check_knows_end(log)?;
+            let body = Body::Opaque(cx.core.store.committed_end(log).0.to_be_bytes().into());
+            cx.policies
+                .guards
+                .calls
+                .reply(cx.core, caller, body, cx.out);
+            return Ok(());
+        }
+    };
+    let (all, mut cx) = cx.hosts();
+    all.groups.serve_call(
+        &mut cx,
+        caller,
+        ask::Share(group.to_string(), command).request(),
+        |cx, caller, answer| {
+            let body = match ask::Share::response(answer) {
+                Ok(states) => {
+                    Body::Opaque(states.values().flat_map(DeliveryState::encode).collect())
+                }
+                Err(code) => Body::Reply(Err(code)),
+            };
+            cx.guards.calls.reply(cx.core, caller, body, cx.out);
+        },
+    );
+    Ok(())
+}
+
+/// Appends dead letters. Like a marker's, their reply waits for the commit.
+fn append(cx: &mut Context<'_>, caller: Caller, log: LogId, batch: &[u8]) -> Result<(), ErrorCode> {
+    let sender = Sender::Coordinator(caller);
+    let waiting = &mut cx.policies.guards.markers;
+    if waiting
+        .get(&log)
+        .is_some_and(|all| all.iter().any(|it| it.sender == sender))
+    {
+        return Ok(());
+    }
+    let is_plain = |it: BatchHeader| {
+        it.attributes == 0
+            && it.producer_id < 0
+            && it.record_count > 0
+            && it.last_offset_delta == it.record_count - 1
+            && it.total_bytes() == batch.len()
+            && it.verify_crc(batch).is_ok()
+    };
+    if cx.core.logs[log].tenant != Tenant::Clients || !BatchHeader::parse(batch).is_ok_and(is_plain)
+    {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    if !cx.core.may_append(log) {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    let appended = cx
+        .core
+        .append(cx.now, log, batch)
+        .map_err(|_| ErrorCode::KafkaStorageError)?;
+    waiting.entry(log).or_default().push_back(Uncommitted {
+        end: appended.next_offset,
+        sender,
+    });
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! The messages of share groups between the cores of a connection, a session and a partition.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use highwater_base::allowance::Allowance;
+use highwater_base::{CoreId, ErrorCode, Now, SharedSlice};
+use highwater_groups::{Acknowledgement, Acquired, Holder, QueueCall, Rejection};
+use highwater_port::{ConnectionId, Outbox};
+use highwater_security::authorizer::Subject;
+use highwater_transactions::call::{Address, Call};
+
+use crate::base::message::{Message, QueryResult};
+use crate::base::request::Request;
+use crate::core::Core;
+use crate::parts::query::Queries;
+use crate::policies::Policies;
+use crate::policies::guards::calls::Purpose;
+
+/// A ShareFetch, or a ShareAcknowledge, which wants no records.
+pub struct ShareRequest {
+    pub request: Request,
+    /// That of the connection.
+    pub core: CoreId,
+    pub subject: Option<Arc<Subject>>,
+    pub group: Arc<str>,
+    pub member: Arc<str>,
+    /// 0 opens the session, and -1 closes it.
+    pub epoch: i32,
+    pub added: Vec<Address>,
+    pub forgotten: Vec<Address>,
+    pub acknowledgements: BTreeMap<Address, Result<Vec<Acknowledgement>, Rejection>>,
+    pub demand: Demand,
+    pub until_ns: u64,
+}
+
+/// What a response still has room for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Demand {
+    pub records: i64,
+    pub bytes: usize,
+    /// `records` is a strict limit, and not rounded up to a batch (KIP-1206).
+    pub is_exact: bool,
+    /// The response has records, so no batch may exceed `bytes`.
+    pub has_some: bool,
+}
+
+/// Whole batches, and the records in them that are now locked.
+#[derive(Default)]
+pub struct Delivery {
+    pub batches: Vec<SharedSlice>,
+    pub acquired: Vec<Acquired>,
+    pub records: i64,
+    pub bytes: usize,
+}
+
+/// One partition of a response.
+#[derive(Default)]
+pub struct PartitionOutcome {
+    pub delivery: Delivery,
+    pub error: Option<ErrorCode>,
+    pub unacknowledged: Option<Rejection>,
+}
+
+pub struct ShareResponse {
+    pub request: Request,
+    pub group: Arc<str>,
+    pub result: Result<BTreeMap<Address, PartitionOutcome>, Rejection>,
+}
+
+pub enum ToQueue {
+    Acknowledge(Vec<Acknowledgement>),
+    /// After an empty delivery the session waits in line. `is_new` marks its first visit.
+    Acquire {
+        demand: Demand,
+        is_new: bool,
+    },
+    /// The session was woken, and wants no records now.
+    Pass,
+}
+
+pub enum ToSession {
+    Acknowledged(Result<(), ErrorCode>),
+    Acquired(Result<Delivery, ErrorCode>),
+    /// There may be records. The session answers at once, with `Acquire` or `Pass`.
+    Wake,
+}
+
+/// High-water marks; a partition whose leader has not replied is left out.
+pub type LogEnds = BTreeMap<Address, i64>;
+
+pub type Measured = Box<dyn FnOnce(&mut Core, &mut Outbox<Message>, LogEnds) + Send>;
+
+pub enum QueueMail {
+    Request(Box<ShareRequest>),
+    Response(ShareResponse),
+    Disconnected(CoreId, ConnectionId),
+    Queue(Holder, Arc<str>, Address, ToQueue),
+    /// A session of this group has ended.
+    Leave(Holder, Arc<str>),
+    Session(u64, Address, ToSession),
+    /// Asks the leaders of partitions where they end.
+    Measure(Vec<Address>, Measured),
+    /// The result of a queue's search for its start.
+    Found(u64, Box<QueryResult>),
+    /// The result of a call with this ticket.
+    Called(u64, Result<Vec<u8>, ErrorCode>),
+}
+
+/// What waits for a call. The first number is a queue, or a measurement.
+pub enum Awaited {
+    Load(u64),
+    Save(u64, i64),
+    Letters(u64, Vec<i64>),
+    End(u64, Address),
+}
+
+/// The mail for this core, and its calls in flight.
+#[derive(Default)]
+pub struct Post {
+    pub inbox: VecDeque<QueueMail>,
+    pub awaited: BTreeMap<u64, Awaited>,
+}
+/// Longer than a failover.
+const CALL_MS: u64 = 5000;
+
+/// What sessions and queues borrow for one step.
+pub struct QueueContext<'a> {
+    pub now: Now,
+    pub out: &'a mut Outbox<Message>,
+    pub core: &'a mut Core,
+    pub policies: &'a mut Policies,
+    pub queries: &'a mut Queries,
+    pub post: &'a mut Post,
+    /// Their part of `group_memory_bytes`.
+    pub memory: &'a mut Allowance,
+}
+
+impl QueueContext<'_> {
+    pub fn send(&mut self, to: CoreId, mail: QueueMail) {
+        if to == self.core.id {
+            self.post.inbox.push_back(mail);
+        } else {
+            self.out.mail(to, Message::Queue(Box::new(mail)));
+        }
+    }
+
+    pub fn call(&mut self, to: Address, call: &QueueCall, awaited: Awaited) {
+        let purpose = Purpose::Queue {
+            until_ns: self.now.plus_ms(CALL_MS),
+        };
+        let ticket = self
+            .policies
+            .guards
+            .calls
+            .begin(to, Call::Opaque(call.encode()), purpose);
+        self.post.awaited.insert(ticket, awaited);
+    }
+
+    /// Something that took `counted` bytes now takes `bytes`.
+    pub fn count(&mut self, counted: &mut usize, bytes: usize) {
+        self.memory
+            .set(self.memory.own() + bytes - std::mem::replace(counted, bytes));
+    }
+}
+
+/// One deadline for each session, or for each queue.
+#[derive(Default)]
+pub struct Alarms(BTreeSet<(u64, u64)>);
+
+impl Alarms {
+    /// Moves the deadline of `id` from `armed_ns` to `at_ns`; `u64::MAX` is none.
+    pub fn set(&mut self, id: u64, armed_ns: &mut u64, at_ns: u64) {
+        self.0.remove(&(std::mem::replace(armed_ns, at_ns), id));
+        if at_ns < u64::MAX {
+            self.0.insert((at_ns, id));
+        }
+    }
+
+    pub fn next_ns(&self) -> Option<u64> {
+        self.0.first().map(|(at_ns, _)| *at_ns)
+    }
+
+    pub fn pop_due(&mut self, now: Now) -> Option<u64> {
+        self.next_ns().filter(|it| now.reached(*it))?;
+        self.0.pop_first().map(|(_, id)| id)
+    }
+}

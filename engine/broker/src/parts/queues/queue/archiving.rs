@@ -1,0 +1,137 @@
+//! Archives dead records. With a dead-letter topic that takes three commits in order: the state that has
+//! them as dead, their letters, and the state without them. A failover in between repeats the letters.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{ErrorCode, Now};
+use highwater_groups::{DeadLetter, QueueCall};
+use highwater_meta::config::group::{COPIES_DEAD_LETTERS, DEAD_LETTER_TOPIC};
+
+use crate::parts::queues::letters::Letters;
+use crate::parts::queues::mail::{Awaited, QueueContext};
+use crate::parts::queues::queue::{Queue, Readers};
+use crate::parts::queues::scan::{Goal, Scan};
+
+const LETTERS_MAX: usize = 500;
+const RETRY_MS: u64 = 500;
+const WARNING_INTERVAL_MS: u64 = 60_000;
+
+#[derive(Default)]
+pub(super) struct Archiving {
+    /// The next letters, and the save that has them as dead.
+    chosen: VecDeque<DeadLetter>,
+    save: i64,
+    /// A batch is being built or sent, of this size.
+    is_busy: bool,
+    pub bytes: usize,
+    pub paused_until_ns: u64,
+    warns_at_ns: u64,
+}
+
+impl Queue {
+    pub(super) fn archive(&mut self, cx: &mut QueueContext<'_>, readers: &mut Readers) {
+        if self.archiving.is_busy || self.window.dead().next().is_none() {
+            return;
+        }
+        let image = &cx.core.image;
+        let name = image.group_text(&self.group, &DEAD_LETTER_TOPIC);
+        let (topic, partition) = cx.core.name_of(self.log);
+        // A letter of a letter would come back to the same group for ever.
+        if name.is_empty() || name == topic {
+            self.archiving.chosen.clear();
+            return self.window.archive(0..i64::MAX);
+        }
+        if self.archiving.chosen.is_empty() {
+            self.archiving
+                .chosen
+                .extend(self.window.dead().take(LETTERS_MAX));
+            self.archiving.save = self.covering_save();
+        }
+        if self.committed < self.archiving.save || !cx.now.reached(self.archiving.paused_until_ns) {
+            return;
+        }
+        let Some(to) = image.dead_letter_topic(name) else {
+            return self.pause_letters(cx.now, "the topic is missing or compacted");
+        };
+        let mut letters = Letters {
+            to: (to.id, partition % to.partitions as i32),
+            group: Arc::clone(&self.group),
+            topic: topic.into(),
+            partition,
+            now_ms: cx.now.wall_ms,
+            bytes_max: to.config.max_message_bytes,
+            open: self.archiving.chosen.clone(),
+            written: Vec::new(),
+            batch: Default::default(),
+        };
+        let copies = image.group_text(&self.group, &COPIES_DEAD_LETTERS) == "true";
+        letters.write_before(if copies {
+            cx.core.log_start(self.log).0
+        } else {
+            i64::MAX
+        });
+        if !letters.written.is_empty() {
+            return self.post_letters(cx, letters);
+        }
+        match readers.chunks.read(
+            cx,
+            self.id,
+            (self.log, self.partition),
+            letters.open[0].offset,
+        ) {
+            Ok(Some(chunk)) if readers.scan.is_none() => {
+                self.archiving.is_busy = true;
+                readers.scan = Some(Scan::new(
+                    self.id,
+                    chunk.lend(),
+                    Goal::Letters(Box::new(letters)),
+                ));
+            }
+            Ok(_) => self.archiving.paused_until_ns = cx.now.plus_ms(1),
+            Err(code) => self.pause_letters(cx.now, code.message()),
+        }
+    }
+
+    fn pause_letters(&mut self, now: Now, why: &str) {
+        self.archiving.paused_until_ns = now.plus_ms(RETRY_MS);
+        if now.reached(self.archiving.warns_at_ns) {
+            self.archiving.warns_at_ns = now.plus_ms(WARNING_INTERVAL_MS);
+            tracing::warn!(
+                group = &*self.group,
+                why,
+                "dead letters wait, and stop their queue at share.partition.max.record.locks; check \
+                 errors.deadletterqueue.topic.name"
+            );
+        }
+    }
+
+    pub(super) fn post_letters(&mut self, cx: &mut QueueContext<'_>, mut letters: Letters) {
+        if letters.written.is_empty() {
+            letters.write(None);
+        }
+        if mutant("Q11") {
+            self.window.archive(0..i64::MAX);
+        }
+        self.archiving.is_busy = true;
+        self.archiving.bytes = letters.batch.bytes();
+        cx.call(
+            letters.to,
+            &QueueCall::Append(letters.batch.finish()),
+            Awaited::Letters(self.id, letters.written),
+        );
+    }
+
+    pub fn letters_arrived(&mut self, now: Now, offsets: &[i64], error: Option<ErrorCode>) {
+        self.archiving.is_busy = false;
+        self.archiving.bytes = 0;
+        if let Some(code) = error {
+            return self.pause_letters(now, code.message());
+        }
+        self.archiving.chosen.drain(..offsets.len());
+        offsets
+            .iter()
+            .for_each(|it| self.window.archive(*it..it + 1));
+    }
+}

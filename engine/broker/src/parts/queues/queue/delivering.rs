@@ -1,0 +1,187 @@
+//! Walks the batches from the next wanted offset on, and locks their records for one session.
+//!
+//! A response cannot list aborted transactions, so their batches and all markers are withheld here.
+
+use std::ops::Range;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{BatchHeader, ErrorCode, SharedSlice};
+use highwater_groups::Lock;
+
+use crate::core::Core;
+use crate::parts::queues::chunks::{batches_in, check_whole};
+use crate::parts::queues::mail::{Delivery, Demand, QueueContext};
+use crate::parts::queues::queue::{Queue, Readers};
+use crate::parts::queues::scan::{Goal, Scan};
+
+/// The chunks that one visit walks, and the pause before another attempt that no event announces.
+const CHUNKS_MAX: usize = 8;
+const RETRY_MS: u64 = 2;
+
+struct Visit {
+    lock: Lock,
+    demand: Demand,
+    delivery: Delivery,
+    /// The batches before this offset are done.
+    from: i64,
+}
+
+impl Queue {
+    /// The next offset that a session could get, at or after `from`.
+    pub(super) fn wanted(&self, cx: &QueueContext<'_>, from: i64) -> Option<i64> {
+        let store = &cx.core.store;
+        let mut end = store.committed_durable_end(self.log).0;
+        if self.hides_aborted {
+            end = end.min(store.stable_end(self.log).0);
+        }
+        // Without memory a queue still moves, one batch at a time.
+        if self.window.unfinished() > 0 && cx.memory.is_full() {
+            end = end.min(self.window.end());
+        }
+        self.window
+            .wanted(from)
+            .filter(|it| *it < end && self.is_open())
+    }
+
+    fn is_withheld(&self, core: &Core, header: &BatchHeader) -> bool {
+        let is_aborted = || {
+            core.store
+                .aborted_in(self.log, header.last_offset(), header.next_offset())
+                .any(|it| it.producer_id == header.producer_id)
+        };
+        header.is_control()
+            || header.record_count == 0
+            || self.hides_aborted && header.is_transactional() && is_aborted() && !mutant("Q10")
+    }
+
+    pub(super) fn deliver(
+        &mut self,
+        cx: &mut QueueContext<'_>,
+        readers: &mut Readers,
+        lock: Lock,
+        demand: Demand,
+    ) -> Result<Delivery, ErrorCode> {
+        let mut visit = Visit {
+            lock,
+            demand,
+            delivery: Delivery::default(),
+            from: 0,
+        };
+        let walked = self.walk(cx, readers, &mut visit);
+        if visit.delivery.records == 0 {
+            walked?;
+            if self.wanted(cx, 0).is_some() {
+                self.stalled_until_ns = cx.now.plus_ms(RETRY_MS);
+            }
+        }
+        cx.core
+            .count_out(self.log, visit.delivery.records, visit.delivery.bytes);
+        Ok(visit.delivery)
+    }
+
+    fn walk(
+        &mut self,
+        cx: &mut QueueContext<'_>,
+        readers: &mut Readers,
+        visit: &mut Visit,
+    ) -> Result<(), ErrorCode> {
+        for _ in 0..CHUNKS_MAX {
+            let Some(wanted) = self.wanted(cx, visit.from) else {
+                break;
+            };
+            let Some(chunk) =
+                readers
+                    .chunks
+                    .read(cx, self.id, (self.log, self.partition), wanted)?
+            else {
+                break;
+            };
+            let chunk = chunk.lend();
+            let mut taken = Vec::new();
+            let goes_on = self.walk_chunk(cx, readers, visit, &chunk, &mut taken);
+            visit
+                .delivery
+                .batches
+                .extend(taken.iter().map(|it| chunk.slice(it.start, it.len())));
+            if !goes_on? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the positions of the batches to send to `taken`, and returns whether the visit goes on.
+    fn walk_chunk(
+        &mut self,
+        cx: &QueueContext<'_>,
+        readers: &mut Readers,
+        visit: &mut Visit,
+        chunk: &SharedSlice,
+        taken: &mut Vec<Range<usize>>,
+    ) -> Result<bool, ErrorCode> {
+        for (header, place) in batches_in(chunk.bytes()) {
+            let span = header.base_offset..header.next_offset().0;
+            if let Some(wanted) = self.wanted(cx, visit.from).filter(|it| *it < span.start) {
+                check_whole(cx.core, self.log, wanted..span.start)?;
+                self.window.skip(wanted..span.start);
+            }
+            let Some(wanted) = self.wanted(cx, visit.from) else {
+                return Ok(false);
+            };
+            visit.from = wanted;
+            if span.end <= wanted {
+                continue;
+            }
+            if self.is_withheld(cx.core, &header) {
+                self.window.skip(span);
+                continue;
+            }
+            let Visit {
+                lock,
+                demand,
+                delivery,
+                ..
+            } = visit;
+            if (demand.has_some || delivery.records > 0)
+                && delivery.bytes + place.len() > demand.bytes
+            {
+                return Ok(false);
+            }
+            if wanted == self.window.end() {
+                if i64::from(header.record_count) < span.end - span.start {
+                    let goal = Goal::Offsets {
+                        rest: wanted..span.end,
+                        max: self.window.locks_max as usize,
+                        found: Vec::new(),
+                    };
+                    readers.scan.get_or_insert_with(|| {
+                        Scan::new(self.id, chunk.slice(place.start, place.len()), goal)
+                    });
+                    return Ok(false);
+                }
+                self.window.admit(span.clone());
+            }
+            let before = self.window.held();
+            let max = if demand.is_exact {
+                (demand.records - delivery.records).min(self.window.locks_max - before)
+            } else {
+                i64::MAX
+            };
+            let has_room = self
+                .window
+                .acquire(span.clone(), *lock, max, &mut delivery.acquired);
+            if self.window.held() > before {
+                delivery.records += self.window.held() - before;
+                delivery.bytes += place.len();
+                match taken.last_mut() {
+                    Some(last) if last.end == place.start => last.end = place.end,
+                    _ => taken.push(place),
+                }
+            }
+            if !has_room || delivery.records >= demand.records || self.window.end() < span.end {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}

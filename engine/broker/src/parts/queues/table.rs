@@ -1,0 +1,177 @@
+//! The queues of one core. One exists from its first visit until it is idle or its leadership ends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_base::{ErrorCode, TopicId};
+use highwater_groups::Holder;
+use highwater_store::LogId;
+use highwater_transactions::call::Address;
+
+use crate::parts::queues::mail::{Alarms, QueueContext, QueueMail, ToQueue, ToSession};
+use crate::parts::queues::queue::{Queue, Readers, led_log};
+
+#[derive(Default)]
+pub struct QueueTable {
+    all: BTreeMap<u64, Box<Queue>>,
+    by_name: BTreeMap<(Arc<str>, Address), u64>,
+    by_log: BTreeSet<(LogId, u64)>,
+    last_id: u64,
+    /// Those that have to advance in this turn.
+    pub touched: BTreeSet<u64>,
+    pub alarms: Alarms,
+    pub readers: Readers,
+}
+
+impl QueueTable {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.by_log.is_empty()
+    }
+
+    pub fn touch(&mut self, log: LogId) {
+        self.touched.extend(
+            self.by_log
+                .range((log, 0)..=(log, u64::MAX))
+                .map(|(_, id)| id),
+        );
+    }
+
+    pub fn read_done(&mut self, id: u64) {
+        if let Some(queue) = self.all.get_mut(&id) {
+            queue.stalled_until_ns = 0;
+            self.touched.insert(id);
+        }
+    }
+
+    /// Whether a queue exists. One whose leadership is over ends here.
+    fn check(&mut self, cx: &mut QueueContext<'_>, id: u64) -> bool {
+        let Some(queue) = self.all.get_mut(&id) else {
+            return false;
+        };
+        let is_led = queue.is_led(cx.core);
+        if is_led {
+            queue.follow(cx);
+        } else {
+            self.end(cx, id);
+        }
+        is_led
+    }
+
+    /// Changes a queue, unless it has ended.
+    pub fn with(
+        &mut self,
+        cx: &mut QueueContext<'_>,
+        id: u64,
+        change: impl FnOnce(&mut Queue, &mut QueueContext<'_>, &mut Readers),
+    ) {
+        if self.check(cx, id)
+            && let Some(queue) = self.all.get_mut(&id)
+        {
+            change(queue, cx, &mut self.readers);
+            self.touched.insert(id);
+        }
+    }
+
+    pub fn advance(&mut self, cx: &mut QueueContext<'_>, id: u64) {
+        if self.check(cx, id)
+            && let Some(queue) = self.all.get_mut(&id)
+        {
+            let Some(at_ns) = queue.advance(cx, &mut self.readers) else {
+                return self.end(cx, id);
+            };
+            self.alarms.set(id, &mut queue.armed_ns, at_ns);
+            let bytes = queue.bytes();
+            cx.count(&mut queue.counted_bytes, bytes);
+        }
+    }
+
+    fn end(&mut self, cx: &mut QueueContext<'_>, id: u64) {
+        let mut queue = self.all.remove(&id).expect("a queue ends once");
+        queue.dismiss(cx);
+        cx.count(&mut queue.counted_bytes, 0);
+        self.alarms.set(id, &mut queue.armed_ns, u64::MAX);
+        self.by_log.remove(&(queue.log, id));
+        self.by_name.remove(&(queue.group, queue.partition));
+    }
+
+    fn find(
+        &mut self,
+        cx: &mut QueueContext<'_>,
+        name: (Arc<str>, Address),
+        may_load: bool,
+    ) -> Result<u64, ErrorCode> {
+        if let Some(&id) = self.by_name.get(&name)
+            && self.check(cx, id)
+        {
+            return Ok(id);
+        }
+        let (group, partition) = name.clone();
+        let log = led_log(cx.core, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if !may_load {
+            return Err(ErrorCode::InvalidRecordState);
+        }
+        if cx.memory.is_full() {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        self.last_id += 1;
+        let id = self.last_id;
+        self.all
+            .insert(id, Box::new(Queue::load(cx, id, group, partition, log)));
+        self.by_name.insert(name, id);
+        self.by_log.insert((log, id));
+        Ok(id)
+    }
+
+    pub fn receive(
+        &mut self,
+        cx: &mut QueueContext<'_>,
+        holder: Holder,
+        group: Arc<str>,
+        partition: Address,
+        message: ToQueue,
+    ) {
+        let found = self.find(
+            cx,
+            (group, partition),
+            matches!(message, ToQueue::Acquire { .. }),
+        );
+        let reply = match (found, message) {
+            (Ok(id), message) => {
+                return self.with(cx, id, |it, cx, readers| {
+                    it.receive(cx, readers, holder, message)
+                });
+            }
+            (Err(_), ToQueue::Pass) => return,
+            (Err(code), ToQueue::Acknowledge(_)) => ToSession::Acknowledged(Err(code)),
+            (Err(code), ToQueue::Acquire { .. }) => ToSession::Acquired(Err(code)),
+        };
+        cx.send(
+            holder.core,
+            QueueMail::Session(holder.session, partition, reply),
+        );
+    }
+
+    pub fn leave(&mut self, cx: &mut QueueContext<'_>, holder: Holder, group: &Arc<str>) {
+        let of_group = self
+            .by_name
+            .range((Arc::clone(group), (TopicId::ZERO, 0))..)
+            .take_while(|((it, _), _)| it == group);
+        for id in Vec::from_iter(of_group.map(|(_, id)| *id)) {
+            self.with(cx, id, |it, _, _| it.leave(holder));
+        }
+    }
+
+    /// Does this turn's share of the scan.
+    pub fn scan(&mut self, cx: &mut QueueContext<'_>) {
+        let Some(mut scan) = self.readers.scan.take() else {
+            return;
+        };
+        match scan.step() {
+            Ok(false) => self.readers.scan = Some(scan),
+            ended => self.with(cx, scan.queue, |it, cx, _| {
+                it.scanned(cx, scan.goal, ended.err())
+            }),
+        }
+    }
+}

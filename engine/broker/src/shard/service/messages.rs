@@ -1,0 +1,88 @@
+//! Routes one message from a core.
+
+use highwater_base::{CoreId, Now};
+use highwater_meta::change::Origin;
+use highwater_port::Outbox;
+
+use crate::base::message::Message;
+use crate::owners::transactions;
+use crate::parts::host::Event;
+use crate::parts::queues::mail::QueueMail;
+use crate::shard::Shard;
+
+impl Shard {
+    pub(super) fn dispatch_message(
+        &mut self,
+        now: Now,
+        from: CoreId,
+        message: Message,
+        out: &mut Outbox<Message>,
+    ) {
+        let (core, queries, policies) = (&mut self.core, &mut self.queries, &mut self.policies);
+        match message {
+            Message::Metadata(batch) => self.owners.metadata.receive(batch),
+            Message::MetadataApplied { upto } => {
+                let (owners, mut cx) = self.split(now, out);
+                owners.metadata.node().applied_by(&mut cx, from, upto);
+            }
+            Message::Change { ticket, change } => {
+                let ((owners, mut cx), node, core) = (self.split(now, out), None, from);
+                let origin = Origin { node, core, ticket };
+                owners.metadata.node().submit(&mut cx, origin, *change);
+            }
+            Message::ChangeDone { ticket, outcome } => {
+                let (owners, mut cx) = self.split(now, out);
+                owners.metadata.changes.complete(&mut cx, ticket, &outcome);
+            }
+            Message::Produce(forward) => self
+                .produces
+                .append_for(core, policies, now, from, forward, out),
+            Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
+            Message::Unpack => core.unpacking.is_scheduled = false,
+            Message::Fetch(mail) => self
+                .split(now, out)
+                .1
+                .fetch(|all, cx| all.receive(cx, from, mail)),
+            // It may be a file of another core.
+            Message::BadRange { path, position } => drop(core.store.suspect(&path, position)),
+            Message::Query { ticket, parts } => {
+                queries.run_for(core, policies, from, ticket, &parts, out)
+            }
+            Message::QueryDone { ticket, results } => queries.replied(core, ticket, results, out),
+            Message::Coordinator(mail) => {
+                let mut cx = self.split(now, out).1;
+                let (all, mut cx) = cx.hosts();
+                all.receive(&mut cx, from, mail);
+            }
+            Message::ChangeFor(topic, it) => {
+                self.owners.metadata.changes.request_for(topic, *it, out)
+            }
+            Message::ChangeAfter(it) => self.owners.metadata.changes.request_after(core, *it, out),
+            Message::Queue(mail) => self
+                .queues
+                .receive(*mail.downcast().expect("only queues send it")),
+            Message::Found(id, result) => self.queues.receive(QueueMail::Found(id, result)),
+            Message::Call(node, envelope) => {
+                transactions::receive(&mut self.split(now, out).1, node, *envelope)
+            }
+            Message::RaiseFormat(version) => core.store.raise_format(version),
+            Message::FormatRaised(version) => {
+                core.raised_format = core.raised_format.max(version.unwrap_or(0));
+                self.split(now, out)
+                    .1
+                    .notify(Event::FormatRaised(version.is_some()));
+            }
+            Message::Offline(partitions) => core.offline.learn(&partitions),
+            Message::Counters(counters) => self.counter_report.add(core, *counters, out),
+            Message::Replicator(mail) => {
+                core.replicate(now, out, |replicator, step| replicator.mail(step, mail));
+            }
+            Message::Verified(verified) => self.login(out).verified(now, *verified),
+            Message::Charges(report) => policies.quotas.learn_charges(now, &report),
+            Message::Compact => policies.compaction.step(core, now, out),
+            Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
+                unreachable!("it comes from the operations thread, or with a connection")
+            }
+        }
+    }
+}
