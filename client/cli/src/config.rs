@@ -1,6 +1,8 @@
 //! `highwater config`. A command that is given several topics prints a JSON document for each.
 
 use clap::{Args, Subcommand};
+use highwater_base::ErrorCode;
+use highwater_client::ClientError;
 use highwater_client::calls::{
     AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, ConfigSource, DescribeConfigs,
     Target,
@@ -208,6 +210,7 @@ async fn alter(
         changes,
         validate_only,
     };
+    reject_unknown_unsets(client, &call).await?;
     client.call(target, &call).await?;
     if let ConfigResource::Topic(topic) = &call.resource {
         let set = call
@@ -327,4 +330,30 @@ async fn entries_of(
         false => table.render(),
     };
     Ok((text, json!(document)))
+}
+
+/// A broker ignores the removal of an unknown topic key, which would hide a typing error.
+async fn reject_unknown_unsets(client: &Client, call: &AlterConfigs) -> Result<(), CommandError> {
+    let mut unset = call
+        .changes
+        .iter()
+        .filter(|it| it.operation == ConfigOperation::Unset)
+        .peekable();
+    let resource = call.resource.clone();
+    if matches!(resource, ConfigResource::Topic(_))
+        && unset.peek().is_some()
+        && let Ok(known) = client
+            .call(Target::Any, &DescribeConfigs { resource })
+            .await
+        && let Some(unknown) = unset.find(|it| known.iter().all(|entry| entry.name != it.name))
+    {
+        let detail = Some(format!("unknown topic configuration {}", unknown.name));
+        return Err(ClientError::Broker {
+            subject: call.resource.subject(),
+            code: ErrorCode::InvalidConfig,
+            detail,
+        }
+        .into());
+    }
+    Ok(())
 }

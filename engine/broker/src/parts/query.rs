@@ -546,7 +546,19 @@ fn list_offset(
             return Some(at(core.store.stable_end(log)));
         }
         LATEST => return Some(at(core.store.committed_end(log))),
-        EARLIEST | EARLIEST_LOCAL => return Some(at(core.log_start(log))),
+        EARLIEST | EARLIEST_LOCAL => {
+            let start = core.log_start(log);
+            let epochs = core.store.epochs(log);
+            let first = epochs
+                .iter()
+                .rfind(|(_, from)| *from <= start)
+                .or(epochs.first());
+            return Some(QueryResult::Offset {
+                offset: start.0,
+                timestamp: -1,
+                leader_epoch: first.map_or(leader_epoch, |(epoch, _)| epoch.as_leader_epoch()),
+            });
+        }
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Some(none),
         MAX_TIMESTAMP => Wanted::Largest(core.store.largest_timestamp(log).max(0)),
         timestamp if timestamp >= 0 => Wanted::AtOrAfter(timestamp),

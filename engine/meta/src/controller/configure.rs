@@ -381,7 +381,7 @@ fn fold_operations(
     for (name, operation, value) in &change.operations {
         let found = values.iter().find(|(key, _)| key == name);
         // A stored key can be deleted even if this release does not know it.
-        if found.is_some()
+        if (found.is_some() || matches!(change.target, ConfigTarget::Topic(_)))
             && matches!(operation, ConfigOperation::Delete)
             && !INTERNAL_KEYS.contains(&name.as_str())
         {

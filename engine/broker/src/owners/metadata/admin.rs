@@ -1,7 +1,8 @@
 //! The parts of administrative changes that need the control plane, and not only the image.
 
-use highwater_base::{ErrorCode, NodeId, Offset};
+use highwater_base::{ErrorCode, NodeId, Offset, PartitionIndex};
 use highwater_membership::Recovery;
+use highwater_meta::Change;
 use highwater_meta::change::{ChangeError, Changed, MetadataQuorum, QuorumMember};
 use highwater_meta::config::balancer::NodeMode;
 use highwater_meta::config::cluster::host_and_port;
@@ -126,4 +127,23 @@ pub(super) fn elect_uncleanly(
         code,
         format!("{topic}-{partition}: {why}"),
     ))
+}
+
+/// Whether a preferred election names a partition whose replicas have just been reordered. Its leader
+/// reorders the voters in a moment, and the first voter wins.
+pub(super) fn awaits_reordering(core: &Core, change: &Change) -> bool {
+    let Change::ElectPreferredLeaders { partitions } = change else {
+        return false;
+    };
+    let image = &core.image;
+    let mut known = partitions.iter().filter_map(|(topic, number)| {
+        image
+            .cluster
+            .partition((image.topic_by_name(topic)?.id, PartitionIndex(*number)))
+    });
+    known.any(|it| {
+        let voters = it.quorum.voters();
+        voters.first() != it.target.nodes.first()
+            && it.target.nodes.iter().all(|node| voters.contains(node))
+    })
 }

@@ -28,6 +28,9 @@ use crate::parts::context::Context;
 const BATCH_RECORDS_MAX: usize = 256;
 /// The longest time that a response waits for other nodes to learn of the change.
 const PROPAGATION_MS: u64 = 250;
+/// How long preferred elections wait for leaders to reorder their voters, and how many may.
+const REORDERING_MS: u64 = 2000;
+const ELECTIONS_WAITING_MAX: usize = 64;
 
 /// See the module.
 #[derive(Debug)]
@@ -47,6 +50,8 @@ pub struct NodeMetadata {
     pub(crate) takeover: Vec<MetadataRecord>,
     /// The quarantine entries of restored topics. They are removed once the log has the topics.
     restored: Vec<Entry>,
+    /// Those elections, with their deadlines.
+    elections: VecDeque<(u64, Origin, Change)>,
 }
 
 /// Whether this node is the active controller. A standalone node always is.
@@ -74,6 +79,7 @@ impl NodeMetadata {
             retry_at_ns: None,
             takeover: Vec::new(),
             restored: Vec::new(),
+            elections: VecDeque::new(),
         }
     }
 
@@ -91,6 +97,18 @@ impl NodeMetadata {
 
     /// Handles a change from a core of this node, or one that another node has forwarded.
     pub(crate) fn submit(&mut self, cx: &mut Context<'_>, origin: Origin, change: Change) {
+        if is_controller(cx.core)
+            && self.elections.len() < ELECTIONS_WAITING_MAX
+            && admin::awaits_reordering(cx.core, &change)
+        {
+            return self
+                .elections
+                .push_back((cx.now.plus_ms(REORDERING_MS), origin, change));
+        }
+        self.submit_now(cx, origin, change);
+    }
+
+    fn submit_now(&mut self, cx: &mut Context<'_>, origin: Origin, change: Change) {
         if let Change::Finalize { version, .. } = change
             && let Err(error) = admin::check_version(cx.core, version)
         {
@@ -174,6 +192,7 @@ impl NodeMetadata {
             self.retry_at_ns,
             self.in_flight.and_then(|(_, at_ns)| at_ns),
             self.log.deadline_ns(),
+            self.elections.front().map(|(at_ns, ..)| *at_ns),
             self.balancing.as_ref().map(|it| it.step_at_ns),
             self.forwarding.deadline_ns(),
         ];
@@ -189,6 +208,11 @@ impl NodeMetadata {
     /// Appends what is queued, responds to the change in flight, and decides the next ones.
     pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
         self.log.end_turn();
+        while let Some((_, origin, change)) = self.elections.pop_front_if(|(at_ns, _, it)| {
+            cx.now.reached(*at_ns) || !admin::awaits_reordering(cx.core, it)
+        }) {
+            self.submit_now(cx, origin, change);
+        }
         let queued = self.append_queued(cx);
         if !is_controller(cx.core) {
             return self.resign(cx);

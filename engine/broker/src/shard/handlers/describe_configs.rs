@@ -329,7 +329,12 @@ fn broker_entries(core: &Core, name: &str) -> Resource {
     }
     let entries = broker::KEYS
         .iter()
-        .map(|key| Entry::of_broker(key, broker_chain(core, key)));
+        .filter_map(|key| {
+            let entry = Entry::of_broker(key, broker_chain(core, key));
+            // Kafka's tools parse a throttle that is listed.
+            (entry.value.is_some() || !matches!(key.setting, Setting::Throttle)).then_some(entry)
+        })
+        .chain([retention_hours(core)]);
     Resource::described(entries.chain(mode_conflict(core)).collect())
 }
 
@@ -487,6 +492,25 @@ impl Entry {
             documentation: include_documentation.then_some(self.documentation),
             ..Default::default()
         }
+    }
+}
+
+/// `log.retention.ms` in force, for tools that read only the coarser key.
+fn retention_hours(core: &Core) -> Entry {
+    let hours = core
+        .image
+        .defaults()
+        .retention_ms
+        .div_euclid(3_600_000)
+        .min(i32::MAX.into());
+    Entry {
+        name: "log.retention.hours".into(),
+        value: Some(hours.to_string()),
+        source: SOURCE_DEFAULT,
+        kind: ConfigType::Int,
+        documentation: "log.retention.ms in whole hours.",
+        read_only: true,
+        synonyms: Vec::new(),
     }
 }
 
