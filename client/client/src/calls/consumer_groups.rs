@@ -108,13 +108,7 @@ impl Call for DescribeConsumerGroup {
             .iter()
             .next()
             .ok_or_else(|| AnswerError::Missing(group_subject(&self.group)))?;
-        if [
-            ErrorCode::GroupIdNotFound,
-            ErrorCode::InvalidGroupId,
-            ErrorCode::UnsupportedVersion,
-        ]
-        .iter()
-        .any(|it| it.code() == group.error_code)
+        if is_other_kind(group.error_code)
         {
             return Ok(None);
         }
@@ -147,3 +141,7 @@ impl Call for DescribeConsumerGroup {
         }))
     }
 }
+
+/// Whether an error says that there is no group of the requested kind.
+pub(super) fn is_other_kind(code: i16) -> bool { [ErrorCode::GroupIdNotFound, ErrorCode::InvalidGroupId, ErrorCode::UnsupportedVersion].iter().any(|it| it.code() == code) }
+

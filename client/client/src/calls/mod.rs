@@ -23,7 +23,7 @@ mod quotas;
 mod reassignments;
 mod record_time;
 mod sasl;
-mod topics;
+mod share_fetch; mod share_groups; mod streams_groups;mod topics;
 mod transaction_admin;
 mod transactions;
 mod users;
@@ -37,7 +37,7 @@ pub use cluster::{
     ElectionInDoubt, ListElectionsInDoubt, UnregisterBroker,
 };
 pub use compaction::{Compact, CompactionState, DescribeCompaction};
-pub use configs::{
+pub use configs::{AlterGroupConfigs, DescribeGroupConfigs,
     AlterConfig, AlterConfigs, ConfigEntry, ConfigOperation, ConfigResource, ConfigSource,
     DescribeConfigs,
 };
@@ -67,6 +67,9 @@ pub use reassignments::{
 };
 pub use record_time::{FetchRecordTime, RecordTime};
 pub use sasl::{SaslAuthenticate, SaslHandshake};
+pub use share_fetch::{Acknowledge, ShareExchange, ShareFetch, ShareAcknowledge, SharedPartition};
+pub use share_groups::{DeleteShareOffsets, DescribeShareGroup, FetchShareOffsets, QueueStanding, ResetShareOffsets, ShareHeartbeat};
+pub use streams_groups::DescribeStreamsGroup;
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
 pub use transaction_admin::{
     AbortInPartition, ActiveProducer, DescribeProducers, DescribeTransaction, DescribedTransaction,

@@ -114,18 +114,7 @@ impl FetchedBatch {
 impl From<FetchedBatch> for Fetched {
     fn from(fetched: FetchedBatch) -> Fetched {
         let mut records = Vec::with_capacity(fetched.unpacked.count);
-        records.extend(fetched.records().map(|record| {
-            FetchedRecord {
-                offset: record.offset,
-                timestamp: record.timestamp,
-                key: record.key.map(<[u8]>::to_vec),
-                value: record.value.map(<[u8]>::to_vec),
-                headers: record
-                    .headers()
-                    .map(|header| (header.key.to_string(), header.value.map(<[u8]>::to_vec)))
-                    .collect(),
-            }
-        }));
+        records.extend(fetched.records().map(owned_record));
         let batch = if fetched.keeps_batch {
             fetched.unpacked.batch.bytes()
         } else {
@@ -139,3 +128,17 @@ impl From<FetchedBatch> for Fetched {
         }
     }
 }
+
+pub(crate) fn owned_record(record: Record<'_>) -> FetchedRecord {
+            FetchedRecord {
+                offset: record.offset,
+                timestamp: record.timestamp,
+                key: record.key.map(<[u8]>::to_vec),
+                value: record.value.map(<[u8]>::to_vec),
+                headers: record
+                    .headers()
+                    .map(|header| (header.key.to_string(), header.value.map(<[u8]>::to_vec)))
+                    .collect(),
+            }
+        }
+

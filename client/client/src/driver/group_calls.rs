@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use highwater_base::ErrorCode;
 use highwater_wire::ApiKey;
 
+use crate::calls::{DescribeShareGroup, DescribeStreamsGroup};
 use super::client::{Client, RETRY_BACKOFF};
 use super::runtime::Runtime;
 use crate::calls::{
@@ -51,35 +52,22 @@ impl<R: Runtime> Client<R> {
         .await
     }
 
-    /// Describes a group of either protocol.
+    /// Describes a group of any kind.
     ///
     /// # Errors
     /// As [`Self::call_coordinator`].
-    pub async fn describe_group(&self, group: &str) -> Result<DescribedGroup, ClientError> {
-        if self
-            .any_link()
-            .await?
-            .version(ApiKey::ConsumerGroupDescribe, i16::MAX)
-            .is_ok()
-            && let Some(found) = self
-                .call_coordinator(
-                    group,
-                    &DescribeConsumerGroup {
-                        group: group.to_owned(),
-                    },
-                )
-                .await?
-        {
-            return Ok(found);
-        }
-        self.call_coordinator(
-            group,
-            &DescribeGroup {
-                group: group.to_owned(),
-            },
-        )
-        .await
-    }
+pub async fn describe_group(&self, id: &str) -> Result<DescribedGroup, ClientError> {
+let group = || id.to_owned();
+if let Some(found) = self.describe_as(id, &DescribeConsumerGroup { group: group() }).await? { return Ok(found); }
+let classic = self.call_coordinator(id, &DescribeGroup { group: group() }).await?;
+if !classic.is_dead() { return Ok(classic); }
+if let Some(found) = self.describe_as(id, &DescribeShareGroup { group: group() }).await? { return Ok(found); }
+Ok(self.describe_as(id, &DescribeStreamsGroup { group: group() }).await?.unwrap_or(classic)) }
+
+/// `None` also if the brokers have no such kind of group.
+async fn describe_as<C: Call<Answer = Option<DescribedGroup>>>(&self, id: &str, call: &C) -> Result<C::Answer, ClientError> {
+if self.any_link().await?.version(C::API, i16::MAX).is_err() { return Ok(None); }
+self.call_coordinator(id, call).await }
 
     /// `known` keeps the coordinator from one successful call to the next.
     pub(super) async fn call_found<C: Call>(

@@ -18,6 +18,8 @@ pub type ProducerHandle = any_runtime::ProducerHandle<Monoio>;
 pub type ConsumerHandle = any_runtime::ConsumerHandle<Monoio>;
 /// See [`any_runtime::GroupConsumer`].
 pub type GroupConsumer = any_runtime::GroupConsumer<Monoio>;
+/// See [`any_runtime::ShareConsumer`].
+pub type ShareConsumer = any_runtime::ShareConsumer<Monoio>;
 /// [`any_runtime::TransactionalProducer`] on monoio.
 pub type TransactionalProducer = any_runtime::TransactionalProducer<Monoio>;
 

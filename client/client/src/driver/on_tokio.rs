@@ -13,6 +13,8 @@ pub type ProducerHandle = any_runtime::ProducerHandle<Tokio>;
 pub type ConsumerHandle = any_runtime::ConsumerHandle<Tokio>;
 /// See [`any_runtime::GroupConsumer`].
 pub type GroupConsumer = any_runtime::GroupConsumer<Tokio>;
+/// See [`any_runtime::ShareConsumer`].
+pub type ShareConsumer = any_runtime::ShareConsumer<Tokio>;
 /// [`any_runtime::TransactionalProducer`] on tokio.
 pub type TransactionalProducer = any_runtime::TransactionalProducer<Tokio>;
 
