@@ -10,7 +10,7 @@ use highwater_cli::arguments::{AcksArgument, Compression, Connect, key_value};
 use highwater_client::producer::ProducerSettings;
 
 use crate::payload::{Payload, STAMP_BYTES};
-use crate::plan::{Pace, Plan, Spread};
+use crate::plan::{GroupKind, Pace, Plan, Spread};
 
 /// Closes the help of `highwater bench`.
 pub const HELP: &str = "How latency is measured:
@@ -143,6 +143,10 @@ pub struct LoadArguments {
     /// Consumers that read from the beginning, again and again.
     #[arg(long, value_name = "N")]
     pub cold_consumers: Option<usize>,
+    /// The consumers divide the records as one temporary group of this kind. From the beginning they read
+    /// the topic once, and count a record when it is committed or acknowledged.
+    #[arg(long, value_enum, value_name = "KIND")]
+    pub group: Option<GroupKind>,
     /// What the topic holds at least before it is read from the beginning, in MiB.
     #[arg(long, value_name = "N", default_value_t = 1024)]
     pub fill_mb: u64,
@@ -352,6 +356,7 @@ impl BenchCommand {
             },
             producers,
             hot_consumers,
+            group: flags.group,
             cold_consumers,
             threads: usize::from(flags.threads),
             first_core: flags.first_core,

@@ -11,13 +11,14 @@ use highwater_client::consumer::{ConsumerSettings, Start};
 use highwater_client::driver::{Client, ConsumerHandle};
 
 use crate::clock::now_ns;
+use crate::members::Member;
 use crate::payload::due_of;
 use crate::recorder::SeriesKind;
 use crate::worker::{self, Common, Tasks, Worker, in_words};
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+pub const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// After the last producer ended, records that arrived nowhere for so long do not arrive.
-const QUIET_NS: u64 = 500_000_000;
+pub const QUIET_NS: u64 = 500_000_000;
 
 /// A consumer that has its place in every partition.
 pub struct Reader {
@@ -76,11 +77,22 @@ async fn connect(worker: &Worker, count: usize, from: OffsetSpec) -> Result<Vec<
     Ok(readers)
 }
 
-pub fn start(worker: &Worker, hot: Vec<Reader>, cold: Vec<Reader>, tasks: &Tasks) -> Reading {
+pub fn start(
+    worker: &Worker,
+    hot: Vec<Reader>,
+    cold: Vec<Reader>,
+    members: Vec<Member>,
+    tasks: &Tasks,
+) -> Reading {
     let mut reading = Vec::new();
     for reader in hot {
         let common = Arc::clone(&worker.common);
         reading.push(monoio::spawn(read_hot(reader, tasks.clone(), common)));
+    }
+    for member in members {
+        reading.push(monoio::spawn(
+            member.run(tasks.clone(), Arc::clone(&worker.common)),
+        ));
     }
     for reader in cold {
         reading.push(monoio::spawn(read_cold(reader, tasks.clone())));

@@ -14,6 +14,7 @@ mod clock;
 mod consumers;
 mod ladder;
 mod measure;
+mod members;
 mod payload;
 mod plan;
 mod producers;

@@ -40,6 +40,7 @@ pub struct Plan {
     pub hot_consumers: usize,
     /// Consumers that read from the beginning, again and again.
     pub cold_consumers: usize,
+    pub group: Option<GroupKind>,
     pub threads: usize,
     /// Pin thread `i` to CPU `first_core + i`.
     pub first_core: Option<usize>,
@@ -49,6 +50,14 @@ pub struct Plan {
     pub seconds: f64,
     /// How long answers are waited for at the end.
     pub drain_s: f64,
+}
+
+/// The protocol of the consumers' group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum GroupKind {
+    Classic,
+    Consumer,
+    Share,
 }
 
 impl Plan {

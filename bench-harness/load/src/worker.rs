@@ -11,11 +11,10 @@ use highwater_client::ClientError;
 use highwater_client::driver::{Client, ClientSettings};
 
 use crate::clock::{Alarm, now_ns, thread_cpu_ns, thread_waited_ns};
-use crate::consumers;
 use crate::plan::{Pace, Plan, ns_of, share_of};
-use crate::producers;
 use crate::recorder::{PIECE_NS, Recorder, SeriesKind, Tally};
 use crate::schedule::Schedule;
+use crate::{consumers, producers};
 
 /// Entries of a thread's ring.
 const RING_ENTRIES: u32 = 4096;
@@ -136,6 +135,8 @@ impl Worker {
         let plan = &self.plan;
         let share = |all| share_of(all, self.thread, plan.threads);
         let lanes = producers::connect(self, share(plan.producers)).await?;
+        let members = crate::members::join(self).await?;
+        let share = |all| plan.group.map_or(share(all), |_| 0);
         let hot = consumers::connect_hot(self, share(plan.hot_consumers)).await?;
         let cold = consumers::connect_cold(self, share(plan.cold_consumers)).await?;
         self.report(ThreadReport::Ready);
@@ -155,7 +156,7 @@ impl Worker {
             recorders: recorders.clone(),
             mark: self.mark,
         };
-        let reading = consumers::start(self, hot, cold, &tasks);
+        let reading = consumers::start(self, hot, cold, members, &tasks);
         let cpu = monoio::spawn(cpu_of(times.measured_ns.clone()));
         let pieces = monoio::spawn(report_pieces(
             self.reports.clone(),

@@ -282,6 +282,12 @@ fn settings(plan: &Plan, flags: &LoadArguments) -> Vec<Setting> {
         ("linger", format!("{} us", flags.linger_us)),
         ("busy polling", flags.busy_poll.to_string()),
         ("topic", plan.topic.clone()),
+        (
+            "group",
+            plan.group
+                .map(|it| format!("{it:?}").to_lowercase())
+                .unwrap_or_default(),
+        ),
         ("topic configuration", configs.join(" ")),
         ("partitions", plan.partitions.to_string()),
         ("producers", plan.producers.to_string()),

@@ -197,7 +197,10 @@ pub fn is_retriable(code: ErrorCode) -> bool {
                 | ErrorCode::NotController
                 | ErrorCode::OffsetNotAvailable
                 | ErrorCode::ThrottlingQuotaExceeded
-                | ErrorCode::FetchSessionIdNotFound | ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch | ErrorCode::ShareSessionLimitReached
+                | ErrorCode::FetchSessionIdNotFound
+                | ErrorCode::ShareSessionNotFound
+                | ErrorCode::InvalidShareSessionEpoch
+                | ErrorCode::ShareSessionLimitReached
                 | ErrorCode::InvalidFetchSessionEpoch
                 | ErrorCode::FetchSessionTopicIdError
         )

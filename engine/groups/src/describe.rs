@@ -8,12 +8,13 @@ use highwater_base::ErrorCode;
 
 use crate::answer::{DescribedGroup, GroupAnswer, ListedGroup};
 use crate::classic::GroupState;
+use crate::consumer::topics::Topics;
 use crate::coordinator::Coordinator;
 use crate::damage::INCOMPLETE;
 use crate::group::{Group, Membership};
-use crate::offsets_partition;
 use crate::partition::{Partition, RecordKey};
 use crate::turn::GroupCounters;
+use crate::{DeliveryState, offsets_partition};
 use highwater_base::coordinator::Phase;
 
 /// One group in short.
@@ -59,9 +60,19 @@ pub struct GroupView<'a> {
     pub partition: u32,
     group: &'a Group,
     here: &'a Partition,
+    topics: &'a Topics,
 }
 
 impl<'a> GroupView<'a> {
+    /// Of a share group: the topic, number and state of each partition in which it has started.
+    pub fn queues(&self) -> impl Iterator<Item = (&'a str, i32, DeliveryState)> + use<'a> {
+        let names = &self.topics.names;
+        self.group
+            .share_states()
+            .filter(|(_, it)| it.start >= 0)
+            .filter_map(|((topic, number), it)| Some((&**names.get(&topic)?, number, it)))
+    }
+
     /// The group in short.
     #[must_use]
     pub fn summary(&self) -> GroupSummary<'a> {
@@ -171,6 +182,7 @@ impl Coordinator {
                 partition: here.index,
                 group,
                 here,
+                topics: &self.topics,
             })
     }
 
@@ -184,6 +196,7 @@ impl Coordinator {
             partition: index,
             group,
             here,
+            topics: &self.topics,
         })
     }
 

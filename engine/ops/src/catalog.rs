@@ -424,6 +424,13 @@ metrics! {
     /// and only in partitions with a replica on the group's coordinator.
     Gauge "highwater_group_lag_seconds" offset(|it| Some(it.lag_ms? as f64 / 1e3))
         "How old the first record is that a group has not read."
+    /// Its backlog and the age of its oldest record are the two lags above.
+    Gauge "highwater_queue_in_flight_records" offset(|it| Some(it.queue?.in_flight as f64))
+        "Records that the workers of a share group hold."
+    Counter "highwater_queue_redeliveries_total" offset(|it| Some(it.queue?.redeliveries as f64))
+        "Deliveries to a share group after the first of each record."
+    Counter "highwater_queue_archived_records_total" offset(|it| Some(it.queue?.archived as f64))
+        "Records that a share group has rejected or exhausted."
     /// Groups and offsets beyond those limits.
     Gauge "highwater_group_series_left_out" node(|it| it.series_left_out())
         "Groups and committed offsets that are not exported because there are too many."

@@ -17,7 +17,7 @@ use self::compaction::{CleanerFigures, CompactionFigures, TopicCompaction};
 pub use self::distribution::{Distribution, LADDER_NS};
 pub use self::groups::{
     CommittedOffset, GroupFigures, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures,
-    OFFSETS_LISTED_MAX,
+    OFFSETS_LISTED_MAX, QueueFigures,
 };
 use self::transactions::{TopicTransactions, TransactionFigures};
 

@@ -205,7 +205,9 @@ pub async fn add_lags(cores: &dyn Cores, groups: &mut [GroupFigures]) -> Result<
             topic, partition, ..
         } = committed;
         let mark = marks.get(&(topic.clone(), *partition)).copied().flatten();
-        committed.lag = mark.map(|mark| (mark - committed.offset).max(0));
+        committed.lag = mark.map(|mark| {
+            (mark - committed.offset - committed.queue.map_or(0, |it| it.finished)).max(0)
+        });
     }
     time_lag::add(cores, groups).await;
     Ok(())

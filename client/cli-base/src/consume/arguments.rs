@@ -26,6 +26,7 @@ use crate::settings::{SettingArguments, isolation_named, protocol_named};
   highwater consume orders -o :end --raw | highwater produce copy --raw
   highwater consume users --latest-per-key                 the current value of each key
   highwater consume orders --group billing                 shares the topic with other members
+  highwater consume jobs --share-group workers             a queue for any number of workers
 
 With --group every member gets some of the partitions. Printed records are committed, and the next
 run resumes after them; --from-beginning applies to partitions without a committed offset.
@@ -159,6 +160,13 @@ pub(super) struct MembershipArguments {
     /// Read as a member of this group: its members share the partitions and commit what they read.
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     pub group: Option<String>,
+    /// Read as a worker of this share group: each record goes to one worker, and is accepted once it is
+    /// printed. --from-beginning applies if the group is new.
+    #[arg(long, value_name = "GROUP", conflicts_with_all = [
+        "group", "group_protocol", "partitions", "offset", "from_timestamp", "tail", "until", "raw",
+        "latest_per_key", "isolation_level", "rack",
+    ])]
+    pub share_group: Option<String>,
     /// classic, the default, or consumer: the broker assigns the partitions (KIP-848).
     #[arg(long, value_name = "PROTOCOL", value_parser = protocol_named)]
     pub group_protocol: Option<GroupProtocol>,

@@ -1,6 +1,6 @@
 //! `highwater consume`: records to standard output.
 //!
-//! One loop takes records from a [`Reader`], which is `assigned` or a `member` of a group, and hands them
+//! One loop takes records from a [`Reader`], which is `assigned`, a `member` or a `worker`, and hands them
 //! to the `printer`, until either has had enough, the reader of the output is gone, or Ctrl-C comes.
 
 mod arguments;
@@ -11,6 +11,7 @@ mod member;
 mod position;
 mod printer;
 mod tail;
+mod worker;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr, stdout};
@@ -101,6 +102,13 @@ pub async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
     }
     let printer = Printer::new(&arguments.output, arguments.range.max_records)?;
     let client = crate::arguments::connect(&settings).await?;
+    if let Some(group) = &arguments.membership.share_group {
+        let mut worker = worker::Worker::join(&client, arguments, group).await?;
+        let printed = print_records(&client, &mut worker, printer, arguments).await;
+        let left = worker.consumer.close().await;
+        printed?;
+        return Ok(left?);
+    }
     if settings.group.group.is_empty() {
         let mut assigned = Assigned::start(&client, arguments, settings, (from, span.to)).await?;
         if arguments.range.latest_per_key {

@@ -11,8 +11,8 @@ use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
 use serde_json::{Value, json};
 
-use super::NO_GROUPS;
 use super::lag::{Lag, Lags};
+use super::{NO_GROUPS, queue};
 use crate::CommandError;
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, age, or_dash};
@@ -89,6 +89,8 @@ async fn describe(client: &Client, arguments: &DescribeArguments) -> Result<Repo
         (false, true) => Table::new(&STATE_COLUMNS),
         (false, false) => Table::new(&OFFSET_COLUMNS),
     };
+    let mut queues = Table::new(&queue::COLUMNS);
+    let mut queue_rows = Vec::new();
     let mut rows = Vec::new();
     for name in &names {
         let group = client.describe_group(name).await?;
@@ -101,6 +103,16 @@ async fn describe(client: &Client, arguments: &DescribeArguments) -> Result<Repo
         match (arguments.members, arguments.state) {
             (true, _) => member_rows(name, &group, &mut table, &mut rows),
             (false, true) => state_row(name, &group, &mut table, &mut rows),
+            (false, false) if group.protocol_type == queue::PROTOCOL_TYPE => {
+                queue::describe(
+                    client,
+                    (name, &group),
+                    &mut lags,
+                    &mut queues,
+                    &mut queue_rows,
+                )
+                .await?
+            }
             (false, false) => {
                 if offset_rows(client, (name, &group), &mut lags, &mut table, &mut rows).await? {
                     damaged.push(name.as_str());
@@ -110,12 +122,15 @@ async fn describe(client: &Client, arguments: &DescribeArguments) -> Result<Repo
     }
     lags.warn_of_unavailable();
     let text = match (rows.is_empty(), arguments.members) {
+        (false, _) if !queue_rows.is_empty() => table.render() + "\n" + &queues.render(),
+        (true, _) if !queue_rows.is_empty() => queues.render(),
         (false, _) => table.render(),
         (true, _) if missing.is_some() => String::new(),
         (true, _) if names.is_empty() => NO_GROUPS.to_string(),
         (true, true) => "There are no members\n".to_string(),
         (true, false) => "There are no members and no committed offsets\n".to_string(),
     };
+    rows.extend(queue_rows);
     let mut report = Report::new(json!(rows), text);
     let loss = (!damaged.is_empty()).then(|| {
         CommandError::Failed(format!(

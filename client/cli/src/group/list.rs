@@ -1,13 +1,14 @@
 //! `highwater group list`: a line for each group, with its members and its lag.
 
 use clap::Args;
+use highwater_client::ClientError;
 use highwater_client::calls::ListedGroup;
 use highwater_client::driver::on_tokio::Client;
 use serde::Serialize;
 use serde_json::json;
 
 use super::lag::Lags;
-use super::{Listing, NO_GROUPS};
+use super::{Listing, NO_GROUPS, queue};
 use crate::CommandError;
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, age, grouped, or_dash};
@@ -49,6 +50,9 @@ pub(crate) struct Summary {
     members: Option<usize>,
     pub lag: Option<i64>,
     pub lag_ms: Option<i64>,
+    /// Of a share group.
+    in_flight: Option<i64>,
+    redeliveries: Option<i64>,
     #[serde(skip)]
     has_unread: bool,
 }
@@ -63,6 +67,8 @@ impl Summary {
             members: None,
             lag: None,
             lag_ms: None,
+            in_flight: None,
+            redeliveries: None,
             has_unread: false,
         }
     }
@@ -73,9 +79,28 @@ impl Summary {
         listed: ListedGroup,
     ) -> Result<Summary, CommandError> {
         let described = client.describe_group(&listed.group).await;
+        let members = described.ok().map(|group| group.members.len());
+        if listed.protocol_type == queue::PROTOCOL_TYPE {
+            let rows = match queue::fetch(client, &listed.group, lags).await {
+                Err(CommandError::Client(ClientError::Broker { .. })) => Vec::new(),
+                rows => rows?,
+            };
+            let sum = |of: fn(&queue::QueueRow) -> Option<i64>| {
+                rows.iter().filter_map(of).reduce(i64::saturating_add)
+            };
+            return Ok(Summary {
+                members,
+                lag: sum(|it| it.lag.records),
+                lag_ms: rows.iter().filter_map(|it| it.lag.ms).max(),
+                in_flight: sum(|it| it.standing.in_flight),
+                redeliveries: sum(|it| it.standing.redeliveries),
+                has_unread: rows.iter().any(|it| it.lag.has_unread),
+                ..Summary::brief(listed)
+            });
+        }
         let lag = lags.of_group(client, &listed.group).await?;
         Ok(Summary {
-            members: described.ok().map(|group| group.members.len()),
+            members,
             lag: lag.records,
             lag_ms: lag.ms,
             has_unread: lag.has_unread,
@@ -84,21 +109,33 @@ impl Summary {
     }
 
     pub fn table(groups: &[Summary]) -> Table {
-        let mut table = Table::new(&[
+        let has_new_kinds = groups
+            .iter()
+            .any(|it| ["share", "streams"].contains(&&*it.protocol_type));
+        let shown = if has_new_kinds { 8 } else { 5 };
+        let columns = [
             ("GROUP", Lean::Left),
             ("STATE", Lean::Left),
             ("MEMBERS", Lean::Right),
             ("LAG", Lean::Right),
             ("TIME-LAG", Lean::Right),
-        ]);
+            ("TYPE", Lean::Left),
+            ("IN-FLIGHT", Lean::Right),
+            ("REDELIVERIES", Lean::Right),
+        ];
+        let mut table = Table::new(&columns[..shown]);
         for group in groups {
-            table.row(vec![
+            let cells = [
                 group.group.clone(),
                 group.state.clone(),
                 or_dash(group.members),
                 or_dash(group.lag.map(|records| grouped(records as u64))),
                 or_dash(group.lag_ms.map(age)),
-            ]);
+                group.kind.clone(),
+                or_dash(group.in_flight),
+                or_dash(group.redeliveries),
+            ];
+            table.row(cells[..shown].to_vec());
         }
         table
     }

@@ -5,7 +5,9 @@ mod describe;
 mod lag;
 mod list;
 pub(crate) mod offsets_file;
+mod queue;
 mod reset;
+mod settings;
 
 use clap::{Args, Subcommand};
 use highwater_client::calls::{DeleteGroup, OffsetDelete};
@@ -44,6 +46,12 @@ TIME-LAG is the age of the oldest record that a group has not read."
   highwater group describe billing --members    members and their partitions
   highwater group describe --all --state        one line per group")]
     Describe(describe::DescribeArguments),
+    /// Show or change the settings of a group, which need not exist yet.
+    #[command(after_help = "Examples:
+  highwater group config workers
+  highwater group config workers share.delivery.count.limit=3 share.record.lock.duration.ms=2m
+  highwater group config workers --unset share.delivery.count.limit")]
+    Config(settings::ConfigArguments),
     /// Reset the committed offsets of a group that has no members. A dry run unless --execute is given.
     #[command(after_help = "Examples:
   highwater group reset-offsets billing --topic orders --to-earliest
@@ -161,6 +169,7 @@ pub(crate) async fn partitions_of(
 
 pub(crate) async fn run(command: GroupCommand) -> Result<(), CommandError> {
     match command {
+        GroupCommand::Config(arguments) => settings::run(arguments).await,
         GroupCommand::List(arguments) => list::run(&arguments).await,
         GroupCommand::Describe(arguments) => describe::run(&arguments).await,
         GroupCommand::ResetOffsets(arguments) => reset::run(arguments).await,
@@ -233,7 +242,9 @@ async fn delete_offsets(
         group: group.clone(),
         partitions,
     };
-    if executes {
+    if queue::is_queue(&client, &group).await {
+        queue::delete_offsets(&client, &call, executes).await?;
+    } else if executes {
         for (_, result) in client.call_coordinator(&group, &call).await? {
             result?;
         }

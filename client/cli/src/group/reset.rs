@@ -7,14 +7,15 @@ use clap::Args;
 use highwater_base::ErrorCode;
 use highwater_client::ClientError;
 use highwater_client::calls::{
-    CommittedOffset, FetchStanding, GENERATION_NONE, OffsetCommit, OffsetSpec, Standing,
+    CommittedOffset, FetchShareOffsets, FetchStanding, GENERATION_NONE, OffsetCommit, OffsetSpec,
+    ResetShareOffsets, Standing,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
 use serde_json::json;
 
 use super::describe::ends_of;
-use super::{TopicPart, offsets_file, partitions_of, topic_part};
+use super::{TopicPart, offsets_file, partitions_of, queue, topic_part};
 use crate::arguments::Common;
 use crate::confirmation::Execution;
 use crate::moment::{self, Moment};
@@ -40,6 +41,9 @@ pub struct ResetArguments {
     /// Every partition in which the group has committed an offset.
     #[arg(long, conflicts_with_all = ["topics", "from_file"])]
     all_topics: bool,
+    /// If the group does not exist, create it as a share group.
+    #[arg(long)]
+    share: bool,
     #[command(flatten)]
     target: TargetArguments,
     #[command(flatten)]
@@ -93,14 +97,38 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
     };
     let client = arguments.common.connect.connect().await?;
     refuse_with_members(&client, &arguments.group).await?;
-    let before = committed(&client, &arguments.group).await?;
+    let group = &arguments.group;
+    let is_queue = arguments.share || queue::is_queue(&client, group).await;
+    let before = if is_queue {
+        let all = client
+            .call_coordinator(
+                group,
+                &FetchShareOffsets {
+                    group: group.clone(),
+                },
+            )
+            .await?;
+        all.into_iter().map(|(at, it)| (at, it.start)).collect()
+    } else {
+        committed(&client, group).await?
+    };
     let partitions = match &listed {
         None if arguments.all_topics => before.keys().cloned().collect(),
         Some(listed) => partitions_of(&client, &parts_of(listed)).await?,
         None => partitions_of(&client, &arguments.topics).await?,
     };
     let wanted = wanted(&client, &arguments.target, &partitions, &before, listed).await?;
-    if arguments.execution.is_wanted() {
+    if arguments.execution.is_wanted() && is_queue {
+        client
+            .call_coordinator(
+                group,
+                &ResetShareOffsets {
+                    group: group.clone(),
+                    offsets: wanted.clone(),
+                },
+            )
+            .await?;
+    } else if arguments.execution.is_wanted() {
         commit(&client, &arguments.group, &wanted).await?;
     }
     show(&arguments, &before, &wanted)

@@ -10,8 +10,8 @@ use highwater_wire::incremental_alter_configs::{
 };
 use highwater_wire::{ApiKey, Array, EncodeError};
 
-use crate::calls::group_membership::group_subject;
 use super::{AnswerError, Call, owned};
+use crate::calls::group_membership::group_subject;
 use crate::error::ClientError;
 
 /// Whose configuration.
@@ -124,9 +124,18 @@ impl Call for DescribeConfigs {
     /// Ascending by name.
     type Answer = Vec<ConfigEntry>;
 
-    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> { encode_description(self.resource.type_code(), &self.resource.name(), version, out) }
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        encode_description(
+            self.resource.type_code(),
+            &self.resource.name(),
+            version,
+            out,
+        )
+    }
 
-    fn decode(&self, version: i16, body: &[u8]) -> Result<Vec<ConfigEntry>, AnswerError> { decode_description(self.resource.subject(), version, body) }
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Vec<ConfigEntry>, AnswerError> {
+        decode_description(self.resource.subject(), version, body)
+    }
 }
 
 /// What happens to a key.
@@ -173,99 +182,148 @@ impl Call for AlterConfigs {
     const API: ApiKey = ApiKey::IncrementalAlterConfigs;
     type Answer = ();
 
-    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> { encode_changes(self.resource.type_code(), &self.resource.name(), &self.changes, self.validate_only, version, out) }
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        encode_changes(
+            self.resource.type_code(),
+            &self.resource.name(),
+            &self.changes,
+            self.validate_only,
+            version,
+            out,
+        )
+    }
 
-    fn decode(&self, version: i16, body: &[u8]) -> Result<(), AnswerError> { decode_changes(self.resource.subject(), version, body) }
+    fn decode(&self, version: i16, body: &[u8]) -> Result<(), AnswerError> {
+        decode_changes(self.resource.subject(), version, body)
+    }
 }
 
 const GROUP_RESOURCE: i8 = 32;
 
-fn encode_description(resource_type: i8, name: &str, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        
-        let resources = [DescribeConfigsResource {
-            resource_type,
-            resource_name: name,
-            configuration_keys: None,
-        }];
-        DescribeConfigsRequest {
-            resources: Array::from(&resources),
-            include_documentation: true,
-            ..Default::default()
-        }
-        .encode(version, out)
+fn encode_description(
+    resource_type: i8,
+    name: &str,
+    version: i16,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let resources = [DescribeConfigsResource {
+        resource_type,
+        resource_name: name,
+        configuration_keys: None,
+    }];
+    DescribeConfigsRequest {
+        resources: Array::from(&resources),
+        include_documentation: true,
+        ..Default::default()
     }
+    .encode(version, out)
+}
 
-fn decode_description(subject: String, version: i16, body: &[u8]) -> Result<Vec<ConfigEntry>, AnswerError> {
-        let response = DescribeConfigsResponse::parse(version, body)?;
-        
-        let result = response.results.iter().next();
-        let result = result.ok_or_else(|| AnswerError::Missing(subject.clone()))?;
-        ClientError::check(&subject, result.error_code, result.error_message)?;
-        let entries = result.configs.iter().map(|config| ConfigEntry {
-            name: config.name.to_string(),
-            value: owned(config.value),
-            source: ConfigSource::of(config.config_source, config.origin),
-            read_only: config.read_only,
-            documentation: owned(config.documentation),
-        });
-        let mut entries: Vec<ConfigEntry> = entries.collect();
-        entries.cold_sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(entries)
-    }
+fn decode_description(
+    subject: String,
+    version: i16,
+    body: &[u8],
+) -> Result<Vec<ConfigEntry>, AnswerError> {
+    let response = DescribeConfigsResponse::parse(version, body)?;
+
+    let result = response.results.iter().next();
+    let result = result.ok_or_else(|| AnswerError::Missing(subject.clone()))?;
+    ClientError::check(&subject, result.error_code, result.error_message)?;
+    let entries = result.configs.iter().map(|config| ConfigEntry {
+        name: config.name.to_string(),
+        value: owned(config.value),
+        source: ConfigSource::of(config.config_source, config.origin),
+        read_only: config.read_only,
+        documentation: owned(config.documentation),
+    });
+    let mut entries: Vec<ConfigEntry> = entries.collect();
+    entries.cold_sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(entries)
+}
 
 /// [`DescribeConfigs`] for a group. Its own values have the source [`ConfigSource::Other`].
 #[derive(Clone, Debug)]
-pub struct DescribeGroupConfigs { pub group: String,  }
+pub struct DescribeGroupConfigs {
+    pub group: String,
+}
 
-impl Call for DescribeGroupConfigs { const API: ApiKey = DescribeConfigs::API; type Answer = Vec<ConfigEntry>;
+impl Call for DescribeGroupConfigs {
+    const API: ApiKey = DescribeConfigs::API;
+    type Answer = Vec<ConfigEntry>;
 
-fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> { encode_description(GROUP_RESOURCE, &self.group, version, out) }
-
-fn decode(&self, version: i16, body: &[u8]) -> Result<Vec<ConfigEntry>, AnswerError> { decode_description(group_subject(&self.group), version, body) } }
-
-fn encode_changes(resource_type: i8, name: &str, changes: &[AlterConfig], validate_only: bool, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        let configs: Vec<AlterableConfig<'_>> = changes
-            .iter()
-            .map(|change| {
-                let (config_operation, value) = change.operation.encoded();
-                AlterableConfig {
-                    name: &change.name,
-                    config_operation,
-                    value,
-                }
-            })
-            .collect();
-        
-        let resources = [AlterConfigsResource {
-            resource_type,
-            resource_name: name,
-            configs: Array::from(&configs),
-        }];
-        IncrementalAlterConfigsRequest {
-            resources: Array::from(&resources),
-            validate_only,
-        }
-        .encode(version, out)
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        encode_description(GROUP_RESOURCE, &self.group, version, out)
     }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Vec<ConfigEntry>, AnswerError> {
+        decode_description(group_subject(&self.group), version, body)
+    }
+}
+
+fn encode_changes(
+    resource_type: i8,
+    name: &str,
+    changes: &[AlterConfig],
+    validate_only: bool,
+    version: i16,
+    out: &mut Vec<u8>,
+) -> Result<(), EncodeError> {
+    let configs: Vec<AlterableConfig<'_>> = changes
+        .iter()
+        .map(|change| {
+            let (config_operation, value) = change.operation.encoded();
+            AlterableConfig {
+                name: &change.name,
+                config_operation,
+                value,
+            }
+        })
+        .collect();
+
+    let resources = [AlterConfigsResource {
+        resource_type,
+        resource_name: name,
+        configs: Array::from(&configs),
+    }];
+    IncrementalAlterConfigsRequest {
+        resources: Array::from(&resources),
+        validate_only,
+    }
+    .encode(version, out)
+}
 
 fn decode_changes(subject: String, version: i16, body: &[u8]) -> Result<(), AnswerError> {
-        let response = IncrementalAlterConfigsResponse::parse(version, body)?;
-        
-        let result = response.responses.iter().next();
-        let result = result.ok_or_else(|| AnswerError::Missing(subject.clone()))?;
-        ClientError::check(&subject, result.error_code, result.error_message)?;
-        Ok(())
-    }
+    let response = IncrementalAlterConfigsResponse::parse(version, body)?;
+
+    let result = response.responses.iter().next();
+    let result = result.ok_or_else(|| AnswerError::Missing(subject.clone()))?;
+    ClientError::check(&subject, result.error_code, result.error_message)?;
+    Ok(())
+}
 
 /// [`AlterConfigs`] for a group.
 #[derive(Clone, Debug)]
-pub struct AlterGroupConfigs { pub group: String, pub changes: Vec<AlterConfig> }
+pub struct AlterGroupConfigs {
+    pub group: String,
+    pub changes: Vec<AlterConfig>,
+}
 
-impl Call for AlterGroupConfigs { const API: ApiKey = AlterConfigs::API; type Answer = ();
+impl Call for AlterGroupConfigs {
+    const API: ApiKey = AlterConfigs::API;
+    type Answer = ();
 
-fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> { encode_changes(GROUP_RESOURCE, &self.group, &self.changes, false, version, out) }
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        encode_changes(
+            GROUP_RESOURCE,
+            &self.group,
+            &self.changes,
+            false,
+            version,
+            out,
+        )
+    }
 
-fn decode(&self, version: i16, body: &[u8]) -> Result<(), AnswerError> { decode_changes(group_subject(&self.group), version, body) } }
-
-
-
+    fn decode(&self, version: i16, body: &[u8]) -> Result<(), AnswerError> {
+        decode_changes(group_subject(&self.group), version, body)
+    }
+}

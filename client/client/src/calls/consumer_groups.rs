@@ -108,8 +108,7 @@ impl Call for DescribeConsumerGroup {
             .iter()
             .next()
             .ok_or_else(|| AnswerError::Missing(group_subject(&self.group)))?;
-        if is_other_kind(group.error_code)
-        {
+        if is_other_kind(group.error_code) {
             return Ok(None);
         }
         ClientError::check(
@@ -143,5 +142,12 @@ impl Call for DescribeConsumerGroup {
 }
 
 /// Whether an error says that there is no group of the requested kind.
-pub(super) fn is_other_kind(code: i16) -> bool { [ErrorCode::GroupIdNotFound, ErrorCode::InvalidGroupId, ErrorCode::UnsupportedVersion].iter().any(|it| it.code() == code) }
-
+pub(super) fn is_other_kind(code: i16) -> bool {
+    [
+        ErrorCode::GroupIdNotFound,
+        ErrorCode::InvalidGroupId,
+        ErrorCode::UnsupportedVersion,
+    ]
+    .iter()
+    .any(|it| it.code() == code)
+}

@@ -23,7 +23,10 @@ mod quotas;
 mod reassignments;
 mod record_time;
 mod sasl;
-mod share_fetch; mod share_groups; mod streams_groups;mod topics;
+mod share_fetch;
+mod share_groups;
+mod streams_groups;
+mod topics;
 mod transaction_admin;
 mod transactions;
 mod users;
@@ -37,9 +40,9 @@ pub use cluster::{
     ElectionInDoubt, ListElectionsInDoubt, UnregisterBroker,
 };
 pub use compaction::{Compact, CompactionState, DescribeCompaction};
-pub use configs::{AlterGroupConfigs, DescribeGroupConfigs,
-    AlterConfig, AlterConfigs, ConfigEntry, ConfigOperation, ConfigResource, ConfigSource,
-    DescribeConfigs,
+pub use configs::{
+    AlterConfig, AlterConfigs, AlterGroupConfigs, ConfigEntry, ConfigOperation, ConfigResource,
+    ConfigSource, DescribeConfigs, DescribeGroupConfigs,
 };
 pub use consumer_groups::{ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroup};
 pub use features::{DescribeFeatures, Feature, UpgradeFeature};
@@ -67,8 +70,11 @@ pub use reassignments::{
 };
 pub use record_time::{FetchRecordTime, RecordTime};
 pub use sasl::{SaslAuthenticate, SaslHandshake};
-pub use share_fetch::{Acknowledge, ShareExchange, ShareFetch, ShareAcknowledge, SharedPartition};
-pub use share_groups::{DeleteShareOffsets, DescribeShareGroup, FetchShareOffsets, QueueStanding, ResetShareOffsets, ShareHeartbeat};
+pub use share_fetch::{Acknowledge, ShareAcknowledge, ShareExchange, ShareFetch, SharedPartition};
+pub use share_groups::{
+    DeleteShareOffsets, DescribeShareGroup, FetchShareOffsets, QueueStanding, ResetShareOffsets,
+    ShareHeartbeat,
+};
 pub use streams_groups::DescribeStreamsGroup;
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
 pub use transaction_admin::{

@@ -130,15 +130,14 @@ impl From<FetchedBatch> for Fetched {
 }
 
 pub(crate) fn owned_record(record: Record<'_>) -> FetchedRecord {
-            FetchedRecord {
-                offset: record.offset,
-                timestamp: record.timestamp,
-                key: record.key.map(<[u8]>::to_vec),
-                value: record.value.map(<[u8]>::to_vec),
-                headers: record
-                    .headers()
-                    .map(|header| (header.key.to_string(), header.value.map(<[u8]>::to_vec)))
-                    .collect(),
-            }
-        }
-
+    FetchedRecord {
+        offset: record.offset,
+        timestamp: record.timestamp,
+        key: record.key.map(<[u8]>::to_vec),
+        value: record.value.map(<[u8]>::to_vec),
+        headers: record
+            .headers()
+            .map(|header| (header.key.to_string(), header.value.map(<[u8]>::to_vec)))
+            .collect(),
+    }
+}

@@ -6,14 +6,15 @@ use std::collections::BTreeMap;
 use highwater_base::ErrorCode;
 use highwater_wire::ApiKey;
 
-use crate::calls::{DescribeShareGroup, DescribeStreamsGroup};
 use super::client::{Client, RETRY_BACKOFF};
 use super::runtime::Runtime;
 use crate::calls::{
-    Call, Coordinator, DescribeConsumerGroup, DescribeGroup, DescribedGroup, FindCoordinator,
-    FindTransactionCoordinator, ListGroups, ListedGroup, Target,
+    Call, Coordinator, DescribeConsumerGroup, DescribeGroup, DescribeShareGroup,
+    DescribeStreamsGroup, DescribedGroup, FindCoordinator, FindTransactionCoordinator, ListGroups,
+    ListedGroup, OffsetSpec, ResetShareOffsets, Target,
 };
 use crate::error::{ClientError, ErrorKind};
+use crate::group::TopicPartition;
 
 impl<R: Runtime> Client<R> {
     /// Runs a call at a group's coordinator; again, where that moves, loads or restarts.
@@ -56,18 +57,72 @@ impl<R: Runtime> Client<R> {
     ///
     /// # Errors
     /// As [`Self::call_coordinator`].
-pub async fn describe_group(&self, id: &str) -> Result<DescribedGroup, ClientError> {
-let group = || id.to_owned();
-if let Some(found) = self.describe_as(id, &DescribeConsumerGroup { group: group() }).await? { return Ok(found); }
-let classic = self.call_coordinator(id, &DescribeGroup { group: group() }).await?;
-if !classic.is_dead() { return Ok(classic); }
-if let Some(found) = self.describe_as(id, &DescribeShareGroup { group: group() }).await? { return Ok(found); }
-Ok(self.describe_as(id, &DescribeStreamsGroup { group: group() }).await?.unwrap_or(classic)) }
+    pub async fn describe_group(&self, id: &str) -> Result<DescribedGroup, ClientError> {
+        let group = || id.to_owned();
+        if let Some(found) = self
+            .describe_as(id, &DescribeConsumerGroup { group: group() })
+            .await?
+        {
+            return Ok(found);
+        }
+        let classic = self
+            .call_coordinator(id, &DescribeGroup { group: group() })
+            .await?;
+        if !classic.is_dead() {
+            return Ok(classic);
+        }
+        if let Some(found) = self
+            .describe_as(id, &DescribeShareGroup { group: group() })
+            .await?
+        {
+            return Ok(found);
+        }
+        Ok(self
+            .describe_as(id, &DescribeStreamsGroup { group: group() })
+            .await?
+            .unwrap_or(classic))
+    }
 
-/// `None` also if the brokers have no such kind of group.
-async fn describe_as<C: Call<Answer = Option<DescribedGroup>>>(&self, id: &str, call: &C) -> Result<C::Answer, ClientError> {
-if self.any_link().await?.version(C::API, i16::MAX).is_err() { return Ok(None); }
-self.call_coordinator(id, call).await }
+    /// `None` also if the brokers have no such kind of group.
+    async fn describe_as<C: Call<Answer = Option<DescribedGroup>>>(
+        &self,
+        id: &str,
+        call: &C,
+    ) -> Result<C::Answer, ClientError> {
+        if self.any_link().await?.version(C::API, i16::MAX).is_err() {
+            return Ok(None);
+        }
+        self.call_coordinator(id, call).await
+    }
+
+    /// Creates a share group that starts at this position of each partition, unless the group exists.
+    ///
+    /// # Errors
+    /// As [`Self::call_coordinator`], or a topic does not exist.
+    pub async fn create_share_group(
+        &self,
+        group: &str,
+        topics: &[String],
+        start: OffsetSpec,
+    ) -> Result<(), ClientError> {
+        let mut call = ResetShareOffsets {
+            group: group.to_owned(),
+            offsets: BTreeMap::new(),
+        };
+        for topic in topics {
+            for (number, offset) in self.list_offsets(topic, start).await? {
+                call.offsets
+                    .extend(offset?.map(|it| (TopicPartition::new(topic, number), it)));
+            }
+        }
+        if !self.describe_group(group).await?.is_dead() {
+            return Ok(());
+        }
+        match self.call_coordinator(group, &call).await {
+            Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => Ok(()),
+            result => result,
+        }
+    }
 
     /// `known` keeps the coordinator from one successful call to the next.
     pub(super) async fn call_found<C: Call>(

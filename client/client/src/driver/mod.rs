@@ -24,7 +24,8 @@ pub mod on_monoio;
 pub mod on_tokio;
 mod producer;
 mod runtime;
-mod share;mod signal;
+mod share;
+mod signal;
 #[cfg(test)]
 mod tests;
 mod transactional;
@@ -37,17 +38,20 @@ pub use delivery::{Delivered, DeliveryFuture};
 pub use group::{GroupConsumerSettings, GroupOptions, GroupProtocol, Rebalance};
 pub use link::Link;
 #[cfg(feature = "monoio")]
-pub use on_monoio::{ShareConsumer,
-    Client, ConsumerHandle, GroupConsumer, ProducerHandle, TransactionalProducer, block_on,
+pub use on_monoio::{
+    Client, ConsumerHandle, GroupConsumer, ProducerHandle, ShareConsumer, TransactionalProducer,
+    block_on,
 };
 pub use runtime::{Reader, Runtime, Transfer, Writer};
-pub use share::{ShareSettings, SharedRecord};pub use transactional::TransactionSettings;
+pub use share::{ShareSettings, SharedRecord};
+pub use transactional::TransactionSettings;
 
 /// The driver's types for code that works on both runtimes.
 pub mod any_runtime {
     pub use super::client::Client;
     pub use super::consumer::ConsumerHandle;
-    pub use super::group::GroupConsumer;pub use super::share::ShareConsumer;
+    pub use super::group::GroupConsumer;
     pub use super::producer::ProducerHandle;
+    pub use super::share::ShareConsumer;
     pub use super::transactional::TransactionalProducer;
 }

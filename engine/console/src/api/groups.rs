@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use highwater_client::calls::{
-    self, DescribeConsumerGroup, DescribeGroup, GENERATION_NONE, OffsetCommit,
+    self, DescribeConsumerGroup, DescribeGroup, DescribeShareGroup, DescribeStreamsGroup,
+    GENERATION_NONE, OffsetCommit, ResetShareOffsets,
 };
 use highwater_client::group::TopicPartition;
-use highwater_ops::figures::{CommittedOffset, GroupFigures};
+use highwater_ops::figures::{CommittedOffset, GroupFigures, QueueFigures};
 use highwater_ops::inspection::{Found, Inspect};
 use highwater_ops::{Answer, Question, collect, group_walk};
 use serde::{Deserialize, Serialize};
@@ -71,10 +72,38 @@ pub(crate) struct Summary {
     member_count: u64,
     offsets: Vec<Position>,
     is_partial: bool,
+    #[serde(default)]
+    protocol_type: String,
+    /// Of a share group, for each of `offsets`.
+    #[serde(default)]
+    queues: Vec<QueueFigures>,
+}
+
+impl Summary {
+    fn rows(
+        &self,
+        lags: &BTreeMap<Position, Lag>,
+    ) -> BTreeMap<&Position, (Lag, Option<&QueueFigures>)> {
+        let rows = self.offsets.iter().enumerate().map(|(index, at)| {
+            let [records, ms] = lags[at];
+            let queue = self.queues.get(index);
+            let finished = queue.map_or(0, |it| it.finished);
+            (
+                at,
+                (
+                    [records.map(|it| it.saturating_sub(finished).max(0)), ms],
+                    queue,
+                ),
+            )
+        });
+        rows.collect()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GetMembers {
+    #[serde(default)]
+    protocol_type: String,
     group: String,
 }
 
@@ -89,6 +118,8 @@ pub(crate) struct Member {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Reset {
+    #[serde(default)]
+    is_queue: bool,
     group: String,
     topic: String,
     offsets: Vec<(i32, i64)>,
@@ -138,9 +169,13 @@ pub(super) async fn lags_here(caller: &Caller, it: GetLags) -> Outcome<Vec<Lag>>
 
 /// The sum in records and the maximum in time, of the partitions whose lag is known.
 fn summary(group: &Summary, lags: &BTreeMap<Position, Lag>) -> Value {
-    let own = Vec::from_iter(group.offsets.iter().map(|it| lags[it]));
+    let own = Vec::from_iter(group.rows(lags).into_values().map(|(lag, _)| lag));
+    let sum =
+        |of: fn(&QueueFigures) -> i64| group.queues.iter().map(of).reduce(i64::saturating_add);
     json!({
         "group": group.group, "state": group.state, "member_count": group.member_count,
+        "protocol_type": group.protocol_type,
+        "in_flight": sum(|it| it.in_flight), "redeliveries": sum(|it| it.redeliveries),
         "lag": own.iter().filter_map(|it| it[0]).reduce(i64::saturating_add),
         "lag_ms": own.iter().filter_map(|it| it[1]).max(),
         "lag_is_partial": group.is_partial || own.iter().any(|it| it[0].is_none()),
@@ -222,6 +257,11 @@ pub(super) async fn summaries_here(caller: &Caller, it: GetSummaries) -> Outcome
                 .committed
                 .iter()
                 .filter(|it| topic.as_ref().is_none_or(|topic| it.topic == *topic));
+            let queues = offsets
+                .clone()
+                .take(room)
+                .filter_map(|it| it.queue)
+                .collect();
             let offsets = Vec::from_iter(
                 offsets
                     .take(room)
@@ -231,6 +271,8 @@ pub(super) async fn summaries_here(caller: &Caller, it: GetSummaries) -> Outcome
             found.push(Summary {
                 group: group.group,
                 state: group.state,
+                protocol_type: group.protocol_type,
+                queues,
                 member_count: group.member_count,
                 offsets,
                 is_partial: room == 0,
@@ -265,17 +307,22 @@ pub(super) async fn describe(caller: &Caller, it: &Arguments) -> Outcome {
     let lags = lags(caller, group.offsets.clone()).await?;
     let mut described = summary(&group, &lags);
     described["coordinator"] = coordinator.into();
-    let wanted = GetMembers { group: group.group };
+    let wanted = GetMembers {
+        group: group.group.clone(),
+        protocol_type: group.protocol_type.clone(),
+    };
     described["members"] = match caller.on(coordinator, wanted).await {
         // ConsumerGroupDescribe needs the right to describe all assigned topics.
         Err(Failure(StatusCode::FORBIDDEN, _)) => Value::Null,
         members => json!(members?),
     };
-    described["offsets"] = lags
+    described["offsets"] = group
+        .rows(&lags)
         .iter()
-        .map(|(at, lag)| {
+        .map(|(at, (lag, queue))| {
             json!({
                 "topic": at.0, "partition": at.1, "offset": at.2, "lag": lag[0], "lag_ms": lag[1],
+                "queue": queue,
             })
         })
         .collect();
@@ -284,12 +331,30 @@ pub(super) async fn describe(caller: &Caller, it: &Arguments) -> Outcome {
 
 pub(super) async fn members_here(caller: &Caller, it: GetMembers) -> Outcome<Vec<Member>> {
     let group = it.group;
-    let described = match caller
-        .call(&DescribeConsumerGroup {
-            group: group.clone(),
-        })
-        .await?
-    {
+    let found = match it.protocol_type.as_str() {
+        "share" => {
+            caller
+                .call(&DescribeShareGroup {
+                    group: group.clone(),
+                })
+                .await?
+        }
+        "streams" => {
+            caller
+                .call(&DescribeStreamsGroup {
+                    group: group.clone(),
+                })
+                .await?
+        }
+        _ => {
+            caller
+                .call(&DescribeConsumerGroup {
+                    group: group.clone(),
+                })
+                .await?
+        }
+    };
+    let described = match found {
         Some(described) => described,
         None => caller.call(&DescribeGroup { group }).await?,
     };
@@ -324,10 +389,28 @@ pub(super) async fn reset(caller: &Caller, it: &Arguments) -> Outcome {
             "the group has members, which would overwrite the offsets; stop them first".into(),
         ));
     }
-    Ok(json!(caller.on(coordinator, it.whole::<Reset>()?).await?))
+    let reset = Reset {
+        is_queue: !group.queues.is_empty(),
+        ..it.whole()?
+    };
+    Ok(json!(caller.on(coordinator, reset).await?))
 }
 
 pub(super) async fn reset_here(caller: &Caller, it: Reset) -> Outcome<Done> {
+    if it.is_queue {
+        let offsets = it
+            .offsets
+            .iter()
+            .map(|(number, offset)| (TopicPartition::new(&it.topic, *number), *offset))
+            .collect();
+        caller
+            .call(&ResetShareOffsets {
+                group: it.group,
+                offsets,
+            })
+            .await?;
+        return Ok(Done {});
+    }
     let mut call = OffsetCommit {
         group: it.group,
         generation: GENERATION_NONE,

@@ -80,6 +80,7 @@ export function groupList(view) {
           ["Trend", (it) => trend(points.get(it.group) ?? [])],
           ["State", (it) => badge({ Stable: "good", Empty: "muted" }[it.state] ?? "warn", it.state)],
           ["Members", (it) => count(it.member_count), "number"],
+["Type", (it) => it.protocol_type, "text"],
         ],
       ),
     );
@@ -147,6 +148,9 @@ async function preview(group, wanted) {
   return null;
 }
 
+/** @param {Group["offsets"]} rows */
+const queueTable = (rows) => table("Offsets", rows, "", [["Topic", (it) => topicLink(it.topic), "text"], ["Partition", (it) => it.partition, "number"], ["Start", (it) => it.offset, "number"], ["Backlog", (it) => count(it.lag), "number"], ["In flight", (it) => count(it.queue?.in_flight), "number"], ["Redeliveries", (it) => count(it.queue?.redeliveries), "number"], ["Archived", (it) => count(it.queue?.archived), "number"], ["Age of the oldest", (it) => duration(it.lag_ms), "number"]]);
+
 /** @param {Group} group */
 function resetOffsets(group) {
   dialog(
@@ -178,7 +182,7 @@ function details(view, group) {
     h("h2", {}, "Offsets"),
     view.paged(
       { total: group.offsets.length },
-      table("Offsets", group.offsets.slice(...offsetsPage), "The group has committed no offsets.", [
+      group.in_flight != null ? queueTable(group.offsets.slice(...offsetsPage)) : table("Offsets", group.offsets.slice(...offsetsPage), "The group has committed no offsets.", [
         ["Topic", (it) => topicLink(it.topic), "text"],
         ["Partition", (it) => it.partition, "number"],
         [
@@ -242,6 +246,7 @@ export function groupPage(view) {
         "Lag in time": duration(group.lag_ms),
         "Lag in records": lagOf(group),
         Trend: trend(points),
+...(group.in_flight != null && { "In flight": count(group.in_flight), Redeliveries: count(group.redeliveries) }),
         Coordinator: `Node ${group.coordinator}`,
       }),
     ];

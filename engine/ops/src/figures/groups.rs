@@ -63,4 +63,16 @@ pub struct CommittedOffset {
     pub lag_ms: Option<i64>,
     /// A later commit may be lost: clients get an error instead of this one.
     pub is_uncertain: bool,
+    /// Of a share group, whose `offset` is the first unfinished one.
+    pub queue: Option<QueueFigures>,
+}
+
+/// One partition of a share group, as of its last save.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
+pub struct QueueFigures {
+    /// Offsets after the first unfinished one that are no part of the lag.
+    pub finished: i64,
+    pub in_flight: i64,
+    pub redeliveries: i64,
+    pub archived: i64,
 }

@@ -4,7 +4,7 @@ use highwater_base::CoreId;
 use highwater_groups::GroupView;
 use highwater_ops::figures::{
     BoundFigure, BoundScope, CommittedOffset, CoordinatorFigures, GroupDetail, GroupFigures,
-    GroupPlace, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures, OFFSETS_LISTED_MAX,
+    GroupPlace, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures, OFFSETS_LISTED_MAX, QueueFigures,
 };
 use highwater_ops::inspection::{Found, PAGE_MAX};
 
@@ -115,8 +115,10 @@ impl Groups {
             let group = view.summary().group;
             if topic.is_none_or(|topic| {
                 view.offsets()
+                    .map(|it| it.topic)
+                    .chain(view.queues().map(|(name, ..)| name))
                     .inspect(|_| work += 1)
-                    .any(|it| it.topic == topic)
+                    .any(|it| it == topic)
             }) {
                 names.push(group.to_owned());
             }
@@ -160,6 +162,21 @@ impl Groups {
             is_uncertain: entry.is_uncertain,
             ..CommittedOffset::default()
         });
+        let queues = view
+            .queues()
+            .take(OFFSETS_LISTED_MAX)
+            .map(|(topic, number, it)| CommittedOffset {
+                topic: topic.to_owned(),
+                partition: number.unsigned_abs(),
+                offset: it.start,
+                queue: Some(QueueFigures {
+                    finished: it.end - it.start - it.unfinished,
+                    in_flight: it.in_flight,
+                    redeliveries: it.redeliveries,
+                    archived: it.archived,
+                }),
+                ..CommittedOffset::default()
+            });
         GroupFigures {
             group: summary.group.to_owned(),
             core: core.0,
@@ -168,8 +185,8 @@ impl Groups {
             generation: summary.generation,
             member_count: summary.members as u64,
             members: members.collect(),
-            committed_count: summary.offsets as u64,
-            committed: committed.collect(),
+            committed_count: (summary.offsets + view.queues().count()) as u64,
+            committed: committed.chain(queues).collect(),
         }
     }
 }
