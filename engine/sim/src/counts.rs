@@ -80,6 +80,7 @@ counts! {
     aborted_transactions: "aborted transactions",
     fenced_producers: "fenced transactional producers",
     processed_records: "records processed in transactions",
+    acknowledged_by_workers: "records of transactions that workers acknowledged",
     late_topics: "topics created beside a lagging voter",
     lasting_full_disks: "lasting full disks",
     reformatted_majorities: "reformatted majorities",

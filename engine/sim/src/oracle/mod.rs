@@ -3,6 +3,7 @@
 pub mod endurance;
 pub mod groups;
 pub mod offsets;
+pub mod queues;
 pub mod records;
 pub mod topics;
 pub mod transactions;
@@ -21,6 +22,7 @@ pub struct Oracle {
     pub offsets: Offsets,
     pub groups: Groups,
     pub topics: Topics,
+    pub queues: queues::Queues,
     pub promises: endurance::Promises,
     pub transactions: transactions::Transactions,
     producer_ids: BTreeSet<i64>,

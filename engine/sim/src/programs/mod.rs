@@ -6,6 +6,7 @@ pub mod endurance;
 pub mod mover;
 pub mod replacer;
 pub mod transactional;
+pub mod workers;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

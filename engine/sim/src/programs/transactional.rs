@@ -25,12 +25,13 @@ use crate::oracle::transactions::{Fate, Payment};
 use crate::scene::Shared;
 use crate::shape::pick;
 
-const PAYMENTS: &str = "payments";
-const RECEIPTS: &str = "receipts";
+pub(super) const PAYMENTS: &str = "payments";
+pub(super) const RECEIPTS: &str = "receipts";
+pub(super) const LETTERS: &str = "dead-letters";
 /// The transaction coordinator's log.
 pub const STATE_TOPIC: &str = "__transaction_state";
 /// The topics that only worlds with transactions have.
-pub const TOPICS: [&str; 3] = [PAYMENTS, RECEIPTS, STATE_TOPIC];
+pub const TOPICS: [&str; 4] = [PAYMENTS, LETTERS, RECEIPTS, STATE_TOPIC];
 const PARTITIONS: [i32; 2] = [0, 1];
 const GROUP: &str = "processors";
 const SHORT_TIMEOUT_MS: i32 = 600;
@@ -46,7 +47,7 @@ pub enum Habit {
     Erratic,
 }
 
-fn payment_of(record: &FetchedRecord) -> Payment {
+pub(super) fn payment_of(record: &FetchedRecord) -> Payment {
     let key = u64::from_be_bytes(
         record
             .key
@@ -76,9 +77,9 @@ async fn send(
     producer.send(topic, &record).await
 }
 
-async fn connect_with_topics(scene: &Shared, first: usize) -> Client<Lan> {
+pub(super) async fn connect_with_topics(scene: &Shared, first: usize) -> Client<Lan> {
     let client = connect_from(scene, first).await;
-    for name in [PAYMENTS, RECEIPTS] {
+    for name in [PAYMENTS, RECEIPTS, LETTERS] {
         let mut create = new_topic(&scene.borrow(), name, PARTITIONS.len() as i32);
         let is_compacted = name == RECEIPTS
             && scene
@@ -285,7 +286,11 @@ fn reading(rack: Option<String>) -> ConsumerSettings {
     }
 }
 
-async fn reader(client: &Client<Lan>, topic: &str, rack: Option<String>) -> ConsumerHandle<Lan> {
+pub(super) async fn reader(
+    client: &Client<Lan>,
+    topic: &str,
+    rack: Option<String>,
+) -> ConsumerHandle<Lan> {
     let start = async || {
         ConsumerHandle::start(
             client,

@@ -14,6 +14,7 @@ use highwater_store::{LogId, Store};
 use super::{MS, World};
 use crate::node::{machine_of, rack_of};
 use crate::programs::transactional::{Habit, audit, pay, process, watch};
+use crate::programs::workers;
 
 /// By arrival, with sender and receiver.
 pub(super) type CallsInFlight = BTreeMap<u64, Vec<(NodeId, NodeId, Vec<u8>)>>;
@@ -30,6 +31,8 @@ impl World {
         }
         (0..2).for_each(|_| self.add_program("processor", |it| process(it, own())));
         self.add_program("watcher", |it| watch(it, rack, own()));
+        (0..2).for_each(|_| self.add_program("worker", |it| workers::work(it, own())));
+        self.add_program("queue watcher", |it| workers::watch_starts(it, own()));
     }
 
     pub(super) fn prepare_for_transactions(&mut self, shards: &mut [Shard]) {
@@ -132,6 +135,7 @@ impl World {
             }
         }
         self.add_program("transaction auditor", audit);
+        self.add_program("last worker", workers::drain);
         self.settle("all transactions are audited", |it| {
             it.scene.borrow().unfinished.is_empty()
         });
