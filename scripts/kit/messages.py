@@ -41,12 +41,16 @@ class Schema:
         _, self.name, key = next(lines).split()
         self.versions, self.flexible = (versions_of(next(lines).split()[1]) for _ in range(2))
         levels: list[list[Field]] = [[]]
+        types: dict[str, list[Field]] = {}
         for line in filter(str.strip, lines):
             depth = (len(line) - len(line.lstrip())) // 2
             name, kind, versions, *rest = line.split() + ([] if depth else ["", "0+"])
             options = dict(zip(rest, rest[1:], strict=False))
             nullable = versions_of(options.get("null", "1-0"))
             field = Field(name, kind, versions_of(versions), nullable, options.get("=", "0"), [])
+            # A type that occurs again does not repeat its fields.
+            if kind.removeprefix("[]")[:1].isupper():
+                field.fields = types.setdefault(kind.removeprefix("[]"), field.fields)
             if "tag" not in rest:
                 levels[depth].append(field)
             levels[depth + 1:] = [field.fields]
@@ -67,7 +71,8 @@ class Schema:
         else:
             fields = field.children(version)
             parts = (self.encode(version, it, it.kind, value.get(it.name)) for it in fields)
-            return b"".join(parts) + bytes(is_flexible)
+            is_nullable = kind == field.kind and version in field.nullable
+            return b"\1" * is_nullable + b"".join(parts) + bytes(is_flexible)
         count, layout = -1 if is_null else len(value or ""), ">h" if kind == "string" else ">i"
         return (unsigned_varint(count + 1) if is_flexible else struct.pack(layout, count)) + body
 

@@ -175,6 +175,9 @@ def of_clusters(is_full: bool) -> list[Step]:
              _chaos("transactions"), needs.CONFLUENT),
         _full("exactly-once", "three clients copy a topic through 200 kills",
               _chaos("exactly_once"), *needs.CONFLUENT, *needs.JAVA, needs.GO),
+        Step("queues", "share groups: error codes, limits, rights and commands", _chaos("queues")),
+        _full("queue-kills", "three clients work off a queue through 200 kills",
+              _chaos("queue_kills"), *needs.CONFLUENT, *needs.JAVA, needs.GO),
         _full("soak", "two minutes of client churn on small nodes",
               _chaos("soak", "--seconds 120 --output $TARGET/soak"),
               needs.ROOT_USER, *needs.CONFLUENT),
@@ -252,7 +255,13 @@ def of_applications() -> list[Step]:
         "connect": "Kafka Connect resumes after a restart",
         "mirror-maker": "MirrorMaker 2 migrates from Kafka",
     }
-    found = []
+    found = [
+        _full("streams-group", "three instances with group.protocol=streams, killed in turn",
+              "examples/streams-exactly-once/run-group --binary $HIGHWATER --nodes 3",
+              *needs.APPLICATIONS),
+        _full("queue", "a worker takes jobs from a queue",
+              "examples/queue/run --binary $HIGHWATER", *needs.APPLICATIONS),
+    ]
     for name, title in titles.items():
         command = f"examples/{name}/run --binary $HIGHWATER"
         found += [

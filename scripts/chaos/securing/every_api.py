@@ -55,6 +55,9 @@ NEEDS = {
     "TxnOffsetCommit": "write:transactional-id read:group read:topic",
     "DescribeTransactions": "describe:transactional-id", "DescribeAcls": "describe:cluster",
     "CreateAcls": "alter:cluster", "AlterClientQuotas": "alter-configs:cluster",
+    "ShareGroupHeartbeat": "read:group describe:topic", "ShareGroupDescribe": "describe:group",
+    "StreamsGroupDescribe": "describe:group", "AlterShareGroupOffsets": "read:group",
+    "DescribeShareGroupOffsets": "describe:group", "DeleteShareGroupOffsets": "delete:group",
     "DeleteGroups": "delete:group", "DeleteTopics": "delete:topic", "CreateTopics": "create:topic",
     "OffsetForLeaderEpoch": "describe:topic", "WriteTxnMarkers": "alter:cluster",
 }

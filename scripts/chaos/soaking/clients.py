@@ -8,10 +8,13 @@ import itertools
 import random
 import time
 import uuid
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import (
+    Consumer, KafkaError, KafkaException, Producer, ShareConsumer, TopicPartition,
+)
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from .ledger import Ledger, Record
@@ -151,6 +154,24 @@ class Clients:
                 consumer.commit(message, asynchronous=False)
             yield
 
+    def workers(self) -> Iterator[None]:
+        """Short-lived members of a share group. No accepted record may return."""
+        accepted: deque[int] = deque(maxlen=10_000)
+        while True:
+            with ShareConsumer(self.config | {"group.id": "workers"}) as consumer:
+                consumer.subscribe(["plain"])
+                deadline = time.monotonic() + CALL_S
+                while not (records := self.take(list(consumer.poll(1)))):
+                    if time.monotonic() > deadline:
+                        raise TimeoutError("a new worker got no record")
+                results = consumer.commit_sync(CALL_S)
+                for it in records:
+                    if it.number in accepted:
+                        self.ledger.violate("accepted records returned", it)
+                if results and not any(results.values()):
+                    accepted.extend(it.number for it in records)
+            yield
+
     def commits(self) -> Iterator[None]:
         """Commits the time as an offset, and reads each commit back before the next."""
         with self.consumer("committer", {}) as consumer:
@@ -224,6 +245,7 @@ WORKLOADS = {
     "reader": Workload(Clients.reader, 1),
     "commits": Workload(Clients.commits, 1),
     "groups": Workload(Clients.groups, 1),
+    "workers": Workload(Clients.workers, 0.5),
     "producers": Workload(Clients.producers, 0.5),
     "transactional-ids": Workload(Clients.transactional_ids, 1),
     "aborts": Workload(Clients.aborts, 2),

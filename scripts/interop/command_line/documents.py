@@ -52,6 +52,8 @@ quota set --user u producer_byte_rate=1MB consumer_byte_rate=1MB
 quota unset --user u producer_byte_rate
 quota list
 user delete u --yes
+group config g share.delivery.count.limit=3
+group config g
 group delete-offsets g --topic a:0 --yes
 group delete g --yes
 cluster describe

@@ -10,13 +10,13 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka_2.13</artifactId>
-      <version>4.2.0</version>
+      <version>4.3.1</version>
     </dependency>
     <!-- The command-line tools, see ../kafka-tools; as in Apache's own archive, beside the broker. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>kafka-tools</artifactId>
-      <version>4.2.0</version>
+      <version>4.3.1</version>
       <!-- Only kafka-connect-plugin-path needs it, and half of all the jars. -->
       <exclusions>
         <exclusion>

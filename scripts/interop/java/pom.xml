@@ -7,7 +7,7 @@
   <version>1</version>
 
   <properties>
-    <kafka.version>4.2.0</kafka.version>
+    <kafka.version>4.3.1</kafka.version>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- Nothing is built inside the source tree. -->

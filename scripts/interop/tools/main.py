@@ -22,12 +22,13 @@ import steps_console
 import steps_data
 import steps_groups
 import steps_perf
+import steps_queues
 import steps_security
 import steps_topics
 import steps_transactions
 from compare import compare, listing
 from side import Side
-from step import File, Mark, Start, Step
+from step import File, Mark, Requests, Start, Step
 
 SUITES = (
     *steps_topics.SUITES,
@@ -37,6 +38,7 @@ SUITES = (
     *steps_data.SUITES,
     *steps_perf.SUITES,
     *steps_transactions.SUITES,
+    *steps_queues.SUITES,
 )
 # Apache Kafka's controller answers before its broker has applied a change.
 SETTLE_S = 0.2
@@ -139,7 +141,7 @@ def run_suite(suite, sides, highwater, report, show):
             results = list(pool.map(lambda side, step=step: side.do(step), sides))
             if isinstance(step, Step) and step.changes():
                 time.sleep(SETTLE_S)
-            if isinstance(step, (Mark, File)):
+            if isinstance(step, (Mark, File, Requests)):
                 continue
             if isinstance(step, Start):
                 failed = [result for result in results if result.code != 0 or result.err]

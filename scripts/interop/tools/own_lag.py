@@ -26,7 +26,7 @@ def described_by_kafka(printed):
     for line in printed.splitlines():
         words = line.split()
         if words[:1] == ["GROUP"]:
-            heads = words if "LAG" in words else []
+            heads = words if {"LAG", "CURRENT-OFFSET"} <= {*words} else []
         elif heads and len(words) == len(heads):
             cells = dict(zip(heads, words, strict=True))
             rows.append(tuple(cells[column] for column in COLUMNS))

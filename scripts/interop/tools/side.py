@@ -10,8 +10,9 @@ import time
 from datetime import datetime, timezone
 from pathlib import Path
 
+from kit.connection import Connection
 from kit.packages import CACHE
-from step import OWN_PROCESS, File, Mark, Start, Stop, tool_of
+from step import OWN_PROCESS, File, Mark, Requests, Start, Stop, tool_of
 
 HERE = Path(__file__).resolve().parent
 KAFKA_LIBRARIES = CACHE / "apache-kafka" / "lib"
@@ -70,6 +71,10 @@ class Side:
             return self.mark(step)
         if isinstance(step, File):
             (self.directory / step.name).write_text(step.text.format_map(self.values))
+            return None
+        if isinstance(step, Requests):
+            with Connection.to(self.values["bootstrap"]) as connection:
+                step.send(connection)
             return None
         if isinstance(step, Start):
             return self.start(step)

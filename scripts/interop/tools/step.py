@@ -7,9 +7,11 @@ in from the side it runs on: {bootstrap}, {dir} (a directory of its own), and wh
 import enum
 import os
 import shlex
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from kit.commands import is_secure
+from kit.connection import Connection
 
 TOOLS_PACKAGE = "org.apache.kafka.tools"
 # name: the class with main.
@@ -20,6 +22,7 @@ TOOLS = {
     "configs": "kafka.admin.ConfigCommand",
     "console-consumer": f"{TOOLS_PACKAGE}.consumer.ConsoleConsumer",
     "console-producer": f"{TOOLS_PACKAGE}.ConsoleProducer",
+    "console-share-consumer": f"{TOOLS_PACKAGE}.consumer.ConsoleShareConsumer",
     "consumer-groups": f"{TOOLS_PACKAGE}.consumer.group.ConsumerGroupCommand",
     "consumer-perf-test": f"{TOOLS_PACKAGE}.ConsumerPerformance",
     "delete-records": f"{TOOLS_PACKAGE}.DeleteRecordsCommand",
@@ -32,6 +35,8 @@ TOOLS = {
     "metadata-quorum": f"{TOOLS_PACKAGE}.MetadataQuorumCommand",
     "producer-perf-test": f"{TOOLS_PACKAGE}.ProducerPerformance",
     "reassign-partitions": f"{TOOLS_PACKAGE}.reassign.ReassignPartitionsCommand",
+    "share-groups": f"{TOOLS_PACKAGE}.consumer.group.ShareGroupCommand",
+    "streams-groups": f"{TOOLS_PACKAGE}.streams.StreamsGroupCommand",
     "topics": f"{TOOLS_PACKAGE}.TopicCommand",
     "transactions": f"{TOOLS_PACKAGE}.TransactionsCommand",
     "verifiable-consumer": f"{TOOLS_PACKAGE}.VerifiableConsumer",
@@ -133,6 +138,13 @@ class File:
 
     name: str
     text: str
+
+
+@dataclass(frozen=True)
+class Requests:
+    """Prepares what no tool can."""
+
+    send: Callable[[Connection], object]
 
 
 @dataclass(frozen=True)

@@ -24,6 +24,9 @@ func main() {
 	if len(os.Args) == 5 && os.Args[1] == "copier" {
 		log.Fatal(copier(strings.Split(os.Args[2], ","), os.Args[3], os.Args[4]))
 	}
+	if len(os.Args) == 3 && os.Args[1] == "worker" {
+		log.Fatal(worker(strings.Split(os.Args[2], ",")))
+	}
 	checks.Main(func(bootstrap []string) (checks.Client, error) {
 		client := &client{bootstrap: bootstrap}
 		general, err := client.open()
