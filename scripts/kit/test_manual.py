@@ -52,13 +52,20 @@ class HeadlineFigures(unittest.TestCase):
     def test_the_table_has_the_medians_of_the_report(self) -> None:
         report = json.loads((ROOT / "perf/report/figures.json").read_text(encoding="utf-8"))
         sides = [report["figures"]["one_core"][it] for it in ("highwater", "kafka_sync", "kafka")]
-        units = (("p50_us", 1e3, "{:.2g} ms"), ("p99_us", 1e3, "{:.2g} ms"),
-                 ("produce_bytes_per_s", 1e6, "{:.0f} MB/s"))
+        units = (("p50_us", 1e3, "{:.2g} ms"), ("p99_us", 1e3, "{:.2g} ms"))
         measured = [[form.format(statistics.median(side[key]) / unit) for side in sides]
                     for key, unit, form in units]
         table = pages.rows(pages.section(PERFORMANCE, "One node compared with Kafka"))
         self.assertEqual([row[1:] for row in table], measured)
-        self.assertEqual(pages.rows(self.section), table)
+
+    def test_the_headline_has_the_medians_of_the_replay(self) -> None:
+        replay = pages.section(PERFORMANCE, "Replayed requests").split("Throughput in MB/s:")[1]
+        table = pages.rows(replay.split("CPU seconds")[0])
+        medians = [[cell.partition(" (")[0] for cell in row[1:5]] for row in table]
+        headline = pages.rows(self.section)
+        self.assertTrue(headline)
+        for row in headline:
+            self.assertIn(row, medians)
 
     def test_the_ratios_span_those_of_the_producer_tool(self) -> None:
         table = pages.rows(pages.section(PERFORMANCE, "Kafka's producer tool"))
