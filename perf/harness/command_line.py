@@ -11,7 +11,7 @@ from kit.binary import existing, target_dir
 
 from . import (
     builds, client, cluster_command, compaction, console, consume, durable, fairness, footprint,
-    isolation, many_partitions, omission, page_commands, peers_command, report, security,
+    isolation, many_partitions, omission, page_commands, peers_command, queues, report, security,
     stock_producer, transactions,
 )
 from .bench import Bench
@@ -20,6 +20,7 @@ from .warm_kafka import warm_kafka
 
 SUITES = {
     "compaction": (compaction, "passes of log compaction, beside Apache Kafka"),
+    "queues": (queues, "a share group, beside Apache Kafka"),
     "transactions": (transactions, "commits and large groups, beside Apache Kafka"),
     "stock-producer": (stock_producer, "Kafka's ProducerPerformance, beside Apache Kafka"),
     "client": (client, "the Rust client, beside librdkafka"),

@@ -277,7 +277,8 @@ impl Gathered<'_> {
     fn count_missing(&mut self) {
         let produced = self.totals.get(&SeriesKind::Produce);
         let produced = produced.map_or(0, |(tally, _)| tally.latency.len());
-        let expected = produced * self.plan.hot_consumers as u64;
+        let copies = self.plan.group.map_or(self.plan.hot_consumers, |_| 1);
+        let expected = produced * copies as u64;
         if let Some((tally, examples)) = self.totals.get_mut(&SeriesKind::EndToEnd) {
             let missing = expected.saturating_sub(tally.latency.len());
             if missing > 0 {

@@ -22,7 +22,7 @@ use crate::worker::{self, Common, Tasks, Worker, in_words};
 const JOIN_NS_MAX: u64 = 60_000_000_000;
 
 enum Consumer {
-    Group(GroupConsumer),
+    Group(Box<GroupConsumer>),
     Share(ShareConsumer),
 }
 
@@ -115,12 +115,12 @@ async fn subscribe(
         start,
         commit_interval_ms: Some(5000),
     };
-    Ok(Consumer::Group(GroupConsumer::subscribe_with(
+    Ok(Consumer::Group(Box::new(GroupConsumer::subscribe_with(
         client,
         settings,
         GroupOptions::new(protocol, Isolation::default()),
         topics,
-    )))
+    ))))
 }
 
 impl Member {

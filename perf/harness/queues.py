@@ -1,0 +1,86 @@
+"""`perf/run queues`: 16 workers of a share group on one partition, beside Apache Kafka."""
+
+import json
+import threading
+from argparse import Namespace
+from pathlib import Path
+from typing import Any
+
+from kit import commands
+from kit.cluster import Cluster
+from kit.connection import Connection
+from kit.kafka_cluster import KafkaCluster
+from kit.messages import call, values
+from kit.procedures import wait_until_whole
+
+from . import kafka
+from .bench import Bench, Line, at_least, at_most, median
+from .machine import CannotMeasure, say
+
+HELP = """\
+Measures a share group with `highwater bench`, on three nodes of Highwater and of Apache Kafka.
+docs/performance.md has the method. Missed targets do not change the exit code; it is 1 only when
+something could not be measured.
+
+examples:
+  perf/run queues            three rounds: about five minutes
+  perf/run queues --quick    a smoke test
+"""
+KEYS = ["queue_rate_ratio", "queue_p99_ratio", "queue_failover_ms"]
+BACKLOG_MIB = 600
+COMMON = (
+    "--group=share --partitions=1 --replication-factor=3 --record-bytes=100 "
+    "--batch-bytes-max=16384 --json --quiet"
+)
+DRAIN = f"consume --topic=backlog --cold-consumers=16 --fill-mb={BACKLOG_MIB} --warm-up-seconds=0"
+LIVE = "end-to-end --topic=live --consumers=16 --rate=500"
+
+
+def load(bench: Bench, address: str, words: str) -> Any:
+    """The series of the workers."""
+    report = commands.output(bench.broker, "bench", *f"{words} {COMMON}".split(), address=address,
+                             limit_s=300)
+    series = json.loads(report)["runs"][0]["series"][-1]
+    say(f"{series['records_per_s']:.0f} records/s, p99 {series['latency']['p99_us']:.0f} us")
+    if series["errors"]:
+        raise CannotMeasure(f"the workers had errors: {series['error_examples']}")
+    return series
+
+
+def rounds(bench: Bench, address: str, warm_up_s: int) -> tuple[list[float], list[float]]:
+    for words in (LIVE, DRAIN):
+        load(bench, address, f"{words} -s {warm_up_s}")
+    drains = [load(bench, address, f"{DRAIN} -s 2") for _ in range(bench.rounds)]
+    if any(it["bytes"] > 0.9 * (BACKLOG_MIB << 20) for it in drains):
+        raise CannotMeasure("the workers have emptied the backlog; raise BACKLOG_MIB")
+    lives = [load(bench, address, f"{LIVE} -s 4") for _ in range(bench.rounds)]
+    return [it["records_per_s"] for it in drains], [it["latency"]["p99_us"] for it in lives]
+
+
+def failover_ms(bench: Bench, cluster: Cluster) -> float:
+    """The longest time from produce to delivery while the leader is killed."""
+    with Connection.to(cluster.address) as connection:
+        (node,) = values(call(connection, "Metadata", 12, topics=[{"name": "live"}]), "leader_id")
+    threading.Timer(3, cluster[node].kill).start()
+    series = load(bench, cluster.address, f"{LIVE} -s 5 --warm-up-seconds=0")
+    cluster.start_again([node])
+    wait_until_whole(cluster)
+    return float(series["latency"]["max_us"]) / 1000
+
+
+def measure(bench: Bench, options: Namespace) -> list[Line]:
+    kafka.fetch()
+    work = Path(str(bench.work))
+    with Cluster(bench.broker, work / "own") as cluster:
+        ours = rounds(bench, cluster.address, 2)
+        gaps = [failover_ms(bench, cluster) for _ in range(bench.rounds)]
+    with KafkaCluster(work / "kafka") as peer:
+        theirs = rounds(bench, peer.address, 2 if options.quick else 40)
+    names = (("acknowledged records", "/s"), ("produce to delivery p99", "us"))
+    rate, p99 = (
+        Line(key, f"{what}, against Kafka", unit, against, own, median(own) / median(against))
+        for key, (what, unit), against, own in zip(KEYS, names, theirs, ours, strict=False)
+    )
+    pause = Line(KEYS[2], "longest wait when the leader is killed", "ms", [], gaps)
+    return [at_least(rate, rate.value, 3), at_most(p99, p99.value, 0.333),
+            at_most(pause, max(gaps), 1000)]
