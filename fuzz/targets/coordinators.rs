@@ -4,6 +4,7 @@
 
 use highwater_base::BatchHeader;
 use highwater_base::transaction::Marker;
+use highwater_groups::{QueueCall, Window};
 use highwater_transactions::call::Envelope;
 use highwater_transactions::{Record, decode_key};
 use highwater_wire::pattern::Pattern;
@@ -20,10 +21,16 @@ fuzz_target!(|bytes: &[u8]| {
         envelope.encode(&mut again);
         assert_eq!(Envelope::decode(&again).ok(), Some(envelope));
     }
+    if let Ok(QueueCall::Save { state, .. }) = QueueCall::decode(bytes) {
+        let _ = Window::restore(&state, 1000).map(|it| it.state());
+    }
+    let _ = highwater_meta::config::group::by_duration_ms(&String::from_utf8_lossy(bytes));
     match bytes {
         [0, text @ ..] => drop(Pattern::new(&String::from_utf8_lossy(text))),
         [kind, value @ ..] => {
-            let _ = highwater_groups::describe_consumer_record((*kind).into(), value);
+            for base in [0, 10_000, 10_100] {
+                let _ = highwater_groups::describe_consumer_record(base + i16::from(*kind), value);
+            }
         }
         [] => {}
     }

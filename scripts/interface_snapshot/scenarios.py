@@ -17,6 +17,9 @@ STANDALONE = """
 0 config set --all-brokers log.retention.ms=100000000 --json
 0 config set --broker 1 log.retention.ms=100000000 --json
 0 config describe a --all --json
+0 config set --all-brokers follower.replication.throttled.rate=1000000000
+0 config set --all-brokers leader.replication.throttled.rate=1000000000
+0 config set --all-brokers replica.alter.log.dirs.io.max.bytes.per.second=1000000000
 0 config describe --broker 1 --all --json
 0 config unset a retention.ms --json
 0 group reset-offsets g --topic a --to-earliest --execute --json
@@ -60,6 +63,8 @@ STANDALONE = """
 3 consume b --exit-at-end
 0 topic delete-records a --partition 0 --before 1 --yes --json
 0 topic delete-records a --all --yes --json
+0 group config g share.delivery.count.limit=3 --json
+0 group config g --json
 0 group delete-offsets g --topic a:0 --yes --json
 0 group delete g --yes --json
 0 topic delete b --yes --json

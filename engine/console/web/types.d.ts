@@ -96,11 +96,24 @@ type StoredRecord = {
 };
 
 type Lag = { lag: number | null; lag_ms: number | null };
-type GroupSummary = Lag & { group: string; state: string; member_count: number; lag_is_partial: boolean; protocol_type: string; in_flight: number | null; redeliveries: number | null };
+type GroupSummary = Lag & {
+  group: string;
+  state: string;
+  member_count: number;
+  lag_is_partial: boolean;
+  protocol_type: string;
+  in_flight: number | null;
+  redeliveries: number | null;
+};
 type Group = GroupSummary & {
   coordinator: number;
   members: { member: string; client_id: string; host: string; assigned: Pair[] }[] | null;
-  offsets: (Lag & { topic: string; partition: number; offset: number; queue: Record<string, number> | null })[];
+  offsets: (Lag & {
+    topic: string;
+    partition: number;
+    offset: number;
+    queue: Record<string, number> | null;
+  })[];
 };
 type Transaction = {
   id: string;

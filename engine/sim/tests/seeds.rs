@@ -120,7 +120,9 @@ fn guarantees_hold_with_transactions() {
     assert!(
         counts_of(&Vec::from_iter(
             (26..35)
-                .chain([1644, 1686, 1821, 3127, 3234, 3482, 4796, 5072, 5088, 7938])
+                .chain([
+                    12, 1644, 1686, 1821, 3127, 3234, 3482, 4796, 5072, 5088, 7938
+                ])
                 .map(plan)
         ))
         .committed_transactions

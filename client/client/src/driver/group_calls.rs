@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use highwater_base::ErrorCode;
-use highwater_wire::ApiKey;
 
 use super::client::{Client, RETRY_BACKOFF};
 use super::runtime::Runtime;

@@ -80,7 +80,7 @@ export function groupList(view) {
           ["Trend", (it) => trend(points.get(it.group) ?? [])],
           ["State", (it) => badge({ Stable: "good", Empty: "muted" }[it.state] ?? "warn", it.state)],
           ["Members", (it) => count(it.member_count), "number"],
-["Type", (it) => it.protocol_type, "text"],
+          ["Type", (it) => it.protocol_type, "text"],
         ],
       ),
     );
@@ -149,7 +149,17 @@ async function preview(group, wanted) {
 }
 
 /** @param {Group["offsets"]} rows */
-const queueTable = (rows) => table("Offsets", rows, "", [["Topic", (it) => topicLink(it.topic), "text"], ["Partition", (it) => it.partition, "number"], ["Start", (it) => it.offset, "number"], ["Backlog", (it) => count(it.lag), "number"], ["In flight", (it) => count(it.queue?.in_flight), "number"], ["Redeliveries", (it) => count(it.queue?.redeliveries), "number"], ["Archived", (it) => count(it.queue?.archived), "number"], ["Age of the oldest", (it) => duration(it.lag_ms), "number"]]);
+const queueTable = (rows) =>
+  table("Offsets", rows, "", [
+    ["Topic", (it) => topicLink(it.topic), "text"],
+    ["Partition", (it) => it.partition, "number"],
+    ["Start", (it) => it.offset, "number"],
+    ["Backlog", (it) => count(it.lag), "number"],
+    ["In flight", (it) => count(it.queue?.in_flight), "number"],
+    ["Redeliveries", (it) => count(it.queue?.redeliveries), "number"],
+    ["Archived", (it) => count(it.queue?.archived), "number"],
+    ["Age of the oldest", (it) => duration(it.lag_ms), "number"],
+  ]);
 
 /** @param {Group} group */
 function resetOffsets(group) {
@@ -182,23 +192,25 @@ function details(view, group) {
     h("h2", {}, "Offsets"),
     view.paged(
       { total: group.offsets.length },
-      group.in_flight != null ? queueTable(group.offsets.slice(...offsetsPage)) : table("Offsets", group.offsets.slice(...offsetsPage), "The group has committed no offsets.", [
-        ["Topic", (it) => topicLink(it.topic), "text"],
-        ["Partition", (it) => it.partition, "number"],
-        [
-          "Committed",
-          ({ topic, partition, offset }) =>
-            h(
-              "a",
-              { href: address("topics/records", { topic, partition, start: "offset", offset }) },
-              offset,
-            ),
-          "number",
-        ],
-        ["Lag in records", (it) => count(it.lag), "number"],
-        ["Lag in time", (it) => duration(it.lag_ms), "number"],
-        ["Read by", (it) => readers.get(String([it.topic, it.partition])), "text"],
-      ]),
+      group.in_flight != null
+        ? queueTable(group.offsets.slice(...offsetsPage))
+        : table("Offsets", group.offsets.slice(...offsetsPage), "The group has committed no offsets.", [
+            ["Topic", (it) => topicLink(it.topic), "text"],
+            ["Partition", (it) => it.partition, "number"],
+            [
+              "Committed",
+              ({ topic, partition, offset }) =>
+                h(
+                  "a",
+                  { href: address("topics/records", { topic, partition, start: "offset", offset }) },
+                  offset,
+                ),
+              "number",
+            ],
+            ["Lag in records", (it) => count(it.lag), "number"],
+            ["Lag in time", (it) => duration(it.lag_ms), "number"],
+            ["Read by", (it) => readers.get(String([it.topic, it.partition])), "text"],
+          ]),
     ),
     h("h2", {}, "Members"),
     view.paged(
@@ -246,7 +258,10 @@ export function groupPage(view) {
         "Lag in time": duration(group.lag_ms),
         "Lag in records": lagOf(group),
         Trend: trend(points),
-...(group.in_flight != null && { "In flight": count(group.in_flight), Redeliveries: count(group.redeliveries) }),
+        ...(group.in_flight != null && {
+          "In flight": count(group.in_flight),
+          Redeliveries: count(group.redeliveries),
+        }),
         Coordinator: `Node ${group.coordinator}`,
       }),
     ];

@@ -188,7 +188,11 @@ fn random_values_are_decoded_or_rejected() {
         let bytes = Vec::from_iter(
             (0..prng.below(40)).map(|_| [0, 0, 0, 1, 2, 255][prng.below(6) as usize]),
         );
-        describe_consumer_record(prng.below(10) as i16, &bytes).is_ok()
+        describe_consumer_record(
+            [0, 10_000, 10_100][prng.below(3) as usize] + prng.below(12) as i16,
+            &bytes,
+        )
+        .is_ok()
     });
     assert!((1..25_000).contains(&decoded.count()));
 }

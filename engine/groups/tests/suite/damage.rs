@@ -14,7 +14,7 @@ const UNCERTAIN: ErrorCode = ErrorCode::UnstableOffsetCommit;
 const INCOMPLETE: ErrorCode = ErrorCode::KafkaStorageError;
 
 /// Loads the log again without the batches `is_lost` names by their place.
-fn restart_without(world: &mut World, is_lost: impl Fn(usize) -> bool) {
+pub fn restart_without(world: &mut World, is_lost: impl Fn(usize) -> bool) {
     world.in_flight.clear();
     world.coordinator = Coordinator::new(world.config.clone(), 99);
     world.coordinator.begin_loading(0);

@@ -7,5 +7,7 @@ mod consumer_protocol;
 mod damage;
 mod durability;
 mod scenarios;
+mod share;
 mod simulation;
+mod streams;
 mod transactions;

@@ -64,6 +64,7 @@ fn exposed() -> String {
         lag: Some(5),
         next_timestamp: Some(1000),
         lag_ms: Some(2500),
+        queue: None,
         is_uncertain: false,
     };
     let group = GroupFigures {

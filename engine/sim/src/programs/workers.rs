@@ -10,7 +10,7 @@ use highwater_client::calls::{
     Acknowledge, AlterConfig, AlterGroupConfigs, ConfigOperation, FetchShareOffsets, Target,
 };
 use highwater_client::driver::any_runtime::{Client, ShareConsumer};
-use highwater_client::driver::{Runtime, ShareSettings, SharedRecord};
+use highwater_client::driver::{ShareSettings, SharedRecord};
 
 use super::transactional::{LETTERS, PAYMENTS, RECEIPTS, connect_with_topics, payment_of, reader};
 use super::{is_busy, patiently, pause};

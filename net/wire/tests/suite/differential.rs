@@ -16,9 +16,17 @@ const NEWER: [(&str, i16, i16); 2] = [
     ("ListOffsetsResponse", 11, 10),
 ];
 
-/// Versions with topic ids in place of names (KIP-848), which kafka-protocol has for the responses
-/// only: these are compared with the schema's own encoder alone.
-const UNKNOWN: [(&str, i16); 2] = [("OffsetCommitRequest", 10), ("OffsetFetchRequest", 10)];
+/// Versions that kafka-protocol lacks. They are compared with the schema's own encoder alone.
+const UNKNOWN: [(&str, i16); 8] = [
+    ("OffsetCommitRequest", 10),
+    ("OffsetFetchRequest", 10),
+    ("ShareFetchRequest", 2),
+    ("ShareFetchResponse", 2),
+    ("ShareAcknowledgeRequest", 2),
+    ("ShareAcknowledgeResponse", 2),
+    ("DescribeShareGroupOffsetsRequest", 1),
+    ("DescribeShareGroupOffsetsResponse", 1),
+];
 
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
 const OURS: [&str; 18] = [
@@ -126,6 +134,16 @@ where
 
 fn compare_all(sample: &Sample) -> bool {
     let mut known = false;
+    // kafka-protocol lacks the messages of Streams groups.
+    macro_rules! check {
+        (streams_group_heartbeat $($rest:tt)*) => { check!(streams_group_describe $($rest)*) };
+        (streams_group_describe $message:ident $ours:ident $bytes:ident) => {
+            assert_eq!($bytes, sample.bytes, "{}", $ours)
+        };
+        ($module:ident $message:ident $ours:ident $bytes:ident) => {
+            compare::<kafka_protocol::messages::$message>(sample, &$ours, &$bytes)
+        };
+    }
     macro_rules! one {
         ($module:ident $message:ident) => {
             if sample.name == stringify!($message) {
@@ -139,7 +157,7 @@ fn compare_all(sample: &Sample) -> bool {
                     .encode(sample.version, &mut bytes)
                     .expect("what was decoded encodes");
                 let ours = format!("{message:?}");
-                compare::<kafka_protocol::messages::$message>(sample, &ours, &bytes);
+                check!($module $message ours bytes);
             }
         };
     }

@@ -44,6 +44,30 @@ impl TaskPlan<'_> {
             .is_none_or(|it| !it.contains(&self.threads[thread].process))
     }
 
+    /// Gives each task to the emptiest thread that may have it. If an emptier one may not, that takes over
+    /// the thread's previous task.
+    fn spread(&mut self, open: Vec<Task>, role: Role) {
+        let mut previous = BTreeMap::new();
+        for task in open {
+            let found = self.loads.iter().find(|(_, at)| self.is_new_to(*at, task));
+            let &(load, thread) = found.expect("there are fewer replicas than processes");
+            if let Some(passed) = previous.insert(thread, task)
+                && let Some(&(least, other)) = self.loads.first()
+                && least < load
+                && self.is_new_to(other, passed)
+            {
+                self.targets[thread].remove(&passed.with(role));
+                self.loads.remove(&(load, thread));
+                self.hosts
+                    .entry(passed)
+                    .or_default()
+                    .retain(|it| *it != self.threads[thread].process);
+                self.give(other, passed, role);
+            }
+            self.give(thread, task, role);
+        }
+    }
+
     /// Places the tasks that one of their candidates has room for, and leaves the others in `open`.
     fn prefer<I: Iterator<Item = usize>>(
         &mut self,
@@ -105,18 +129,32 @@ pub(super) fn assign(threads: &[Thread<'_>], tasks: &BTreeMap<Task, usize>) -> V
         });
         // In this order each subtopology spreads over the threads.
         open.sort_by_key(|it| it.subtopology);
-        for task in open {
-            let emptiest = plan
-                .loads
-                .iter()
-                .map(|(_, at)| *at)
-                .find(|at| plan.is_new_to(*at, task));
-            plan.give(
-                emptiest.expect("there are fewer replicas than processes"),
-                task,
-                role,
-            );
-        }
+        plan.spread(open, role);
     }
     plan.targets
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn three_processes_get_one_standby_each() {
+        let former = &Partitions::new();
+        let threads = ["a", "b", "c"].map(|process| Thread { process, former });
+        let tasks = (0..3).map(|partition| {
+            (
+                Task {
+                    partition,
+                    subtopology: 0,
+                },
+                1,
+            )
+        });
+        assert!(
+            assign(&threads, &tasks.collect())
+                .iter()
+                .all(|it| it.len() == 2)
+        );
+    }
 }
