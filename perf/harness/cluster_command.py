@@ -92,7 +92,7 @@ def add_options(command):
 def measure(bench, options):
     """All lines, and what could not be measured and why."""
     with contextlib.ExitStack() as stack:
-        bench.devices = [stack.enter_context(volumes.mounted(options.volume, bench.work, 5120))
+        bench.devices = [stack.enter_context(volumes.mounted(options.volume, bench.work, 8192))
                          for _ in range(NODES) if options.volume]
         return measure_parts(bench, options)
 

@@ -93,12 +93,14 @@ impl ConsumerGroup {
         if self.members.is_empty() {
             self.subscriptions.clear();
         }
-        let member = 4 * tree_bytes::<[u8; 24]>(1) + 8 * ALLOCATION_BYTES;
+        // A member has a target, and three trees for what it holds. An empty one takes no memory.
+        let trees = self.members.len() + (3 * self.members.len()).min(2 * self.owners.1);
         size_of::<ConsumerGroup>()
             + 8 * ALLOCATION_BYTES
             + tree_bytes::<(Arc<str>, Member)>(self.members.len())
             + tree_bytes::<(String, Arc<str>)>(self.instances.len())
-            + self.members.len() * member
+            + self.members.len() * 8 * ALLOCATION_BYTES
+            + trees * tree_bytes::<[u8; 24]>(1)
             + self.subscriptions.len() * 2 * tree_bytes::<String>(1)
             + self.owners.1 * PARTITION_BYTES
             + self.application.as_ref().map_or(0, |it| it.bytes())

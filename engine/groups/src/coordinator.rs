@@ -154,11 +154,10 @@ impl Coordinator {
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
                 self.consumer_heartbeat(now, ticket, index, &heartbeat, out)
             }
-            GroupRequest::DescribeConsumers { kind, .. } => self.answer(
-                ticket,
-                GroupAnswer::DescribeConsumers(self.describe_consumers(index, &id, kind)),
-                out,
-            ),
+            GroupRequest::DescribeConsumers { kind, .. } => {
+                let group = self.describe_consumers(index, &id, kind);
+                self.answer(ticket, GroupAnswer::DescribeConsumers(group), out);
+            }
             GroupRequest::CommitInTransaction(claim, commit) => {
                 self.commit(now, ticket, index, (commit, Some(claim.producer)), out)
             }

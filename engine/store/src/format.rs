@@ -51,8 +51,8 @@ impl Superblock {
 }
 
 impl Store {
-    /// Raises the format while the node serves. [`StoreEvent::FormatRaised`] follows, with the version of an
-    /// earlier request if that is still under way.
+    /// Raises the format while the node serves. [`StoreEvent::FormatRaised`] follows, with the version of
+    /// an earlier request if that is still under way.
     pub fn raise_format(&mut self, version: u32) {
         if self.raising.is_some() {
             return;

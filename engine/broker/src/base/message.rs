@@ -56,7 +56,8 @@ pub enum Message {
     Found(u64, Box<QueryResult>),
     /// From this same core: the coordinator of this topic requests a change of the metadata.
     ChangeFor(&'static InternalTopic, Box<Change>),
-    /// From this same core: a request that is answered already causes a change, with the rights of its client.
+    /// From this same core: a request that is answered already causes a change, with the rights of its
+    /// client.
     ChangeAfter(Box<(Request, Change)>),
     /// A call to the leader of a partition or its reply, with the node that sent it.
     Call(NodeId, Box<Envelope>),

@@ -280,10 +280,8 @@ impl ConsumerGroup {
         now: Now,
         records: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     ) -> ConsumerGroup {
-        let (mut group, mut members) = (
-            ConsumerGroup::new(now, 1),
-            BTreeMap::<&str, (Member, usize)>::new(),
-        );
+        let mut group = ConsumerGroup::new(now, 1);
+        let mut members = BTreeMap::<&str, (Member, usize)>::new();
         for (key, value) in records {
             let Ok(Key::Consumer { kind, member, .. }) = decode_key(key) else {
                 continue;

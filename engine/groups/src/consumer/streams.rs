@@ -143,6 +143,23 @@ impl Application {
         tasks
     }
 
+    fn obstacles(&self, member: &Member) -> Vec<(Obstacle, String)> {
+        let mut obstacles = Vec::from_iter(self.layout.obstacle.clone());
+        if self.is_stale(member) {
+            obstacles.push((
+                Obstacle::StaleTopology,
+                format!("the group has topology epoch {}", self.topology.epoch),
+            ));
+        }
+        if let Some(id) = &self.shut_down_by {
+            obstacles.push((
+                Obstacle::Shutdown,
+                format!("member {id} has requested a shutdown"),
+            ));
+        }
+        obstacles
+    }
+
     fn is_stale(&self, member: &Member) -> bool {
         member
             .profile
@@ -247,22 +264,7 @@ impl ConsumerGroup {
         let Some(member) = self.members.get(&*request.member) else {
             return Ok(answer);
         };
-        let mut obstacles = Vec::from_iter(application.layout.obstacle.clone());
-        if application.is_stale(member) {
-            obstacles.push((
-                Obstacle::StaleTopology,
-                format!(
-                    "the group has topology epoch {}",
-                    application.topology.epoch
-                ),
-            ));
-        }
-        if let Some(id) = &application.shut_down_by {
-            obstacles.push((
-                Obstacle::Shutdown,
-                format!("member {id} has requested a shutdown"),
-            ));
-        }
+        let obstacles = application.obstacles(member);
         let mut missing_topics = Vec::new();
         if turn.now.reached(application.creates_at_ns) {
             application.creates_at_ns = turn.now.plus_ms(CREATION_INTERVAL_MS);

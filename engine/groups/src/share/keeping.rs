@@ -167,13 +167,10 @@ impl Group {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
                 if (state.lease, state.leader_epoch) != (lease, leader_epoch) {
-                    state = DeliveryState {
-                        state_epoch: turn.ids.next_u64() as i64,
-                        lease,
-                        leader_epoch,
-                        in_flight: 0,
-                        ..state
-                    };
+                    state.state_epoch = turn.ids.next_u64() as i64;
+                    state.lease = lease;
+                    state.leader_epoch = leader_epoch;
+                    state.in_flight = 0;
                     self.put_state(batch, partition, &mut state);
                 }
                 states.insert(partition, state);

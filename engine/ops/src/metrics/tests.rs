@@ -64,7 +64,12 @@ fn exposed() -> String {
         lag: Some(5),
         next_timestamp: Some(1000),
         lag_ms: Some(2500),
-        queue: None,
+        queue: Some(crate::figures::QueueFigures {
+            finished: 0,
+            in_flight: 2,
+            redeliveries: 3,
+            archived: 1,
+        }),
         is_uncertain: false,
     };
     let group = GroupFigures {

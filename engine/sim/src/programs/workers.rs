@@ -1,5 +1,5 @@
-//! The workers of a share group take the payments or receipts of `transactional` with `read_committed`. They
-//! accept, release, reject, renew, stall and crash.
+//! The workers of a share group take the payments or receipts of `transactional` with `read_committed`.
+//! They accept, release, reject, renew, stall and crash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

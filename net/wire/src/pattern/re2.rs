@@ -1,7 +1,7 @@
 //! Translates the syntax of RE2/J, which Kafka uses, into that of the regex crate.
 //!
-//! In RE2/J the classes `\w`, `\d` and `\s` are ASCII, punctuation without a meaning is a literal, classes do
-//! not nest, and a repetition cannot be repeated.
+//! In RE2/J the classes `\w`, `\d` and `\s` are ASCII, punctuation without a meaning is a literal, classes
+//! do not nest, and a repetition cannot be repeated.
 
 const REPEATS_MAX: u32 = 1000;
 

@@ -145,7 +145,7 @@ impl QueueContext<'_> {
         }
     }
 
-    pub fn call(&mut self, to: Address, call: &QueueCall, awaited: Awaited) {
+    pub fn ask_leader(&mut self, to: Address, call: &QueueCall, awaited: Awaited) {
         let purpose = Purpose::Queue {
             until_ns: self.now.plus_ms(CALL_MS),
         };

@@ -35,7 +35,7 @@ impl Measurements {
             finish,
         });
         for partition in partitions {
-            cx.call(
+            cx.ask_leader(
                 partition,
                 &QueueCall::End,
                 Awaited::End(key.to_ticket(), partition),

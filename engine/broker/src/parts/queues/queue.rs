@@ -135,7 +135,7 @@ impl Queue {
             .map_or((TopicId::ZERO, 0), |(topic, number)| {
                 (topic.id, number as i32)
             });
-        cx.call(to, call, awaited);
+        cx.ask_leader(to, call, awaited);
     }
 
     /// Whether the leadership in which it was loaded goes on.
@@ -404,7 +404,8 @@ impl Queue {
 
     pub fn scanned(&mut self, cx: &mut QueueContext<'_>, goal: Goal, error: Option<String>) {
         if let Some(error) = &error {
-            tracing::error!(error, partition = ?cx.core.name_of(self.log), "a share group cannot read a batch");
+            let partition = cx.core.name_of(self.log);
+            tracing::error!(error, ?partition, "a share group cannot read a batch");
         }
         match goal {
             Goal::Letters(letters) => self.post_letters(cx, *letters),

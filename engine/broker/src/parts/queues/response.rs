@@ -8,6 +8,8 @@ use highwater_wire::stored::{put_list, put_text};
 use highwater_wire::writer::{Fixed, put_count, put_no_tags};
 
 use crate::base::connection::Answer;
+use crate::base::request::Request;
+use crate::core::Core;
 use crate::core::hints::Hints;
 use crate::parts::queues::mail::{Delivery, QueueContext, ShareResponse};
 
@@ -43,11 +45,8 @@ pub fn send_response(
     }
     let is_fetch = request.api_key == ApiKey::ShareFetch;
     let rows = Vec::from_iter(result.iter().flatten());
-    cx.policies.quotas.charge_fetch(
-        cx.core,
-        &request,
-        rows.iter().map(|(_, it)| it.delivery.bytes).sum(),
-    );
+    let charged = rows.iter().map(|(_, it)| it.delivery.bytes).sum();
+    cx.policies.quotas.charge_fetch(cx.core, &request, charged);
     let mut pieces = cx.core.connections.take_pieces();
     let mut bytes = cx.out.take_bytes();
     let mut hints = Hints::default();
@@ -98,7 +97,14 @@ pub fn send_response(
             put_no_tags(out);
         },
     );
-    hints.with_endpoints(core, &request, |all| {
+    put_endpoints(out, core, &request, hints);
+    put_no_tags(out);
+    pieces.push(SendPiece::Bytes(bytes));
+    complete(cx, &request, pieces);
+}
+
+fn put_endpoints(out: &mut Vec<u8>, core: &Core, request: &Request, hints: Hints) {
+    hints.with_endpoints(core, request, |all| {
         put_list(out, all, |out, it| {
             it.node_id.put(out);
             put_text(out, it.host);
@@ -107,8 +113,9 @@ pub fn send_response(
             put_no_tags(out);
         })
     });
-    put_no_tags(out);
-    pieces.push(SendPiece::Bytes(bytes));
+}
+
+fn complete(cx: &mut QueueContext<'_>, request: &Request, mut pieces: Vec<SendPiece>) {
     let length = pieces.iter().map(SendPiece::len).sum::<usize>() as u32 - 4;
     let SendPiece::Bytes(head) = &mut pieces[0] else {
         unreachable!("the header comes first")

@@ -129,6 +129,32 @@ fn submit(cx: &mut Context<'_>, it: Box<ShareRequest>, flaw: Option<&str>) {
         .send(cx.core, home, QueueMail::Request(it), cx.out);
 }
 
+fn flaw_of(decoded: &ShareFetchRequest<'_>, request: &ShareRequest) -> Option<&'static str> {
+    let limits = [
+        decoded.max_bytes,
+        decoded.min_bytes,
+        decoded.max_records,
+        decoded.max_wait_ms,
+    ];
+    let flaws = [
+        (
+            request.epoch == 0 && !request.acknowledgements.is_empty(),
+            "a request that opens a session cannot acknowledge",
+        ),
+        (
+            decoded.is_renew_ack && limits != [0; 4],
+            "with is_renew_ack, the limits on bytes, records and time must be 0",
+        ),
+        (
+            !(0..=1).contains(&decoded.share_acquire_mode),
+            "share_acquire_mode must be 0 or 1",
+        ),
+    ];
+    flaws
+        .into_iter()
+        .find_map(|(applies, why)| applies.then_some(why))
+}
+
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ShareFetchRequest::parse)?;
     check_partitions(decoded.topics.iter().map(|it| it.partitions.len()))?;
@@ -184,33 +210,8 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             has_some: false,
         };
     }
-    let limits = [
-        decoded.max_bytes,
-        decoded.min_bytes,
-        decoded.max_records,
-        decoded.max_wait_ms,
-    ];
-    let flaws = [
-        (
-            request.epoch == 0 && !request.acknowledgements.is_empty(),
-            "a request that opens a session cannot acknowledge",
-        ),
-        (
-            decoded.is_renew_ack && limits != [0; 4],
-            "with is_renew_ack, the limits on bytes, records and time must be 0",
-        ),
-        (
-            !(0..=1).contains(&decoded.share_acquire_mode),
-            "share_acquire_mode must be 0 or 1",
-        ),
-    ];
-    submit(
-        cx,
-        request,
-        flaws
-            .into_iter()
-            .find_map(|(applies, why)| applies.then_some(why)),
-    );
+    let flaw = flaw_of(&decoded, &request);
+    submit(cx, request, flaw);
     Ok(())
 }
 

@@ -66,12 +66,7 @@ impl Shard {
                 transactions::receive(&mut self.split(now, out).1, node, *envelope)
             }
             Message::RaiseFormat(version) => core.store.raise_format(version),
-            Message::FormatRaised(version) => {
-                core.raised_format = core.raised_format.max(version.unwrap_or(0));
-                self.split(now, out)
-                    .1
-                    .notify(Event::FormatRaised(version.is_some()));
-            }
+            Message::FormatRaised(version) => self.note_format(now, version, out),
             Message::Offline(partitions) => core.offline.learn(&partitions),
             Message::Counters(counters) => self.counter_report.add(core, *counters, out),
             Message::Replicator(mail) => {
@@ -84,5 +79,12 @@ impl Shard {
                 unreachable!("it comes from the operations thread, or with a connection")
             }
         }
+    }
+
+    fn note_format(&mut self, now: Now, version: Option<u32>, out: &mut Outbox<Message>) {
+        self.core.raised_format = self.core.raised_format.max(version.unwrap_or(0));
+        self.split(now, out)
+            .1
+            .notify(Event::FormatRaised(version.is_some()));
     }
 }

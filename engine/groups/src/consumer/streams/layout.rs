@@ -68,12 +68,8 @@ impl Layout {
         existing: impl Fn(&str) -> i32,
     ) -> Result<(), (Obstacle, String)> {
         let parts = &topology.subtopologies;
-        let absent = BTreeSet::from_iter(
-            parts
-                .iter()
-                .flat_map(|it| &it.sources)
-                .filter(|it| existing(it) == 0),
-        );
+        let sources = parts.iter().flat_map(|it| &it.sources);
+        let absent = BTreeSet::from_iter(sources.filter(|it| existing(it) == 0));
         if !absent.is_empty() {
             return Err((
                 Obstacle::MissingSources,

@@ -116,7 +116,7 @@ impl Queue {
         }
         self.archiving.is_busy = true;
         self.archiving.bytes = letters.batch.bytes();
-        cx.call(
+        cx.ask_leader(
             letters.to,
             &QueueCall::Append(letters.batch.finish()),
             Awaited::Letters(self.id, letters.written),

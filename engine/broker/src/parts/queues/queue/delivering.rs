@@ -173,15 +173,19 @@ impl Queue {
             if self.window.held() > before {
                 delivery.records += self.window.held() - before;
                 delivery.bytes += place.len();
-                match taken.last_mut() {
-                    Some(last) if last.end == place.start => last.end = place.end,
-                    _ => taken.push(place),
-                }
+                push_range(taken, place);
             }
             if !has_room || delivery.records >= demand.records || self.window.end() < span.end {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+}
+
+fn push_range(taken: &mut Vec<Range<usize>>, place: Range<usize>) {
+    match taken.last_mut() {
+        Some(last) if last.end == place.start => last.end = place.end,
+        _ => taken.push(place),
     }
 }
