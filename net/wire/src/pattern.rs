@@ -57,7 +57,7 @@ mod tests {
         );
         let quoted = Pattern::new(r"\Qa.\E.\\Q\Q+").expect("valid");
         assert!(quoted.matches(r"a.b\Q+") && !quoted.matches(r"abb\Q+"));
-        for invalid in ["a)(b", "\\", "[", "(a{1000}){1000}", &"a".repeat(5000)] {
+        for invalid in ["a)(b", "\\", "[", "(a{1000}){1000}", &"a".repeat(40_000)] {
             assert!(Pattern::new(invalid).is_err());
         }
     }

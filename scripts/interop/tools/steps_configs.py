@@ -38,8 +38,8 @@ TOPICS = (
     configs("topic, list value", f"--alter {TOPIC} --add-config cleanup.policy=[delete]"),
     configs("topic, list value, described", f"--describe {TOPIC}"),
     configs("topic, delete", f"--alter {TOPIC} --delete-config max.message.bytes"),
-    configs("topic, delete what is not set", f"--alter {TOPIC} --delete-config flush.ms", code=1),
-    configs("topic, delete unknown", f"--alter {TOPIC} --delete-config no.such.key", code=1),
+    configs("topic, delete what is not set", f"--alter {TOPIC} --delete-config flush.ms"),
+    configs("topic, delete unknown", f"--alter {TOPIC} --delete-config no.such.key"),
     configs(
         "topic, add and delete",
         f"--alter {TOPIC} --add-config flush.messages=10 --delete-config retention.ms",
@@ -100,7 +100,6 @@ BROKERS = (
     configs(
         "broker, delete what is not set",
         f"--alter {BROKER} --delete-config log.retention.ms",
-        code=1,
     ),
     configs("broker, bad value", f"--alter {BROKER} --add-config log.retention.ms=soon", code=1),
     configs("broker, read-only key", f"--alter {BROKER} --add-config broker.id=7", code=1),

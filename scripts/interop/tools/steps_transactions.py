@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from step import ByDesign, Order, Start, Step, Stop, Suite
+from step import Order, Start, Step, Stop, Suite
 
 # Brokers choose producer ids and member ids, and a duration depends on the moment.
 PRODUCER_IDS = (
@@ -10,10 +10,6 @@ PRODUCER_IDS = (
     (r"TIME \d+", "TIME N"),
 )
 MEMBER_IDS = ((r"(?<= )[\w-]{22}(?= )", "MEMBER"),)
-EPOCHS = ByDesign(
-    "a group begins at epoch 1, which members have until their first assignment is computed",
-    r"(3 ([12]) next:0,1,2 \2 next:0,1,2|uniform Stable ([12]) \3 1)$",
-)
 
 
 def transactions(name: str, options: str, **more: Any) -> Step:
@@ -49,8 +45,8 @@ CONSUMER_PROTOCOL = Suite("consumer-protocol", [
     Start("member", "verifiable-consumer --group-id next --topic next --group-protocol consumer",
           until='"partition":2'),
     group("offsets", "--describe"),
-    group("members", "--describe --members --verbose", by_design=EPOCHS),
-    group("state", "--describe --state --verbose", by_design=EPOCHS),
+    group("members", "--describe --members --verbose"),
+    group("state", "--describe --state --verbose"),
     Step("by type", "consumer-groups --list --type consumer --state stable"),
     group("delete with a member", "--delete"),
     Stop("the member leaves", "member", hide=((r'"partition":\d', "N"),), order=Order.SET),
