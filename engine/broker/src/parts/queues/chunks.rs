@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use highwater_base::disk::DiskError;
-use highwater_base::{BatchHeader, BufferSlice, ErrorCode, Now, Offset};
+use highwater_base::mutants::mutant;
+use highwater_base::{BatchHeader, BufferSlice, Epoch, ErrorCode, Now, Offset};
 use highwater_store::{LogId, Lookup};
 use highwater_transactions::call::Address;
 
@@ -44,8 +45,17 @@ pub fn check_whole(core: &Core, log: LogId, offsets: Range<i64>) -> Result<(), E
     Ok(())
 }
 
-struct Chunk {
+/// A chunk is valid while this stays the same. When the live log starts later, the store forgets which
+/// batches before it were aborted. In another epoch the log may have been truncated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Source {
     partition: Address,
+    epoch: Epoch,
+    live_start: Offset,
+}
+
+struct Chunk {
+    source: Source,
     offsets: Range<i64>,
     bytes: Result<BufferSlice, ErrorCode>,
     until_ns: u64,
@@ -55,7 +65,7 @@ struct Chunk {
 pub struct Chunks {
     kept: VecDeque<Chunk>,
     /// What each queue is reading.
-    reading: BTreeMap<u64, (Address, i64)>,
+    reading: BTreeMap<u64, (Source, i64)>,
 }
 
 impl Chunks {
@@ -68,11 +78,15 @@ impl Chunks {
         offset: i64,
     ) -> Result<Option<BufferSlice>, ErrorCode> {
         check_whole(cx.core, log, offset..offset + 1)?;
-        if let Some(it) = self
-            .kept
-            .iter()
-            .rfind(|it| it.partition == partition && it.offsets.contains(&offset))
-        {
+        let source = Source {
+            partition,
+            epoch: cx.core.store.epoch(log),
+            live_start: cx.core.store.live_start(log),
+        };
+        if let Some(it) = self.kept.iter().rfind(|it| {
+            (it.source == source || mutant("Q12") && it.source.partition == partition)
+                && it.offsets.contains(&offset)
+        }) {
             return it.bytes.clone().map(Some);
         }
         if self.reading.contains_key(&queue)
@@ -89,7 +103,7 @@ impl Chunks {
                 .read_batches(log, Offset(offset), key.to_ticket(), cx.out.disk())
             {
                 Lookup::Pending => {
-                    self.reading.insert(queue, (partition, offset));
+                    self.reading.insert(queue, (source, offset));
                     return Ok(None);
                 }
                 Lookup::Ready(bytes) => Some(bytes),
@@ -106,11 +120,11 @@ impl Chunks {
         queue: u64,
         result: Result<BufferSlice, DiskError>,
     ) {
-        let (partition, from) = self.reading.remove(&queue).expect("the queue was reading");
+        let (source, from) = self.reading.remove(&queue).expect("the queue was reading");
         let last = result.iter().flat_map(|it| batches_in(it.bytes())).last();
         let offsets = from..last.map_or(from + 1, |(header, _)| header.next_offset().0);
         let bytes = result.map_err(|error| {
-            tracing::error!(%error, ?partition, from, "a share group could not read its segment");
+            tracing::error!(%error, ?source.partition, from, "a share group could not read its segment");
             ErrorCode::KafkaStorageError
         });
         let bytes_max = (core.node.config.tail_cache_mb << 20) / CACHE_SHARES;
@@ -126,7 +140,7 @@ impl Chunks {
             self.kept.pop_front();
         }
         self.kept.push_back(Chunk {
-            partition,
+            source,
             offsets,
             bytes,
             until_ns: now.plus_ms(KEPT_MS),
