@@ -7,14 +7,17 @@ use std::time::Duration;
 use Acknowledge::{Accept, Reject, Release, Renew};
 use highwater_base::prng::Prng;
 use highwater_client::calls::{
-    Acknowledge, AlterConfig, AlterGroupConfigs, ConfigOperation, FetchShareOffsets, Target,
+    Acknowledge, AlterConfig, AlterGroupConfigs, ConfigOperation, FetchShareOffsets,
+    ResetShareOffsets, Target,
 };
 use highwater_client::driver::any_runtime::{Client, ShareConsumer};
-use highwater_client::driver::{ShareSettings, SharedRecord};
+use highwater_client::driver::{Runtime, ShareSettings, SharedRecord};
+use highwater_client::group::TopicPartition;
 
 use super::transactional::{LETTERS, PAYMENTS, RECEIPTS, connect_with_topics, payment_of, reader};
 use super::{is_busy, patiently, pause};
 use crate::lan::Lan;
+use crate::oracle::transactions::Payment;
 use crate::scene::Shared;
 use crate::shape::pick;
 
@@ -171,4 +174,26 @@ pub async fn drain(scene: Shared) {
         }
     }
     scene.borrow().oracle.queues.verify(&found[0], &found[1]);
+    drop(worker);
+    rewind(&client, topic(&scene), &found[0]).await;
+}
+
+/// After a reset every record returns, although the leaders still have the former state.
+async fn rewind(client: &Client<Lan>, topic: &str, all: &[Payment]) {
+    let call = ResetShareOffsets {
+        group: GROUP.into(),
+        offsets: [0, 1].map(|it| (TopicPartition::new(topic, it), 0)).into(),
+    };
+    // It fails until the sessions of all members have expired.
+    while client.call_coordinator(GROUP, &call).await.is_err() {
+        Lan::sleep(4 * POLL).await;
+    }
+    let worker = ShareConsumer::subscribe(client, ShareSettings::new(GROUP), &[topic.into()]);
+    let mut missing = BTreeSet::from_iter(all.iter().copied());
+    while !missing.is_empty() {
+        for it in worker.poll(POLL).await.expect("no fault is left") {
+            missing.remove(&payment_of(&it.record));
+            worker.acknowledge(&it, Accept);
+        }
+    }
 }
