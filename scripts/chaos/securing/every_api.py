@@ -58,7 +58,8 @@ NEEDS = {
     "ShareGroupHeartbeat": "read:group describe:topic",
     "ShareGroupDescribe": "describe:group describe:topic",
     "StreamsGroupDescribe": "describe:group", "AlterShareGroupOffsets": "read:group",
-    "DescribeShareGroupOffsets": "describe:group", "DeleteShareGroupOffsets": "delete:group",
+    "DescribeShareGroupOffsets": "describe:group describe:topic",
+    "DeleteShareGroupOffsets": "delete:group",
     "DeleteGroups": "delete:group", "DeleteTopics": "delete:topic", "CreateTopics": "create:topic",
     "OffsetForLeaderEpoch": "describe:topic", "WriteTxnMarkers": "alter:cluster",
 }
