@@ -7,6 +7,7 @@ fn every_table_row_became_a_key_and_every_default_passes_its_rule() {
         topic::KEYS.iter().filter_map(|it| it.broker_name).count()
             + FIXED.len()
             + balancer::KEYS.len()
+            + crate::config::group::broker_keys().count()
             + crate::config::coordinators::KEYS.len()
             + crate::config::security::KEYS.len()
             + 8
