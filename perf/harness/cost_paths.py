@@ -102,9 +102,11 @@ def small_produce(rig: Rig, requests: int) -> Counts:
 
 def large_produce(rig: Rig, shards: int, tls: bool = False) -> Counts:
     """It ends before the tail caches are full, so that first touches of their pages count."""
-    with rig.connected(shards, 4, tls, DIRECT) as (broker, connection):
+    # No segment gets half full, which would create the next one.
+    sets = (*DIRECT, f"first_segment_bytes={112 * MIB}")
+    with rig.connected(shards, 4, tls, sets) as (broker, connection):
         produce = producer(connection, 124, partitions=4, in_flight=5)
-        produce(200)
+        produce(200 * shards)
         return rig.count(broker, lambda: produce(800))
 
 
