@@ -13,7 +13,7 @@ use highwater_wire::{ApiKey, Array, EncodeError};
 
 use super::group_membership::group_subject;
 use super::{AnswerError, Call, DescribedGroup, DescribedMember, PROTOCOL_TYPE};
-use crate::error::ClientError;
+use crate::calls::group_membership::check_group;
 use crate::group::TopicPartition;
 
 /// ConsumerGroupHeartbeat, always with all of its fields.
@@ -65,11 +65,7 @@ impl Call for ConsumerHeartbeat {
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
         let response = ConsumerGroupHeartbeatResponse::parse(version, body)?;
-        ClientError::check(
-            &group_subject(&self.group),
-            response.error_code,
-            response.error_message,
-        )?;
+        check_group(&self.group, response.error_code, response.error_message)?;
         Ok(ConsumerStatus {
             epoch: response.member_epoch,
             interval_ms: response.heartbeat_interval_ms,
@@ -111,11 +107,7 @@ impl Call for DescribeConsumerGroup {
         if is_other_kind(group.error_code) {
             return Ok(None);
         }
-        ClientError::check(
-            &group_subject(&self.group),
-            group.error_code,
-            group.error_message,
-        )?;
+        check_group(&self.group, group.error_code, group.error_message)?;
         let members = group.members.iter().map(|it| DescribedMember {
             member_id: it.member_id.to_owned(),
             instance_id: it.instance_id.map(String::from),

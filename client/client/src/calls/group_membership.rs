@@ -316,3 +316,11 @@ impl Call for LeaveGroup {
         Ok(())
     }
 }
+
+pub(super) fn check_group(
+    group: &str,
+    code: i16,
+    message: Option<&str>,
+) -> Result<(), ClientError> {
+    ClientError::check(&group_subject(group), code, message)
+}

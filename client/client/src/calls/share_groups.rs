@@ -11,9 +11,8 @@ use highwater_wire::{
 use super::{AnswerError, Call};
 use crate::calls::consumer_groups::is_other_kind;
 use crate::calls::group_admin::DescribedMember;
-use crate::calls::group_membership::group_subject;
+use crate::calls::group_membership::{check_group, group_subject};
 use crate::calls::{ConsumerStatus, DescribedGroup};
-use crate::error::ClientError;
 use crate::group::TopicPartition;
 
 /// ShareGroupHeartbeat, always with the subscription.
@@ -44,11 +43,7 @@ impl Call for ShareHeartbeat {
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
         let response = heartbeat::ShareGroupHeartbeatResponse::parse(version, body)?;
-        ClientError::check(
-            &group_subject(&self.group),
-            response.error_code,
-            response.error_message,
-        )?;
+        check_group(&self.group, response.error_code, response.error_message)?;
         Ok(ConsumerStatus {
             epoch: response.member_epoch,
             interval_ms: response.heartbeat_interval_ms,
@@ -91,11 +86,7 @@ impl Call for DescribeShareGroup {
         if is_other_kind(group.error_code) {
             return Ok(None);
         }
-        ClientError::check(
-            &group_subject(&self.group),
-            group.error_code,
-            group.error_message,
-        )?;
+        check_group(&self.group, group.error_code, group.error_message)?;
         let members = group.members.iter().map(|it| DescribedMember {
             member_id: it.member_id.to_owned(),
             instance_id: None,
@@ -162,19 +153,11 @@ impl Call for FetchShareOffsets {
             .iter()
             .next()
             .ok_or_else(|| AnswerError::Missing(group_subject(&self.group)))?;
-        ClientError::check(
-            &group_subject(&self.group),
-            group.error_code,
-            group.error_message,
-        )?;
+        check_group(&self.group, group.error_code, group.error_message)?;
         let mut all = BTreeMap::new();
         for topic in group.topics {
             for row in topic.partitions {
-                ClientError::check(
-                    &group_subject(&self.group),
-                    row.error_code,
-                    row.error_message,
-                )?;
+                check_group(&self.group, row.error_code, row.error_message)?;
                 let [backlog, in_flight, redeliveries, archived] =
                     [row.lag, row.in_flight, row.redeliveries, row.archived]
                         .map(|it| (it >= 0).then_some(it));
@@ -230,17 +213,9 @@ impl Call for ResetShareOffsets {
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
         let response = alter::AlterShareGroupOffsetsResponse::parse(version, body)?;
-        ClientError::check(
-            &group_subject(&self.group),
-            response.error_code,
-            response.error_message,
-        )?;
+        check_group(&self.group, response.error_code, response.error_message)?;
         for row in response.responses.iter().flat_map(|it| it.partitions) {
-            ClientError::check(
-                &group_subject(&self.group),
-                row.error_code,
-                row.error_message,
-            )?;
+            check_group(&self.group, row.error_code, row.error_message)?;
         }
         Ok(())
     }
@@ -272,17 +247,9 @@ impl Call for DeleteShareOffsets {
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
         let response = delete::DeleteShareGroupOffsetsResponse::parse(version, body)?;
-        ClientError::check(
-            &group_subject(&self.group),
-            response.error_code,
-            response.error_message,
-        )?;
+        check_group(&self.group, response.error_code, response.error_message)?;
         for row in response.responses {
-            ClientError::check(
-                &group_subject(&self.group),
-                row.error_code,
-                row.error_message,
-            )?;
+            check_group(&self.group, row.error_code, row.error_message)?;
         }
         Ok(())
     }

@@ -8,8 +8,7 @@ use super::{AnswerError, Call};
 use crate::calls::DescribedGroup;
 use crate::calls::consumer_groups::is_other_kind;
 use crate::calls::group_admin::DescribedMember;
-use crate::calls::group_membership::group_subject;
-use crate::error::ClientError;
+use crate::calls::group_membership::{check_group, group_subject};
 use crate::group::TopicPartition;
 
 /// StreamsGroupDescribe. The answer is `None` if there is no such group. Members have the input partitions
@@ -42,11 +41,7 @@ impl Call for DescribeStreamsGroup {
         if is_other_kind(group.error_code) {
             return Ok(None);
         }
-        ClientError::check(
-            &group_subject(&self.group),
-            group.error_code,
-            group.error_message,
-        )?;
+        check_group(&self.group, group.error_code, group.error_message)?;
         let parts = group
             .topology
             .and_then(|it| it.subtopologies)
