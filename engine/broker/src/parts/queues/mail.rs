@@ -70,7 +70,7 @@ pub struct ShareResponse {
 
 pub enum ToQueue {
     Acknowledge(Vec<Acknowledgement>),
-    /// After an empty delivery the session waits in line. `is_new` marks its first visit.
+    /// After an empty delivery the session is queued. `is_new` marks its first visit.
     Acquire {
         demand: Demand,
         is_new: bool,

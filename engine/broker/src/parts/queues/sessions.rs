@@ -49,7 +49,7 @@ struct Session {
     epoch: i32,
     /// With whether it has yet to be visited.
     partitions: BTreeMap<Address, bool>,
-    /// Those at which it does not wait in line. Visits go round, from the one after `cursor`.
+    /// Those at which it is not queued. Visits are round-robin, from the one after `cursor`.
     ready: BTreeSet<Address>,
     cursor: Address,
     /// The cores on which it may hold records.
