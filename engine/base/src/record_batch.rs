@@ -260,6 +260,18 @@ fn put_timestamps(batch: &mut [u8], attributes: i16, max_timestamp: Timestamp) {
     batch[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
 }
 
+/// The header and the position of each batch.
+pub fn batches_in(bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, std::ops::Range<usize>)> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let header = BatchHeader::parse(&bytes[at..])
+            .ok()
+            .filter(|it| at + it.total_bytes() <= bytes.len())?;
+        at += header.total_bytes();
+        Some((header, at - header.total_bytes()..at))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

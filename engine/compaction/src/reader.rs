@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use highwater_base::disk::{DiskError, DiskRequest};
+use highwater_base::record_batch::batches_in;
 use highwater_base::{BatchHeader, BufferSlice, Offset};
 use highwater_store::{Hole, LogId, Lookup, Store};
 
@@ -56,14 +57,6 @@ pub(crate) struct Reader {
     pub failures: Option<(u32, DiskError)>,
 }
 
-fn headers(mut bytes: &[u8]) -> impl Iterator<Item = BatchHeader> {
-    std::iter::from_fn(move || {
-        let header = BatchHeader::parse(bytes).ok()?;
-        bytes = bytes.get(header.total_bytes()..)?;
-        Some(header)
-    })
-}
-
 impl Reader {
     pub fn new(from: Offset, end: Offset) -> Reader {
         Reader {
@@ -99,8 +92,11 @@ impl Reader {
 
     /// A read has ended.
     pub fn take(&mut self, result: Result<BufferSlice, DiskError>) {
-        let end =
-            |bytes: &BufferSlice| headers(bytes.bytes()).last().map(|last| last.next_offset());
+        let end = |bytes: &BufferSlice| {
+            batches_in(bytes.bytes())
+                .last()
+                .map(|(last, _)| last.next_offset())
+        };
         let read = result.and_then(
             |bytes| match end(&bytes).filter(|end| *end > self.fetched) {
                 Some(end) => Ok((end, bytes)),
@@ -128,7 +124,9 @@ impl Reader {
                     (false, false) => Next::Waiting,
                 };
             };
-            let header = headers(&chunk.bytes()[self.position..]).next();
+            let header = batches_in(&chunk.bytes()[self.position..])
+                .next()
+                .map(|(header, _)| header);
             match header {
                 Some(header) if header.next_offset() > self.next => break header,
                 Some(header) => self.position += header.total_bytes(),

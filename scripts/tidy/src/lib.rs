@@ -140,6 +140,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
         "highwater-compaction",
         &["highwater-base", "highwater-store", "highwater-wire"],
     ),
+    ("highwater-tiering", &["highwater-base", "highwater-store"]),
     (
         "highwater-broker",
         &[

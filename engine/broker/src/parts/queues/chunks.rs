@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
+use highwater_base::record_batch::batches_in;
 use highwater_base::{BatchHeader, BufferSlice, Epoch, ErrorCode, Now, Offset};
 use highwater_store::{LogId, Lookup};
 use highwater_transactions::call::Address;
@@ -19,18 +20,6 @@ const CHUNKS_MAX: usize = 64;
 const KEPT_MS: u64 = 500;
 /// Chunks are buffers of the tail cache, and hold about this share of it at most.
 const CACHE_SHARES: usize = 16;
-
-/// The header and the position of each batch.
-pub fn batches_in(bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, Range<usize>)> {
-    let mut at = 0;
-    std::iter::from_fn(move || {
-        let header = BatchHeader::parse(&bytes[at..])
-            .ok()
-            .filter(|it| at + it.total_bytes() <= bytes.len())?;
-        at += header.total_bytes();
-        Some((header, at - header.total_bytes()..at))
-    })
-}
 
 /// A queue never passes records that are lost; an operator has to.
 pub fn check_whole(core: &Core, log: LogId, offsets: Range<i64>) -> Result<(), ErrorCode> {

@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
+use highwater_base::record_batch::batches_in;
 use highwater_base::{BatchHeader, Offset, SharedSlice};
 use highwater_wire::compression::Codec;
 use highwater_wire::record_stream::{RawRecord, RecordStream, Streamed};
 use highwater_wire::records::RecordIterator;
 
-use crate::parts::queues::chunks::batches_in;
 use crate::parts::queues::letters::Letters;
 
 const TURN_BYTES: usize = 256 << 10;

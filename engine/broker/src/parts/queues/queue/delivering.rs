@@ -5,11 +5,12 @@
 use std::ops::Range;
 
 use highwater_base::mutants::mutant;
+use highwater_base::record_batch::batches_in;
 use highwater_base::{BatchHeader, ErrorCode, SharedSlice};
 use highwater_groups::Lock;
 
 use crate::core::Core;
-use crate::parts::queues::chunks::{batches_in, check_whole};
+use crate::parts::queues::chunks::check_whole;
 use crate::parts::queues::mail::{Delivery, Demand, QueueContext};
 use crate::parts::queues::queue::{Queue, Readers};
 use crate::parts::queues::scan::{Goal, Scan};

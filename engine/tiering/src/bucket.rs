@@ -1,0 +1,193 @@
+//! The port to an object store. Objects are created once and never replaced.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::Range;
+
+use futures_util::future::LocalBoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use highwater_base::SharedSlice;
+
+use crate::format::Flaw;
+
+const DELETIONS_IN_FLIGHT_MAX: usize = 8;
+/// Bytes may be corrupted on their way, so an object counts as corrupt only after this many reads.
+const READ_ATTEMPTS: usize = 3;
+const PROBE_KEY: &str = "probe";
+
+/// Why a request or a job has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TierError {
+    /// The outcome is unknown: a write may have happened, or may still happen.
+    #[error("the bucket is unavailable: {0}")]
+    Unavailable(String),
+    #[error("object {0} is missing from the bucket")]
+    Missing(String),
+    #[error("object {key} is corrupt: {why}")]
+    Corrupt { key: String, why: &'static str },
+    #[error("object {0} has a newer format; update this node")]
+    Newer(String),
+    #[error("another writer has created object {0}")]
+    Exists(String),
+    #[error(
+        "the bucket belongs to another cluster; give this one its own tier_url, or fill an empty one with \
+         `highwater cluster restore`"
+    )]
+    OtherOwner,
+    #[error(
+        "the bucket has no owner object, although this cluster has written one; check tier_url and its mount"
+    )]
+    NoOwner,
+    #[error("a leader of the later epoch {0} has written to the bucket")]
+    Fenced(u32),
+    #[error(
+        "the object store ignores If-None-Match, so it cannot fence a former leader; use one that supports \
+         conditional writes"
+    )]
+    Unconditional,
+}
+
+impl TierError {
+    /// Whether repeating a read cannot help.
+    pub fn is_loss(&self) -> bool {
+        matches!(
+            self,
+            TierError::Missing(_) | TierError::Corrupt { .. } | TierError::Newer(_)
+        )
+    }
+}
+
+/// What to do with a key.
+#[derive(Clone, Debug)]
+pub enum Operation {
+    /// Reads the object, or as much of a range as it has.
+    Get(Option<Range<u64>>),
+    /// Writes these parts as one object, atomically and durably, unless the key exists.
+    Create(Vec<SharedSlice>),
+    /// Lists the keys below `KEY/`, without that prefix and in any order.
+    List,
+    /// Succeeds for a missing object too.
+    Delete,
+}
+
+/// The result of an [`Operation`], which leaves the other field empty.
+#[derive(Debug, Default)]
+pub struct Reply {
+    pub bytes: Vec<u8>,
+    pub names: Vec<String>,
+}
+/// A strongly consistent object store. It repeats no request.
+pub trait Bucket {
+    fn request(
+        &self,
+        key: String,
+        operation: Operation,
+    ) -> LocalBoxFuture<'_, Result<Reply, TierError>>;
+}
+
+impl dyn Bucket + '_ {
+    /// Reads an object or a range, again if `decode` rejects it.
+    pub async fn read<T>(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        decode: impl Fn(Vec<u8>) -> Result<T, Flaw>,
+    ) -> Result<T, TierError> {
+        let mut attempts = 1;
+        loop {
+            let reply = self
+                .request(key.to_owned(), Operation::Get(range.clone()))
+                .await?;
+            match decode(reply.bytes) {
+                Err(_) if attempts < READ_ATTEMPTS => attempts += 1,
+                Err(Flaw::Corrupt(why)) => {
+                    return Err(TierError::Corrupt {
+                        key: key.to_owned(),
+                        why,
+                    });
+                }
+                Err(Flaw::Newer) => return Err(TierError::Newer(key.to_owned())),
+                Ok(decoded) => return Ok(decoded),
+            }
+        }
+    }
+
+    pub async fn create(&self, key: String, parts: Vec<SharedSlice>) -> Result<(), TierError> {
+        self.request(key, Operation::Create(parts)).await.map(drop)
+    }
+
+    pub async fn list(&self, directory: &str) -> Result<Vec<String>, TierError> {
+        Ok(self
+            .request(directory.to_owned(), Operation::List)
+            .await?
+            .names)
+    }
+
+    pub async fn delete(&self, keys: Vec<String>) -> Result<(), TierError> {
+        let deletions = stream::iter(keys).map(|key| self.request(key, Operation::Delete));
+        deletions
+            .buffered(DELETIONS_IN_FLIGHT_MAX)
+            .map_ok(drop)
+            .try_collect()
+            .await
+    }
+
+    /// Checks that the store rejects the creation of a key that exists. Only the first probe changes it.
+    pub async fn probe(&self) -> Result<(), TierError> {
+        for _ in 0..2 {
+            match self
+                .create(PROBE_KEY.to_owned(), vec![b"highwater".to_vec().into()])
+                .await
+            {
+                Err(TierError::Exists(_)) => return Ok(()),
+                other => other?,
+            }
+        }
+        Err(TierError::Unconditional)
+    }
+}
+
+/// A bucket for tests and the simulator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemoryBucket(pub RefCell<BTreeMap<String, Vec<u8>>>);
+
+impl MemoryBucket {
+    pub fn perform(&self, key: String, operation: Operation) -> Result<Reply, TierError> {
+        let mut objects = self.0.borrow_mut();
+        let mut reply = Reply::default();
+        match operation {
+            Operation::Get(range) => {
+                let bytes = objects.get(&key).ok_or(TierError::Missing(key))?;
+                let range = range.unwrap_or(0..u64::MAX);
+                let [start, end] = [range.start, range.end].map(|it| bytes.len().min(it as usize));
+                reply.bytes = bytes[start..end].to_vec();
+            }
+            Operation::Create(parts) => match objects.entry(key) {
+                Entry::Occupied(it) => return Err(TierError::Exists(it.key().clone())),
+                Entry::Vacant(it) => {
+                    _ = it.insert(Vec::from_iter(parts.iter().map(SharedSlice::bytes)).concat())
+                }
+            },
+            Operation::List => {
+                let prefix = key + "/";
+                let later = objects.range(prefix.clone()..);
+                reply.names.extend(
+                    later.map_while(|(key, _)| Some(key.strip_prefix(&prefix)?.to_owned())),
+                );
+            }
+            Operation::Delete => _ = objects.remove(&key),
+        }
+        Ok(reply)
+    }
+}
+
+impl Bucket for MemoryBucket {
+    fn request(
+        &self,
+        key: String,
+        operation: Operation,
+    ) -> LocalBoxFuture<'_, Result<Reply, TierError>> {
+        Box::pin(std::future::ready(self.perform(key, operation)))
+    }
+}

@@ -1,0 +1,84 @@
+//! Deletes the objects that no longer count. Every function here can be interrupted and repeated.
+
+use std::collections::BTreeSet;
+
+use highwater_base::mutants::mutant;
+
+use crate::bucket::{Bucket, TierError};
+use crate::format::{Extent, FOOTER, Name, Prefix};
+use crate::head::Head;
+use crate::object::Node;
+
+/// Deletes a page of garbage, after the objects that it leads to.
+pub async fn delete_page(
+    bucket: &dyn Bucket,
+    prefix: Prefix,
+    page: Extent,
+) -> Result<(), TierError> {
+    match Node::load(bucket, prefix, page).await {
+        Ok(node) => {
+            let (pages, objects): (Vec<Extent>, _) =
+                node.children().iter().partition(|it| it.level > FOOTER);
+            for inner in pages {
+                Box::pin(delete_page(bucket, prefix, inner)).await?;
+            }
+            bucket
+                .delete(objects.iter().map(|it| prefix.key(it.name)).collect())
+                .await?;
+        }
+        // It was deleted before, or a later sweep finds its objects.
+        Err(error) if error.is_loss() => {}
+        Err(error) => return Err(error),
+    }
+    bucket.delete(vec![prefix.key(page.name)]).await
+}
+
+/// The objects of a partition to which `head` does not lead.
+pub async fn unreferenced(
+    bucket: &dyn Bucket,
+    prefix: Prefix,
+    head: &Head,
+) -> Result<BTreeSet<Name>, TierError> {
+    let listed = bucket.list(&prefix.objects()).await?;
+    let mut names = BTreeSet::from_iter(listed.into_iter().filter_map(|it| Name::parse(&it)));
+    for root in head.roots() {
+        let is_garbage = head.garbage.iter().any(|it| it.page == *root);
+        let mut open = vec![*root];
+        while let Some(extent) = open.pop() {
+            names.remove(&extent.name);
+            if extent.level > FOOTER {
+                match Node::load(bucket, prefix, extent).await {
+                    Err(error) if is_garbage && error.is_loss() => {}
+                    other => open.extend(other?.children()),
+                }
+            }
+        }
+    }
+    Ok(names)
+}
+
+/// Deletes what earlier writers have uploaded and not committed. No later head can name it.
+pub async fn sweep(bucket: &dyn Bucket, prefix: Prefix, head: &Head) -> Result<(), TierError> {
+    let names = unreferenced(bucket, prefix, head).await?.into_iter();
+    bucket
+        .delete(
+            names
+                .filter(|it| it.takeover < head.takeover || mutant("O07"))
+                .map(|it| prefix.key(it))
+                .collect(),
+        )
+        .await
+}
+
+/// Deletes everything of a partition.
+pub async fn purge(bucket: &dyn Bucket, prefix: Prefix) -> Result<(), TierError> {
+    let names = bucket.list(&prefix.to_string()).await?;
+    bucket
+        .delete(
+            names
+                .iter()
+                .map(|name| format!("{prefix}/{name}"))
+                .collect(),
+        )
+        .await
+}

@@ -1,0 +1,22 @@
+//! Tiered storage: the older records of a partition are in a bucket, and the newer ones in its local log.
+//!
+//! ```text
+//!  log start           local start          uploaded end        end
+//!      │◀──────────────────┼── bucket ──────────▶│               │
+//!                          │◀────────────────────┼─ local log ──▶│
+//! ```
+//!
+//! The leader's core decides what to do (`host`). A *job* does it on another thread, as an asynchronous
+//! function over the [`Bucket`] port, so the simulator runs the same code. docs/internals/tiering.md has
+//! the design and the format.
+#![forbid(unsafe_code)]
+
+pub mod bucket;
+pub mod catalog;
+pub mod chain;
+pub mod format;
+pub mod garbage;
+pub mod head;
+pub mod object;
+
+pub use bucket::{Bucket, TierError};
