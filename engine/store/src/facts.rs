@@ -89,6 +89,25 @@ impl Store {
         self.segments(log).map(|segment| segment.data_bytes).sum()
     }
 
+    /// Bytes of batches from an offset on, to within one interval of the index.
+    #[must_use]
+    pub fn bytes_from(&self, log: LogId, from: Offset) -> u64 {
+        let parts = self.sealed_log(log).into_iter().chain([log]);
+        let later = parts.flat_map(|part| {
+            self.logs[part]
+                .segments
+                .iter()
+                .rev()
+                .take_while(|it| it.next_offset > from)
+        });
+        later
+            .map(|it| match it.index.floor_offset(it.base_offset, from) {
+                Some(at) => it.end_position.saturating_sub(it.boundary(at).0),
+                None => it.data_bytes(),
+            })
+            .sum()
+    }
+
     /// The segments of the generation and of the live log, each oldest first.
     pub fn segments(&self, log: LogId) -> impl Iterator<Item = SegmentInfo> {
         let parts = self.sealed_log(log).into_iter().chain([log]);

@@ -82,6 +82,7 @@ pub use marks::{Mark, PartitionKey};
 pub use read::{ReadError, ReadOutcome, ReadPiece};
 pub use recovery::{RecoverError, RecoveryReport};
 pub use repair::RepairError;
+pub use retention::Retention;
 pub use scrub::{ScrubConfig, ScrubProgress};
 pub use segment::SegmentInfo;
 pub use store::Store;

@@ -20,8 +20,8 @@ use crate::waiting_readers::WaitingReaders;
 /// Lookup reads under way at once; further ones answer with [`Lookup::Busy`].
 pub const LOOKUPS_IN_FLIGHT_MAX: usize = 64;
 
-/// The ticket of lookups that no client waits for. Their reads give way to all others.
-pub const BACKGROUND_LOOKUP: u64 = u64::MAX;
+/// Tickets from this one on are of lookups that no client waits for. Their reads give way to all others.
+pub const BACKGROUND_LOOKUP: u64 = u64::MAX - 1;
 
 /// Bytes read at once where the index does not help; with the blocks around them a power of two.
 const SCAN_BYTES: u64 = 248 << 10;
@@ -225,7 +225,7 @@ impl Store {
                 offset,
                 len,
                 buffer: std::rc::Rc::clone(&read.buffer),
-                aside: read.lookup == BACKGROUND_LOOKUP,
+                aside: read.lookup >= BACKGROUND_LOOKUP,
             },
         );
         self.lookups.under_way.put(slot, read);

@@ -25,6 +25,35 @@ const LOGS_PER_TICK_MAX: usize = 256;
 /// A log is not looked at more often than that for its `retention.ms`.
 const SHORT_RETENTION_MS_MIN: u64 = 1000;
 
+/// How much a log keeps. A negative value is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention {
+    pub ms: i64,
+    pub bytes: i64,
+}
+
+impl Retention {
+    /// Records before this time have expired.
+    #[must_use]
+    pub fn oldest_ms(self, now: Now) -> i64 {
+        if self.ms < 0 {
+            i64::MIN
+        } else {
+            now.wall_ms.saturating_sub(self.ms)
+        }
+    }
+}
+
+impl crate::log::LogConfig {
+    #[must_use]
+    pub fn retention(&self) -> Retention {
+        Retention {
+            ms: self.retention_ms,
+            bytes: self.retention_bytes,
+        }
+    }
+}
+
 /// When each log is looked at next.
 #[derive(Debug, Default)]
 pub(crate) struct Housekeeping {
@@ -94,6 +123,22 @@ impl Store {
         }
     }
 
+    /// The partition's first local offset is `offset`. Call it whenever the log is opened.
+    pub fn begin_at(&mut self, log: LogId, offset: Offset) {
+        let state = &mut self.logs[log];
+        if state.ends.end() >= offset || !state.segments.is_empty() {
+            // A crash may have kept the first records, and not the mark.
+            return self.follow_log_start(log, offset);
+        }
+        state.ends.reset(offset);
+        state.epochs = Default::default();
+        self.ledger.record(Mark::Reset {
+            key: state.key,
+            to: offset,
+        });
+        self.move_log_start(log, offset);
+    }
+
     /// Looks at the logs that are due, a few in each tick.
     pub(crate) fn housekeep_if_due(&mut self, now: Now) {
         for _ in 0..LOGS_PER_TICK_MAX {
@@ -139,11 +184,28 @@ impl Store {
         let state = &self.logs[log];
         let start = state
             .decides_retention
-            .then(|| self.retention_start(now, log));
-        let Some(start) = start.flatten() else {
-            return;
-        };
-        let active = state.segments.active();
+            .then(|| self.retention_start(now, log, (state.config.retention(), Offset(i64::MAX))));
+        if let Some(start) = start.flatten() {
+            self.expire_below(log, start);
+        }
+    }
+
+    /// Where `retention` would start the log, if it removes any segment that ends by `upto`.
+    #[must_use]
+    pub fn expired_end(
+        &self,
+        now: Now,
+        log: LogId,
+        retention: Retention,
+        upto: Offset,
+    ) -> Option<Offset> {
+        self.retention_start(now, log, (retention, upto))
+            .filter(|it| *it > self.log_start(log) && self.logs[log].truncation.is_none())
+    }
+
+    /// Removes the segments before a result of [`Store::expired_end`].
+    pub fn expire_below(&mut self, log: LogId, start: Offset) {
+        let active = self.logs[log].segments.active();
         if active.is_some_and(|active| active.base_offset < start) {
             self.seal_active(log);
         }
@@ -152,15 +214,15 @@ impl Store {
     }
 
     /// Retention takes the generation first. Live segments below the base say nothing about it.
-    fn retention_start(&self, now: Now, log: LogId) -> Option<Offset> {
+    fn retention_start(&self, now: Now, log: LogId, limits: (Retention, Offset)) -> Option<Offset> {
         let live = &self.logs[log];
         let Some(sealed) = self.sealed_log(log).filter(|_| !mutant("K12")) else {
-            return live.retention_start(now, 0);
+            return live.retention_start(now, limits, 0);
         };
-        let start = self.logs[sealed].retention_start(now, self.dirty_bytes(log))?;
+        let start = self.logs[sealed].retention_start(now, limits, self.dirty_bytes(log))?;
         match start < live.ends.start() {
             true => Some(start),
-            false => live.retention_start(now, 0).max(Some(start)),
+            false => live.retention_start(now, limits, 0).max(Some(start)),
         }
     }
 
@@ -279,18 +341,26 @@ impl Log {
 
     /// Where the log should start by retention: behind the last segment that has to go. The active
     /// one goes for its age or size alone: records that DeleteRecords took stay in it.
-    fn retention_start(&self, now: Now, later_bytes: u64) -> Option<Offset> {
+    fn retention_start(
+        &self,
+        now: Now,
+        (retention, upto): (Retention, Offset),
+        later_bytes: u64,
+    ) -> Option<Offset> {
         let mut start = None;
         let mut kept_bytes = self.segments.data_bytes() + later_bytes;
-        for segment in self.segments.iter().take_while(|it| self.may_go(it)) {
+        for segment in self
+            .segments
+            .iter()
+            .take_while(|it| it.next_offset <= upto && self.may_go(it))
+        {
             let bytes = segment.data_bytes();
             let below = segment.is_sealed()
                 && segment.next_offset <= self.ends.start()
                 && self.only_copy_at_start() != Some(segment.base_offset);
-            let too_large = self.config.retention_bytes >= 0
-                && kept_bytes - bytes >= self.config.retention_bytes as u64;
-            let is_old =
-                (below || self.is_expired(segment, now)) && !self.awaits_repair_of(segment);
+            let too_large = retention.bytes >= 0 && kept_bytes - bytes >= retention.bytes as u64;
+            let is_old = (below || segment.youngest_ms() < retention.oldest_ms(now))
+                && !self.awaits_repair_of(segment);
             if !(is_old || too_large) {
                 break;
             }
@@ -333,10 +403,5 @@ impl Log {
             .get(next)
             .is_none_or(|next| hole.from < next.base_offset.0);
         is_within && self.holes.may_be_had(self.ends.quorum()) && !mutant("S82")
-    }
-
-    fn is_expired(&self, segment: &Segment, now: Now) -> bool {
-        let retention_ms = self.config.retention_ms;
-        retention_ms >= 0 && now.wall_ms.saturating_sub(segment.youngest_ms()) > retention_ms
     }
 }

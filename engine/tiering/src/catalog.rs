@@ -13,7 +13,7 @@ impl Body for () {
     const KEPT: u64 = 4;
 }
 
-/// A record batch with the metadata records that a restore needs.
+/// The metadata that a restore needs, sealed by the controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog(pub Vec<u8>);
 

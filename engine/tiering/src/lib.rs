@@ -17,6 +17,7 @@ pub mod chain;
 pub mod format;
 pub mod garbage;
 pub mod head;
+pub mod host;
 pub mod object;
 
 pub use bucket::{Bucket, TierError};

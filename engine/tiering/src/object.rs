@@ -1,6 +1,6 @@
 //! Objects with records: chunks, and a footer that lists them.
 //!
-//! A chunk has whole batches and then every aborted range that overlaps them, so a read never takes the two
+//! A chunk has whole batches and then the range of each aborted one among them, so a read never takes the two
 //! from different places.
 
 use std::ops::Range;

@@ -222,8 +222,10 @@ impl Ends {
         assert!(self.committed.offset <= to, "what is committed stays so");
         let end = LogEnd::without_segments(to);
         let max_timestamp = -1;
-        *self = Ends::recovered(to, end);
-        self.await_quorum(VecDeque::from([BatchEnd { end, max_timestamp }]));
+        let former = std::mem::replace(self, Ends::recovered(to, end));
+        if former.quorum() == Quorum::OfSeveral {
+            self.await_quorum(VecDeque::from([BatchEnd { end, max_timestamp }]));
+        }
     }
 
     /// What was missing behind an end of a batch is there, up to another one: ends that are known to lie

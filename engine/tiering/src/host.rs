@@ -1,0 +1,399 @@
+//! The tiered logs of one core: schedules the work of their leaders, and serves reads from the bucket.
+
+mod cache;
+mod draft;
+mod jobs;
+mod leader;
+mod reads;
+mod status;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use highwater_base::disk::{DiskError, DiskRequest};
+use highwater_base::prng::Prng;
+use highwater_base::{BufferSlice, Now, Offset};
+use highwater_store::{BACKGROUND_LOOKUP, LogId, Lookup, Store};
+
+use crate::host::cache::Cache;
+use crate::host::draft::Draft;
+use crate::host::jobs::{CLEANINGS_MAX, HEAD_JOBS_MAX, Session, UPLOADS_MAX};
+use crate::host::leader::{Context, Leader};
+
+pub use self::cache::Miss;
+pub use self::jobs::{Config, Done, Job, Output, Requests, Runner, job};
+pub use self::leader::{Role, Settings};
+pub use self::reads::Records;
+pub use self::status::{Status, Totals};
+
+/// The tickets of its reads of local logs: those that give way to producers, and those of a large backlog.
+pub const READ_TICKET: u64 = BACKGROUND_LOOKUP + 1;
+pub const URGENT_READ_TICKET: u64 = BACKGROUND_LOOKUP - 1;
+const URGENT_OBJECTS: u64 = 32;
+const CHECKS_PER_STEP: usize = 32;
+
+/// A queue that has each log at most once, and the jobs that were started from it.
+#[derive(Debug, Default)]
+struct Queue {
+    order: VecDeque<LogId>,
+    members: BTreeSet<LogId>,
+    running: usize,
+}
+
+impl Queue {
+    fn push(&mut self, log: LogId) {
+        if self.members.insert(log) {
+            self.order.push_back(log);
+        }
+    }
+
+    fn pop(&mut self, running_max: usize) -> Option<LogId> {
+        self.order
+            .pop_front_if(|_| self.running < running_max)
+            .inspect(|log| _ = self.members.remove(log))
+    }
+
+    fn start(&mut self, job: Option<Job>, out: &mut Vec<Output>) {
+        self.running += usize::from(job.is_some());
+        out.extend(job.map(Output::Run));
+    }
+}
+
+#[derive(Debug)]
+enum Tiered {
+    Follower(Settings),
+    Leader(Box<Leader>),
+}
+
+#[derive(Debug, Default)]
+struct Logs(Vec<Option<Tiered>>);
+
+impl Logs {
+    #[inline]
+    fn get(&self, log: LogId) -> Option<&Tiered> {
+        self.0.get(log.0 as usize)?.as_ref()
+    }
+
+    fn leader(&self, log: LogId) -> Option<&Leader> {
+        match self.get(log)? {
+            Tiered::Follower(_) => None,
+            Tiered::Leader(it) => Some(it),
+        }
+    }
+
+    fn leader_mut(&mut self, log: LogId) -> Option<&mut Leader> {
+        match self.0.get_mut(log.0 as usize)?.as_mut()? {
+            Tiered::Follower(_) => None,
+            Tiered::Leader(it) => Some(it),
+        }
+    }
+
+    fn of(&mut self, session: Session) -> Option<&mut Leader> {
+        self.leader_mut(session.log)
+            .filter(|it| it.session == session)
+    }
+}
+
+/// The one reader of local logs.
+#[derive(Debug)]
+struct Reading {
+    session: Session,
+    /// `None` while the leader compares its head.
+    draft: Option<Draft>,
+    /// While the disk is read: the start of the live log when the read began.
+    pending: Option<Offset>,
+}
+
+/// An input of [`Tiering::step`].
+#[derive(Debug)]
+pub enum Input {
+    Tick,
+    Done(Box<Done>),
+    Read(Result<BufferSlice, DiskError>),
+}
+
+/// See the module.
+pub struct Tiering {
+    config: Config,
+    prng: Prng,
+    work: Work,
+    cache: Cache,
+    /// The owner empties it.
+    pub outputs: Vec<Output>,
+}
+
+#[derive(Debug, Default)]
+struct Work {
+    logs: Logs,
+    led: BTreeSet<LogId>,
+    checks: Queue,
+    writes: Queue,
+    uploads: Queue,
+    cleanings: Queue,
+    reading: Option<Reading>,
+    round_ns: u64,
+    totals: Totals,
+}
+
+impl Tiering {
+    pub fn new(config: Config, seed: u64) -> Tiering {
+        Tiering {
+            config,
+            prng: Prng::new(seed),
+            work: Work::default(),
+            cache: Cache::new(config.memory_bytes / 2),
+            outputs: Vec::new(),
+        }
+    }
+
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Sets whether a log is tiered, and whether this node is its confirmed leader.
+    pub fn configure(&mut self, log: LogId, settings: Option<Settings>, leads: bool) {
+        let Work {
+            logs, led, checks, ..
+        } = &mut self.work;
+        if settings.is_none() && logs.get(log).is_none() {
+            return;
+        }
+        logs.0
+            .resize_with(logs.0.len().max(log.0 as usize + 1), || None);
+        let slot = &mut logs.0[log.0 as usize];
+        let former = slot.take();
+        led.remove(&log);
+        *slot = settings.map(|settings| {
+            if !leads {
+                return Tiered::Follower(settings);
+            }
+            led.insert(log);
+            checks.push(log);
+            Tiered::Leader(match former {
+                Some(Tiered::Leader(mut it)) if it.settings.prefix == settings.prefix => {
+                    it.settings = settings;
+                    it
+                }
+                _ => Box::new(Leader::new(
+                    Session {
+                        log,
+                        number: self.prng.next_u64(),
+                    },
+                    settings,
+                )),
+            })
+        });
+        self.outputs.push(Output::Changed(log));
+    }
+
+    /// When [`Input::Tick`] is due, unless [`Tiering::has_work`].
+    #[inline]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        (!self.work.led.is_empty() || self.cache.bytes > 0).then_some(self.work.round_ns)
+    }
+
+    /// Whether another step should follow in the next turn.
+    pub fn has_work(&self) -> bool {
+        let work = &self.work;
+        !work.checks.order.is_empty()
+            || match &work.reading {
+                Some(it) => it.pending.is_none(),
+                None => work.may_draft(&self.config) && !work.uploads.order.is_empty(),
+            }
+    }
+
+    /// Does a bounded amount of work, which includes at most one read of a local log.
+    pub fn step(&mut self, now: Now, input: Input, store: &mut Store, disk: &mut Vec<DiskRequest>) {
+        let cx = &mut Context {
+            now,
+            config: &self.config,
+            store,
+            prng: &mut self.prng,
+            out: &mut self.outputs,
+        };
+        let work = &mut self.work;
+        self.cache.now = now;
+        if now.reached(work.round_ns) {
+            work.round_ns = now.plus_ms(cx.config.check_ms);
+            work.led.iter().for_each(|log| work.checks.push(*log));
+            self.cache.expire(cx.config.check_ms / 4, cx.out);
+        }
+        match input {
+            Input::Tick => work.read(cx, disk),
+            Input::Done(done) => work.complete(cx, &mut self.cache, *done),
+            Input::Read(result) => work.take(cx, result.as_ref().map_or(&[], BufferSlice::bytes)),
+        }
+        work.schedule(cx);
+    }
+}
+
+impl Work {
+    fn complete(&mut self, cx: &mut Context<'_>, cache: &mut Cache, done: Done) {
+        let session = match done {
+            Done::Head {
+                session,
+                seen,
+                result,
+            } => {
+                self.writes.running -= 1;
+                if let Some(it) = self.logs.of(session) {
+                    it.written(cx, seen, result);
+                }
+                session
+            }
+            Done::Uploaded {
+                session,
+                memory_bytes,
+                result,
+            } => {
+                self.uploads.running -= 1;
+                self.totals.upload_memory_bytes -= memory_bytes;
+                self.totals.uploaded_bytes += result.as_ref().map_or(0, |(it, _)| it.batch_bytes);
+                if let Some(it) = self.logs.of(session) {
+                    it.uploaded(cx, result);
+                }
+                session
+            }
+            Done::Cleaned {
+                session,
+                page,
+                result,
+            } => {
+                self.cleanings.running -= 1;
+                if let Some(it) = self.logs.of(session) {
+                    it.cleaned(cx, page, result);
+                }
+                session
+            }
+            Done::Loaded(prefix, extent, result) => {
+                self.totals.downloaded_bytes += result.as_ref().map_or(0, |_| extent.len.into());
+                return cache.loaded(prefix, extent, result, cx.out);
+            }
+            Done::Other(..) => unreachable!("the owner keeps its own results"),
+        };
+        self.checks.push(session.log);
+    }
+
+    fn schedule(&mut self, cx: &mut Context<'_>) {
+        for log in std::iter::from_fn(|| self.checks.pop(usize::MAX)).take(CHECKS_PER_STEP) {
+            let Some(leader) = self.logs.leader_mut(log) else {
+                continue;
+            };
+            leader.check(cx);
+            if leader.wants_to_write(cx) {
+                self.writes.push(log);
+            }
+            if leader.wants_to_read(cx) {
+                self.uploads.push(log);
+            }
+            if leader.wants_to_clean(cx.now) {
+                self.cleanings.push(log);
+            }
+        }
+        while let Some(log) = self.writes.pop(HEAD_JOBS_MAX) {
+            self.writes.start(
+                self.logs.leader_mut(log).and_then(|it| it.write(cx)),
+                cx.out,
+            );
+        }
+        while let Some(log) = self.cleanings.pop(CLEANINGS_MAX) {
+            self.cleanings.start(
+                self.logs.leader_mut(log).and_then(|it| it.clean(cx)),
+                cx.out,
+            );
+        }
+    }
+
+    fn may_draft(&self, config: &Config) -> bool {
+        self.uploads.running < UPLOADS_MAX
+            && self.totals.upload_memory_bytes + config.object_bytes <= config.memory_bytes / 2
+    }
+
+    fn read(&mut self, cx: &mut Context<'_>, disk: &mut Vec<DiskRequest>) {
+        if self.reading.is_none() && self.may_draft(cx.config) {
+            let leader = self
+                .uploads
+                .pop(UPLOADS_MAX)
+                .and_then(|log| self.logs.leader(log))
+                .filter(|it| it.wants_to_read(cx));
+            self.reading = leader.map(|it| Reading {
+                session: it.session,
+                draft: it.draft(cx),
+                pending: None,
+            });
+        }
+        let Some(reading) = self.reading.as_mut().filter(|it| it.pending.is_none()) else {
+            return;
+        };
+        let log = reading.session.log;
+        let from = self
+            .logs
+            .of(reading.session)
+            .and_then(|leader| match &reading.draft {
+                Some(draft) => Some(draft.next),
+                None => leader.compare(cx, &[]),
+            });
+        let Some(from) = from.map(Offset) else {
+            self.reading = None;
+            return self.checks.push(log);
+        };
+        let is_urgent =
+            cx.store.bytes_from(log, from) > URGENT_OBJECTS * cx.config.object_bytes as u64;
+        match cx.store.read_batches(
+            log,
+            from,
+            if is_urgent {
+                URGENT_READ_TICKET
+            } else {
+                READ_TICKET
+            },
+            disk,
+        ) {
+            Lookup::Ready(bytes) => self.take(cx, bytes.bytes()),
+            Lookup::Pending => reading.pending = Some(cx.store.live_start(log)),
+            Lookup::Empty | Lookup::Busy => self.take(cx, &[]),
+        }
+    }
+
+    /// A read has ended. One that brings nothing ends the draft, and the next round tries again.
+    fn take(&mut self, cx: &mut Context<'_>, mut bytes: &[u8]) {
+        let Reading {
+            session,
+            draft,
+            pending,
+        } = self.reading.take().expect("it has begun the read");
+        let log = session.log;
+        let Some(leader) = self.logs.of(session) else {
+            return;
+        };
+        let Some(mut draft) = draft else {
+            if leader.compare(cx, bytes).is_none() {
+                self.checks.push(log);
+            }
+            return;
+        };
+        // Compaction or deletion has passed these batches, and the log has forgotten which are aborted.
+        let live_start = cx.store.live_start(log);
+        if pending.is_some_and(|it| it != live_start) && draft.next < live_start.0 {
+            bytes = &[];
+        }
+        if draft.take(cx.config, cx.store, log, bytes) {
+            self.reading = Some(Reading {
+                session,
+                draft: Some(draft),
+                pending: None,
+            });
+        } else if draft.last.is_some() {
+            self.totals.upload_memory_bytes += draft.memory_bytes;
+            self.uploads.start(leader.upload(cx, draft), cx.out);
+            self.checks.push(log);
+        } else if cx.store.intact_end(log).0 <= draft.from && !cx.store.awaits_repair(log) {
+            leader.report(
+                cx,
+                format!(
+                    "the local log is corrupt at offset {}, so uploads have stopped there",
+                    draft.from
+                ),
+            );
+        }
+    }
+}

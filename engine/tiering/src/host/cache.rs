@@ -1,0 +1,276 @@
+//! One core's cache of chunks, footers and pages. Readers share its loads.
+//!
+//! An entry that a reader still needs is not evicted for [`NEEDED_MS`]. So more readers than the cache holds
+//! take turns, instead of evicting each other's chunks before anybody has read them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_base::{Now, Timestamp};
+use highwater_store::LogId;
+
+use crate::bucket::TierError;
+use crate::format::{CHUNK, Extent, Name, Prefix};
+use crate::host::jobs::{Done, LOADS_MAX, Output, job};
+use crate::object::Node;
+
+const NEEDED_MS: u64 = 2000;
+const UNUSED_MS: u64 = 60_000;
+/// Chunks ahead of one reader. The distance doubles with each chunk that it reads to the end.
+const AHEAD_MAX: usize = 16;
+const ENTRIES_MAX: usize = 1024;
+
+type Key = (Prefix, Name, u32);
+
+fn key_of(prefix: Prefix, extent: &Extent) -> Key {
+    (prefix, extent.name, extent.position)
+}
+
+/// Why a read has no records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Miss {
+    /// [`Output::Changed`] follows when another attempt may succeed.
+    Pending,
+    /// The records are missing or corrupt.
+    Lost,
+}
+
+/// The first records of a partition from an offset on that may have a timestamp or a later one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Search<'a> {
+    pub log: LogId,
+    pub prefix: Prefix,
+    pub extents: &'a [Extent],
+    pub from: i64,
+    pub timestamp: Timestamp,
+}
+
+#[derive(Debug)]
+struct Entry {
+    log: LogId,
+    /// `None` while it is loaded.
+    content: Option<Result<Node, Miss>>,
+    bytes: usize,
+    used_ns: u64,
+    is_needed: bool,
+    /// How many chunks its first reader loads ahead.
+    ahead: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    entries: BTreeMap<Key, Entry>,
+    pub bytes_max: usize,
+    pub bytes: usize,
+    pub loads: usize,
+    pub now: Now,
+    /// Logs whose readers wait for memory or for a free load.
+    starved: BTreeSet<LogId>,
+}
+
+impl Cache {
+    pub fn new(bytes_max: usize) -> Cache {
+        Cache {
+            bytes_max,
+            ..Cache::default()
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Descends to the extent of a chunk.
+    pub fn locate(
+        &mut self,
+        mut search: Search<'_>,
+        out: &mut Vec<Output>,
+    ) -> Result<Option<Extent>, Miss> {
+        let first = |all: &[Extent], search: &Search<'_>| {
+            all.iter()
+                .find(|it| it.to > search.from && it.max_timestamp >= search.timestamp)
+                .copied()
+        };
+        while let Some(mut extent) = first(search.extents, &search) {
+            while let Some(child) = first(self.get(&search, extent, out)?.children(), &search)
+                .filter(|it| it.from < extent.to)
+            {
+                extent = Extent {
+                    to: child.to.min(extent.to),
+                    ..child
+                };
+                if extent.level == CHUNK {
+                    return Ok(Some(extent));
+                }
+            }
+            search.from = extent.to;
+        }
+        Ok(None)
+    }
+
+    pub fn get(
+        &mut self,
+        search: &Search<'_>,
+        extent: Extent,
+        out: &mut Vec<Output>,
+    ) -> Result<Node, Miss> {
+        let Search { log, prefix, .. } = *search;
+        if let Some(entry) = self.entries.get_mut(&key_of(prefix, &extent)) {
+            entry.log = log;
+            let node = entry.content.clone().unwrap_or(Err(Miss::Pending))?;
+            entry.used_ns = self.now.monotonic_ns;
+            return Ok(node);
+        }
+        // A chunk's batches, and the decoded form of everything else.
+        let batches = if extent.level == CHUNK {
+            extent.batch_bytes.min(extent.len.into()) as usize
+        } else {
+            0
+        };
+        let bytes = batches + 8 * (extent.len as usize - batches) + 512;
+        if self.loads < LOADS_MAX && self.make_space(bytes) {
+            self.loads += 1;
+            self.bytes += bytes;
+            self.entries.insert(
+                key_of(prefix, &extent),
+                Entry {
+                    log,
+                    content: None,
+                    bytes,
+                    used_ns: self.now.monotonic_ns,
+                    is_needed: extent.level == CHUNK,
+                    ahead: 0,
+                },
+            );
+            out.push(Output::Run(job(async move |bucket| {
+                Done::Loaded(prefix, extent, Node::load(bucket, prefix, extent).await)
+            })));
+        } else {
+            self.starved.insert(log);
+        }
+        Err(Miss::Pending)
+    }
+
+    /// An entry that exceeds the whole cache is admitted when nothing else is left.
+    fn make_space(&mut self, bytes: usize) -> bool {
+        while !self.is_empty()
+            && (self.bytes + bytes > self.bytes_max || self.entries.len() >= ENTRIES_MAX)
+        {
+            let idle = self
+                .entries
+                .iter()
+                .filter(|(_, it)| it.content.is_some() && !it.is_needed);
+            let Some((&key, _)) = idle.min_by_key(|(_, it)| it.used_ns) else {
+                return false;
+            };
+            self.bytes -= self.entries.remove(&key).map_or(0, |it| it.bytes);
+        }
+        true
+    }
+
+    /// A reader has reached the end of a chunk, so it will want the next ones before offset `end`.
+    pub fn read_ahead(
+        &mut self,
+        mut search: Search<'_>,
+        finished: Extent,
+        end: i64,
+        out: &mut Vec<Output>,
+    ) {
+        let Some(entry) = self.entries.get_mut(&key_of(search.prefix, &finished)) else {
+            return;
+        };
+        let ahead = (2 * entry.ahead).clamp(2, AHEAD_MAX);
+        if std::mem::take(&mut entry.is_needed) {
+            self.wake_starved(out);
+        }
+        let mut needed: usize = self
+            .entries
+            .values()
+            .filter(|it| it.is_needed)
+            .map(|it| it.bytes)
+            .sum();
+        search.from = finished.to;
+        for _ in 0..ahead {
+            if search.from >= end {
+                return;
+            }
+            let Ok(Some(next)) = self.locate(search, out) else {
+                return;
+            };
+            let key = key_of(search.prefix, &next);
+            if !self.entries.contains_key(&key) {
+                needed += next.len as usize;
+                // The rest is for readers that wait.
+                if needed > self.bytes_max / 2 || self.loads >= LOADS_MAX * 2 / 3 {
+                    return;
+                }
+            }
+            let _ = self.get(&search, next, out);
+            self.entries.entry(key).and_modify(|it| it.ahead = ahead);
+            search.from = next.to;
+        }
+        // The footer of the next object, before its chunks are due.
+        search.from = search.from.saturating_add((search.from - finished.to) / 2);
+        if search.from < end {
+            let _ = self.locate(search, out);
+        }
+    }
+
+    pub fn loaded(
+        &mut self,
+        prefix: Prefix,
+        extent: Extent,
+        result: Result<Node, TierError>,
+        out: &mut Vec<Output>,
+    ) {
+        self.loads -= 1;
+        let entry = self
+            .entries
+            .get_mut(&key_of(prefix, &extent))
+            .expect("an entry stays while it is loaded");
+        entry.used_ns = self.now.monotonic_ns;
+        entry.is_needed &= result.is_ok();
+        entry.content = Some(result.map_err(|error| {
+            out.push(Output::Failed(
+                entry.log,
+                format!(
+                    "cannot read offsets {} to {}: {error}",
+                    extent.from,
+                    extent.to - 1
+                ),
+            ));
+            if error.is_loss() {
+                Miss::Lost
+            } else {
+                Miss::Pending
+            }
+        }));
+        out.push(Output::Changed(entry.log));
+        self.wake_starved(out);
+    }
+
+    fn wake_starved(&mut self, out: &mut Vec<Output>) {
+        out.extend(
+            std::mem::take(&mut self.starved)
+                .into_iter()
+                .map(Output::Changed),
+        );
+    }
+
+    /// Drops unused entries, and failures that are `retry_ms` old.
+    pub fn expire(&mut self, retry_ms: u64, out: &mut Vec<Output>) {
+        self.entries.retain(|_, it| {
+            let age_ms = self.now.monotonic_ns.saturating_sub(it.used_ns) / 1_000_000;
+            let Some(content) = &it.content else {
+                return true;
+            };
+            it.is_needed &= age_ms < NEEDED_MS;
+            let stays = age_ms < if content.is_ok() { UNUSED_MS } else { retry_ms };
+            if !stays {
+                self.bytes -= it.bytes;
+                out.extend(content.is_err().then_some(Output::Changed(it.log)));
+            }
+            stays
+        });
+        self.wake_starved(out);
+    }
+}

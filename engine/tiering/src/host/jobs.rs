@@ -1,0 +1,125 @@
+//! The work that a core hands to the bucket's threads, and its limits.
+
+use std::rc::Rc;
+
+use futures_util::future::LocalBoxFuture;
+use highwater_base::CoreId;
+use highwater_store::LogId;
+
+use crate::bucket::{Bucket, TierError};
+use crate::chain::Version;
+use crate::format::{Extent, Name, Prefix};
+use crate::head::{Head, LastBatch};
+use crate::object::Node;
+
+/// Takeovers and commits of a core at once. Together with the next limits, and the controller's two jobs,
+/// this stays below half of the mailbox that takes the results.
+pub(super) const HEAD_JOBS_MAX: usize = 16;
+pub(super) const UPLOADS_MAX: usize = 16;
+pub(super) const CLEANINGS_MAX: usize = 4;
+pub(super) const LOADS_MAX: usize = 48;
+
+/// A function that runs beside the bucket.
+pub type Job = Box<dyn FnOnce(Rc<dyn Bucket>) -> LocalBoxFuture<'static, Done> + Send>;
+
+pub fn job(work: impl AsyncFnOnce(&dyn Bucket) -> Done + Send + 'static) -> Job {
+    Box::new(|bucket| Box::pin(async move { work(&*bucket).await }))
+}
+/// Runs jobs concurrently, and returns each result to its core.
+pub trait Runner: std::fmt::Debug + Send + Sync {
+    fn run(&self, core: CoreId, job: Job);
+
+    /// The requests since the start of the process.
+    fn requests(&self) -> Requests {
+        Requests::default()
+    }
+}
+
+/// Requests to the store, as it bills them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Requests {
+    pub get: u64,
+    pub put: u64,
+    pub list: u64,
+    pub delete: u64,
+}
+
+/// One takeover of a partition. Results of an earlier one are ignored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Session {
+    pub log: LogId,
+    pub number: u64,
+}
+
+/// The result of a job.
+#[derive(Debug)]
+pub enum Done {
+    Head {
+        session: Session,
+        seen: Option<Version<Head>>,
+        result: Result<Version<Head>, TierError>,
+    },
+    Uploaded {
+        session: Session,
+        memory_bytes: usize,
+        result: Result<(Extent, LastBatch), TierError>,
+    },
+    /// With the page of garbage, unless it was a sweep.
+    Cleaned {
+        session: Session,
+        page: Option<Name>,
+        result: Result<(), TierError>,
+    },
+    Loaded(Prefix, Extent, Result<Node, TierError>),
+    /// Of a job that the core's owner has made, with its ticket.
+    Other(u64, Result<(), TierError>),
+}
+
+/// The sizes and times of one core.
+#[derive(Clone, Copy, Debug)]
+pub struct Config {
+    /// Half is for objects on their way to the bucket, and half for the cache.
+    pub memory_bytes: usize,
+    pub object_bytes: usize,
+    pub chunk_bytes: usize,
+    pub page_extents: usize,
+    /// Records wait at most this long for a full object, and dropped objects stay this long.
+    pub interval_ms: u64,
+    /// Between two checks of a partition, and before the first retry.
+    pub check_ms: u64,
+    /// How long objects stay that an unclean election has dropped.
+    pub quarantine_ms: u64,
+}
+
+impl Config {
+    pub fn new(
+        memory_bytes: usize,
+        object_bytes: usize,
+        interval_ms: u64,
+        quarantine_ms: u64,
+    ) -> Config {
+        let object_bytes = object_bytes.min(memory_bytes / 4);
+        Config {
+            memory_bytes,
+            object_bytes,
+            chunk_bytes: (object_bytes / 4)
+                .min(memory_bytes / 64)
+                .next_power_of_two()
+                .min(2 << 20),
+            page_extents: (object_bytes >> 15).clamp(2, 32),
+            interval_ms,
+            check_ms: (interval_ms / 4).clamp(1, 1000),
+            quarantine_ms: quarantine_ms.max(interval_ms),
+        }
+    }
+}
+
+/// What the core's owner has to do.
+pub enum Output {
+    Run(Job),
+    /// Reads of the log may give something else now.
+    Changed(LogId),
+    /// Retention has passed the uploaded end. The metadata has to record that, because the head cannot.
+    Expired(LogId, i64),
+    Failed(LogId, String),
+}

@@ -1,0 +1,557 @@
+//! What the leader of one partition does with the bucket.
+//!
+//! ```text
+//!  Closed ──takeover──▶ Comparing ──the log has the last uploaded batch──▶ Open
+//!    ▲                      └──────it has another one──▶ Diverged            │
+//!    └──────────────────────────── any write fails ──────────────────────────┘
+//! ```
+//!
+//! The local log never starts beyond `safe_end`, unless its records are deleted in both tiers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_base::mutants::mutant;
+use highwater_base::prng::Prng;
+use highwater_base::record_batch::batches_in;
+use highwater_base::{Now, Offset};
+use highwater_store::{Retention, Store};
+
+use crate::bucket::TierError;
+use crate::chain::{Author, Owner, Version};
+use crate::format::{Extent, Name, Prefix, batch_bytes};
+use crate::head::{Edit, GARBAGE_MAX, Head, LastBatch, Span, Trim, Writer};
+use crate::host::draft::Draft;
+use crate::host::jobs::{Config, Done, Job, Output, Session, job};
+use crate::object::put_object;
+use crate::{garbage, head};
+
+/// Objects of one partition that are uploaded and not committed.
+const UNCOMMITTED_MAX: usize = 32;
+const BACKOFF_DOUBLINGS_MAX: u32 = 4;
+/// An active partition is swept every so many intervals, for writes of former leaders that landed late.
+const SWEEP_INTERVALS: u64 = 144;
+
+/// What the bucket is for a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It serves the records that the local log no longer has.
+    History { total: Retention, local: Retention },
+    /// A backup of a compacted topic.
+    Compacted,
+    /// A backup of a log whose owner repeats the live records and then deletes the earlier ones.
+    Rewritten,
+}
+
+/// What the metadata says of a tiered log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    pub prefix: Prefix,
+    pub role: Role,
+    pub copies: bool,
+    /// `None` until the cluster has claimed the bucket.
+    pub owner: Option<Owner>,
+    /// Records before this offset are deleted.
+    pub first_kept: i64,
+    pub unclean_epoch: Option<i32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Closed,
+    Comparing,
+    Truncating,
+    Open,
+    Diverged,
+}
+
+/// What a leader borrows.
+pub(super) struct Context<'a> {
+    pub now: Now,
+    pub config: &'a Config,
+    pub store: &'a mut Store,
+    pub prng: &'a mut Prng,
+    pub out: &'a mut Vec<Output>,
+}
+
+#[derive(Debug)]
+pub(super) struct Leader {
+    pub session: Session,
+    pub settings: Settings,
+    pub stage: Stage,
+    /// The newest head that it has read or written.
+    pub head: Option<Arc<Version<Head>>>,
+    /// The end of the last head that it has written, and that agrees with the log.
+    pub safe_end: i64,
+    pub problem: Option<String>,
+    /// Since when records wait for their upload, at most.
+    pub behind_since_ns: Option<u64>,
+    /// The first offset that no draft has taken.
+    drafted: i64,
+    /// By their first offsets. `None` while the upload is under way.
+    uploads: BTreeMap<i64, Option<(Extent, LastBatch)>>,
+    /// Pages of garbage that are deleted, and that the head still lists.
+    deleted: Vec<Name>,
+    is_writing: bool,
+    is_cleaning: bool,
+    failures: u32,
+    retry_ns: u64,
+    /// Records before this offset do not wait for a full object.
+    flush_to: i64,
+    flush_ns: u64,
+    trim_ns: u64,
+    clean_ns: u64,
+    sweep_ns: u64,
+}
+
+impl Leader {
+    pub fn new(session: Session, settings: Settings) -> Leader {
+        Leader {
+            session,
+            settings,
+            stage: Stage::Closed,
+            head: None,
+            safe_end: 0,
+            problem: None,
+            behind_since_ns: None,
+            drafted: 0,
+            uploads: BTreeMap::new(),
+            deleted: Vec::new(),
+            is_writing: false,
+            is_cleaning: false,
+            failures: 0,
+            retry_ns: 0,
+            flush_to: 0,
+            flush_ns: 0,
+            trim_ns: 0,
+            clean_ns: 0,
+            sweep_ns: u64::MAX,
+        }
+    }
+
+    pub fn span(&self) -> Option<&Span> {
+        self.head.as_ref().map(|it| &it.body.span)
+    }
+
+    /// The first offset that waits for its upload, or the local start while the head is unknown.
+    pub fn pending_from(&self, store: &Store) -> Offset {
+        store
+            .log_start(self.session.log)
+            .max(Offset(self.span().map_or(0, |it| it.end)))
+    }
+
+    fn uploadable_end(&self, store: &Store) -> i64 {
+        let log = self.session.log;
+        let stable = if mutant("O04") {
+            store.log_end(log)
+        } else {
+            store.stable_end(log)
+        };
+        stable.min(store.committed_durable_end(log)).0
+    }
+
+    pub fn report(&mut self, cx: &mut Context<'_>, problem: String) {
+        cx.out
+            .push(Output::Failed(self.session.log, problem.clone()));
+        self.problem = Some(problem);
+        self.retry_ns = cx
+            .now
+            .plus_ms(cx.config.check_ms << self.failures.min(BACKOFF_DOUBLINGS_MAX));
+        self.failures += 1;
+    }
+
+    /// A write has an unknown outcome. The next takeover settles it, and every other one under way.
+    fn fail(&mut self, cx: &mut Context<'_>, error: &TierError) {
+        let session = Session {
+            number: cx.prng.next_u64(),
+            ..self.session
+        };
+        *self = Leader {
+            head: self.head.take(),
+            safe_end: self.safe_end,
+            behind_since_ns: self.behind_since_ns,
+            failures: self.failures,
+            ..Leader::new(session, self.settings)
+        };
+        self.report(cx, error.to_string());
+    }
+
+    /// Follows the clock and the log, and applies retention to the local log.
+    pub fn check(&mut self, cx: &mut Context<'_>) {
+        let log = self.session.log;
+        let end = self.uploadable_end(cx.store);
+        let is_behind = self.settings.copies && self.pending_from(cx.store).0 < end;
+        self.behind_since_ns =
+            is_behind.then(|| self.behind_since_ns.unwrap_or(cx.now.monotonic_ns));
+        if !is_behind && self.stage == Stage::Open {
+            (self.problem, self.failures) = (None, 0);
+        }
+        if self.stage == Stage::Open && self.drafted < end && cx.now.reached(self.flush_ns) {
+            (self.flush_to, self.flush_ns) = (end, cx.now.plus_ms(cx.config.interval_ms));
+        }
+        let Role::History { mut total, local } = self.settings.role else {
+            return;
+        };
+        let safe_end = Offset(if mutant("O03") {
+            self.drafted
+        } else {
+            self.safe_end
+        });
+        let start = Offset(self.span().map_or(0, |it| it.start)).min(safe_end);
+        // Records that are corrupt here and that no replica repairs are intact in the bucket.
+        let hole = cx
+            .store
+            .holes(log)
+            .first()
+            .filter(|it| it.to <= safe_end.0 && !cx.store.awaits_repair(log));
+        cx.store
+            .follow_log_start(log, hole.map_or(start, |it| Offset(it.to)));
+        if let Some(start) = cx.store.expired_end(cx.now, log, local, safe_end) {
+            cx.store.expire_below(log, start);
+        }
+        if self.span().is_none_or(|it| {
+            it.extents
+                .iter()
+                .any(|it| it.youngest_ms >= total.oldest_ms(cx.now))
+        }) {
+            total.ms = -1;
+        }
+        if let Some(start) = cx.store.expired_end(cx.now, log, total, Offset(i64::MAX))
+            && start.0 > self.safe_end.max(self.settings.first_kept)
+        {
+            cx.out.push(Output::Expired(log, start.0));
+        }
+    }
+
+    fn trim(&self, cx: &Context<'_>, span: &Span) -> Trim {
+        let log = self.session.log;
+        match self.settings.role {
+            Role::History { total, .. } => {
+                let bytes = batch_bytes(&span.extents)
+                    .saturating_add(cx.store.bytes_from(log, Offset(span.end)));
+                Trim {
+                    before: self.settings.first_kept,
+                    older_than_ms: total.oldest_ms(cx.now),
+                    excess_bytes: u64::try_from(total.bytes)
+                        .map_or(0, |max| bytes.saturating_sub(max)),
+                }
+            }
+            Role::Compacted => Trim {
+                before: cx.store.log_start(log).0,
+                ..Trim::NOTHING
+            },
+            Role::Rewritten => Trim::NOTHING,
+        }
+    }
+
+    /// Whether a backup has become much larger than its log, or cannot be continued.
+    fn needs_restart(&self, cx: &Context<'_>) -> bool {
+        let log = self.session.log;
+        let Some(span) = self.span().filter(|it| !it.extents.is_empty()) else {
+            return false;
+        };
+        let is_large = || {
+            batch_bytes(&span.extents)
+                > 2 * cx.store.size_bytes(log) + cx.config.object_bytes as u64
+        };
+        match self.settings.role {
+            Role::History { .. } => false,
+            Role::Compacted => is_large(),
+            Role::Rewritten => is_large() || self.drafted < cx.store.log_start(log).0,
+        }
+    }
+
+    fn edits(&self, cx: &Context<'_>) -> Vec<Edit> {
+        let Some(head) = self.head.as_ref().map(|it| &it.body) else {
+            return Vec::new();
+        };
+        match self.stage {
+            Stage::Closed | Stage::Comparing | Stage::Diverged => return Vec::new(),
+            Stage::Truncating => {
+                return vec![Edit::Truncate(cx.store.log_start(self.session.log).0)];
+            }
+            Stage::Open => {}
+        }
+        let mut edits = Vec::from_iter(
+            self.uploads
+                .values()
+                .map_while(|it| it.map(|(extent, last)| Edit::Append(extent, last))),
+        );
+        let is_due = cx.now.reached(self.trim_ns);
+        if is_due && head.garbage.len() < GARBAGE_MAX {
+            edits.extend(
+                Some(self.trim(cx, &head.span))
+                    .filter(|it| it.changes(&head.span))
+                    .map(Edit::Trim),
+            );
+            if self.uploads.is_empty() && self.needs_restart(cx) {
+                edits.push(Edit::Restart {
+                    complete_at: self.uploadable_end(cx.store),
+                });
+            }
+        }
+        if is_due || !edits.is_empty() {
+            edits.extend(self.deleted.iter().copied().map(Edit::Forget));
+        }
+        edits
+    }
+
+    pub fn wants_to_write(&self, cx: &Context<'_>) -> bool {
+        !self.is_writing
+            && self.settings.owner.is_some()
+            && if self.stage == Stage::Closed {
+                cx.now.reached(self.retry_ns)
+            } else {
+                !self.edits(cx).is_empty()
+            }
+    }
+
+    /// The takeover or the commit that is due.
+    pub fn write(&mut self, cx: &mut Context<'_>) -> Option<Job> {
+        let owner = self.settings.owner.filter(|_| self.wants_to_write(cx))?;
+        let author = Author {
+            owner,
+            epoch: cx.store.epoch(self.session.log).0,
+            at_ms: cx.now.wall_ms,
+        };
+        let (prefix, edits) = (self.settings.prefix, self.edits(cx));
+        let grace_ms = if self.stage == Stage::Truncating {
+            cx.config.quarantine_ms
+        } else {
+            cx.config.interval_ms
+        };
+        for edit in &edits {
+            match edit {
+                Edit::Append(..) | Edit::Truncate(_) => {}
+                Edit::Trim(_) | Edit::Forget(_) => {
+                    self.trim_ns = cx.now.plus_ms(cx.config.interval_ms / 10)
+                }
+                // A draft that is under way must not follow.
+                Edit::Restart { .. } => {
+                    (self.stage, self.session.number, self.is_cleaning) =
+                        (Stage::Truncating, cx.prng.next_u64(), false)
+                }
+            }
+        }
+        self.is_writing = true;
+        let session = self.session;
+        let known = self.head.clone().filter(|_| self.stage != Stage::Closed);
+        let writer = Writer {
+            prefix,
+            author,
+            nonces: Prng::new(cx.prng.next_u64()),
+            page_extents: cx.config.page_extents,
+            grace_ms: grace_ms as i64,
+        };
+        Some(job(async move |bucket| {
+            let mut seen = None;
+            let result = match known {
+                Some(known) => writer.commit(bucket, &known, edits).await,
+                None => head::open(bucket, prefix, author, &mut seen).await,
+            };
+            Done::Head {
+                session,
+                seen,
+                result,
+            }
+        }))
+    }
+
+    pub fn written(
+        &mut self,
+        cx: &mut Context<'_>,
+        seen: Option<Version<Head>>,
+        result: Result<Version<Head>, TierError>,
+    ) {
+        self.is_writing = false;
+        cx.out.push(Output::Changed(self.session.log));
+        let head = match result {
+            Ok(head) => head,
+            Err(_) if mutant("O08") && self.stage == Stage::Open => return,
+            Err(error) => {
+                self.head = seen.map(Arc::new).or(self.head.take());
+                return self.fail(cx, &error);
+            }
+        };
+        let end = head.body.span.end;
+        self.deleted
+            .retain(|name| head.body.garbage.iter().any(|it| it.page.name == *name));
+        if self.uploads.extract_if(..end, |_, _| true).count() > 0 {
+            (self.problem, self.failures) = (None, 0);
+            if cx.store.bytes_from(self.session.log, Offset(self.drafted))
+                < cx.config.object_bytes as u64
+            {
+                self.behind_since_ns = None;
+            }
+        }
+        let intervals = if self.stage == Stage::Closed && head.sequence > 1 {
+            1
+        } else {
+            SWEEP_INTERVALS
+        };
+        self.sweep_ns = self
+            .sweep_ns
+            .min(cx.now.plus_ms(intervals * cx.config.interval_ms));
+        self.head = Some(Arc::new(head));
+        match self.stage {
+            Stage::Closed => self.stage = Stage::Comparing,
+            Stage::Truncating => self.open(end),
+            Stage::Open => self.safe_end = end,
+            Stage::Comparing | Stage::Diverged => unreachable!("it writes nothing then"),
+        }
+    }
+
+    fn open(&mut self, end: i64) {
+        (self.stage, self.safe_end, self.drafted, self.flush_ns) = (Stage::Open, end, end, 0);
+    }
+
+    /// Compares the head with the log. Returns the offset whose batch it needs, unless `bytes` has it.
+    pub fn compare(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Option<i64> {
+        let log = self.session.log;
+        let head = &self.head.as_ref()?.body;
+        let end = head.span.end;
+        let Some(last) = head.last.filter(|_| end > cx.store.log_start(log).0) else {
+            self.open(end);
+            return None;
+        };
+        let is_unclean = self.settings.unclean_epoch > Some(last.epoch);
+        let is_in_hole = cx
+            .store
+            .holes(log)
+            .iter()
+            .any(|it| (it.from..it.to).contains(&(end - 1)));
+        let agrees = if end > cx.store.committed_end(log).0 {
+            false
+        } else if last.crc.is_none() || end <= cx.store.live_start(log).0 || is_in_hole {
+            !is_unclean
+        } else if let Some((it, _)) = batches_in(bytes).find(|(it, _)| it.next_offset().0 >= end) {
+            (it.next_offset().0, it.partition_leader_epoch, Some(it.crc))
+                == (end, last.epoch, last.crc)
+        } else {
+            return Some(end - 1);
+        };
+        if agrees || mutant("O17") {
+            self.open(end);
+        } else if is_unclean {
+            self.stage = Stage::Truncating;
+        } else {
+            self.stage = Stage::Diverged;
+            self.report(cx, format!("the bucket has records up to offset {} that this log lacks, so nothing is uploaded; was the \
+                     data directory restored from a copy? See docs/tiering.md", end - 1));
+        }
+        None
+    }
+
+    pub fn wants_to_read(&self, cx: &Context<'_>) -> bool {
+        cx.now.reached(self.retry_ns)
+            && (self.stage == Stage::Comparing || self.draft(cx).is_some())
+    }
+
+    /// The next object, if one is due.
+    pub fn draft(&self, cx: &Context<'_>) -> Option<Draft> {
+        let log = self.session.log;
+        let from = self.drafted.max(cx.store.log_start(log).0);
+        let end = self.uploadable_end(cx.store);
+        if self.stage != Stage::Open
+            || !self.settings.copies
+            || from >= end
+            || self.uploads.len() >= UNCOMMITTED_MAX
+            || self.needs_restart(cx)
+        {
+            return None;
+        }
+        let bytes = cx.store.bytes_from(log, Offset(from)) as usize;
+        let undecided = cx.store.bytes_from(log, Offset(end)) as usize;
+        // After a gap, `needs_restart` has to see the objects before it.
+        let is_next = from == self.drafted || self.uploads.is_empty();
+        (is_next && (from < self.flush_to || bytes >= undecided + cx.config.object_bytes))
+            .then(|| Draft::new(from..end, bytes))
+    }
+
+    /// Uploads a draft, unless the log could not be read at its first offset.
+    pub fn upload(&mut self, cx: &mut Context<'_>, draft: Draft) -> Option<Job> {
+        let Draft {
+            from, memory_bytes, ..
+        } = draft;
+        let last = draft.last?;
+        let name = Name {
+            takeover: self.head.as_ref()?.body.takeover,
+            nonce: cx.prng.next_u64(),
+        };
+        self.drafted = draft.next;
+        self.uploads.insert(from, None);
+        let (session, prefix, now_ms) = (self.session, self.settings.prefix, cx.now.wall_ms);
+        Some(job(async move |bucket| {
+            let result =
+                put_object(bucket, (prefix, name), from, draft.into_chunks(), now_ms).await;
+            Done::Uploaded {
+                session,
+                memory_bytes,
+                result: result.map(|it| (it, last)),
+            }
+        }))
+    }
+
+    pub fn uploaded(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Result<(Extent, LastBatch), TierError>,
+    ) {
+        match result {
+            Ok((extent, last)) => _ = self.uploads.insert(extent.from, Some((extent, last))),
+            Err(error) => self.fail(cx, &error),
+        }
+    }
+
+    fn due_garbage(&self, now: Now) -> Option<Extent> {
+        let mut all = self.head.iter().flat_map(|it| &it.body.garbage);
+        all.find(|it| it.due_ms <= now.wall_ms && !self.deleted.contains(&it.page.name))
+            .map(|it| it.page)
+    }
+
+    pub fn wants_to_clean(&self, now: Now) -> bool {
+        self.stage == Stage::Open
+            && !self.is_cleaning
+            && now.reached(self.clean_ns)
+            && (now.reached(self.sweep_ns) || self.due_garbage(now).is_some())
+    }
+
+    /// The deletion or the sweep that is due.
+    pub fn clean(&mut self, cx: &mut Context<'_>) -> Option<Job> {
+        let head = self.head.clone().filter(|_| self.wants_to_clean(cx.now))?;
+        let (session, prefix, page) =
+            (self.session, self.settings.prefix, self.due_garbage(cx.now));
+        self.is_cleaning = true;
+        Some(job(async move |bucket| {
+            let result = match page {
+                Some(page) => garbage::delete_page(bucket, prefix, page).await,
+                None => garbage::sweep(bucket, prefix, &head.body).await,
+            };
+            Done::Cleaned {
+                session,
+                page: page.map(|it| it.name),
+                result,
+            }
+        }))
+    }
+
+    pub fn cleaned(
+        &mut self,
+        cx: &mut Context<'_>,
+        page: Option<Name>,
+        result: Result<(), TierError>,
+    ) {
+        self.is_cleaning = false;
+        match (result, page) {
+            (Ok(()), Some(page)) => self.deleted.push(page),
+            (Ok(()), None) => self.sweep_ns = u64::MAX,
+            (Err(error), _) => {
+                self.clean_ns = cx.now.plus_ms(cx.config.interval_ms);
+                cx.out.push(Output::Failed(
+                    self.session.log,
+                    format!("cannot delete expired objects: {error}"),
+                ));
+            }
+        }
+    }
+}
