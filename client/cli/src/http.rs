@@ -30,19 +30,11 @@ pub(crate) fn ops_address(text: &str) -> Result<String, String> {
 /// # Errors
 /// The file has no certificate.
 pub fn agent(trusted: Option<&Pem>, timeout: Duration) -> Result<Agent, String> {
-    let roots = Vec::from_iter(
-        authorities(trusted)?
-            .iter()
-            .map(|it| Certificate::from_der(it).to_owned()),
-    );
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(highwater_tls::provider())
-        .root_certs(roots.into());
     Ok(Agent::config_builder()
         .proxy(None)
         .max_redirects(0)
         .timeout_global(Some(timeout))
-        .tls_config(tls.build())
+        .tls_config(tls_config(trusted)?)
         .build()
         .into())
 }
@@ -111,6 +103,22 @@ impl OpsClient {
             None => open(),
         }
     }
+}
+
+/// TLS that trusts these authorities, or else the system's.
+///
+/// # Errors
+/// The file has no valid certificate.
+pub fn tls_config(trusted: Option<&Pem>) -> Result<TlsConfig, String> {
+    let roots = Vec::from_iter(
+        authorities(trusted)?
+            .iter()
+            .map(|it| Certificate::from_der(it).to_owned()),
+    );
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(highwater_tls::provider())
+        .root_certs(roots.into());
+    Ok(tls.build())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub mod hints;
 pub mod leaders;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use highwater_base::mutants::mutant;
 use highwater_base::partitioning::partition_of_key;
@@ -20,6 +21,7 @@ use highwater_meta::{Image, Topic};
 use highwater_port::{CloseReason, ConnectionId, ConnectionInfo, Outbox, SendPiece};
 use highwater_replication::{ControlPlane, Effect, Replicator, Step};
 use highwater_store::{AppendError, Appended, LogId, Store};
+use highwater_tiering::host::Tiering;
 use highwater_wire::EncodeError;
 
 use crate::base::caller::Throttle;
@@ -33,7 +35,7 @@ use crate::base::message::{CoreCounters, Message};
 use crate::base::meters::Meters;
 use crate::base::offline::OfflinePartitions;
 use crate::base::partition_table::{Owner, PartitionTable};
-use crate::base::reads::PendingRead;
+use crate::base::reads::{PendingLookup, PendingRead};
 use crate::base::request::{HeldRequest, Request};
 use crate::base::shutdown::Stop;
 use crate::base::slab::Slab;
@@ -92,6 +94,10 @@ pub struct Core {
     /// Of all cores.
     pub offline: OfflinePartitions,
     pub store: Store,
+    /// The records that are in the bucket.
+    pub tiers: Tiering,
+    /// Lookups by time that wait for the bucket.
+    pub bucket_lookups: Vec<PendingLookup>,
     pub logs: LogMap<LogFacts>,
     /// Reads of whole batches that are under way, and who waits for them.
     pub reads: Slab<PendingRead>,
@@ -158,10 +164,22 @@ impl Core {
         }
     }
 
-    /// Where a log starts for clients.
-    #[must_use]
+    /// Where a log starts for clients. While the bucket's part is unknown this is too low, never too high.
+    #[inline]
     pub fn log_start(&self, log: LogId) -> Offset {
-        self.store.log_start(log).max(self.logs[log].first_kept)
+        self.tiers
+            .start(log, self.store.log_start(log))
+            .unwrap_or_default()
+            .max(self.logs[log].first_kept)
+    }
+
+    /// The offsets from `from` on that only the bucket has, if there are any.
+    #[inline]
+    pub fn in_bucket(&self, log: LogId, from: Offset) -> Option<Range<i64>> {
+        self.tiers
+            .serves(log)
+            .then(|| from.0..self.store.log_start(log).0)
+            .filter(|it| !it.is_empty())
     }
 
     /// Clients have deleted the records before `first_kept`, here or under a previous leader.

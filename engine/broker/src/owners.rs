@@ -10,4 +10,5 @@ pub mod relay;
 pub mod replicas;
 pub mod routing;
 pub mod scrubbing;
+pub mod tiering;
 pub mod transactions;

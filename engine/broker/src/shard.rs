@@ -44,6 +44,8 @@ use crate::owners::metadata::controller::NodeMetadata;
 use crate::owners::relay::Inbox;
 use crate::owners::replicas::Replicas;
 use crate::owners::routing::Routing;
+use crate::owners::tiering;
+use crate::owners::tiering::BucketHost;
 use crate::parts::context::Context;
 use crate::parts::coordinators::Coordinators;
 use crate::parts::fetch::table::Fetches;
@@ -80,6 +82,7 @@ pub(crate) struct Owners {
     pub member: Member,
     pub logins: Logins,
     pub inbox: Inbox,
+    pub bucket: BucketHost,
 }
 
 /// What recovery hands to a new shard.
@@ -128,6 +131,8 @@ impl Shard {
                     .as_ref()
                     .map(|_| ClusterView::new(NodeId(config.node_id))),
                 connections: Connections::new(config),
+                tiers: tiering::of_core(config, parts.group_id_seed),
+                bucket_lookups: Vec::new(),
                 raised_format: 0,
                 audit: AuditState::default(),
                 node: parts.node,
@@ -154,6 +159,7 @@ impl Shard {
                 replicas: parts.replicas,
                 routing: Routing::default(),
                 inbox: Inbox::default(),
+                bucket: BucketHost::default(),
                 logins,
                 member: member.unwrap_or_default(),
             },

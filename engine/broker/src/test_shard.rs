@@ -58,6 +58,7 @@ impl TestShard {
             core: CoreId(0),
             image: Image::new(1, node.topic_defaults().expect("the defaults are valid")),
             node: NodeIdentity {
+                bucket: None,
                 client_state: Default::default(),
                 security: Default::default(),
                 cluster_id: ClusterId([1; 16]),

@@ -121,6 +121,7 @@ impl TestNode {
     pub fn with_cache(cores: usize, topics: &[(&str, u32)], cache_bytes: usize) -> TestNode {
         let config = NodeConfig::load(None, [], &[]).expect("the defaults are valid");
         let node = NodeIdentity {
+            bucket: None,
             client_state: Default::default(),
             security: Default::default(),
             cluster_id: ClusterId([1; 16]),

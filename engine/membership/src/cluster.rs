@@ -65,6 +65,8 @@ pub struct Cluster {
     refills_left: usize,
     /// The number of partitions with a modulo slot.
     modulo_slots: usize,
+    /// New partitions begin after this epoch, which a restore sets beyond those of the lost cluster.
+    pub first_epoch: Epoch,
 }
 
 /// Who leads a partition that others could lead as well.
@@ -302,7 +304,7 @@ impl Cluster {
         (core_slot, quorum): (u32, Quorum),
         leader: Option<Incarnation>,
     ) {
-        let epoch = Epoch(u32::from(leader.is_some()));
+        let epoch = Epoch(self.first_epoch.0 + u32::from(leader.is_some()));
         let assignment = Assignment::new(epoch, leader, quorum);
         self.count_leader(None, replaceable_leader(&assignment));
         self.modulo_slots += usize::from(is_modulo(core_slot));

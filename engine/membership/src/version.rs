@@ -10,7 +10,7 @@
 //! | 3 | digests of logs | unclean elections; a disk keeps which of its starts has joined last |
 //! | 4 | tails in doubt; producer state; corruption reports; the control lane | compaction; balancing |
 //! | 4 | calls to the leaders of partitions | transactions; groups of KIP-848; users, ACLs, quotas |
-//! | 5 | | new partitions map to cores by ranges; share and Streams groups |
+//! | 5 | | new partitions map to cores by ranges; share and Streams groups; tiered storage |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
@@ -47,3 +47,6 @@ pub const CORE_RANGES: u16 = 5;
 
 /// Share groups and Streams groups.
 pub const QUEUES: u16 = 5;
+
+/// Tiered storage and restores.
+pub const TIERING: u16 = 5;

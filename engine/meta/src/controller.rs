@@ -10,6 +10,7 @@ mod internal_topics;
 mod placement;
 mod reassign;
 mod security;
+mod tiers;
 
 use std::collections::{BTreeSet, VecDeque};
 

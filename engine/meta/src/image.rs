@@ -11,6 +11,7 @@ mod settings;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+pub mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -127,6 +128,7 @@ pub struct Image {
     pub applied_end: u64,
     pub group_settings: GroupSettings,
     pub security: security::Security,
+    pub tiers: tiers::Tiers,
     /// By partition, the first offset that clients have left when they deleted records.
     first_kept: BTreeMap<Partition, Offset>,
     /// The disk and address for which a node id is reserved, until that node is removed.
@@ -163,6 +165,7 @@ impl Image {
             applied_end: 0,
             group_settings: GroupSettings::default(),
             security: security::Security::default(),
+            tiers: tiers::Tiers::default(),
             first_kept: BTreeMap::new(),
             admitted: BTreeMap::new(),
             cluster: Cluster::default(),
@@ -226,6 +229,7 @@ impl Image {
                 let partition = (TopicId(*topic_id), PartitionIndex(*partition));
                 self.delete_records(partition, Offset(*before))
             }
+            MetadataRecord::Tier(record) => self.apply_to_tiers(record),
             _ if record.is_of_security() => self.security.apply(record),
             _ => self.apply_to_cluster(offset, record),
         }
@@ -297,8 +301,9 @@ impl Image {
         let Some(mut topic) = self.topics.remove(&id) else {
             return Effect::None;
         };
-        topic.config = Arc::new(self.parse_config(&topic.name, config));
+        topic.config = Arc::new(self.parse_config(id, &topic.name, config));
         topic.overrides = config.to_vec();
+        self.tiers.follow(&topic);
         self.topics.insert(id, topic);
         self.configure_quorums(id);
         Effect::Reconfigure { topic: id }
@@ -327,6 +332,7 @@ impl Image {
             return Effect::None;
         };
         self.placement_version += 1;
+        self.tiers.retire(&topic, true);
         self.by_name.remove(&topic.name);
         self.lookup.remove(&topic.name);
         if let Some(name) = unified(&topic.name) {
@@ -360,13 +366,14 @@ impl Image {
             name: Arc::clone(&name),
             partitions,
             core_slot_base,
-            config: Arc::new(self.parse_config(&name, config)),
+            config: Arc::new(self.parse_config(id, &name, config)),
             overrides: config.to_vec(),
         };
         self.partitions += partitions as usize;
         self.next_core_slot = self
             .next_core_slot
             .max(core_slot_base.saturating_add(partitions));
+        self.tiers.follow(&topic);
         self.topics.insert(id, topic);
         self.deleted.remove(&name);
         self.by_name.insert(Arc::clone(&name), id);
@@ -384,16 +391,25 @@ impl Image {
 
     /// Overrides were checked before they were logged; a key that a later version no longer knows
     /// falls back to its default rather than keeping the node down.
-    fn parse_config(&self, topic: &str, overrides: &[(String, String)]) -> TopicConfig {
+    fn parse_config(
+        &self,
+        id: TopicId,
+        topic: &str,
+        overrides: &[(String, String)],
+    ) -> TopicConfig {
         let mut config = self.defaults.clone();
         if is_internal(topic) {
             config.set_offsets_topic();
             return config;
         }
+        tiers::Tiers::adjust_defaults(&mut config, overrides);
         for (key, value) in overrides {
             if let Err(error) = config.set(key, value) {
                 tracing::warn!(%error, "topic configuration override ignored");
             }
+        }
+        if self.tiers.restored.get(&id).is_some_and(|it| it.imports) {
+            config.begin_import();
         }
         config
     }

@@ -171,6 +171,8 @@ pub enum MetadataRecord {
         entity: Vec<(String, String)>,
         values: Vec<(String, String)>,
     },
+    /// Since version 5: about the bucket.
+    Tier(Box<crate::image::tiers::TierRecord>),
 }
 
 /// Bytes that `Debug` omits.

@@ -43,6 +43,7 @@ impl TestDirectory {
         let set = [(text("data_dir"), self.0.display().to_string())];
         let config = NodeConfig::load(None, [], &set).expect("valid");
         let identity = NodeIdentity {
+            bucket: None,
             client_state: Default::default(),
             security: Default::default(),
             cluster_id: ClusterId([1; 16]),

@@ -53,6 +53,7 @@ fn expand_paths(config: &mut NodeConfig) -> Result<(), String> {
         &mut config.oauth_ca_file,
         &mut config.first_user_file,
         &mut config.audit_log_file,
+        &mut config.tier_ca_file,
     ];
     let listeners = config.listener.values_mut();
     let of_listeners = listeners.flat_map(|it| {

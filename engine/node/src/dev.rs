@@ -8,6 +8,7 @@ mod cluster;
 
 use std::fs;
 use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -22,11 +23,13 @@ const MEMORY_NOTICE: &str = "records are kept in memory only: acknowledged recor
     node";
 
 /// Many may run at once, beside whatever they are tested with.
-const SETTINGS: [(&str, &str); 7] = [
+const SETTINGS: [(&str, &str); 9] = [
     ("ops_listen", "127.0.0.1:0"),
     ("pin_cores", "false"),
     ("idle", "sleep"),
     ("tail_cache_mb", "64"),
+    ("tier_memory_mb", "32"),
+    ("tier_upload_interval_ms", "2000"),
     ("log_level", "warn"),
     ("group_initial_rebalance_delay_ms", "0"),
     ("delete_retention_hours", "0"),
@@ -107,7 +110,7 @@ fn remove_left_behind(parent: &Path) {
 
 impl DevArgs {
     /// Later ones win.
-    fn pairs(&self, data_dir: &Path) -> Vec<(String, String)> {
+    fn pairs(&self, data_dir: &Path, bucket: &str) -> Vec<(String, String)> {
         let in_memory = MEMORY_SETTINGS.iter().filter(|_| self.memory);
         let fixed = SETTINGS
             .iter()
@@ -119,6 +122,7 @@ impl DevArgs {
         let flags = [
             ("data_dir", data_dir.display().to_string()),
             ("listen", listen),
+            ("tier_url", bucket.to_owned()),
             ("cores", self.cores.to_string()),
         ];
         let pairs = fixed
@@ -162,13 +166,23 @@ fn greeting(address: impl std::fmt::Display, data_dir: &Path) -> String {
 /// A start that failed, in a sentence with the remedy.
 pub fn run(args: &DevArgs) -> Result<(), String> {
     let throw_away = ThrowAway::within(&parent_of(args)?);
-    let config = crate::configuration::of_layers(None, [], &args.pairs(&throw_away.0))
-        .map_err(|error| error.to_string())?;
+    let bucket = throw_away.0.join(BUCKET_DIRECTORY);
+    let config = crate::configuration::of_layers(
+        None,
+        [],
+        &args.pairs(&throw_away.0, &format!("file://{}", bucket.display())),
+    )
+    .map_err(|error| error.to_string())?;
     if config.data_dir != throw_away.0 {
         return Err(
             "dev has a data_dir of its own; `highwater serve` runs a node on yours".to_string(),
         );
     }
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&bucket)
+        .map_err(|error| format!("cannot create {}: {error}", bucket.display()))?;
     if args.memory {
         output::complain(MEMORY_NOTICE);
     }
@@ -186,6 +200,9 @@ pub fn run(args: &DevArgs) -> Result<(), String> {
         .map(drop)
         .map_err(|error| error.to_string())
 }
+
+/// The bucket of tiered topics, inside the data directory.
+pub(crate) const BUCKET_DIRECTORY: &str = "bucket";
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! `highwater doctor`: checks the machine and prints what to change for safety and speed.
 
 mod authorization;
+mod bucket;
 mod device;
 mod hiccups;
 mod measure;
@@ -435,6 +436,7 @@ pub fn run(args: &DoctorArgs) -> ExitCode {
     checks.push(check_clock());
     checks.extend(security::checks(args));
     checks.extend(authorization::check(args));
+    checks.extend(bucket::check(args));
     let mut json = serde_json::json!({});
     match measured {
         Some(Ok(measured)) => {

@@ -42,8 +42,10 @@ pub fn open_superblock(
 /// What is in a directory before it is formatted, or when that was interrupted. The superblock is
 /// known to be blank by then.
 fn is_left_by_formatting(name: &str) -> bool {
-    matches!(name, "lock" | "lost+found" | "superblock")
-        || name.starts_with(crate::cluster_file::FILE)
+    matches!(
+        name,
+        "lock" | "lost+found" | "superblock" | crate::dev::BUCKET_DIRECTORY
+    ) || name.starts_with(crate::cluster_file::FILE)
         || name.starts_with(crate::discovery::DISK_ID_FILE)
         || name.starts_with(highwater_reactor::DIRECT_IO_PROBE_PREFIX)
 }

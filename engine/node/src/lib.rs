@@ -8,6 +8,7 @@ pub mod barrier;
 mod boot;
 #[cfg(test)]
 mod boot_tests;
+mod bucket;
 mod cluster_file;
 pub mod cluster_format;
 pub mod cluster_recover;

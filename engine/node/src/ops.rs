@@ -58,7 +58,8 @@ const CONSOLE_FRAME_BYTES_MAX: usize = 32 << 20;
 pub(crate) fn start_console(
     config: &NodeConfig,
     node: &Arc<Node>,
-) -> io::Result<Arc<OnceLock<Shards>>> {
+    running: Arc<OnceLock<Shards>>,
+) -> io::Result<()> {
     let policy = Policy {
         level: match &config.ops_console[..] {
             "off" => Some(Level::Off),
@@ -69,8 +70,7 @@ pub(crate) fn start_console(
         is_public: crate::security::is_public(&config.ops_listen),
         needs_login: config.ops_login || config.listeners().any(|it| !it.1.is_open()),
     };
-    let shards = Arc::new(OnceLock::<Shards>::new());
-    let running = Arc::clone(&shards);
+
     highwater_console::start(
         Arc::clone(node),
         policy,
@@ -90,6 +90,5 @@ pub(crate) fn start_console(
                     Message::Console(subject.principal.clone()),
                 )
         }),
-    )?;
-    Ok(shards)
+    )
 }

@@ -59,7 +59,9 @@ pub fn serve(
     let (probe, mut disk, superblock) = open_data_dir(&config)?;
     let config = Arc::new(config);
     let volume = highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?;
+    let running = Arc::default();
     let mut identity = NodeIdentity {
+        bucket: crate::bucket::start(&config, cpus.cores, Arc::clone(&running))?,
         client_state: Default::default(),
         cluster_id: superblock.cluster_id,
         advertised: security.advertised,
@@ -83,7 +85,7 @@ pub fn serve(
         security: security.transport,
         ..boot::reactor_config(&config, &probe, &cpus, &factory.limits)
     };
-    let console = crate::ops::start_console(&config, &node).map_err(BootError::of)?;
+    crate::ops::start_console(&config, &node, Arc::clone(&running)).map_err(BootError::of)?;
     let ending = highwater_runtime::run(
         reactor,
         addresses,
@@ -92,7 +94,7 @@ pub fn serve(
             let cores = cpus.cores as u16;
             let shards = Shards { post, cores };
             node.serves(Box::new(shards.clone()));
-            console.get_or_init(|| shards.clone());
+            running.get_or_init(|| shards.clone());
             supervisor.serves(shards, &format!("running on {listen}"));
             ready(listen, (!is_cluster).then_some(&ready_line));
         }),

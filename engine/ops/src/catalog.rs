@@ -385,6 +385,43 @@ metrics! {
     Counter "highwater_compaction_copied_bytes_total" core(|it| it.compaction.copied_bytes)
         "Bytes of compacted files received from other replicas."
 
+    // ## Tiered storage
+    /// Records in the bucket, and those not uploaded yet, of the partitions led here, by `core`.
+    Gauge "highwater_tier_bucket_bytes" core(|it| it.tier.bucket_bytes)
+        "Bytes of batches in the bucket, of the partitions led here."
+    Gauge "highwater_tier_lag_bytes" core(|it| it.tier.lag_bytes)
+        "Bytes of batches that are not uploaded yet."
+    /// The longest time for which a partition has not caught up. Normally below `tier_upload_interval_ms`.
+    Gauge "highwater_tier_lag_seconds" core(|it| it.tier.lag_ms / 1000)
+        "The longest time for which the uploads of a partition have not caught up."
+    /// Led here, and uploads fail. `topic describe` has the reason.
+    Gauge "highwater_tier_failing_partitions" core(|it| it.tier.failing_partitions)
+        "Partitions led here whose uploads fail."
+    /// 1 on a controller that cannot write the catalog.
+    Gauge "highwater_tier_catalog_failing" first_core(|it| it.tier.catalog_fails)
+        "Whether this node is the controller, and cannot write the catalog."
+    /// While uploads fail: the time until the disk is full. Otherwise -1.
+    Gauge "highwater_tier_disk_seconds_left" node(|it| it.disk_seconds_left())
+        "While uploads fail, the time until the disk is full; otherwise -1."
+    /// Failed uploads, reads and deletions, by `core`.
+    Counter "highwater_tier_errors_total" core(|it| it.tier.errors)
+        "Failed uploads, reads and deletions in the bucket."
+    /// By `operation`: `get`, `put`, `list` or `delete`.
+    Counter "highwater_tier_requests_total" bucket_requests()
+        "Requests to the object store."
+    /// To and from the bucket, and from the cache to consumers, by `core`.
+    Counter "highwater_tier_uploaded_bytes_total" core(|it| it.tier.uploaded_bytes)
+        "Bytes of batches written to the bucket."
+    Counter "highwater_tier_downloaded_bytes_total" core(|it| it.tier.downloaded_bytes)
+        "Bytes loaded from the bucket into the cache."
+    Counter "highwater_tier_served_bytes_total" core(|it| it.tier.served_bytes)
+        "Bytes read from the cache for consumers."
+    /// Each may use half of `tier_memory_mb`, by `core`.
+    Gauge "highwater_tier_cache_bytes" core(|it| it.tier.cache_bytes)
+        "Memory of the bucket's cache."
+    Gauge "highwater_tier_upload_memory_bytes" core(|it| it.tier.upload_memory_bytes)
+        "Memory of the objects that are being uploaded."
+
     // ## Transactions
     /// Counted in each replica of the topic.
     Gauge "highwater_transactions_open" transactional(|it| it.open as f64)

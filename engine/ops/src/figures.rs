@@ -6,6 +6,7 @@
 pub mod compaction;
 mod distribution;
 mod groups;
+pub mod tier;
 pub mod transactions;
 
 use std::sync::Arc;
@@ -287,6 +288,7 @@ pub struct CoreFigures {
     pub cold_reads: u64,
     pub scrub: ScrubFigures,
     pub compaction: CleanerFigures,
+    pub tier: tier::CoreTier,
     pub transactions: TransactionFigures,
     pub groups: CoordinatorFigures,
     /// Core 0 of a member of a cluster has it. A node alone has none.
@@ -425,6 +427,8 @@ pub struct PartitionFigures {
     pub vouched: bool,
     /// Only in a compacted topic.
     pub compaction: Option<CompactionFigures>,
+    /// Only on the leader of a tiered partition.
+    pub tier: Option<tier::PartitionTier>,
 }
 
 /// A partition with something wrong.

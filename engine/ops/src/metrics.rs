@@ -48,6 +48,14 @@ pub struct Snapshot<'a> {
 }
 
 impl Snapshot<'_> {
+    pub(crate) fn disk_seconds_left(&self) -> f64 {
+        self.cores
+            .iter()
+            .filter_map(|it| it.tier.disk_seconds_left)
+            .min()
+            .map_or(-1.0, |it| it as f64)
+    }
+
     /// A standalone node counts as a cluster of one.
     pub(crate) fn cluster(&self) -> ClusterFigures {
         let known = crate::cluster::known(self.cores).cloned();
@@ -286,6 +294,18 @@ impl Samples<'_> {
     pub fn certificates(&mut self) {
         for (name, seconds) in self.of.certificates {
             self.put(&[("listener", name)], *seconds);
+        }
+    }
+
+    pub fn bucket_requests(&mut self) {
+        for (operation, count) in self
+            .of
+            .cores
+            .iter()
+            .take(1)
+            .flat_map(|it| &it.tier.node_requests)
+        {
+            self.put(&[("operation", operation)], *count);
         }
     }
 }

@@ -289,6 +289,7 @@ impl Node {
         let address = Network::address(self.machine);
         let facts = BootFacts {
             identity: NodeIdentity {
+                bucket: None,
                 client_state: Default::default(),
                 security: Default::default(),
                 cluster_id: superblock.cluster_id,

@@ -9,7 +9,7 @@ use highwater_base::limits::BLOCK_BYTES;
 
 use crate::damage::InMemory;
 use crate::read_only::ReadOnly;
-use crate::superblock::{COPIES, FORMAT_VERSION_COMPACTED, PATH};
+use crate::superblock::{COPIES, PATH};
 use crate::tokens::{TokenKind, token};
 use crate::{Store, StoreEvent, Superblock, SuperblockError};
 
@@ -44,9 +44,8 @@ impl Superblock {
     ///
     /// # Errors
     /// The superblock cannot be read or written.
-    pub fn raise_format(boot: &mut dyn BootDisk) -> Result<(), DiskError> {
-        raised(boot, FORMAT_VERSION_COMPACTED)?
-            .map_or(Ok(()), |bytes| boot.write_whole(PATH, &bytes))
+    pub fn raise_format(boot: &mut dyn BootDisk, version: u32) -> Result<(), DiskError> {
+        raised(boot, version)?.map_or(Ok(()), |bytes| boot.write_whole(PATH, &bytes))
     }
 }
 

@@ -69,6 +69,8 @@ pub enum Operation {
     List,
     /// Succeeds for a missing object too.
     Delete,
+    /// Removes what no listing of `KEY/` shows, such as the temporary files in a directory.
+    Tidy,
 }
 
 /// The result of an [`Operation`], which leaves the other field empty.
@@ -177,6 +179,7 @@ impl MemoryBucket {
                 );
             }
             Operation::Delete => _ = objects.remove(&key),
+            Operation::Tidy => {}
         }
         Ok(reply)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use highwater_base::mutants::mutant;
 
-use crate::bucket::{Bucket, TierError};
+use crate::bucket::{Bucket, Operation, TierError};
 use crate::format::{Extent, FOOTER, Name, Prefix};
 use crate::head::Head;
 use crate::object::Node;
@@ -67,7 +67,11 @@ pub async fn sweep(bucket: &dyn Bucket, prefix: Prefix, head: &Head) -> Result<(
                 .map(|it| prefix.key(it))
                 .collect(),
         )
+        .await?;
+    bucket
+        .request(prefix.to_string(), Operation::Tidy)
         .await
+        .map(drop)
 }
 
 /// Deletes everything of a partition.
@@ -80,5 +84,9 @@ pub async fn purge(bucket: &dyn Bucket, prefix: Prefix) -> Result<(), TierError>
                 .map(|name| format!("{prefix}/{name}"))
                 .collect(),
         )
+        .await?;
+    bucket
+        .request(prefix.to_string(), Operation::Tidy)
         .await
+        .map(drop)
 }

@@ -270,7 +270,8 @@ impl Editor<'_> {
                 break;
             } else {
                 match self.expand(0).await {
-                    // A lost page must not stop uploads. It is removed when all of its records have expired.
+                    // A lost page must not stop uploads. It is removed when all of its records have
+                    // expired.
                     Err(error) if error.is_loss() => break,
                     other => other?,
                 }
@@ -316,7 +317,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Folds half of each run of two pages' worth. The first extents stay, or retention would expand them again.
+    /// Folds half of each run of two pages' worth. The first extents stay, or retention would expand them
+    /// again.
     async fn fold(&mut self) -> Result<(), TierError> {
         let count = self.writer.page_extents;
         let is_run = |run: &[Extent]| run.iter().all(|it| it.level == run[0].level);

@@ -20,7 +20,7 @@ use crate::host::jobs::{CLEANINGS_MAX, HEAD_JOBS_MAX, Session, UPLOADS_MAX};
 use crate::host::leader::{Context, Leader};
 
 pub use self::cache::Miss;
-pub use self::jobs::{Config, Done, Job, Output, Requests, Runner, job};
+pub use self::jobs::{Config, Done, Job, Output, Requests, Runner, fail, job};
 pub use self::leader::{Role, Settings};
 pub use self::reads::Records;
 pub use self::status::{Status, Totals};

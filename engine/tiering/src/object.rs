@@ -1,7 +1,7 @@
 //! Objects with records: chunks, and a footer that lists them.
 //!
-//! A chunk has whole batches and then the range of each aborted one among them, so a read never takes the two
-//! from different places.
+//! A chunk has whole batches and then the range of each aborted one among them, so a read never takes the
+//! two from different places.
 
 use std::ops::Range;
 use std::sync::Arc;

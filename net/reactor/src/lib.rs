@@ -99,6 +99,7 @@ pub use driver::{DriversInUse, drivers_in_use};
 pub use libc::O_DIRECT;
 pub use lock::{DirLock, LockError, lock_data_dir, lock_for_inspection};
 pub use memory_limit::memory_limit;
+pub use offload::lower_priority;
 pub use outside::{OUTSIDE_MESSAGES_MAX, OutsideFull, OutsidePost};
 pub use pinning::{ConfinedHelpers, confine_helpers, run_on};
 pub use probe::{

@@ -27,7 +27,7 @@ pub(crate) struct Pools {
 }
 
 /// Under SCHED_BATCH, waking this thread does not preempt a core.
-fn lower_priority() {
+pub fn lower_priority() {
     // SAFETY: all zeros is a valid parameter, which lives for the call. 0 names the calling thread.
     unsafe {
         let parameter: libc::sched_param = std::mem::zeroed();

@@ -279,6 +279,7 @@ fn new_shard(
     let parts = ShardParts {
         core: CoreId(core as u16),
         node: NodeIdentity {
+            bucket: None,
             client_state: Default::default(),
             security: Default::default(),
             cluster_id: CLUSTER,

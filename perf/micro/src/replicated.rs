@@ -73,6 +73,7 @@ fn start(
     };
     let facts = BootFacts {
         identity: NodeIdentity {
+            bucket: None,
             client_state: Default::default(),
             security: Default::default(),
             cluster_id: CLUSTER,

@@ -142,8 +142,13 @@ pub const EDGES: &[(&str, &[&str])] = &[
     ),
     ("highwater-tiering", &["highwater-base", "highwater-store"]),
     (
+        "highwater-objects",
+        &["highwater-base", "highwater-tiering"],
+    ),
+    (
         "highwater-broker",
         &[
+            "highwater-tiering",
             "highwater-security",
             "highwater-balancer",
             "highwater-gossip",
@@ -169,6 +174,8 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-node",
         &[
+            "highwater-objects",
+            "highwater-tiering",
             "highwater-runtime",
             "highwater-console",
             "highwater-security",

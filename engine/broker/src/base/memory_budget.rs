@@ -38,6 +38,7 @@ const TAIL_CACHE_MB_MIN: usize = 16;
 const FRAME_BYTES_MIN: usize = 16 << 20;
 const COMPACTION_MAP_BYTES_MIN: usize = 1 << 20;
 const CONNECTIONS_MIN: usize = 1000;
+const TIER_MEMORY_MB_MIN: usize = 8;
 const GROUPS_MIN: usize = 1000;
 const CLIENT_STATE_BYTES_MIN: usize = 512 << 10;
 
@@ -68,6 +69,8 @@ pub struct MemoryBudget {
     pub transactional_ids_bytes: usize,
     /// The key maps of passes (`compaction_map_bytes`).
     pub compaction_bytes: usize,
+    /// Uploads and the cache of the bucket, if there is one (`tier_memory_mb`).
+    pub tier_bytes: usize,
 }
 
 impl MemoryBudget {
@@ -83,6 +86,11 @@ impl MemoryBudget {
             rings_bytes: MAILBOX_BYTES * cores * cores,
             connections_bytes: config.connections_max * IDLE_CONNECTION_BYTES,
             compaction_bytes: config.compaction_map_bytes * cores,
+            tier_bytes: if config.tier_url.is_empty() {
+                0
+            } else {
+                (config.tier_memory_mb << 20) * cores
+            },
             groups_bytes: match config.origins.get("group_memory_bytes") {
                 None | Some(Origin::Memory) => config
                     .group_memory_bytes
@@ -114,6 +122,7 @@ impl MemoryBudget {
             ("aborted_transactions", self.aborted_bytes),
             ("transactional_ids", self.transactional_ids_bytes),
             ("compaction", self.compaction_bytes),
+            ("tiered_storage", self.tier_bytes),
         ]
     }
 
@@ -202,6 +211,13 @@ fn reduce(config: &NodeConfig, permille: usize, state_permille: usize) -> NodeCo
         two_frames_mb,
     );
     reduce("connections_max", &mut new.connections_max, CONNECTIONS_MIN);
+    if !config.tier_url.is_empty() {
+        reduce(
+            "tier_memory_mb",
+            &mut new.tier_memory_mb,
+            TIER_MEMORY_MB_MIN,
+        );
+    }
     reduce("groups_max", &mut new.groups_max, GROUPS_MIN);
     reduce(
         "compaction_map_bytes",
@@ -250,6 +266,7 @@ fn heaviest_keys(config: &NodeConfig, cores: usize) -> String {
         } else {
             in_bytes("group_memory_bytes", budget.groups_bytes)
         },
+        (budget.tier_bytes, "tier_memory_mb", config.tier_memory_mb),
         in_bytes("producer_memory_bytes", budget.producers_bytes),
         in_bytes("aborted_transaction_memory_bytes", budget.aborted_bytes),
         in_bytes(

@@ -75,6 +75,10 @@ pub enum Message {
     Replicator(highwater_replication::Mail),
     /// From this same core: the cleaner may go on.
     Compact,
+    /// From this same core: tiered storage may go on.
+    Tier,
+    /// From the bucket's threads: the result of a job.
+    Bucket(Box<highwater_tiering::host::Done>),
     /// From this same core: batches wait to be decompressed, so it takes another turn.
     Unpack,
     /// From this same core, through another thread: the verdict on a password or a token.
@@ -218,6 +222,7 @@ pub enum QueryResult {
         /// False when its marks were lost.
         vouched: bool,
         compaction: Option<Box<CompactionFigures>>,
+        tier: Option<Box<highwater_tiering::host::Status>>,
     },
     /// To `LogSize`: the partition could not be recovered, and why.
     Offline(Arc<str>),

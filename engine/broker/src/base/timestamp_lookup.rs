@@ -59,6 +59,8 @@ pub struct TimeSearch {
     /// Where the next run begins, or earlier.
     pub from: Offset,
     pub isolation: Isolation,
+    /// Set once it has to wait for the bucket.
+    pub deadline_ns: Option<u64>,
     /// Records before it do not count.
     first: Offset,
     found: Option<Found>,
@@ -75,6 +77,7 @@ impl TimeSearch {
             first: Offset::ZERO,
             found: None,
             restarted: false,
+            deadline_ns: None,
         }
     }
 

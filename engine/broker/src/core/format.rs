@@ -1,6 +1,7 @@
 //! When the data directory gets the format that earlier releases reject: before its first compacted topic,
 //! transaction, group of KIP-848, user, ACL or quota. They would serve aborted records, drop the records of
-//! such groups, and ignore the ACLs. The first share or Streams group raises it once more.
+//! such groups, and ignore the ACLs. The first share group, Streams group or tiered topic raises it once
+//! more.
 
 use highwater_base::CoreId;
 use highwater_base::disk::DiskError;
@@ -9,12 +10,35 @@ use highwater_meta::internal_topics;
 use highwater_meta::record::MetadataRecord;
 use highwater_port::Outbox;
 use highwater_security::authorizer::MODE_KEY;
+use highwater_store::superblock::{FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES};
 
 use crate::base::message::Message;
 use crate::core::Core;
 
-/// Whether a record of the metadata needs the format.
-pub fn is_needed_by(record: &MetadataRecord, image: &Image) -> bool {
+/// The format that a record of the metadata needs; 0 if any will do.
+pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
+    let is_tiered = matches!(record, MetadataRecord::Tier(_))
+        || matches!(record, MetadataRecord::Topic { config, .. } | MetadataRecord::TopicConfig { config, .. } if highwater_meta::image::tiers::is_enabled(config));
+    version(is_tiered, is_needed_by(record, image))
+}
+
+/// The same for all of the metadata.
+pub fn needed_in(image: &Image) -> u32 {
+    version(image.tiers.is_used(), is_needed_in(image))
+}
+
+fn version(needs_fourth: bool, needs_third: bool) -> u32 {
+    if needs_fourth {
+        FORMAT_VERSION_QUEUES
+    } else if needs_third {
+        FORMAT_VERSION_COMPACTED
+    } else {
+        0
+    }
+}
+
+/// Whether a record of the metadata needs format 3.
+fn is_needed_by(record: &MetadataRecord, image: &Image) -> bool {
     matches!(record, MetadataRecord::GroupConfig { .. })
         || record.is_of_security()
         || matches!(record, MetadataRecord::BrokerConfig { config, .. }
@@ -24,7 +48,7 @@ pub fn is_needed_by(record: &MetadataRecord, image: &Image) -> bool {
 }
 
 /// The same for all of the metadata.
-pub fn is_needed_in(image: &Image) -> bool {
+fn is_needed_in(image: &Image) -> bool {
     image.topics_by_name().any(|it| is_newer_topic(&it.name))
         || image.group_settings.groups().len() > 0
         || image.defaults().compacts

@@ -17,7 +17,7 @@ use crate::base::cluster_view::{ClusterView, LISTED_MS};
 use crate::base::identity::{AdvertisedBroker, Listener};
 use crate::base::offline::NO_LEADER;
 use crate::base::request::Request;
-use crate::core::{Core, INITIAL_EPOCH};
+use crate::core::Core;
 
 /// The replicas of some partition, in Kafka's terms. Many partitions have the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -333,7 +333,7 @@ impl ReplicaLists {
         core.list_replicas(topic, partition, &mut list);
         let replicas = self.lists.get(&*list);
         let placed = core.image.cluster.partition(topic.partition(partition));
-        let epoch = placed.map_or(INITIAL_EPOCH, |it| it.epoch);
+        let epoch = placed.map_or_else(|| core.image.standalone_epoch(topic.id), |it| it.epoch);
         let leader = core.leading_broker(topic, partition);
         PartitionView {
             leader: leader

@@ -11,7 +11,7 @@ pub(crate) mod throttles;
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::mutants::mutant;
-use highwater_base::{PartitionIndex, Timestamp, TopicId};
+use highwater_base::{Epoch, Offset, PartitionIndex, Timestamp, TopicId};
 use highwater_consensus::Partition;
 use highwater_meta::Topic;
 use highwater_meta::image::Effect;
@@ -24,6 +24,7 @@ use crate::base::quarantine::{DeleteRetention, Entry, Note, Reason, Removals};
 use crate::core::INITIAL_EPOCH;
 use crate::owners::metadata::Applied;
 use crate::owners::scrubbing::request_scrub;
+use crate::owners::tiering;
 use crate::parts::context::Context;
 use crate::parts::host::{Event, MetadataEvent};
 
@@ -77,6 +78,7 @@ impl Replicas {
             Effect::DeleteRecords { partition, before } => {
                 if let Some(Owner::Here(log)) = cx.core.owner_of(partition.0, partition.1.0) {
                     cx.core.keep_from(log, before);
+                    tiering::follow(cx.core, log);
                     cx.fetches.touch(log);
                 }
             }
@@ -150,10 +152,25 @@ impl Replicas {
             if cx.core.cluster.is_some() && !mutant("B20") {
                 cx.core.keep_from(log, cx.core.image.first_kept(partition));
             }
+            if let Some(start) = cx
+                .core
+                .image
+                .tiers
+                .restored
+                .get(&topic.id)
+                .and_then(|it| it.starts.get(number as usize))
+            {
+                cx.core.store.begin_at(log, Offset(*start));
+            }
+            tiering::follow(cx.core, log);
             if cx.core.replicator.is_some() {
                 cx.replicate(|replicator, step| replicator.open(step, partition, log, is_complete));
             } else {
-                lead(&mut cx.core.store, log);
+                lead_in(
+                    &mut cx.core.store,
+                    log,
+                    cx.core.image.standalone_epoch(topic.id),
+                );
                 leadership::begin(cx, log);
             }
         }
@@ -294,6 +311,7 @@ fn reconfigure(cx: &mut Context<'_>, topic: &Topic) {
         cx.policies
             .compaction
             .configure(cx.core, log, &topic.config);
+        tiering::follow(cx.core, log);
         cx.replicate(|replicator, step| replicator.reconfigured(step, partition));
     }
 }
@@ -334,8 +352,12 @@ pub(crate) fn local_logs<'a>(
 
 /// Begins the only epoch of a standalone node's log, unless the log is in it already.
 pub fn lead(store: &mut Store, log: LogId) {
-    if store.last_epoch(log) < Some(INITIAL_EPOCH) {
-        store.begin_epoch(log, INITIAL_EPOCH);
+    lead_in(store, log, INITIAL_EPOCH);
+}
+
+fn lead_in(store: &mut Store, log: LogId, epoch: Epoch) {
+    if store.last_epoch(log) < Some(epoch) {
+        store.begin_epoch(log, epoch);
     }
 }
 

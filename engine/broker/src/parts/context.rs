@@ -67,6 +67,7 @@ impl Context<'_> {
             .compaction
             .cleaner
             .configure(&mut self.core.store, log, None);
+        self.core.tiers.configure(log, None, false);
         self.produces.close_log(self.core, log, self.out);
         self.queries.close_log(self.core, log, self.out);
         self.fetches.close_log(log);

@@ -3,6 +3,8 @@
 //! A request gathers one reply per partition ([`Gather`]); each query runs on the core that owns the
 //! partition and may have to wait for the disk there.
 
+mod in_bucket;
+mod list_offset;
 mod look_up;
 #[cfg(test)]
 mod tests;
@@ -10,10 +12,11 @@ mod timestamps;
 
 use std::collections::BTreeMap;
 
+use self::list_offset::list_offset;
 use self::timestamps::OWN_SEARCH;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
-use highwater_base::transaction::{Isolation, Marker};
+use highwater_base::transaction::Marker;
 use highwater_base::{CoreId, Epoch, ErrorCode, Offset, TopicId};
 use highwater_compaction::Request;
 use highwater_meta::change::Deletion;
@@ -27,7 +30,6 @@ use crate::base::partition_table::Owner;
 use crate::base::reads::{PendingLookup, PendingTrim};
 use crate::base::request::HeldRequest;
 use crate::base::slab::Slab;
-use crate::base::timestamp_lookup::{TimeSearch, Wanted};
 use crate::base::unpacking::{Waiting, WaitingSearch};
 use crate::core::access::Permit;
 use crate::core::gather::{Finish, Gather, Gathers, Replies};
@@ -44,9 +46,9 @@ pub const EARLIEST: i64 = -2;
 pub const MAX_TIMESTAMP: i64 = -3;
 /// ListOffsets: the first offset on local disks (KIP-405).
 pub const EARLIEST_LOCAL: i64 = -4;
-/// ListOffsets: the last offset in tiered storage (KIP-1005); there is none.
+/// ListOffsets: the last offset in tiered storage (KIP-1005).
 pub const LATEST_TIERED: i64 = -5;
-/// ListOffsets: the first offset not yet uploaded (KIP-1023); there is none.
+/// ListOffsets: the first offset not yet uploaded (KIP-1023).
 pub const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// Partitions one request may query; more is an error for each of them.
@@ -311,15 +313,10 @@ impl Queries {
         if offset.0 < 0 || offset > high_watermark {
             return Some(QueryResult::Error(ErrorCode::OffsetOutOfRange));
         }
-        if offset <= core.store.log_start(log) {
+        if offset <= core.store.log_start(log).min(core.log_start(log)) {
             return Some(QueryResult::LogStart(core.log_start(log)));
         }
-        let key = core.store.key(log).expect("it is led here");
-        let before = self
-            .deletions
-            .entry((key.topic_id, key.partition.0))
-            .or_default();
-        *before = offset.0.max(*before);
+        self.record_deletion(core, log, offset);
         let is_recorded = false;
         self.trims[log].push(PendingTrim {
             reply_to,
@@ -327,6 +324,16 @@ impl Queries {
             is_recorded,
         });
         None
+    }
+
+    /// Asks the metadata to record that a log starts at `offset`.
+    pub fn record_deletion(&mut self, core: &Core, log: LogId, offset: Offset) {
+        let key = core.store.key(log).expect("it is led here");
+        let before = self
+            .deletions
+            .entry((key.topic_id, key.partition.0))
+            .or_default();
+        *before = offset.0.max(*before);
     }
 
     /// The deletions since the last call, if there were any.
@@ -391,7 +398,12 @@ impl Queries {
         let start = core.store.log_start(log);
         let is_done = |trim: &mut PendingTrim| trim.is_recorded && trim.offset <= start;
         for trim in self.trims[log].extract_if(.., is_done).collect::<Vec<_>>() {
-            self.reply(core, trim.reply_to, QueryResult::LogStart(start), out);
+            self.reply(
+                core,
+                trim.reply_to,
+                QueryResult::LogStart(start.min(core.log_start(log)).max(trim.offset)),
+                out,
+            );
         }
     }
 
@@ -498,6 +510,7 @@ fn log_size(core: &Core, policies: &mut Policies, log: LogId) -> QueryResult {
         holes: core.store.all_holes(log),
         compaction: policies.compaction.figures_of(core, log).map(Box::new),
         vouched: !core.is_unverified(log),
+        tier: core.tiers.status(&core.store, log).map(Box::new),
     }
 }
 
@@ -505,11 +518,11 @@ fn epoch_end(core: &Core, log: LogId, epoch: i32) -> QueryResult {
     let wanted = u32::try_from(epoch).ok().map(Epoch);
     let known = wanted.filter(|wanted| *wanted <= core.store.epoch(log));
     // An epoch whose records are all deleted ends where the oldest known one begins, as in Kafka.
-    let oldest = core
-        .store
-        .epochs(log)
-        .first()
-        .map(|(_, start)| core.log_start(log).max(*start));
+    let oldest = core.store.epochs(log).first().map(|(_, start)| {
+        core.log_start(log)
+            .max(core.store.log_start(log))
+            .max(*start)
+    });
     match known.and_then(|wanted| {
         core.store
             .epoch_end(log, wanted)
@@ -521,50 +534,4 @@ fn epoch_end(core: &Core, log: LogId, epoch: i32) -> QueryResult {
         },
         None => QueryResult::EpochEnd { epoch: -1, end: -1 },
     }
-}
-
-fn list_offset(
-    core: &mut Core,
-    reply_to: ReplyTo,
-    log: LogId,
-    (timestamp, isolation): (i64, Isolation),
-    out: &mut Outbox<Message>,
-) -> Option<QueryResult> {
-    let leader_epoch = core.store.epoch(log).as_leader_epoch();
-    let at = |offset: Offset| QueryResult::Offset {
-        offset: offset.0,
-        timestamp: -1,
-        leader_epoch,
-    };
-    let none = QueryResult::Offset {
-        offset: -1,
-        timestamp: -1,
-        leader_epoch: -1,
-    };
-    let wanted = match timestamp {
-        LATEST if isolation == Isolation::ReadCommitted => {
-            return Some(at(core.store.stable_end(log)));
-        }
-        LATEST => return Some(at(core.store.committed_end(log))),
-        EARLIEST | EARLIEST_LOCAL => {
-            let start = core.log_start(log);
-            let epochs = core.store.epochs(log);
-            let first = epochs
-                .iter()
-                .rfind(|(_, from)| *from <= start)
-                .or(epochs.first());
-            return Some(QueryResult::Offset {
-                offset: start.0,
-                timestamp: -1,
-                leader_epoch: first.map_or(leader_epoch, |(epoch, _)| epoch.as_leader_epoch()),
-            });
-        }
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Some(none),
-        MAX_TIMESTAMP => Wanted::Largest(core.store.largest_timestamp(log).max(0)),
-        timestamp if timestamp >= 0 => Wanted::AtOrAfter(timestamp),
-        _ => return Some(QueryResult::Error(ErrorCode::UnsupportedVersion)),
-    };
-    let mut search = TimeSearch::new(wanted);
-    search.isolation = isolation;
-    look_up(core, reply_to, log, search, out)
 }

@@ -66,6 +66,8 @@ struct Replicas<'a> {
     logs: &'a LogMap<LogFacts>,
     replicator: Option<&'a Replicator>,
     cluster: &'a Cluster,
+    tiers: &'a highwater_tiering::host::Tiering,
+    node: NodeId,
 }
 
 impl Host for Replicas<'_> {
@@ -93,7 +95,13 @@ impl Host for Replicas<'_> {
     }
 
     fn aged_elsewhere(&self, log: LogId) -> Option<(Offset, NodeId)> {
-        self.replicator?.aged_elsewhere(self.cluster, log)
+        // A backup that missed a tombstone would revive its key.
+        let backed_up = self.tiers.backed_up(log).map(|it| (it, self.node));
+        self.replicator
+            .and_then(|it| it.aged_elsewhere(self.cluster, log))
+            .into_iter()
+            .chain(backed_up)
+            .min()
     }
 
     fn is_replicated(&self, log: LogId, upto: Offset) -> bool {
@@ -184,6 +192,8 @@ impl Compaction {
             logs,
             replicator: replicator.as_ref(),
             cluster: &image.cluster,
+            tiers: &core.tiers,
+            node: NodeId(core.node.config.node_id),
         };
         let progress = self.cleaner.step(now, store, &host, out.disk());
         if let Some(replicator) = replicator {
@@ -231,6 +241,8 @@ impl Compaction {
             logs: &core.logs,
             replicator: core.replicator.as_ref(),
             cluster: &core.image.cluster,
+            tiers: &core.tiers,
+            node: NodeId(core.node.config.node_id),
         };
         let store: &Store = &core.store;
         let Status {

@@ -332,8 +332,9 @@ impl BootFacts<'_> {
             self.set_aside((image, &tombstones), store, boot, None);
             set_aside::note_lost_topics(image, boot, &mut node.controller);
         }
-        if crate::core::format::is_needed_in(image) {
-            Superblock::raise_format(boot).map_err(|error| format!("superblock: {error}"))?;
+        if let version @ 1.. = crate::core::format::needed_in(image) {
+            Superblock::raise_format(boot, version)
+                .map_err(|error| format!("superblock: {error}"))?;
         }
         Ok(RecoveredMetadata {
             node,

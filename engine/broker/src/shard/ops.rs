@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use highwater_base::sort::{ColdSort, cold_collect};
 use highwater_base::{Now, Offset};
 use highwater_meta::Topic;
+use highwater_ops::figures::tier::CoreTier;
 use highwater_ops::figures::{
     ClientSoftware, ClosedConnections, ConnectionFigures, CoreFigures, PartitionFigures,
     SlowPartition, SoftwareConnections, TopicFigures,
@@ -225,10 +226,23 @@ impl Shard {
             follower_bytes_out: self.core.meters.follower_bytes_out,
             cold_reads: gauges.counted.bounds.cold_reads,
             compaction: self.policies.compaction.figures(&self.core),
+            tier: self.tier_figures(now),
             transactions: self.coordinators.transactions.figures(),
             scrub: scrub_figures(&self.core, repaired.unwrap_or_default()),
             groups: self.coordinators.groups.coordinator_figures(),
             cluster: cluster_figures(&self.core),
+        }
+    }
+
+    fn tier_figures(&self, now: Now) -> CoreTier {
+        CoreTier {
+            catalog_fails: self
+                .owners
+                .metadata
+                .node
+                .as_ref()
+                .is_some_and(|it| it.publisher.problem.is_some()),
+            ..self.owners.bucket.figures(&self.core, now)
         }
     }
 
@@ -325,10 +339,16 @@ impl Shard {
 
     fn partition(&self, partition: u32, log: LogId) -> PartitionFigures {
         let holes = self.core.store.all_holes(log).into_iter();
+        let local_start = self.core.store.log_start(log);
         PartitionFigures {
             partition,
             core: self.core.id.0,
-            log_start: self.core.store.log_start(log).0,
+            log_start: self
+                .core
+                .tiers
+                .start(log, local_start)
+                .map_or(local_start, |_| self.core.log_start(log))
+                .0,
             high_watermark: self.core.store.committed_end(log).0,
             log_end: self.core.store.log_end(log).0,
             log_bytes: self.core.store.size_bytes(log),
@@ -337,6 +357,7 @@ impl Shard {
             holes: holes.map(|hole| (hole.from, hole.to)).collect(),
             offline: None,
             vouched: !self.core.is_unverified(log),
+            tier: crate::owners::tiering::partition_figures(&self.core, log),
             compaction: self.policies.compaction.figures_of(&self.core, log),
         }
     }

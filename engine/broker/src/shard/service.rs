@@ -316,7 +316,11 @@ impl Service for Shard {
     ) {
         self.input(now);
         let Message::Ops(question) = message else {
-            unreachable!("only questions come from outside, not {message:?}");
+            assert!(
+                matches!(message, Message::Bucket(_)),
+                "{message:?} comes from no other thread"
+            );
+            return self.on_message(now, self.core.id, message, out);
         };
         self.answer_ops(now, gauges, *question, out);
     }
@@ -351,6 +355,7 @@ impl Service for Shard {
             node.tick(&mut cx);
         }
         owners.replicas.tick(&mut cx);
+        owners.bucket.tick(&mut cx);
         owners
             .metadata
             .changes
@@ -384,6 +389,7 @@ impl Service for Shard {
             owners.metadata.changes.loads.deadline_ns(),
             owners.replicas.deadline_ns(),
             owners.routing.deadline_ns(),
+            owners.bucket.deadline_ns(core),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -409,6 +415,11 @@ impl Service for Shard {
             self.end_cluster_turn(now, out);
         }
         self.split(now, out).1.fetch(Fetches::end_turn);
+        while !self.core.tiers.outputs.is_empty() {
+            let (owners, mut cx) = self.split(now, out);
+            owners.bucket.perform(&mut cx);
+            cx.fetch(Fetches::end_turn);
+        }
         self.queries.end_turn(out);
         self.split(now, out).1.notify(Event::Send);
         self.core.unpacking.end_turn(self.core.id, out);

@@ -17,6 +17,7 @@ pub mod replica_selector;
 mod security;
 pub mod shared;
 pub mod throttle;
+mod tier;
 pub mod topic;
 pub(crate) mod units;
 

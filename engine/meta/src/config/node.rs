@@ -117,6 +117,14 @@ pub struct NodeConfig {
     pub scrub_interval_hours: usize,
     pub compaction_map_bytes: usize,
     pub log_cleaner_backoff_ms: usize,
+    pub tier_url: String,
+    pub tier_endpoint: String,
+    pub tier_region: String,
+    pub tier_credentials: String,
+    pub tier_ca_file: String,
+    pub tier_object_bytes: usize,
+    pub tier_upload_interval_ms: u64,
+    pub tier_memory_mb: usize,
     pub auto_create_topics: bool,
     pub num_partitions: i32,
     /// 0 chooses by the size of the cluster.
@@ -368,6 +376,7 @@ impl NodeConfig {
         self.check_texts()?;
         self.check_listeners()?;
         self.check_security()?;
+        self.check_tier()?;
         self.topic_defaults()?;
         Ok(())
     }

@@ -3,9 +3,9 @@
 //!
 //! Every key that a topic of Kafka 4.2 has is here, with the values that Kafka takes, so that
 //! scripts and copies of topics work. The documentation of keys marked "no effect" has the reason.
-//! Refused is what would promise something that does not happen: tiered storage.
 
 pub mod keys;
+mod tiers;
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -39,8 +39,7 @@ enum Rule {
     /// A list of `compact` and `delete`, which may be empty.
     CleanupPolicy,
     Boolean,
-    /// A switch that cannot be turned on.
-    Off,
+
     Ratio,
     /// `*`, or a list of PARTITION:BROKER.
     Replicas,
@@ -107,6 +106,10 @@ pub struct TopicConfig {
     pub codec: Option<Codec>,
     /// The records of compressed batches are looked at as well (`record.validation`).
     pub walks_compressed: bool,
+    /// `remote.storage.enable`
+    pub is_tiered: bool,
+    /// A restore is filling the topic, which accepts only batches that bring their offsets.
+    pub imports: bool,
     values: BTreeMap<String, String>,
 }
 
@@ -127,6 +130,8 @@ impl Default for TopicConfig {
             compacts: false,
             codec: None,
             walks_compressed: false,
+            is_tiered: false,
+            imports: false,
             values: BTreeMap::new(),
         };
         KEYS.iter().for_each(|key| (key.set_fields)(&mut config));
@@ -163,7 +168,11 @@ impl TopicConfig {
                 "min.compaction.lag.ms is {least}; allowed is 0 to max.compaction.lag.ms, {most}"
             )));
         }
-        Ok(())
+        if self.is_tiered {
+            self.check_tiers()
+        } else {
+            Ok(())
+        }
     }
 
     /// The configuration of the topic of offsets: it is shown as compacted, as tools expect,
@@ -174,6 +183,7 @@ impl TopicConfig {
             self.put(find(name).expect("it is one of Kafka's keys"), value);
         }
         self.compacts = false;
+        self.is_tiered = false;
         self.retention_ms = -1;
         self.retention_bytes = -1;
     }
@@ -227,15 +237,13 @@ impl TopicConfig {
     /// What the store needs of it.
     #[must_use]
     pub fn log_config(&self) -> LogConfig {
+        // The leader of a tiered log applies retention itself, as far as the records are uploaded.
+        let deletes = self.deletes && (self.compacts || !self.is_tiered) && !self.imports;
         LogConfig {
             segment_bytes: self.segment_bytes,
             segment_ms: self.segment_ms,
-            retention_ms: if self.deletes { self.retention_ms } else { -1 },
-            retention_bytes: if self.deletes {
-                self.retention_bytes
-            } else {
-                -1
-            },
+            retention_ms: if deletes { self.retention_ms } else { -1 },
+            retention_bytes: if deletes { self.retention_bytes } else { -1 },
             index_interval_bytes: self.index_interval_bytes,
             verify_on_fetch: self.verify_on_fetch,
         }
@@ -287,10 +295,9 @@ impl ConfigKey {
                 }
                 Some(policies.join(","))
             }
-            Rule::Boolean | Rule::Off => {
+            Rule::Boolean => {
                 let value = value.to_ascii_lowercase();
-                let is_on = value == "true" && matches!(self.rule, Rule::Boolean);
-                (is_on || value == "false").then_some(value)
+                (value == "true" || value == "false").then_some(value)
             }
             Rule::Ratio => {
                 let ratio = value.parse::<f64>().ok();
@@ -324,7 +331,7 @@ impl Rule {
                 "delete, compact, both, or an empty list to keep everything".to_string()
             }
             Rule::Boolean => "true or false".to_string(),
-            Rule::Off => "false".to_string(),
+
             Rule::Ratio => "0.0 to 1.0".to_string(),
             Rule::Replicas => "* or a list of PARTITION:BROKER".to_string(),
         }
@@ -352,7 +359,7 @@ mod tests {
                 }
                 (ConfigType::Long, Rule::Range(..))
                 | (ConfigType::Double, Rule::Ratio)
-                | (ConfigType::Boolean, Rule::Boolean | Rule::Off)
+                | (ConfigType::Boolean, Rule::Boolean)
                 | (ConfigType::String | ConfigType::List, _) => true,
                 _ => false,
             };

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, NodeId};
-use highwater_membership::version::{BALANCER, COMPACTION, QUEUES, SECURITY, TRANSACTIONS};
+use highwater_membership::version::{
+    BALANCER, COMPACTION, QUEUES, SECURITY, TIERING, TRANSACTIONS,
+};
 use highwater_security::authorizer::{MODE_KEY, Mode};
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
 
@@ -19,6 +21,7 @@ use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
 use crate::config::topic::{self, ConfigType, TopicConfigError};
 use crate::image::Image;
 use crate::image::nodes::REMOVED_DISKS;
+use crate::image::tiers::ENABLE;
 use crate::record::MetadataRecord;
 
 /// Keys of a node's layer that the cluster maintains, and that no client deletes.
@@ -28,7 +31,15 @@ pub(super) fn check_configs(
     configs: &[(String, Option<String>)],
     image: &Image,
 ) -> Result<Vec<(String, String)>, ChangeError> {
-    check_changed_configs(configs, Vec::new(), None, image)
+    let by_default = image
+        .defaults()
+        .is_tiered
+        .then(|| (ENABLE.to_owned(), "true".to_owned()));
+    super::tiers::check_overrides(
+        None,
+        check_changed_configs(configs, Vec::from_iter(by_default), None, image)?,
+        image,
+    )
 }
 
 /// Validates `configs` and adds them to the `kept` overrides. Those were valid for the release that
@@ -68,7 +79,7 @@ fn check_changed_configs(
 }
 
 /// Every node of a cluster must know a feature before a setting may ask for it.
-fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeError> {
+pub(super) fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeError> {
     let (is_cluster, version) = (
         image.cluster.nodes().next().is_some(),
         image.cluster.version(),
@@ -76,6 +87,7 @@ fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeErr
     let needed = match name {
         BALANCER_MODE | NODE_MODE => BALANCER,
         MODE_KEY => SECURITY,
+        ENABLE if value == "true" => TIERING,
         _ if name.starts_with("consumer.") => TRANSACTIONS,
         _ if group::KEYS.iter().any(|it| it.name == name) => QUEUES,
         _ if name.ends_with("cleanup.policy") && value.contains("compact") => COMPACTION,
@@ -180,6 +192,7 @@ fn configure_topic(
         .collect();
     let stored_conflict = topic.config.check_together().err();
     let config = check_changed_configs(&pairs, kept, stored_conflict.as_ref(), image)?;
+    let config = super::tiers::check_overrides(Some(topic), config, image)?;
     Ok(MetadataRecord::TopicConfig {
         topic_id: topic.id.0,
         config,

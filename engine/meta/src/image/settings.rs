@@ -13,6 +13,7 @@ impl Image {
     /// Takes the shared settings that are no topic defaults from the node's configuration.
     pub fn configure_node(&mut self, config: &NodeConfig) {
         self.security.file_mode = Some(Mode::named(&config.authorization_mode));
+        self.tiers.has_bucket = !config.tier_url.is_empty();
         self.shared.configure(config, &self.file_defaults);
         self.resolve_shared_settings();
     }
@@ -35,7 +36,7 @@ impl Image {
         let configs: Vec<TopicConfig> = self
             .topics
             .values()
-            .map(|topic| self.parse_config(&topic.name, &topic.overrides))
+            .map(|topic| self.parse_config(topic.id, &topic.name, &topic.overrides))
             .collect();
         for (topic, config) in self.topics.values_mut().zip(configs) {
             topic.config = Arc::new(config);

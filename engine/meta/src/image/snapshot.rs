@@ -30,6 +30,7 @@ impl Image {
             });
         }
         for topic in self.topics.values() {
+            records.extend(self.tiers.records_of(topic.id));
             records.extend(self.placement(topic));
             records.push(MetadataRecord::Topic {
                 topic_id: topic.id.0,
@@ -46,6 +47,7 @@ impl Image {
         records.push(MetadataRecord::ProducerIds {
             next: self.next_producer_id,
         });
+        records.extend(self.tier_records());
         records.extend(self.balancing());
         records.extend(self.nodes());
         records.push(MetadataRecord::SnapshotEnd);

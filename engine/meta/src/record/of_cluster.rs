@@ -299,6 +299,7 @@ impl MetadataRecord {
             | MetadataRecord::Credential { .. }
             | MetadataRecord::UsersNoted { .. }
             | MetadataRecord::Quota { .. }
+            | MetadataRecord::Tier(_)
             | MetadataRecord::Replicas { .. }
             | MetadataRecord::WrittenAt { .. }
             | MetadataRecord::RecordsDeleted { .. } => None,

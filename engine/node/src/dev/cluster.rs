@@ -53,7 +53,7 @@ fn supervise(args: &DevArgs, config: &NodeConfig) -> Result<(), Box<dyn Error>> 
             "--set",
             &format!("peer_address={peer}"),
         ]);
-        for (key, value) in args.pairs(&config.data_dir.join(id.to_string())) {
+        for (key, value) in args.pairs(&config.data_dir.join(id.to_string()), &config.tier_url) {
             command.args(["--set", &format!("{key}={value}")]);
         }
         // Like a single node, it takes no settings from the environment.

@@ -294,7 +294,7 @@ fn a_raised_format_stays() {
     let disk = &mut World::new(test_config()).disk;
     let mut superblock =
         Superblock::format(disk, CLUSTER, NodeId(1), DiskId([5; 16])).expect("room");
-    Superblock::raise_format(disk).expect("room");
+    Superblock::raise_format(disk, 3).expect("room");
     superblock.mark_clean(disk).expect("room");
     let stored = Superblock::open(disk).expect("it is intact");
     assert_eq!(stored.format_version, FORMAT_VERSION_COMPACTED);

@@ -1,7 +1,7 @@
 //! One core's cache of chunks, footers and pages. Readers share its loads.
 //!
-//! An entry that a reader still needs is not evicted for [`NEEDED_MS`]. So more readers than the cache holds
-//! take turns, instead of evicting each other's chunks before anybody has read them.
+//! An entry that a reader still needs is not evicted for [`NEEDED_MS`]. So more readers than the cache
+//! holds take turns, instead of evicting each other's chunks before anybody has read them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

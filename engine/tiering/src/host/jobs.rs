@@ -2,11 +2,12 @@
 
 use std::rc::Rc;
 
+use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use highwater_base::CoreId;
 use highwater_store::LogId;
 
-use crate::bucket::{Bucket, TierError};
+use crate::bucket::{Bucket, Operation, Reply, TierError};
 use crate::chain::Version;
 use crate::format::{Extent, Name, Prefix};
 use crate::head::{Head, LastBatch};
@@ -25,6 +26,19 @@ pub type Job = Box<dyn FnOnce(Rc<dyn Bucket>) -> LocalBoxFuture<'static, Done> +
 pub fn job(work: impl AsyncFnOnce(&dyn Bucket) -> Done + Send + 'static) -> Job {
     Box::new(|bucket| Box::pin(async move { work(&*bucket).await }))
 }
+/// The result of a job whose requests all fail for this reason.
+pub fn fail(job: Job, why: &'static str) -> Done {
+    struct Absent(&'static str);
+    impl Bucket for Absent {
+        fn request(&self, _: String, _: Operation) -> LocalBoxFuture<'_, Result<Reply, TierError>> {
+            Box::pin(async { Err(TierError::Unavailable(self.0.to_owned())) })
+        }
+    }
+    job(Rc::new(Absent(why)))
+        .now_or_never()
+        .expect("a job waits only for its requests")
+}
+
 /// Runs jobs concurrently, and returns each result to its core.
 pub trait Runner: std::fmt::Debug + Send + Sync {
     fn run(&self, core: CoreId, job: Job);
@@ -53,6 +67,7 @@ pub struct Session {
 
 /// The result of a job.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "it travels in a box")]
 pub enum Done {
     Head {
         session: Session,

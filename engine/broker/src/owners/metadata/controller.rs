@@ -20,8 +20,10 @@ use super::log::{MetadataLog, RETRY_MS};
 use super::snapshots::Snapshots;
 use crate::base::log_facts::Tenant;
 use crate::base::quarantine::Entry;
+use crate::base::shutdown::Stop;
 use crate::core::Core;
 use crate::owners::balancing::{self, Balancing};
+use crate::owners::tiering::catalog::Publisher;
 use crate::parts::context::Context;
 
 /// The most queued records in one batch.
@@ -39,6 +41,7 @@ pub struct NodeMetadata {
     pub(crate) log: MetadataLog,
     pub(crate) forwarding: Forwarding,
     snapshots: Snapshots,
+    pub(crate) publisher: Publisher,
     /// Only on the active controller of a cluster.
     pub(crate) balancing: Option<Box<Balancing>>,
     /// The end of the change in flight in the log, and when its response stops waiting for other nodes.
@@ -74,6 +77,7 @@ impl NodeMetadata {
             forwarding: Forwarding::of_run(run),
             snapshots: Snapshots::new(records_max),
             balancing: None,
+            publisher: Publisher::default(),
             in_flight: None,
             queued: VecDeque::new(),
             retry_at_ns: None,
@@ -195,6 +199,7 @@ impl NodeMetadata {
             self.elections.front().map(|(at_ns, ..)| *at_ns),
             self.balancing.as_ref().map(|it| it.step_at_ns),
             self.forwarding.deadline_ns(),
+            self.publisher.step_at_ns,
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -244,9 +249,48 @@ impl NodeMetadata {
         if cx.core.stop.is_active() && cx.core.may_append(self.log.id) {
             self.snapshots.end_turn(cx, &self.log);
         }
+        if cx.core.image.tiers.is_used() {
+            self.publish(cx);
+        }
         match balancing::is_active(cx.core) {
             true => self.balance(cx),
             false => self.balancing = None,
+        }
+    }
+
+    fn publish(&mut self, cx: &mut Context<'_>) {
+        if self
+            .publisher
+            .step_at_ns
+            .is_some_and(|it| !cx.now.reached(it))
+        {
+            return;
+        }
+        let is_applied =
+            self.queued.is_empty() && self.log.applied_here() == cx.core.store.log_end(self.log.id);
+        self.publisher.step_at_ns = Some(cx.now.plus_ms(if is_applied {
+            cx.core.tiers.config().check_ms
+        } else {
+            RETRY_MS
+        }));
+        if is_applied && cx.core.stop == Stop::Serving && cx.core.may_append(self.log.id) {
+            let records = self.publisher.step(cx);
+            self.queued.extend(records.into_iter().map(Into::into));
+            // A failure sets the time of the next attempt.
+            let _ = self.append_queued(cx);
+        }
+    }
+
+    /// A job of the publisher has ended.
+    pub(crate) fn published(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: u64,
+        result: Result<(), highwater_tiering::TierError>,
+    ) {
+        let records = self.publisher.done(cx, ticket, result);
+        if is_controller(cx.core) && cx.core.stop == Stop::Serving {
+            self.queued.extend(records.into_iter().map(Into::into));
         }
     }
 
@@ -312,6 +356,7 @@ impl NodeMetadata {
     /// A node that is not the active controller passes on the changes that it has not decided.
     fn resign(&mut self, cx: &mut Context<'_>) {
         (self.in_flight, self.snapshots.pending, self.balancing) = (None, None, None);
+        (self.publisher.step_at_ns, self.publisher.problem) = (None, None);
         let Undecided { begun, queued } = self.controller.leave_office(OUTCOME_UNKNOWN);
         if let Some((origin, outcome)) = begun {
             self.respond(cx, origin, outcome);

@@ -10,7 +10,6 @@ use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, CoreId, Now, Offset, TopicId};
 use highwater_meta::record::{MetadataRecord, decode_batch, encode_batch};
-use highwater_store::superblock::FORMAT_VERSION_COMPACTED;
 use highwater_store::{AppendError, LogId, Lookup};
 
 use crate::base::message::{CommittedBatch, Message};
@@ -237,13 +236,13 @@ impl MetadataLog {
                     break;
                 }
             };
-            let enables = |record| crate::core::format::is_needed_by(record, &cx.core.image);
-            if cx.core.raised_format < FORMAT_VERSION_COMPACTED
-                && records.iter().any(enables)
-                && !mutant("K09")
-            {
+            let needed = records
+                .iter()
+                .map(|it| crate::core::format::needed_by(it, &cx.core.image))
+                .fold(0, u32::max);
+            if cx.core.raised_format < needed && !mutant("K09") {
                 // Earlier releases must reject this directory first.
-                cx.core.store.raise_format(FORMAT_VERSION_COMPACTED);
+                cx.core.store.raise_format(needed);
                 self.reader = Reader::RetryAt(cx.now.plus_ms(1));
                 break;
             }

@@ -9,8 +9,8 @@ use highwater_consensus::Notice;
 use highwater_store::LogId;
 
 use crate::base::log_facts::Leadership;
-use crate::owners::transactions;
 use crate::owners::transactions::markers;
+use crate::owners::{tiering, transactions};
 use crate::parts::context::Context;
 use crate::parts::host::LogEvent;
 
@@ -49,6 +49,7 @@ pub(super) fn begin(cx: &mut Context<'_>, log: LogId) {
     store.set_decides_retention(log, true);
     let begins_at = store.epochs(log).last().map_or(Offset::ZERO, |last| last.1);
     cx.core.logs[log].leadership = Leadership::Unconfirmed { begins_at };
+    tiering::follow(cx.core, log);
     cx.fetches.touch(log);
     confirm(cx, log);
 }
@@ -60,6 +61,7 @@ pub fn confirm(cx: &mut Context<'_>, log: LogId) {
         && cx.core.store.committed_end(log) >= begins_at
     {
         cx.core.logs[log].leadership = Leadership::Leads;
+        tiering::follow(cx.core, log);
         cx.notify_coordinator(log, LogEvent::Leads);
         cx.fetches.touch(log);
     }
@@ -84,6 +86,7 @@ fn pause(cx: &mut Context<'_>, log: LogId) {
     tracing::debug!(partition = ?store.key(log), epoch = ?store.last_epoch(log), "leads no more");
     store.set_decides_retention(log, false);
     cx.core.logs[log].leadership = Leadership::Follows;
+    tiering::follow(cx.core, log);
     cx.queries
         .refuse_all(cx.core, log, ErrorCode::NotLeaderOrFollower, cx.out);
     cx.notify_coordinator(log, LogEvent::Resigns);

@@ -65,6 +65,9 @@ impl Packing<'_> {
         parcel
             .pieces
             .extend(self.reader.found.drain(..).map(|piece| lend(core, piece)));
+        if let Some(it) = self.reader.from_bucket.take() {
+            parcel.pieces.push(ForeignPiece::Memory(it.bytes));
+        }
         let counted = Volume::of(interest.position, &read).beyond(unsent);
         core.count_out(log, counted.records, counted.bytes);
         core.counters.forwarded_bytes += counted.bytes as u64;

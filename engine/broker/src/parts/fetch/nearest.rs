@@ -65,7 +65,10 @@ pub(super) fn source_of(
             false => Source::Leader,
         };
     }
-    if stays || replica_selector(core) == ReplicaSelector::Leader {
+    if stays
+        || core.in_bucket(log, Offset(offset)).is_some()
+        || replica_selector(core) == ReplicaSelector::Leader
+    {
         return Source::Leader;
     }
     let may_be_read_at = |node| replicator.may_be_read_at(log, node, Offset(offset));

@@ -1,5 +1,6 @@
 //! The read of one partition of this core.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
@@ -7,6 +8,7 @@ use highwater_base::transaction::Isolation;
 use highwater_base::{Epoch, ErrorCode, Offset};
 use highwater_port::SendPiece;
 use highwater_store::{LogId, ReadError, ReadPiece};
+use highwater_tiering::host::{Miss, Records};
 use highwater_wire::fetch::AbortedTransaction;
 
 use super::bounds::ReadBounds;
@@ -72,6 +74,8 @@ pub(super) struct Reader {
     pub watches: Watches,
     /// The pieces of the last read, which its caller takes.
     pub found: Vec<ReadPiece>,
+    /// Its records instead, if they are from the bucket.
+    pub from_bucket: Option<Records>,
 }
 
 impl Reader {
@@ -93,7 +97,18 @@ impl Reader {
         let mut read = self.read_from(core, log, source, position, subscriber.isolation, *bounds);
         bounds.spend(read.bytes);
         if subscriber.isolation == Isolation::ReadCommitted {
-            list_aborted(core, log, position.offset, &mut read, aborted);
+            let start = aborted.len() as u32;
+            if let Some(it) = &self.from_bucket {
+                aborted.extend(it.chunk.aborted_in(position.offset..it.next).map(|it| {
+                    AbortedTransaction {
+                        producer_id: it.producer_id,
+                        first_offset: it.first,
+                    }
+                }));
+                read.aborted = (start, aborted.len() as u32);
+            } else {
+                list_aborted(core, log, position.offset, &mut read, aborted);
+            }
         }
         if !read.is_urgent() {
             self.watches.add(core, log, subscriber, interest, &read);
@@ -116,6 +131,20 @@ impl Reader {
             let end = read.ends.for_reader(isolation);
             let budget = bounds.bytes_max.min(position.bytes_max());
             let offset = Offset(position.offset);
+            if source != Source::Follower
+                && let Some(offsets) = core.in_bucket(log, offset)
+            {
+                return self.read_bucket(
+                    core,
+                    log,
+                    offsets,
+                    ReadBounds {
+                        bytes_max: budget,
+                        ..bounds
+                    },
+                    read,
+                );
+            }
             let outcome = if end < read.ends.high_watermark {
                 core.store
                     .read_stable(log, offset, budget, bounds.at_least_one, &mut self.found)
@@ -142,6 +171,32 @@ impl Reader {
             Source::Follower => read.of_follower(),
             Source::Leader | Source::Nearer(_) => read,
         }
+    }
+
+    #[cold]
+    fn read_bucket(
+        &mut self,
+        core: &mut Core,
+        log: LogId,
+        offsets: Range<i64>,
+        bounds: ReadBounds,
+        mut read: PartitionRead,
+    ) -> PartitionRead {
+        read.next_offset = offsets.start;
+        if bounds.bytes_max == 0 && !bounds.at_least_one {
+            return read;
+        }
+        match core.tiers.read(log, offsets, bounds.bytes_max) {
+            Ok(it) if bounds.at_least_one || it.bytes.len() <= bounds.bytes_max => {
+                (read.bytes, read.pieces_count, read.next_offset, read.more) =
+                    (it.bytes.len(), 1, it.next, true);
+                self.from_bucket = Some(it);
+            }
+            Ok(_) => {}
+            Err(Miss::Pending) => read.locating = true,
+            Err(Miss::Lost) => read.error = ErrorCode::KafkaStorageError,
+        }
+        read
     }
 }
 

@@ -121,6 +121,9 @@ impl Fetches {
             );
             read.pieces_start = fetch.pieces.len();
             fetch.pieces.extend(self.reader.found.drain(..).map(sent));
+            if let Some(it) = self.reader.from_bucket.take() {
+                fetch.pieces.push(SendPiece::Shared(it.bytes));
+            }
             bytes_left = bytes_left.saturating_sub(read.bytes);
             subscription.partitions[target.place as usize].learn(cx.core.id, target.position, read);
         }

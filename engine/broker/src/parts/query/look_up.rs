@@ -6,6 +6,7 @@ use highwater_base::transaction::Isolation;
 use highwater_port::Outbox;
 use highwater_store::{LogId, Lookup};
 
+use super::in_bucket::search_bucket;
 use crate::base::message::{Message, QueryResult, ReplyTo};
 use crate::base::reads::{PendingLookup, PendingRead};
 use crate::base::timestamp_lookup::{SearchError, TimeSearch};
@@ -21,6 +22,13 @@ pub(super) fn look_up(
     out: &mut Outbox<Message>,
 ) -> Option<QueryResult> {
     while !search.is_found() {
+        if let Some(offsets) = core.in_bucket(log, search.from.max(core.log_start(log))) {
+            match search_bucket(core, reply_to, log, &mut search, offsets) {
+                Ok(Visited::All) => continue,
+                Ok(Visited::GoesOnLater) => return None,
+                Err(code) => return Some(QueryResult::Error(code)),
+            }
+        }
         match read_on(core, reply_to, log, search, out) {
             Lookup::Pending => return None,
             // Retriable: too many look-ups are under way, or the tail cache is exhausted.
@@ -79,7 +87,7 @@ fn read_on(
 /// How far a search has gone through what was read.
 pub(super) enum Visited {
     All,
-    /// A batch takes long to unpack and waits in line for it.
+    /// It waits for a decompressor, or for the bucket.
     GoesOnLater,
 }
 

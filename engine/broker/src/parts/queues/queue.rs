@@ -226,6 +226,8 @@ impl Queue {
     pub fn found(&mut self, cx: &QueueContext<'_>, result: &QueryResult) {
         if let QueryResult::Offset { offset, .. } = *result {
             self.start_at(cx.core, (offset >= 0).then_some(offset));
+        } else if let QueryResult::Error(ErrorCode::OffsetNotAvailable) = result {
+            self.fail(cx.now, ErrorCode::NotLeaderOrFollower);
         } else {
             self.fail(cx.now, ErrorCode::KafkaStorageError);
         }

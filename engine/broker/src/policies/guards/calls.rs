@@ -16,8 +16,8 @@ use highwater_transactions::call::{Address, Body, Call, Envelope};
 
 use super::inquiries::Asked;
 use crate::base::message::Message;
+use crate::core::Core;
 use crate::core::calls::NodeCall;
-use crate::core::{Core, INITIAL_EPOCH};
 
 /// How long a call waits for its reply, and the longest pause after an error.
 const SILENCE_MS: u64 = 500;
@@ -262,7 +262,10 @@ impl Calls {
 
 fn leader_of(core: &Core, (topic, partition): Address) -> Option<(NodeId, i32)> {
     if core.cluster.is_none() {
-        return Some((core.node_id(), INITIAL_EPOCH.as_leader_epoch()));
+        return Some((
+            core.node_id(),
+            core.image.standalone_epoch(topic).as_leader_epoch(),
+        ));
     }
     let placed = core
         .image

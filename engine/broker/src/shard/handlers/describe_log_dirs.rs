@@ -4,7 +4,7 @@
 //! There is one directory. Partitions that do not exist are left out, as Kafka does. Tagged fields of
 //! our own (numbers from 10000 on, which other clients skip) add what our command line shows: number of
 //! segments, log start, high-water mark, holes, why a partition is offline, whether its marks were lost,
-//! and the state of its compaction.
+//! and the state of its compaction and its uploads.
 //! In direct mode each broker answers for the partitions it leads, so that a client that adds up all
 //! brokers counts each once.
 
@@ -16,7 +16,7 @@ use highwater_wire::Array;
 use highwater_wire::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsCompaction, DescribeLogDirsHole,
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic,
+    DescribeLogDirsResult, DescribeLogDirsTier, DescribeLogDirsTopic,
 };
 
 use super::{Context, Encoded, Handled, Owners, Respond};
@@ -104,13 +104,16 @@ fn queries_of(core: &Core, request: &Request, wanted: &Wanted<'_>) -> (Vec<u8>, 
 fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
     let decoded = to.held.decode(DescribeLogDirsRequest::parse);
     let holes: Vec<Vec<DescribeLogDirsHole>> = replies.iter().map(holes_of).collect();
-    let compactions = Vec::from_iter(replies.iter().map(compaction_of));
-    let mut results = replies.iter().zip(holes.iter().zip(&compactions));
+    let states = Vec::from_iter(replies.iter().map(|it| (compaction_of(it), tier_of(it))));
+    let mut results = replies.iter().zip(holes.iter().zip(&states));
     let mut found: Vec<(&str, Vec<DescribeLogDirsPartition<'_>>)> = Vec::new();
     for topic in decoded.topics.unwrap_or_default().iter() {
         let rows = topic.partitions.iter().zip(&mut results);
-        let rows = rows.filter_map(|(index, (result, (holes, compaction)))| {
-            partition_row(index, result, holes, compaction.as_slice())
+        let rows = rows.filter_map(|(index, (result, (holes, (compaction, tier))))| {
+            Some(DescribeLogDirsPartition {
+                tier: Array::from(tier.as_slice()),
+                ..partition_row(index, result, holes, compaction.as_slice())?
+            })
         });
         found.push((topic.topic, rows.collect()));
     }
@@ -217,6 +220,19 @@ fn holes_of(result: &QueryResult) -> Vec<DescribeLogDirsHole> {
             to_offset: hole.to,
         })
         .collect()
+}
+
+fn tier_of(result: &QueryResult) -> Option<DescribeLogDirsTier<'_>> {
+    let QueryResult::LogSize { tier: Some(it), .. } = result else {
+        return None;
+    };
+    Some(DescribeLogDirsTier {
+        local_start: it.local_start,
+        uploaded_end: it.uploaded_end.unwrap_or(-1),
+        bucket_bytes: it.bucket_bytes as i64,
+        lag_bytes: it.lag_bytes as i64,
+        problem: it.problem.as_deref(),
+    })
 }
 
 #[cfg(test)]

@@ -105,5 +105,6 @@ pub(super) fn offline_partition(core: &Core, partition: u32, reason: &str) -> Pa
         offline: Some(reason.to_owned()),
         vouched: true,
         compaction: None,
+        tier: None,
     }
 }

@@ -10,6 +10,7 @@ use highwater_meta::image;
 use highwater_replication::{Channel, Effect};
 use highwater_store::superblock::FORMAT_VERSION_COMPACTED;
 use highwater_store::{LogId, StoreEvent};
+use highwater_tiering::host as tiers;
 
 use crate::base::log_facts::Tenant;
 use crate::base::reads::PendingRead;
@@ -251,6 +252,9 @@ fn read_done(
     ticket: u64,
     result: Result<BufferSlice, DiskError>,
 ) {
+    if let tiers::READ_TICKET | tiers::URGENT_READ_TICKET = ticket {
+        return owners.bucket.step(cx, tiers::Input::Read(result));
+    }
     let bytes = result
         .as_ref()
         .map(BufferSlice::bytes)

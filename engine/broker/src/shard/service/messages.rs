@@ -3,6 +3,7 @@
 use highwater_base::{CoreId, Now};
 use highwater_meta::change::Origin;
 use highwater_port::Outbox;
+use highwater_tiering::host::{Done, Input};
 
 use crate::base::message::Message;
 use crate::owners::transactions;
@@ -75,10 +76,25 @@ impl Shard {
             Message::Verified(verified) => self.login(out).verified(now, *verified),
             Message::Charges(report) => policies.quotas.learn_charges(now, &report),
             Message::Compact => policies.compaction.step(core, now, out),
+            Message::Tier => self.step_tiers(now, Input::Tick, out),
+            Message::Bucket(done) => self.step_tiers(now, Input::Done(done), out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
                 unreachable!("it comes from the operations thread, or with a connection")
             }
         }
+    }
+
+    fn step_tiers(&mut self, now: Now, input: Input, out: &mut Outbox<Message>) {
+        let (owners, mut cx) = self.split(now, out);
+        if let Input::Done(done) = &input
+            && let Done::Other(ticket, result) = &**done
+        {
+            return owners
+                .metadata
+                .node()
+                .published(&mut cx, *ticket, result.clone());
+        }
+        owners.bucket.step(&mut cx, input);
     }
 
     fn note_format(&mut self, now: Now, version: Option<u32>, out: &mut Outbox<Message>) {

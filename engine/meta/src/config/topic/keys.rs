@@ -90,10 +90,10 @@ keys! {
          than 1048576 as 1048576.";
     LOCAL_RETENTION_BYTES: Long "local.retention.bytes" = "-2", Rule::Range(-2, LONG_MAX),
         broker "log.local.retention.bytes",
-        "No effect: it belongs to tiered storage.";
+        "With remote.storage.enable: bytes that a replica keeps of what is uploaded. -2 is retention.bytes.";
     LOCAL_RETENTION_MS: Long "local.retention.ms" = "-2", Rule::Range(-2, LONG_MAX),
         broker "log.local.retention.ms",
-        "No effect: it belongs to tiered storage.";
+        "With remote.storage.enable: how long a replica keeps uploaded records. -2 is retention.ms.";
     MAX_MESSAGE_BYTES: Int "max.message.bytes" = "1048588", Rule::Range(0, INT_MAX),
         broker "message.max.bytes",
         sets |it, bytes| it.max_message_bytes = (bytes as usize).min(FRAME_BYTES_MAX),
@@ -169,9 +169,10 @@ keys! {
         "Replicas to which follower.replication.throttled.rate applies during a reassignment, as \
          PARTITION:BROKER, or * for all.";
     REMOTE_LOG_COPY_DISABLE: Boolean "remote.log.copy.disable" = "false", Rule::Boolean,
-        "No effect: it belongs to tiered storage.";
+        "Stops uploads. The bucket still serves what it has.";
     REMOTE_LOG_DELETE_ON_DISABLE: Boolean "remote.log.delete.on.disable" = "false", Rule::Boolean,
-        "No effect: it belongs to tiered storage.";
-    REMOTE_STORAGE_ENABLE: Boolean "remote.storage.enable" = "false", Rule::Off,
-        "Tiered storage is not supported.";
+        "Allows turning remote.storage.enable off, which deletes the topic's objects.";
+    REMOTE_STORAGE_ENABLE: Boolean "remote.storage.enable" = "false", Rule::Boolean,
+        sets |it, is_on| it.is_tiered = is_on,
+        "Whether the topic is uploaded to the bucket of tier_url. For a compacted topic that is a backup.";
 }

@@ -85,7 +85,7 @@ impl Queue {
                 self.archiving.is_busy = true;
                 readers.scan = Some(Scan::new(
                     self.id,
-                    chunk.lend(),
+                    chunk.bytes,
                     Goal::Letters(Box::new(letters)),
                 ));
             }

@@ -6,11 +6,11 @@ use std::ops::Range;
 
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::batches_in;
-use highwater_base::{BatchHeader, ErrorCode, SharedSlice};
+use highwater_base::{BatchHeader, ErrorCode};
 use highwater_groups::Lock;
 
 use crate::core::Core;
-use crate::parts::queues::chunks::check_whole;
+use crate::parts::queues::chunks::{Batches, check_whole};
 use crate::parts::queues::mail::{Delivery, Demand, QueueContext};
 use crate::parts::queues::queue::{Queue, Readers};
 use crate::parts::queues::scan::{Goal, Scan};
@@ -44,8 +44,11 @@ impl Queue {
             .filter(|it| *it < end && self.is_open())
     }
 
-    fn is_withheld(&self, core: &Core, header: &BatchHeader) -> bool {
+    fn is_withheld(&self, core: &Core, chunk: &Batches, header: &BatchHeader) -> bool {
         let is_aborted = || {
+            if let Some(it) = &chunk.in_bucket {
+                return it.is_aborted(header);
+            }
             core.store
                 .aborted_in(self.log, header.last_offset(), header.next_offset())
                 .any(|it| it.producer_id == header.producer_id)
@@ -97,13 +100,13 @@ impl Queue {
             else {
                 break;
             };
-            let chunk = chunk.lend();
+
             let mut taken = Vec::new();
             let goes_on = self.walk_chunk(cx, readers, visit, &chunk, &mut taken);
             visit
                 .delivery
                 .batches
-                .extend(taken.iter().map(|it| chunk.slice(it.start, it.len())));
+                .extend(taken.iter().map(|it| chunk.bytes.slice(it.start, it.len())));
             if !goes_on? {
                 break;
             }
@@ -117,10 +120,10 @@ impl Queue {
         cx: &QueueContext<'_>,
         readers: &mut Readers,
         visit: &mut Visit,
-        chunk: &SharedSlice,
+        chunk: &Batches,
         taken: &mut Vec<Range<usize>>,
     ) -> Result<bool, ErrorCode> {
-        for (header, place) in batches_in(chunk.bytes()) {
+        for (header, place) in batches_in(chunk.bytes.bytes()) {
             let span = header.base_offset..header.next_offset().0;
             if let Some(wanted) = self.wanted(cx, visit.from).filter(|it| *it < span.start) {
                 check_whole(cx.core, self.log, wanted..span.start)?;
@@ -133,7 +136,7 @@ impl Queue {
             if span.end <= wanted {
                 continue;
             }
-            if self.is_withheld(cx.core, &header) {
+            if self.is_withheld(cx.core, chunk, &header) {
                 self.window.skip(span);
                 continue;
             }
@@ -156,7 +159,7 @@ impl Queue {
                         found: Vec::new(),
                     };
                     readers.scan.get_or_insert_with(|| {
-                        Scan::new(self.id, chunk.slice(place.start, place.len()), goal)
+                        Scan::new(self.id, chunk.bytes.slice(place.start, place.len()), goal)
                     });
                     return Ok(false);
                 }

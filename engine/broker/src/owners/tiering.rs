@@ -1,0 +1,267 @@
+//! Hosts the core's tiered storage: gives it the metadata, steps it, and carries out its outputs.
+//!
+//! Reads of local logs run in turns of their own, after a message to this same core.
+
+pub(crate) mod catalog;
+
+use highwater_base::{Now, Offset};
+use highwater_meta::config::NodeConfig;
+use highwater_meta::config::topic::keys;
+use highwater_meta::image::is_internal;
+use highwater_meta::image::tiers::Phase;
+use highwater_ops::figures::tier::{CoreTier, PartitionTier};
+use highwater_store::LogId;
+use highwater_tiering::format::Prefix;
+use highwater_tiering::host::{Config, Input, Output, Role, Settings, Tiering};
+
+use crate::base::log_facts::Leadership;
+use crate::base::message::Message;
+use crate::base::shutdown::Stop;
+use crate::core::Core;
+use crate::parts::context::Context;
+
+const NO_BUCKET: &str = "this node has no tier_url; set it, and restart the node";
+/// A core logs one failure in this time.
+const WARNING_INTERVAL_MS: u64 = 10_000;
+
+pub(crate) fn of_core(node: &NodeConfig, seed: u64) -> Tiering {
+    let config = Config::new(
+        node.tier_memory_mb << 20,
+        node.tier_object_bytes,
+        node.tier_upload_interval_ms,
+        node.delete_retention_hours * 3_600_000,
+    );
+    Tiering::new(config, !seed)
+}
+
+fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
+    let key = core.store.key(log)?;
+    let partition = (key.topic_id, key.partition);
+    let topic = core.image.topic(key.topic_id)?;
+    let tiers = &core.image.tiers;
+    Some(Settings {
+        prefix: Prefix {
+            topic: topic.id,
+            number: core.image.tier_number(topic)?,
+            partition: key.partition.0 as u32,
+        },
+        role: if is_internal(&topic.name) {
+            Role::Rewritten
+        } else if topic.config.compacts {
+            Role::Compacted
+        } else {
+            Role::History {
+                total: topic.config.total_retention(),
+                local: topic.config.local_retention(),
+            }
+        },
+        copies: !(topic.config.is_tiered && topic.config.get(keys::REMOTE_LOG_COPY_DISABLE)),
+        owner: tiers.owner.filter(|_| tiers.phase != Phase::Unclaimed),
+        // A standalone node does not repeat deletions in its local log.
+        first_kept: core
+            .image
+            .first_kept(partition)
+            .min(core.store.log_start(log))
+            .max(core.logs[log].first_kept)
+            .0,
+        unclean_epoch: core
+            .image
+            .cluster
+            .partition(partition)
+            .and_then(|it| Some(it.unclean_epoch?.as_leader_epoch())),
+    })
+}
+
+/// The leadership of a log has changed, or something that the metadata says of it.
+pub(crate) fn follow(core: &mut Core, log: LogId) {
+    let settings = settings_of(core, log);
+    if let Some(it) = settings {
+        core.logs[log].first_kept = Offset(it.first_kept);
+    }
+    core.tiers.configure(
+        log,
+        settings,
+        core.logs[log].leadership == Leadership::Leads,
+    );
+}
+
+/// The free space and the backlog at one moment.
+#[derive(Clone, Copy, Debug)]
+struct Fill {
+    at_ns: u64,
+    usable_bytes: u64,
+    lag_bytes: u64,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct BucketHost {
+    /// A [`Message::Tier`] is on its way.
+    is_woken: bool,
+    errors: u64,
+    warn_at_ns: u64,
+    /// When uploads began to fail.
+    outage: Option<Fill>,
+}
+
+impl BucketHost {
+    pub fn deadline_ns(&self, core: &Core) -> Option<u64> {
+        core.tiers
+            .deadline_ns()
+            .filter(|_| !self.is_woken && core.stop == Stop::Serving)
+    }
+
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        if self
+            .deadline_ns(cx.core)
+            .is_some_and(|it| cx.now.reached(it))
+        {
+            self.wake(cx);
+        }
+        cx.queries.expire_bucket_lookups(cx.core, cx.now, cx.out);
+    }
+
+    fn wake(&mut self, cx: &mut Context<'_>) {
+        if !std::mem::replace(&mut self.is_woken, true) {
+            cx.out.mail(cx.core.id, Message::Tier);
+        }
+    }
+
+    pub fn step(&mut self, cx: &mut Context<'_>, input: Input) {
+        self.is_woken &= !matches!(input, Input::Tick);
+        if cx.core.stop != Stop::Serving {
+            return;
+        }
+        let round_ns = cx.core.tiers.deadline_ns();
+        cx.core
+            .tiers
+            .step(cx.now, input, &mut cx.core.store, cx.out.disk());
+        if self.outage.is_some()
+            && cx.core.tiers.deadline_ns() != round_ns
+            && cx
+                .core
+                .tiers
+                .statuses(&cx.core.store)
+                .all(|it| it.problem.is_none())
+        {
+            self.outage = None;
+        }
+        self.perform(cx);
+    }
+
+    /// Carries out the outputs, which reads and changes of the metadata cause too.
+    pub fn perform(&mut self, cx: &mut Context<'_>) {
+        while !cx.core.tiers.outputs.is_empty() {
+            for output in std::mem::take(&mut cx.core.tiers.outputs) {
+                match output {
+                    Output::Run(job) => run(cx, job),
+                    Output::Changed(log) => {
+                        cx.fetches.touch(log);
+                        cx.queries.resume_bucket_lookups(cx.core, log, cx.out);
+                    }
+                    Output::Expired(log, before) => {
+                        cx.queries.record_deletion(cx.core, log, Offset(before))
+                    }
+                    Output::Failed(log, error) => self.note_failure(cx, log, &error),
+                }
+            }
+        }
+        if cx.core.tiers.has_work() && cx.core.stop == Stop::Serving {
+            self.wake(cx);
+        }
+    }
+
+    fn note_failure(&mut self, cx: &Context<'_>, log: LogId, error: &str) {
+        self.errors += 1;
+        if cx.now.reached(self.warn_at_ns) {
+            self.warn_at_ns = cx.now.plus_ms(WARNING_INTERVAL_MS);
+            let CoreTier {
+                lag_bytes,
+                disk_seconds_left,
+                ..
+            } = self.figures(cx.core, cx.now);
+            let usable_bytes = cx.core.node.volume.read().map_or(0, |it| it.usable_bytes);
+            self.outage.get_or_insert(Fill {
+                at_ns: cx.now.monotonic_ns,
+                usable_bytes,
+                lag_bytes,
+            });
+            let (topic, partition) = cx.core.name_of(log);
+            tracing::warn!(
+                topic,
+                partition,
+                error,
+                lag_bytes,
+                disk_seconds_left,
+                "tiered storage has failed; records stay on the disk until they are uploaded"
+            );
+        }
+    }
+
+    pub fn figures(&self, core: &Core, now: Now) -> CoreTier {
+        let totals = core.tiers.totals();
+        let requests = core
+            .node
+            .bucket
+            .as_ref()
+            .map(|it| it.requests())
+            .unwrap_or_default();
+        let mut all = CoreTier {
+            uploaded_bytes: totals.uploaded_bytes,
+            downloaded_bytes: totals.downloaded_bytes,
+            served_bytes: totals.served_bytes,
+            cache_bytes: totals.cache_bytes as u64,
+            upload_memory_bytes: totals.upload_memory_bytes as u64,
+            errors: self.errors,
+            node_requests: [
+                ("get", requests.get),
+                ("put", requests.put),
+                ("list", requests.list),
+                ("delete", requests.delete),
+            ]
+            .into(),
+            ..CoreTier::default()
+        };
+        for it in core.tiers.statuses(&core.store) {
+            all.bucket_bytes += it.bucket_bytes;
+            all.lag_bytes += it.lag_bytes;
+            all.lag_ms = all.lag_ms.max(it.lag_ms);
+            all.failing_partitions += u64::from(it.problem.is_some());
+        }
+        all.disk_seconds_left =
+            self.outage
+                .zip(core.node.volume.read())
+                .and_then(|(then, space)| {
+                    // The free space covers all cores and followers, but falls a whole segment at a time.
+                    let grown = then
+                        .usable_bytes
+                        .saturating_sub(space.usable_bytes)
+                        .max(all.lag_bytes.saturating_sub(then.lag_bytes));
+                    let seconds = now.monotonic_ns.saturating_sub(then.at_ns) as f64 / 1e9;
+                    (grown > 0).then(|| (space.usable_bytes as f64 * seconds / grown as f64) as u64)
+                });
+        all
+    }
+}
+
+/// A node without a bucket fails the job, as in an outage.
+fn run(cx: &mut Context<'_>, job: highwater_tiering::host::Job) {
+    match &cx.core.node.bucket {
+        Some(bucket) => bucket.run(cx.core.id, job),
+        None => cx.out.mail(
+            cx.core.id,
+            Message::Bucket(Box::new(highwater_tiering::host::fail(job, NO_BUCKET))),
+        ),
+    }
+}
+
+pub(crate) fn partition_figures(core: &Core, log: LogId) -> Option<PartitionTier> {
+    let it = core.tiers.status(&core.store, log)?;
+    Some(PartitionTier {
+        local_start: it.local_start,
+        uploaded_end: it.uploaded_end,
+        bucket_bytes: it.bucket_bytes,
+        lag_bytes: it.lag_bytes,
+        problem: it.problem,
+    })
+}

@@ -1,0 +1,95 @@
+//! The part of the metadata that the controller keeps in the bucket. Its encoding is a stored format.
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::broker::Layer;
+use crate::config::topic;
+use crate::image::Image;
+use crate::image::tiers::TierRecord;
+use crate::record::encode_batch;
+
+/// A restored cluster skips at least this many producer ids, which the lost one may have issued.
+pub const PRODUCER_ID_JUMP: i64 = 1 << 32;
+/// A restored topic keeps the values of these keys, whatever the new cluster's defaults are.
+const KEPT_DEFAULTS: [&str; 7] = [
+    "cleanup.policy",
+    "local.retention.bytes",
+    "local.retention.ms",
+    "max.message.bytes",
+    "message.timestamp.type",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// One topic, tiered or not.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatalogTopic {
+    pub id: [u8; 16],
+    pub name: String,
+    pub partitions: u32,
+    /// -1 on a standalone node.
+    pub replication_factor: i32,
+    /// `None` if the bucket has no records of it.
+    pub number: Option<u32>,
+    pub is_compacted: bool,
+    pub overrides: Vec<(String, String)>,
+}
+
+/// See the module. It has nothing that changes with elections, moves or new producers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catalog {
+    pub topics: Vec<CatalogTopic>,
+    pub topic_defaults: Vec<(String, String)>,
+    /// What was set for all brokers at run time.
+    pub settings: Vec<(String, String)>,
+    /// The first producer id of a restored cluster.
+    pub next_producer_id: i64,
+    pub last_number: u32,
+    pub first_epoch: u32,
+    /// Batches of metadata records: users, ACLs, quotas, the settings of groups, and retired topics.
+    pub batches: Vec<Vec<u8>>,
+}
+
+impl Catalog {
+    /// Copies what it needs of the image. The result does the costly rest, on any thread.
+    pub fn of(image: &Image) -> impl FnOnce() -> Catalog + Send + use<> {
+        let topics = image.topics_by_name().map(|it| CatalogTopic {
+            id: it.id.0,
+            name: it.name.to_string(),
+            partitions: it.partitions,
+            replication_factor: image
+                .cluster
+                .partition(it.partition(0))
+                .map_or(-1, |it| it.target.nodes.len() as i32),
+            number: image.tier_number(it),
+            is_compacted: it.config.compacts,
+            overrides: it.overrides.clone(),
+        });
+        let defaults = KEPT_DEFAULTS.into_iter().filter_map(topic::find);
+        let catalog = Catalog {
+            topics: topics.collect(),
+            topic_defaults: defaults
+                .map(|key| (key.name.to_owned(), image.defaults().value(key)))
+                .collect(),
+            settings: image.dynamic().layer(Layer::Cluster).to_vec(),
+            next_producer_id: (image.next_producer_id() / PRODUCER_ID_JUMP + 2) * PRODUCER_ID_JUMP,
+            last_number: image.tiers.last_number,
+            first_epoch: image.cluster.first_epoch.0,
+            batches: Vec::new(),
+        };
+        let retired = image
+            .tiers
+            .retired
+            .values()
+            .map(|it| TierRecord::Retired(*it).into());
+        let mut records = Vec::from_iter(image.group_settings.records().chain(retired));
+        let security = image.security.clone();
+        move || {
+            records.extend(security.records());
+            Catalog {
+                batches: records.chunks(100).map(|it| encode_batch(it, 0)).collect(),
+                ..catalog
+            }
+        }
+    }
+}

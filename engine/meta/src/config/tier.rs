@@ -1,0 +1,38 @@
+//! Checks the node's settings of tiered storage. The bucket's driver checks its address and credentials.
+
+use super::node::wrong;
+use crate::config::node::{ConfigError, NodeConfig};
+
+impl NodeConfig {
+    pub(super) fn check_tier(&self) -> Result<(), ConfigError> {
+        for (key, value, low, high) in [
+            (
+                "tier_object_bytes",
+                self.tier_object_bytes as u64,
+                1 << 14,
+                1 << 30,
+            ),
+            (
+                "tier_upload_interval_ms",
+                self.tier_upload_interval_ms,
+                10,
+                86_400_000,
+            ),
+            ("tier_memory_mb", self.tier_memory_mb as u64, 1, 1 << 20),
+        ] {
+            if !(low..=high).contains(&value) {
+                return wrong(key, value, &format!("{low} to {high}"));
+            }
+        }
+        if self.tier_url.is_empty()
+            && !(self.tier_endpoint.is_empty() && self.tier_credentials.is_empty())
+        {
+            return wrong(
+                "tier_url",
+                "",
+                "s3://BUCKET[/PREFIX], because other keys of the bucket are set",
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! Opens the node's bucket, and connects its threads to the cores.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use highwater_broker::message::Message;
+use highwater_meta::config::NodeConfig;
+use highwater_objects::{Deliver, Location, Objects, Threads};
+use highwater_tiering::TierError;
+use highwater_tiering::host::Runner;
+use highwater_tls::pem::Pem;
+
+use crate::boot::BootError;
+use crate::ops::Shards;
+
+/// Startup waits no longer for the probe. Otherwise the first write repeats it.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub(crate) fn open(config: &NodeConfig) -> Result<Objects, String> {
+    let trusted = Some(&config.tier_ca_file)
+        .filter(|it| !it.is_empty())
+        .map(Pem::read)
+        .transpose()?;
+    let tls = if config.tier_endpoint.is_empty() {
+        Default::default()
+    } else {
+        highwater_cli::http::tls_config(trusted.as_ref())?
+    };
+    Location {
+        url: config.tier_url.clone(),
+        endpoint: config.tier_endpoint.clone(),
+        region: config.tier_region.clone(),
+        credentials: config.tier_credentials.clone(),
+    }
+    .open(tls)
+}
+
+/// Runs requests to the bucket on this thread, and abandons them after `timeout`.
+pub(crate) fn within<T>(
+    timeout: Duration,
+    requests: impl Future<Output = Result<T, TierError>>,
+) -> Result<T, TierError> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .map_err(|error| TierError::Unavailable(error.to_string()))?;
+    let result = runtime.block_on(async { tokio::time::timeout(timeout, requests).await });
+    runtime.shutdown_background();
+    result.unwrap_or_else(|_| {
+        Err(TierError::Unavailable(format!(
+            "no response within {timeout:?}"
+        )))
+    })
+}
+
+/// `None` without a `tier_url`. `shards` is set once the cores run.
+pub(crate) fn start(
+    config: &NodeConfig,
+    cores: usize,
+    shards: Arc<OnceLock<Shards>>,
+) -> Result<Option<Arc<dyn Runner>>, BootError> {
+    if config.tier_url.is_empty() {
+        return Ok(None);
+    }
+    let objects = open(config).map_err(BootError)?;
+    match within(PROBE_TIMEOUT, objects.probe()) {
+        Err(error @ TierError::Unconditional) => return Err(BootError::of(error)),
+        Err(error) => {
+            tracing::warn!(%error, "starting without the bucket; it is used once it responds")
+        }
+        Ok(()) => {}
+    }
+    let deliver: Deliver = Arc::new(move |core, done| {
+        match shards
+            .wait()
+            .post
+            .send(core, Message::Bucket(done))
+            .err()?
+            .0
+        {
+            Message::Bucket(done) => Some(done),
+            _ => unreachable!("a full mailbox returns the message"),
+        }
+    });
+    let threads = Threads::start(objects, cores, highwater_reactor::lower_priority, &deliver)
+        .map_err(BootError::of)?;
+    Ok(Some(Arc::new(threads)))
+}

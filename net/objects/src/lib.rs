@@ -1,0 +1,14 @@
+//! The bucket of tiered storage: S3 or a directory behind the [`highwater_tiering::Bucket`] port, and the
+//! threads that run jobs on it.
+#![forbid(unsafe_code)]
+
+mod credentials;
+mod http;
+mod location;
+mod store;
+mod threads;
+
+pub use credentials::parse_keys;
+pub use location::Location;
+pub use store::Objects;
+pub use threads::{Deliver, Threads};
