@@ -156,7 +156,7 @@ pub fn run_scrub(arguments: &ScrubArguments) -> ExitCode {
 }
 
 /// Prints why a command failed, if it did.
-fn end(ended: io::Result<Result<(), CommandError>>) -> ExitCode {
+pub fn end(ended: io::Result<Result<(), CommandError>>) -> ExitCode {
     let error = match ended {
         Ok(Ok(())) => return ExitCode::SUCCESS,
         Ok(Err(CommandError::Output(error))) if error.kind() == io::ErrorKind::BrokenPipe => {

@@ -9,6 +9,7 @@ pub mod connection;
 pub mod connections;
 pub mod fetch;
 pub mod identity;
+pub mod import;
 pub mod log_facts;
 pub mod log_map;
 pub mod memory_budget;

@@ -195,6 +195,7 @@ fn a_topic_is_neither_there_nor_answered_before_its_record_is_durable() {
             ..Default::default()
         }];
         let request = CreateTopicsRequest {
+            restore: None,
             topics: Array::from(&topics),
             ..Default::default()
         };

@@ -63,6 +63,7 @@ type Compaction = {
   percent: number | null;
   blocked: string | null;
 };
+type Tier = { local_start: number; bucket_bytes: number; lag_bytes: number; problem: string | null };
 type Partition = {
   partition: number;
   leader: number | null;
@@ -73,6 +74,7 @@ type Partition = {
     high_watermark: number;
     log_bytes: number;
     compaction: Compaction | null;
+    tier: Tier | null;
   } | null;
 };
 type Setting = {

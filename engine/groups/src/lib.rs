@@ -71,7 +71,7 @@ pub use request::{
     Protocol, SyncRequest,
 };
 pub use share::call::QueueCall;
-pub use share::keeping::{ShareCommand, ShareStates};
+pub use share::keeping::{ShareCommand, ShareStates, partition_of as delivery_partition};
 pub use share::state::DeliveryState;
 pub use share::window::{
     Acknowledgement, Acquired, Cause, DeadLetter, Disposition, Holder, Lock, Window,

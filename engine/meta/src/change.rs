@@ -10,6 +10,7 @@ use highwater_security::users::User;
 use highwater_wire::answer_text::shortened;
 use serde::{Deserialize, Serialize};
 
+use crate::image::tiers::Restored;
 use crate::internal_topics::InternalTopic;
 
 /// Ids and codes of errors as nodes pass changes on to each other.
@@ -170,6 +171,8 @@ pub enum Change {
         validate_only: bool,
     },
     ProducerIds,
+    /// Since version 5.
+    Restore(RestoreStep),
     /// A coordinator's topic, unless it exists. Nodes send [`InternalTopic::creation`] for it.
     #[serde(skip)]
     CreateInternalTopic(&'static InternalTopic),
@@ -263,6 +266,7 @@ impl Change {
             Change::ElectUncleanLeaders { partitions }
             | Change::ElectPreferredLeaders { partitions } => partitions.len(),
             Change::ProducerIds
+            | Change::Restore(_)
             | Change::CreateInternalTopic(_)
             | Change::DescribeQuorum
             | Change::DescribeBalancer { .. }
@@ -371,4 +375,33 @@ pub struct Origin {
     pub node: Option<NodeId>,
     pub core: CoreId,
     pub ticket: u64,
+}
+
+/// A topic to restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredTopic {
+    pub topic: NewTopic,
+    /// Its former id and its number in the bucket, unless it is a copy.
+    pub id: Option<[u8; 16]>,
+    pub number: Option<u32>,
+    /// The source's defaults, which become overrides where this cluster has others.
+    pub defaults: Vec<(String, String)>,
+    pub restored: Restored,
+}
+
+/// One step of a restore. It travels as JSON in a tagged field of CreateTopics.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreStep {
+    /// An empty cluster prepares to own the bucket. The result has its id as the owner.
+    Begin {
+        next_producer_id: i64,
+        last_number: u32,
+        first_epoch: u32,
+    },
+    /// The result has the topic's id while its records have to be imported.
+    Topic(Box<RestoredTopic>),
+    Imported(String),
+    /// A batch of the catalog.
+    Records(Vec<u8>),
+    Finish,
 }

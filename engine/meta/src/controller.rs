@@ -9,6 +9,7 @@ mod configure;
 mod internal_topics;
 mod placement;
 mod reassign;
+mod restore;
 mod security;
 mod tiers;
 
@@ -187,7 +188,8 @@ impl Controller {
     ) -> ChangeOutcome {
         let mut internal = |name| vec![self.create_internal_topic(name, image, records)];
         match change {
-            Change::CreateTopics { topics, .. } => self.create_topics(topics, image, records),
+            Change::CreateTopics { topics, .. } => self.create_topics(topics, None, image, records),
+            Change::Restore(step) => vec![self.restore(step, image, records)],
             Change::DeleteTopics { topics } => delete_topics(topics, image, records),
             Change::CreatePartitions { topics, .. } => {
                 self.create_partitions(topics, image, records)
@@ -230,6 +232,7 @@ impl Controller {
     fn create_topics(
         &mut self,
         topics: &[NewTopic],
+        restored_id: Option<TopicId>,
         image: &Image,
 
         records: &mut Vec<MetadataRecord>,
@@ -252,7 +255,7 @@ impl Controller {
                 let overrides = new_overrides(topic, image)?;
                 names.extend(unified(&topic.name));
                 (created, added) = (created + 1, added + partitions as usize);
-                let topic_id = self.new_topic_id(image);
+                let topic_id = restored_id.unwrap_or_else(|| self.new_topic_id(image));
                 *slot = self.first_slot(topic, *slot);
                 let wanted = Wanted {
                     topic_id,

@@ -29,6 +29,7 @@ pub mod serve;
 mod spares;
 mod stored_metadata;
 mod systemd;
+pub mod tier_tool;
 pub mod tune;
 pub mod watchdog;
 

@@ -13,7 +13,8 @@ use clap_complete::env::Shells;
 use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
 use highwater_node::cluster_recover::{self, RecoverArgs};
 use highwater_node::{
-    configuration, dev, doctor, log_tool, logging, output, security, serve, tune, watchdog,
+    configuration, dev, doctor, log_tool, logging, output, security, serve, tier_tool, tune,
+    watchdog,
 };
 use highwater_reactor::{Ending, Pulse};
 
@@ -68,6 +69,9 @@ enum Command {
     /// Inspect the files of a stopped node, or check them for corruption.
     #[command(subcommand, after_help = log_tool::HELP)]
     Log(log_tool::LogCommand),
+    /// Check the bucket of tiered storage.
+    #[command(subcommand, after_help = tier_tool::HELP)]
+    Tier(tier_tool::TierCommand),
     /// Print a configuration file that documents every key, with the defaults commented out.
     ConfigTemplate,
     /// Print a script that lets a shell complete commands, and the names of topics and groups.
@@ -105,6 +109,9 @@ enum ClusterCommand {
     /// Make a stopped node the only node of its cluster, after most voters have lost their disks.
     #[command(after_help = cluster_recover::HELP)]
     Recover(RecoverArgs),
+    /// Fill an empty cluster from the bucket of tiered storage, or copy topics as they were earlier.
+    #[command(after_help = tier_tool::restore::HELP)]
+    Restore(Box<tier_tool::restore::RestoreArgs>),
     /// Print an id for a new cluster.
     RandomId,
     #[command(flatten)]
@@ -268,6 +275,8 @@ fn main() -> ExitCode {
             Err(error) => report(Err(error.to_string())),
         },
         Command::Log(command) => log_tool::run(&command),
+        Command::Tier(command) => tier_tool::run(&command),
+        Command::Cluster(ClusterCommand::Restore(args)) => tier_tool::restore::run(&args),
         Command::ConfigTemplate => output::print(&output::config_template::render()),
         Command::Completions { shell } => match completions(&shell) {
             Ok(script) => output::print(&script),

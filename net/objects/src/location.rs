@@ -50,7 +50,8 @@ impl Location {
                         .into(),
                 );
             }
-            // The directory may be mounted later, so it is a prefix of the keys rather than the store's root.
+            // The directory may be mounted later, so it is a prefix of the keys rather than the store's
+            // root.
             let store = LocalFileSystem::new().with_fsync(true);
             return Ok(Objects::new(
                 Arc::new(store),

@@ -319,7 +319,7 @@ impl RecordBatchBuilder {
 }
 
 /// Bytes that [`put_varlong`] takes for a value.
-pub(crate) fn varlong_bytes(value: i64) -> usize {
+pub fn varlong_bytes(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
     let bits = u64::BITS - (zigzag | 1).leading_zeros();
     bits.div_ceil(7) as usize

@@ -142,6 +142,18 @@ pub const EDGES: &[(&str, &[&str])] = &[
     ),
     ("highwater-tiering", &["highwater-base", "highwater-store"]),
     (
+        "highwater-restore",
+        &[
+            "highwater-security",
+            "highwater-base",
+            "highwater-client",
+            "highwater-groups",
+            "highwater-meta",
+            "highwater-tiering",
+            "highwater-wire",
+        ],
+    ),
+    (
         "highwater-objects",
         &["highwater-base", "highwater-tiering"],
     ),
@@ -174,6 +186,8 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-node",
         &[
+            "highwater-cli-base",
+            "highwater-restore",
             "highwater-objects",
             "highwater-tiering",
             "highwater-runtime",

@@ -58,6 +58,15 @@ struct Requested {
 
 /// The state of each partition at its leader. Those of brokers that do not respond are left out.
 pub(super) async fn states(client: &Client, topic: &str) -> BTreeMap<i32, CompactionState> {
+    of_leaders(client, topic, DescribeCompaction).await
+}
+
+/// Asks the leaders of a topic about their partitions.
+pub(super) async fn of_leaders<T, C: highwater_client::calls::Call<Answer = BTreeMap<i32, T>>>(
+    client: &Client,
+    topic: &str,
+    call_of: fn(DescribeLogDirs) -> C,
+) -> BTreeMap<i32, T> {
     let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     let metadata = client.with_metadata(|metadata| metadata.topic(topic).cloned());
     for partition in metadata.iter().flat_map(|it| &it.partitions) {
@@ -68,7 +77,7 @@ pub(super) async fn states(client: &Client, topic: &str) -> BTreeMap<i32, Compac
     }
     let mut found = BTreeMap::new();
     for (leader, partitions) in by_leader {
-        let call = DescribeCompaction(DescribeLogDirs {
+        let call = call_of(DescribeLogDirs {
             topic: topic.to_owned(),
             partitions,
         });

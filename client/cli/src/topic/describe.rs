@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use clap::Args;
 use highwater_client::ClientError;
 use highwater_client::calls::{
-    CompactionState, ConfigResource, ConfigSource, DescribeConfigs, DescribeLogDirs, OffsetSpec,
-    PartitionOnDisk, Target,
+    CompactionState, ConfigResource, ConfigSource, DescribeConfigs, DescribeLogDirs, DescribeTiers,
+    OffsetSpec, PartitionOnDisk, Target, TierState,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{PartitionMetadata, TopicMetadata};
 use serde_json::{Value, json};
 
 use super::health::{Health, HealthFilter};
-use super::{Topics, compaction};
+use super::{Topics, compaction, tiers};
 use crate::CommandError;
 use crate::output::{Lean, Table, age, counted, grouped, line, listed, or_dash, size, time_of_day};
 use crate::watch::{Report, Watched};
@@ -82,7 +82,11 @@ impl Described<'_> {
         ]
     }
 
-    fn document(&self, compactions: &BTreeMap<i32, CompactionState>) -> Value {
+    fn document(
+        &self,
+        compactions: &BTreeMap<i32, CompactionState>,
+        uploads: &BTreeMap<i32, TierState>,
+    ) -> Value {
         let disk = self.disk;
         let holes = disk.iter().flat_map(|disk| &disk.holes);
         let holes: Vec<Value> = holes
@@ -107,6 +111,7 @@ impl Described<'_> {
             "oldest_timestamp": self.oldest,
             "newest_timestamp": self.newest,
             "compaction": compactions.get(&self.metadata.index).map(compaction::document),
+            "tier": uploads.get(&self.metadata.index).map(tiers::document),
         })
     }
 }
@@ -141,7 +146,9 @@ async fn describe(
         topic: name.to_string(),
     })?;
     let on_disk = on_disk(client, &topic).await;
-    let partitions = partitions_of(client, &topic, &on_disk, filter).await?;
+    let uploads = compaction::of_leaders(client, name, DescribeTiers).await;
+    let reads_start = uploads.values().all(|it| it.problem.is_none());
+    let partitions = partitions_of(client, &topic, &on_disk, filter, reads_start).await?;
     if partitions.is_empty() {
         return Ok(None);
     }
@@ -178,12 +185,13 @@ async fn describe(
     let compactions = compaction::states(client, name).await;
     text += &compaction::text(&compactions, client.now().wall_ms);
     text += &format!("\n{}{}", table.render(), damage_text(&on_disk));
+    text += &tiers::text(&uploads);
     let document = json!({
         "name": topic.name,
         "id": topic.id.to_string(),
         "internal": topic.is_internal,
         "configs": configs.into_iter().collect::<BTreeMap<_, _>>(),
-        "partitions": Vec::from_iter(partitions.iter().map(|it| it.document(&compactions))),
+        "partitions": Vec::from_iter(partitions.iter().map(|it| it.document(&compactions, &uploads))),
     });
     Ok(Some((text, document)))
 }
@@ -193,10 +201,16 @@ async fn partitions_of<'a>(
     topic: &'a TopicMetadata,
     on_disk: &'a BTreeMap<i32, PartitionOnDisk>,
     filter: HealthFilter,
+    reads_start: bool,
 ) -> Result<Vec<Described<'a>>, ClientError> {
-    let starts = client
-        .list_offsets(&topic.name, OffsetSpec::Beginning)
-        .await?;
+    let starts = if reads_start {
+        client
+            .list_offsets(&topic.name, OffsetSpec::Beginning)
+            .await?
+    } else {
+        // The start may be in a bucket that does not respond.
+        BTreeMap::new()
+    };
     let ends = client.list_offsets(&topic.name, OffsetSpec::End).await?;
     let mut partitions = Vec::new();
     for metadata in &topic.partitions {

@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use highwater_wire::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use highwater_wire::describe_log_dirs::DescribeLogDirsResponse;
 use highwater_wire::{ApiKey, Array, EncodeError};
 
 use super::{AnswerError, CHANGE_TIMEOUT_MS, Call, DeleteRecords, DescribeLogDirs};
-use crate::error::ClientError;
 
 /// A broker that does not know the tag rejects this offset, and deletes nothing.
 const NO_OFFSET: i64 = -2;
@@ -92,16 +90,7 @@ impl Call for DescribeCompaction {
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
-        let response = DescribeLogDirsResponse::parse(version, body)?;
-        ClientError::check("log directories", response.error_code, None)?;
-        let topics = response
-            .results
-            .iter()
-            .flat_map(|directory| directory.topics.iter());
-        let rows = topics
-            .filter(|it| it.name == self.0.topic)
-            .flat_map(|it| it.partitions.iter());
-        let states = rows.filter_map(|row| {
+        let states = self.0.rows(version, body)?.filter_map(|row| {
             let it = row.compaction.iter().next()?;
             let state = CompactionState {
                 compacted_below: (it.compacted_below >= 0).then_some(it.compacted_below),

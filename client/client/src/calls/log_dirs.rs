@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use highwater_wire::describe_log_dirs::{
-    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
 };
 use highwater_wire::{ApiKey, Array, EncodeError};
 
@@ -29,6 +30,25 @@ pub struct PartitionOnDisk {
     pub offline: Option<String>,
     /// The marks were lost, so that it is not known how far it was durable.
     pub unvouched: bool,
+}
+
+impl DescribeLogDirs {
+    /// The partitions of its topic in a response.
+    pub(super) fn rows<'a>(
+        &self,
+        version: i16,
+        body: &'a [u8],
+    ) -> Result<impl Iterator<Item = DescribeLogDirsPartition<'a>>, AnswerError> {
+        let response = DescribeLogDirsResponse::parse(version, body)?;
+        ClientError::check("log directories", response.error_code, None)?;
+        let topics = response
+            .results
+            .iter()
+            .flat_map(|directory| directory.topics.iter());
+        Ok(topics
+            .filter(|it| it.name == self.topic)
+            .flat_map(|it| it.partitions.iter()))
+    }
 }
 
 impl Call for DescribeLogDirs {

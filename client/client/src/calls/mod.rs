@@ -26,6 +26,7 @@ mod sasl;
 mod share_fetch;
 mod share_groups;
 mod streams_groups;
+mod tiers;
 mod topics;
 mod transaction_admin;
 mod transactions;
@@ -76,6 +77,7 @@ pub use share_groups::{
     ShareHeartbeat,
 };
 pub use streams_groups::DescribeStreamsGroup;
+pub use tiers::{DescribeTiers, TierState};
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
 pub use transaction_admin::{
     AbortInPartition, ActiveProducer, DescribeProducers, DescribeTransaction, DescribedTransaction,

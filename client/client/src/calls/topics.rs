@@ -64,6 +64,7 @@ impl Call for CreateTopic {
             ..Default::default()
         }];
         CreateTopicsRequest {
+            restore: None,
             topics: Array::from(&topics),
             timeout_ms: CHANGE_TIMEOUT_MS,
             validate_only: false,

@@ -137,7 +137,11 @@ impl BatchCheck {
         now: Now,
         unpacker: &mut Unpacker,
     ) -> Result<BatchCheck, Refusal> {
-        let codec = check_fields(&header, version)?;
+        let codec = if config.imports {
+            super::import::check_fields(&header)?
+        } else {
+            check_fields(&header, version)?
+        };
         let walks = codec == Codec::None || config.walks_compressed || config.compacts;
         if config.compacts && header.record_count > BATCH_RECORDS_MAX {
             let count = header.record_count;

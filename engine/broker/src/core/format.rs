@@ -24,7 +24,10 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
 
 /// The same for all of the metadata.
 pub fn needed_in(image: &Image) -> u32 {
-    version(image.tiers.is_used(), is_needed_in(image))
+    version(
+        image.tiers.is_used() || !image.tiers.restored.is_empty(),
+        is_needed_in(image),
+    )
 }
 
 fn version(needs_fourth: bool, needs_third: bool) -> u32 {

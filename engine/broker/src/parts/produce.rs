@@ -29,6 +29,7 @@ use highwater_wire::Acks;
 use highwater_wire::answer_text::shortened;
 
 use crate::base::batch_check::Refusal;
+use crate::base::import::misplaced;
 use crate::base::log_map::LogMap;
 use crate::base::message::{Message, ProduceResult};
 use crate::base::partition_table::TopicEntry;
@@ -247,6 +248,12 @@ impl Produces {
             false => UnknownProducers::StartAtZero,
         };
         let appended = match takes.map_err(Refusal::from).and(header) {
+            Ok(header)
+                if place.config.imports
+                    && let Some(result) = misplaced(&header, core.store.log_end(place.log)) =>
+            {
+                result
+            }
             Ok(header)
                 if header.is_transactional()
                     && let Some(refusal) = unverified::check(core, policies, place, &header) =>

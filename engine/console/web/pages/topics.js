@@ -144,6 +144,12 @@ export function topicsPage(view) {
   return [h("h1", {}, "Topics"), view.searchBar(view.action("Create topic", createTopic)), list];
 }
 
+/** @param {Tier} state */
+function tier(state) {
+  const sizes = `${bytes(state.bucket_bytes)} in the bucket, ${bytes(state.lag_bytes)} not uploaded`;
+  return [`${sizes}, local from ${state.local_start} `, state.problem && badge("bad", state.problem)];
+}
+
 /** @param {Compaction} state */
 function compaction(state) {
   if (state.blocked) return badge("bad", state.blocked);
@@ -178,6 +184,7 @@ function partitionList(view) {
           "Compaction",
           (it) => it.log?.compaction && compaction(it.log.compaction),
         ],
+        listing.rows.some((it) => it.log?.tier) && ["Tiered storage", (it) => it.log?.tier && tier(it.log.tier)],
       ]),
     );
   });

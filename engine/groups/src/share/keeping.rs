@@ -53,7 +53,9 @@ fn key_of(group: &str, (topic, number): Address) -> Vec<u8> {
     )
 }
 
-fn partition_of(key: &[u8]) -> Option<Address> {
+/// The partition whose [`DeliveryState`] a record with this key holds.
+#[must_use]
+pub fn partition_of(key: &[u8]) -> Option<Address> {
     let Ok(Key::Consumer { kind, member, .. }) = decode_key(key) else {
         return None;
     };

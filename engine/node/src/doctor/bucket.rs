@@ -1,6 +1,6 @@
 //! Checks that the bucket of a configuration file allows every request that a node makes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use highwater_tiering::{Bucket, TierError};
 
@@ -16,9 +16,9 @@ async fn exercise(bucket: &dyn Bucket) -> Result<Duration, TierError> {
     bucket
         .create(key.clone(), vec![name.clone().into_bytes().into()])
         .await?;
-    let began = Instant::now();
+    let began = highwater_reactor::now();
     let part = bucket.read(&key, Some(1..5), Ok).await;
-    let took = began.elapsed();
+    let took = Duration::from_nanos(highwater_reactor::now().monotonic_ns - began.monotonic_ns);
     let listed = bucket.list("doctor").await;
     bucket.delete(vec![key]).await?;
     if part? != name.as_bytes()[1..5] || !listed?.contains(&name) {

@@ -94,6 +94,7 @@ fn partition(core: u16) -> PartitionFigures {
         partition: u32::from(core),
         core,
         compaction: None,
+        tier: None,
         log_start: 0,
         high_watermark: 100,
         log_end: 100,

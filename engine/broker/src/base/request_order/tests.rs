@@ -27,6 +27,7 @@ fn create_topic(node: &mut TestNode, client: ConnectionId) -> FrameVerdict {
         ..Default::default()
     }];
     let request = CreateTopicsRequest {
+        restore: None,
         topics: Array::from(&topics),
         ..Default::default()
     };

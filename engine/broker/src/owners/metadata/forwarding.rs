@@ -184,6 +184,7 @@ fn is_idempotent(change: &Change) -> bool {
         | Change::DescribeQuorum
         | Change::DescribeBalancer { .. }
         | Change::ReportLoads { .. }
+        | Change::Restore(_)
         | Change::CreateInternalTopic(_)
         | Change::DeleteRecords { .. }
         | Change::ElectPreferredLeaders { .. }

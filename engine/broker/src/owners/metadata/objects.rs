@@ -2,7 +2,7 @@
 //! secret.
 
 use highwater_meta::change::{
-    Assignments, ConfigChange, ConfigOperation, ConfigTarget, NewTopic, Reassignment,
+    Assignments, ConfigChange, ConfigOperation, ConfigTarget, NewTopic, Reassignment, RestoreStep,
     SecurityChange, TopicRef,
 };
 use highwater_security::acl::{AclFilter, Operation, PatternType, Permission, ResourceType};
@@ -90,5 +90,15 @@ pub(crate) fn security(entry: &SecurityChange) -> Value {
             "quotas": Value::from_iter(values.iter().map(|it| (&it.0, it.1.map(f64::from_bits)))),
         }),
         SecurityChange::Invalid(error) => json!({"invalid": error.message}),
+    }
+}
+
+pub fn restore(step: &RestoreStep) -> Value {
+    match step {
+        RestoreStep::Begin { .. } => json!({"restore": "begin"}),
+        RestoreStep::Topic(it) => json!({"restore": "create", "topic": it.topic.name}),
+        RestoreStep::Imported(topic) => json!({"restore": "open", "topic": topic}),
+        RestoreStep::Records(_) => json!({"restore": "users, ACLs and quotas"}),
+        RestoreStep::Finish => json!({"restore": "finish"}),
     }
 }

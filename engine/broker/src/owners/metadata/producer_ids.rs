@@ -24,6 +24,12 @@ impl ProducerIds {
 
     /// Serves waiters while there are ids. Returns whether the caller has to request a block.
     pub fn serve(&mut self, cx: &mut Context<'_>) -> bool {
+        // A block from before a restore has ids that the lost cluster has used.
+        if cx.core.image.next_producer_id() - self.unused.end
+            > highwater_meta::catalog::PRODUCER_ID_JUMP
+        {
+            self.unused = 0..0;
+        }
         while !self.unused.is_empty()
             && let Some((request, respond)) = self.waiters.pop_front()
         {

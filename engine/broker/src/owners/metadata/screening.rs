@@ -250,6 +250,11 @@ impl Screening {
             | Change::ElectUncleanLeaders { partitions } => {
                 it.retain(partitions, election, |_| cluster())
             }
+            Change::Restore(step) => it.retain(
+                &mut vec![&*step],
+                |it| objects::restore(it),
+                |_| check_restore(access),
+            ),
             Change::Finalize { version, .. } => it.single(json!({"version": version})),
             Change::Unregister { broker } => it.single(json!({"broker": broker.to_string()})),
             Change::DescribeQuorum | Change::DescribeBalancer { .. } => it.single(Value::Null),
@@ -298,4 +303,12 @@ impl Screening {
         });
         merged.collect()
     }
+}
+
+/// A restore creates users and ACLs.
+fn check_restore(access: Access<'_>) -> Checked {
+    if access.mode() != Mode::Off || !access.core.node.config.super_users.is_empty() {
+        require_super_user(access, "the cluster by a restore")?;
+    }
+    access.to_cluster().map_err(denied)
 }

@@ -51,6 +51,7 @@ impl Produces {
         let is_stored_as_sent = header.base_offset == 0
             && header.codec() == Codec::None as u8
             && !entry.config.log_append_time
+            && !entry.config.imports
             && recompression::target(&entry.config, batch).is_none();
         let access = Access {
             core,

@@ -298,6 +298,7 @@ fn what_is_only_validated_changes_nothing() {
         ..Default::default()
     });
     let request = CreateTopicsRequest {
+        restore: None,
         topics: Array::from(&topics),
         timeout_ms: 1000,
         validate_only: true,

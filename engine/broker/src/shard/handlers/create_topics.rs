@@ -1,10 +1,10 @@
-//! CreateTopics (key 19): new topics, each entry succeeding or failing by itself (KIP-4, KIP-464). One
-//! that is named twice is refused, in one row.
+//! CreateTopics (key 19): new topics, each entry succeeding or failing by itself (KIP-4, KIP-464). One that
+//! is named twice is refused, in one row. A tagged field of our own carries a step of a restore instead.
 
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, TopicId};
-use highwater_meta::change::{Change, ChangeOutcome, Changed, NewTopic};
+use highwater_meta::change::{Change, ChangeOutcome, Changed, NewTopic, RestoreStep};
 use highwater_meta::config::topic::KEYS;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::Array;
@@ -19,6 +19,12 @@ use crate::core::Core;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(CreateTopicsRequest::parse)?;
+    if let Some(step) = decoded.restore.filter(|it| !it.is_empty()) {
+        // A step that cannot be decoded is rejected like a corrupt batch.
+        let step = serde_json::from_slice(step).unwrap_or(RestoreStep::Records(Vec::new()));
+        owners.request_change(cx, arrived, encode_restore, Change::Restore(step));
+        return Ok(());
+    }
     check_entries(decoded.topics.iter().map(|topic| {
         let brokers = topic.assignments.iter().map(|one| one.broker_ids.len());
         1 + topic.assignments.len() + topic.configs.len() + brokers.sum::<usize>()
@@ -146,4 +152,20 @@ fn without_settings(name: &str, topic_id: TopicId) -> CreatableTopicResult<'_> {
         topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
         ..Default::default()
     }
+}
+
+fn encode_restore(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let mut row = CreatableTopicResult::default();
+    match outcome.first() {
+        Some(Ok(Changed::Created { topic_id, .. })) => row.topic_id = *topic_id,
+        Some(Err(error)) => {
+            (row.error_code, row.error_message) = (as_code(error.code), Some(&error.message[..]))
+        }
+        Some(Ok(_)) | None => {}
+    }
+    CreateTopicsResponse {
+        topics: Array::from(&[row]),
+        ..Default::default()
+    }
+    .encode(to.version, to.bytes)
 }

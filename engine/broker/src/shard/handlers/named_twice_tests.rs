@@ -38,6 +38,7 @@ fn a_topic_named_twice_is_neither_created_nor_deleted() {
         ..Default::default()
     });
     let request = CreateTopicsRequest {
+        restore: None,
         topics: Array::from(&topics),
         ..Default::default()
     };

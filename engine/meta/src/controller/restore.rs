@@ -1,0 +1,205 @@
+//! The steps by which `highwater cluster restore` changes the metadata. Each can be repeated.
+
+use highwater_base::{BatchHeader, ErrorCode, TopicId};
+
+use super::configure::check_version;
+use super::tiers::check_bucket;
+use super::{Controller, known_topic, refuse};
+use crate::change::{ChangeError, Changed, RestoreStep, RestoredTopic};
+use crate::config::topic;
+use crate::image::tiers::{ENABLE, Phase, Restored, TierRecord};
+use crate::image::{Image, is_internal};
+use crate::record::MetadataRecord;
+
+/// Leaves space for the offsets, ids and epochs that follow.
+const COUNTER_MAX: i64 = 1 << 62;
+const EPOCH_MAX: u32 = 1 << 30;
+
+fn with_id(topic_id: TopicId) -> Changed {
+    Changed::Created {
+        topic_id,
+        partitions: 0,
+        replication_factor: 0,
+        overrides: Vec::new(),
+    }
+}
+
+fn invalid<T>(what: &str) -> Result<T, ChangeError> {
+    refuse(
+        ErrorCode::InvalidRequest,
+        format!("a restore has sent {what}"),
+    )
+}
+
+impl Controller {
+    pub(super) fn restore(
+        &mut self,
+        step: &RestoreStep,
+        image: &Image,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<Changed, ChangeError> {
+        check_version(ENABLE, "true", image)?;
+        let tiers = &image.tiers;
+        match *step {
+            RestoreStep::Begin {
+                next_producer_id: next,
+                last_number,
+                first_epoch,
+            } => {
+                let owner = tiers.owner.unwrap_or_else(|| self.new_topic_id(image).0);
+                if tiers.phase != Phase::Restoring {
+                    check_empty(image)?;
+                    if next > COUNTER_MAX || first_epoch.max(last_number) > EPOCH_MAX {
+                        return invalid("a counter that is too large");
+                    }
+                    records.extend([
+                        MetadataRecord::ProducerIds { next },
+                        TierRecord::Counters {
+                            last_number: last_number.max(1),
+                            first_epoch,
+                        }
+                        .into(),
+                        TierRecord::Owner {
+                            owner,
+                            phase: Phase::Restoring,
+                        }
+                        .into(),
+                    ]);
+                }
+                return Ok(with_id(TopicId(owner)));
+            }
+            RestoreStep::Topic(ref it) => return self.restore_topic(it, image, records),
+            RestoreStep::Imported(ref name) => {
+                let id = known_topic(name, image)?.id;
+                records.extend(tiers.restored.get(&id).map(|it| {
+                    TierRecord::Restored(
+                        id.0,
+                        Restored {
+                            imports: false,
+                            ..it.clone()
+                        },
+                    )
+                    .into()
+                }));
+            }
+            RestoreStep::Records(ref batch) => {
+                let decoded = BatchHeader::parse(batch)
+                    .ok()
+                    .and_then(|header| crate::record::decode_batch(&header, batch).ok());
+                records.extend(
+                    decoded
+                        .map_or_else(|| invalid("a corrupt batch"), Ok)?
+                        .into_iter()
+                        .filter(|it| is_restored(it, image)),
+                );
+            }
+            RestoreStep::Finish => {
+                records.extend(tiers.owner.filter(|_| tiers.phase == Phase::Restoring).map(
+                    |owner| {
+                        TierRecord::Owner {
+                            owner,
+                            phase: Phase::Active,
+                        }
+                        .into()
+                    },
+                ))
+            }
+        }
+        Ok(Changed::Done)
+    }
+
+    fn restore_topic(
+        &mut self,
+        it: &RestoredTopic,
+        image: &Image,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<Changed, ChangeError> {
+        let result = |id, restored: &Restored| {
+            Ok(if restored.imports {
+                with_id(id)
+            } else {
+                Changed::Done
+            })
+        };
+        if let Some(known) = image.topic_by_name(&it.topic.name)
+            && let Some(restored) = image.tiers.restored.get(&known.id)
+            && restored.source == it.restored.source
+        {
+            return result(known.id, restored);
+        }
+        let id = it.id.map_or_else(|| self.new_topic_id(image), TopicId);
+        let is_taken = id.is_zero()
+            || id == crate::METADATA_TOPIC_ID
+            || image.topic(id).is_some()
+            || is_internal(&it.topic.name);
+        let may_keep_id =
+            image.tiers.phase == Phase::Restoring && !image.was_deleted(&it.topic.name);
+        if is_taken
+            || it.id.is_some() && !may_keep_id
+            || it
+                .restored
+                .starts
+                .iter()
+                .any(|it| !(0..COUNTER_MAX).contains(it))
+        {
+            return invalid(
+                "a topic that this cluster cannot take; begin again with an empty cluster",
+            );
+        }
+        let differs = |(key, value): &&(String, String)| {
+            topic::find(key).is_some_and(|key| image.defaults().value(key) != *value)
+        };
+        let mut wanted = it.topic.clone();
+        wanted.configs.splice(
+            ..0,
+            it.defaults
+                .iter()
+                .filter(differs)
+                .map(|(key, value)| (key.clone(), Some(value.clone()))),
+        );
+        self.create_topics(&[wanted], Some(id), image, records)
+            .remove(0)?;
+        let live = it.number.map(|number| TierRecord::Live {
+            topic_id: id.0,
+            number,
+        });
+        records.splice(
+            ..0,
+            live.into_iter()
+                .chain([TierRecord::Restored(id.0, it.restored.clone())])
+                .map(Into::into),
+        );
+        result(id, &it.restored)
+    }
+}
+
+fn check_empty(image: &Image) -> Result<(), ChangeError> {
+    check_bucket(image)?;
+    let reason = match image.topics_by_name().find(|it| !is_internal(&it.name)) {
+        _ if image.tiers.phase == Phase::Active => "already owns a bucket".to_owned(),
+        Some(topic) => format!("has the topic {}", topic.name),
+        None => return Ok(()),
+    };
+    refuse(
+        ErrorCode::PolicyViolation,
+        format!("this cluster {reason}; restore into an empty one, or copy topics with --until"),
+    )
+}
+
+/// Credentials that the cluster has already stay, so that its operator can still log in.
+fn is_restored(record: &MetadataRecord, image: &Image) -> bool {
+    match record {
+        MetadataRecord::Credential {
+            user, mechanism, ..
+        } => image
+            .security
+            .users
+            .by_name
+            .get(user)
+            .is_none_or(|all| all.iter().all(|it| it.hash as i8 != *mechanism)),
+        MetadataRecord::Tier(it) => {
+            matches!(**it, TierRecord::Retired(_)) && image.tiers.phase == Phase::Restoring
+        }
+        _ => record.is_of_security() || matches!(record, MetadataRecord::GroupConfig { .. }),
+    }
+}
