@@ -85,7 +85,7 @@ impl Groups {
                 let state = value.map(DeliveryState::decode).transpose().ok()?;
                 (
                     self.queues.entry(group.into()),
-                    TopicPartition::new(*names.get(&topic)?, partition),
+                    TopicPartition::new(names.get(&topic)?, partition),
                     state
                         .filter(|it| it.start >= 0)
                         .map(|it| CommittedOffset::at(it.start)),

@@ -294,6 +294,11 @@ impl<S: Service> Machines<S> {
         Some(done)
     }
 
+    /// A message from another thread of the process.
+    pub fn post(&mut self, place: Place, message: S::Message) {
+        self.arrive(place, Input::Mail(place.core, message));
+    }
+
     fn push(&mut self, at_ns: u64, machine: usize, event: Event<S::Message>) {
         self.next += 1;
         let planned = Planned { machine, event };

@@ -122,5 +122,9 @@ counts! {
     disks_full_of_copies: "disks full of quarantined copies",
     restored_topics: "restored topics",
     accepted_losses: "accepted losses",
+    bucket_outages: "outages of the bucket",
+    late_writes: "late writes to the bucket",
+    bucket_reads: "bytes read from the bucket",
+    restored_records: "records restored from the bucket",
     unclean_elections: "unclean elections",
 }

@@ -23,6 +23,7 @@
 
 #![forbid(unsafe_code)]
 
+mod bucket;
 mod client;
 mod corruption;
 pub mod counts;

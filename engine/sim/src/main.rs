@@ -194,6 +194,7 @@ fn main() -> ExitCode {
         true => Vec::from_iter(counts.missing().into_iter().filter(|it| {
             !it.contains("generations")
                 && !it.contains("transaction")
+                && !it.contains("bucket")
                 && !OF_OTHER_PROFILES.contains(it)
         })),
         false => Vec::new(),

@@ -24,6 +24,7 @@ use highwater_sim_disk::{Device, SimDisk};
 use highwater_sim_machines::network::Network;
 use highwater_store::{Barrier, LedgerImage, Superblock, forget_former_process, journal};
 
+use crate::bucket::Jobs;
 use crate::durable;
 use crate::shape::{Shape, pick};
 
@@ -58,6 +59,8 @@ pub struct Node {
     pub start_steps: usize,
     /// Bytes that its startups have found in journals.
     pub replayed_bytes: u64,
+    /// What its process has asked of the bucket.
+    pub jobs: std::sync::Weak<Jobs>,
 }
 
 /// Node ids begin with 1.
@@ -130,6 +133,7 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
     let sets = sets.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
     let config =
         NodeConfig::load(None, [], &sets.collect::<Vec<_>>()).expect("the settings are valid");
+    let config = crate::bucket::configure(config, shape);
     match &shape.compacted {
         Some(compacted) => NodeConfig {
             compaction_map_bytes: compacted.map_bytes,
@@ -183,6 +187,7 @@ impl Node {
             checks_durable_bytes: shape.is_standalone(),
             start_steps: 0,
             replayed_bytes: 0,
+            jobs: Default::default(),
         }
     }
 
@@ -287,9 +292,11 @@ impl Node {
         let run = superblock.mark_running(disk, ledgers.newest_run())?;
         ledgers.begin_run(run);
         let address = Network::address(self.machine);
+        let jobs = Arc::default();
+        self.jobs = Arc::downgrade(&jobs);
         let facts = BootFacts {
             identity: NodeIdentity {
-                bucket: None,
+                bucket: Some(jobs),
                 client_state: Default::default(),
                 security: Default::default(),
                 cluster_id: superblock.cluster_id,

@@ -28,6 +28,8 @@ pub enum Profile {
     Transactions,
     /// A load that never stops on finite disks, with moves, full disks and the recovery commands.
     Endurance,
+    /// Tiered topics in a bucket that fails, and a restore from it.
+    Tiering,
 }
 
 /// Faults, situations and clients that a run can do without.

@@ -36,6 +36,7 @@ pub struct Scene {
     /// Clients on raw connections with a lower number end at their next step.
     pub dismissed_below: usize,
     pub oracle: Oracle,
+    pub bucket: crate::oracle::bucket::WatchedBucket,
     pub counts: Counts,
     pub prints: bool,
     clients: usize,
@@ -60,6 +61,7 @@ impl Scene {
             dismissed_below: 0,
             oracle,
             counts: Counts::default(),
+            bucket: Default::default(),
             prints,
             clients: 0,
             producers: 0,

@@ -105,6 +105,15 @@ pub struct Transactional {
     pub is_compacted: bool,
 }
 
+/// How all topics are tiered.
+#[derive(Clone, Copy, Debug)]
+pub struct Tiered {
+    pub local_bytes: i64,
+    pub interval_ms: u64,
+    /// Of the bucket's requests.
+    pub failing_percent: u64,
+}
+
 /// What a run of the profile `endurance` has to overcome under load. See `world/endurance/strains`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strain {
@@ -195,6 +204,7 @@ pub struct Shape {
     pub has_seeds: bool,
     pub transactions: Option<Transactional>,
     pub endurance: Option<Endurance>,
+    pub tiered: Option<Tiered>,
 }
 
 /// One of the items, each as likely as any other.
@@ -242,7 +252,20 @@ impl Shape {
                 ..shape
             };
         }
-        if plan.profile == Profile::Transactions {
+        let mut profile = plan.profile;
+        if profile == Profile::Tiering {
+            shape.tiered = Some(Tiered {
+                local_bytes: pick(prng, &[0, 0, 30_000, -2]),
+                interval_ms: pick(prng, &[20, 60, 150]),
+                failing_percent: pick(prng, &[0, 2, 10]),
+            });
+            shape.partitions = shape.partitions.min(4);
+            profile = pick(
+                prng,
+                &[Profile::Mixed, Profile::Transactions, Profile::Compaction],
+            );
+        }
+        if profile == Profile::Transactions {
             shape.transactions = Some(Transactional {
                 cycle: pick(prng, &[2, 10, 1000]),
                 disturbs_calls: prng.chance(1, 2),
@@ -254,7 +277,7 @@ impl Shape {
                 .clients
                 .retain(|it| matches!(it, Kind::Movers | Kind::Committers));
         }
-        if plan.profile == Profile::Compaction {
+        if profile == Profile::Compaction {
             let resets = shape.situation == Some(Situation::ResetReplica);
             shape.compacted = Some(Compacted::draw(
                 resets || shape.retention_ms.is_some(),
@@ -332,6 +355,7 @@ impl Shape {
             has_seeds: false,
             transactions: None,
             endurance: None,
+            tiered: None,
         }
     }
 
@@ -399,7 +423,7 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 LostMajority,
             ],
         ),
-        Profile::Transactions | Profile::Compaction => (
+        Profile::Transactions | Profile::Compaction | Profile::Tiering => (
             30,
             &[
                 PausedFollowers,

@@ -12,6 +12,7 @@
 //! | `formation` | nodes with seeds: founding, joining, replacement, and the balance in the end |
 //! | `generations` | checks of a compacted topic's files |
 //! | `endurance` | runs whose load never stops, with their own clients and checks |
+//! | `tiering` | the jobs of the bucket, its checks, and a restore from it |
 //! | `ending` | the final checks |
 
 mod backups;
@@ -25,6 +26,7 @@ mod generations;
 #[cfg(test)]
 mod scenarios;
 mod situations;
+mod tiering;
 mod transactions;
 
 use std::cell::{RefCell, RefMut};
@@ -115,6 +117,7 @@ struct World {
     sightings: generations::Sightings,
     formation: formation::Formation,
     calls: transactions::CallsInFlight,
+    tiers: tiering::Tiers,
     /// When the nodes last measured their free space.
     measured_ns: u64,
     turns: u64,
@@ -159,7 +162,13 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
         world.lose_disk(&mut detail);
     }
     world.fail_for(faults_ms / 2);
+    world.tiers.copy = Some(world.scene.borrow().bucket.clone());
     let totals = world.end();
+    if world.shape.tiered.is_some() {
+        let mut report = world.report(totals);
+        report.counts += world.end_with_restore(&mut detail);
+        return report;
+    }
     world.corrupt_standalone(&mut detail);
     world.report(totals)
 }
@@ -193,6 +202,7 @@ impl World {
             sightings: generations::Sightings::default(),
             formation: formation::Formation::default(),
             calls: Default::default(),
+            tiers: Default::default(),
             measured_ns: 0,
             turns: 0,
             trace_hash: 0xcbf2_9ce4_8422_2325,
@@ -354,6 +364,7 @@ impl World {
             let round_ns = self.run_seekers();
             let call_ns = self.carry_calls();
             self.run_clients();
+            self.deliver_results();
             let recovery_ns = self.recoveries.keys().next().map(|key| key.0);
             let timers = [self.tasks.next_ns(), recovery_ns, round_ns, call_ns]
                 .into_iter()
@@ -394,6 +405,9 @@ impl World {
         self.turns += 1;
         self.watch_generations(place);
         self.audit_fetches(place);
+        if self.shape.tiered.is_some() {
+            self.watch_tiers(place);
+        }
         let every = CHECK_EVERY * (self.shape.partitions as u64).div_ceil(4);
         if self.turns.is_multiple_of(every) {
             let shard = self.machines.service(place);

@@ -220,6 +220,8 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-sim",
         &[
+            "highwater-restore",
+            "highwater-tiering",
             "highwater-gossip",
             "highwater-base",
             "highwater-broker",

@@ -7,6 +7,11 @@ use highwater_store::{LogId, Store};
 use super::Shard;
 
 impl Shard {
+    /// Its tiered storage.
+    pub fn tiers(&self) -> &highwater_tiering::host::Tiering {
+        &self.core.tiers
+    }
+
     /// On the active controller: the state of the balancer, with the first page of partitions.
     #[must_use]
     pub fn balancer_report(&self, now: highwater_base::Now) -> Option<highwater_balancer::Report> {

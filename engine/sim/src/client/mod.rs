@@ -152,10 +152,19 @@ fn learn_topics(scene: &mut Scene, topics: &[TopicMetadata]) {
 
 /// A topic with small segments and the replication factor of the run.
 pub fn new_topic(scene: &Scene, name: &str, partitions: i32) -> CreateTopic {
+    let tiered = scene.shape.tiered.into_iter().flat_map(|it| {
+        [
+            ("remote.storage.enable", "true".to_owned()),
+            ("local.retention.bytes", it.local_bytes.to_string()),
+        ]
+    });
     CreateTopic {
         name: name.to_owned(),
         partitions,
         replication_factor: scene.shape.replication_factor,
-        configs: vec![("segment.bytes".to_owned(), "1048576".to_owned())],
+        configs: tiered
+            .chain([("segment.bytes", "1048576".to_owned())])
+            .map(|(key, value)| (key.to_owned(), value))
+            .collect(),
     }
 }

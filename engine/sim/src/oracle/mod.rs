@@ -1,5 +1,6 @@
 //! What must hold, whatever happens to the nodes. Clients report what they send and what they are told.
 
+pub mod bucket;
 pub mod endurance;
 pub mod groups;
 pub mod offsets;

@@ -5,6 +5,7 @@ pub mod deleter;
 pub mod endurance;
 pub mod mover;
 pub mod replacer;
+pub mod restorer;
 pub mod transactional;
 pub mod workers;
 

@@ -33,7 +33,7 @@ pub const STATE_TOPIC: &str = "__transaction_state";
 /// The topics that only worlds with transactions have.
 pub const TOPICS: [&str; 4] = [PAYMENTS, LETTERS, RECEIPTS, STATE_TOPIC];
 const PARTITIONS: [i32; 2] = [0, 1];
-const GROUP: &str = "processors";
+pub(super) const GROUP: &str = "processors";
 const SHORT_TIMEOUT_MS: i32 = 600;
 
 type Producer = TransactionalProducer<Lan>;

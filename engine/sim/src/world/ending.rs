@@ -38,6 +38,7 @@ impl World {
         self.replace_again_if_rejected();
         self.settle_balance();
         self.settle_transactions();
+        self.settle_uploads();
         if self.shape.retention_ms.is_some() {
             self.pass(RETENTION_LAG_MS * MS);
         }
@@ -136,7 +137,8 @@ impl World {
             // one has other segments or another clock, and deletes them after the end of the run.
             // `__transaction_state` is likewise cut only after its next rewrite.
             let is_rewritten = shards[0].topic_id(STATE_TOPIC) == Some(partition.0);
-            let may_be_ahead = self.shape.retention_ms.is_some() || is_rewritten;
+            let may_be_ahead =
+                self.shape.retention_ms.is_some() || self.shape.tiered.is_some() || is_rewritten;
             let is_same = |(_, [start, committed, end]): &(Place, [Offset; 3])| {
                 (*start == first_start || (*start > first_start && may_be_ahead))
                     && [*committed, *end] == [first_end; 2]

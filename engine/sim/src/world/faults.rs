@@ -54,7 +54,7 @@ impl World {
     pub(super) fn fail_somehow(&mut self) {
         let detail = &mut Prng::new(self.faults.next_u64());
         let column = match self.plan.profile {
-            Profile::Compaction => pick(detail, &[0, 0, 1]),
+            Profile::Compaction | Profile::Tiering => pick(detail, &[0, 0, 1]),
             Profile::Mixed
             | Profile::Reconfiguration
             | Profile::Transactions

@@ -11,7 +11,7 @@ use highwater_consensus::Partition;
 use highwater_sim_disk::SimDisk;
 use highwater_sim_machines::Place;
 use highwater_store::segment::HEADER_BLOCK_BYTES;
-use highwater_store::superblock::FORMAT_VERSION_COMPACTED;
+use highwater_store::superblock::{FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES};
 use highwater_store::{LogId, Superblock};
 use highwater_wire::compression::{Codec, decompress};
 use highwater_wire::records::RecordIterator;
@@ -198,7 +198,10 @@ impl World {
             .expect("it is intact")
             .format_version;
         assert_eq!(
-            format, FORMAT_VERSION_COMPACTED,
+            format,
+            self.shape
+                .tiered
+                .map_or(FORMAT_VERSION_COMPACTED, |_| FORMAT_VERSION_QUEUES),
             "an earlier release would open the disk"
         );
         let records = records_of(&disk, id, start);

@@ -102,6 +102,8 @@ pub(super) struct Leader {
     trim_ns: u64,
     clean_ns: u64,
     sweep_ns: u64,
+    /// The next sweep follows a takeover, so a write may land after it.
+    sweeps_twice: bool,
 }
 
 impl Leader {
@@ -126,6 +128,7 @@ impl Leader {
             trim_ns: 0,
             clean_ns: 0,
             sweep_ns: u64::MAX,
+            sweeps_twice: false,
         }
     }
 
@@ -384,7 +387,8 @@ impl Leader {
                 self.behind_since_ns = None;
             }
         }
-        let intervals = if self.stage == Stage::Closed && head.sequence > 1 {
+        self.sweeps_twice |= self.stage == Stage::Closed && head.sequence > 1;
+        let intervals = if self.sweeps_twice {
             1
         } else {
             SWEEP_INTERVALS
@@ -544,6 +548,9 @@ impl Leader {
         self.is_cleaning = false;
         match (result, page) {
             (Ok(()), Some(page)) => self.deleted.push(page),
+            (Ok(()), None) if std::mem::take(&mut self.sweeps_twice) => {
+                self.sweep_ns = cx.now.plus_ms(SWEEP_INTERVALS * cx.config.interval_ms)
+            }
             (Ok(()), None) => self.sweep_ns = u64::MAX,
             (Err(error), _) => {
                 self.clean_ns = cx.now.plus_ms(cx.config.interval_ms);

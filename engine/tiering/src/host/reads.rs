@@ -10,7 +10,7 @@ use highwater_store::LogId;
 use crate::head::Span;
 use crate::host::cache::{Miss, Search};
 use crate::host::jobs::Output;
-use crate::host::leader::{Role, Stage};
+use crate::host::leader::{Role, Settings, Stage};
 use crate::host::{Tiered, Tiering};
 use crate::object::{Chunk, Node};
 
@@ -30,12 +30,16 @@ impl Tiering {
     /// Whether the bucket may have records of the log before its local start.
     #[inline]
     pub fn serves(&self, log: LogId) -> bool {
-        self.work.logs.get(log).is_some_and(|it| {
-            let settings = match it {
-                Tiered::Follower(it) => it,
-                Tiered::Leader(it) => &it.settings,
-            };
-            matches!(settings.role, Role::History { .. })
+        self.settings(log)
+            .is_some_and(|it| matches!(it.role, Role::History { .. }))
+    }
+
+    /// `None` unless the log is tiered.
+    #[inline]
+    pub fn settings(&self, log: LogId) -> Option<&Settings> {
+        Some(match self.work.logs.get(log)? {
+            Tiered::Follower(it) => it,
+            Tiered::Leader(it) => &it.settings,
         })
     }
 

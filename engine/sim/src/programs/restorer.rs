@@ -1,0 +1,258 @@
+//! Restores a bucket, and compares what `read_committed` consumers get from the two clusters.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use highwater_base::prng::Prng;
+use highwater_client::calls::{OffsetFetch, OffsetSpec};
+use highwater_client::consumer::{ConsumerSettings, Start};
+use highwater_client::driver::Runtime;
+use highwater_client::driver::any_runtime::{Client, ConsumerHandle, ProducerHandle};
+use highwater_client::group::TopicPartition;
+use highwater_client::{FetchedRecord, Isolation, RecordToSend};
+use highwater_restore::{Options, Report, Source};
+
+use super::transactional::{GROUP, PAYMENTS, RECEIPTS};
+use super::{connect, patiently, producer_settings};
+use crate::bucket::Link;
+use crate::client::TOPIC;
+use crate::lan::Lan;
+use crate::scene::Shared;
+
+#[derive(Debug, Default)]
+struct Log {
+    start: i64,
+    records: BTreeMap<i64, FetchedRecord>,
+}
+
+impl Log {
+    fn table(&self, from: i64) -> BTreeMap<&Option<Vec<u8>>, i64> {
+        let mut table = BTreeMap::new();
+        for (offset, it) in self.records.range(from..) {
+            if it.value.is_some() {
+                table.insert(&it.key, *offset);
+            } else {
+                table.remove(&it.key);
+            }
+        }
+        table
+    }
+}
+
+/// The records of the main topics, and the offsets of the processors.
+#[derive(Debug, Default)]
+pub struct Contents {
+    logs: BTreeMap<(&'static str, i32), Log>,
+    compacted: Vec<&'static str>,
+    offsets: BTreeMap<TopicPartition, i64>,
+}
+
+async fn connect_with_metadata(scene: &Shared) -> Client<Lan> {
+    let client = connect(scene).await;
+    patiently("listing topics", async || client.refresh(None).await).await;
+    client
+}
+
+impl Contents {
+    pub fn is_empty(&self) -> bool {
+        self.logs.values().all(|it| it.records.is_empty())
+    }
+
+    pub async fn read(scene: Shared) -> Contents {
+        let client = connect_with_metadata(&scene).await;
+        let shape = scene.borrow().shape.clone();
+        let mut all = Contents::default();
+        all.compacted.extend(shape.compacted.map(|_| TOPIC));
+        all.compacted.extend(
+            shape
+                .transactions
+                .filter(|it| it.is_compacted)
+                .map(|_| RECEIPTS),
+        );
+        for topic in [TOPIC, PAYMENTS, RECEIPTS] {
+            let Ok(count) = client.with_metadata(|it| it.partition_count(topic)) else {
+                continue;
+            };
+            let partitions = Vec::from_iter(0..count);
+            let consumer = patiently("consuming", async || {
+                let settings = ConsumerSettings {
+                    out_of_range: Some(OffsetSpec::Beginning),
+                    ..ConsumerSettings::default()
+                };
+                ConsumerHandle::start(
+                    &client,
+                    settings,
+                    topic,
+                    &partitions,
+                    Start::At(OffsetSpec::Beginning),
+                )
+                .await
+            })
+            .await
+            .with_isolation(Isolation::ReadCommitted);
+            while let Some(fetched) = consumer.next_before_end().await.expect("all can be read") {
+                all.logs
+                    .entry((topic, fetched.partition))
+                    .or_default()
+                    .records
+                    .extend(fetched.records.into_iter().map(|it| (it.offset, it)));
+            }
+            for partition in partitions {
+                let offset_of = async |spec| {
+                    patiently("listing offsets", async || {
+                        client.list_offsets(topic, spec).await?[&partition].clone()
+                    })
+                    .await
+                };
+                let log = all.logs.entry((topic, partition)).or_default();
+                log.start = offset_of(OffsetSpec::Beginning).await.unwrap_or(0);
+                // Compaction may go on meanwhile.
+                let is_uncompacted = log.records.values().all(|it| it.key.is_none());
+                let mut records = log.records.range(log.start..).map(|(_, it)| it);
+                if let Some(middle) = records
+                    .clone()
+                    .nth(log.records.len() / 2)
+                    .filter(|_| topic == TOPIC && is_uncompacted)
+                {
+                    let first = records
+                        .find(|it| it.timestamp >= middle.timestamp)
+                        .map(|it| it.offset);
+                    assert_eq!(
+                        offset_of(OffsetSpec::Timestamp(middle.timestamp)).await,
+                        first,
+                        "a lookup by time"
+                    );
+                }
+            }
+        }
+        let call = OffsetFetch {
+            group: GROUP.to_owned(),
+            partitions: None,
+            require_stable: true,
+        };
+        if all.logs.contains_key(&(PAYMENTS, 0)) {
+            all.offsets.extend(
+                patiently("fetching offsets", async || {
+                    client.call_coordinator(GROUP, &call).await
+                })
+                .await
+                .into_iter()
+                .map(|(at, it)| (at, it.offset)),
+            );
+        }
+        all
+    }
+
+    /// Checks that each partition is a prefix of the original, or all of it. Returns the number of records.
+    pub fn compare(&self, original: &Contents, report: &Report, is_complete: bool) -> u64 {
+        for (at @ (topic, partition), log) in &self.logs {
+            let whole = &original.logs[at];
+            let row = report
+                .partitions
+                .iter()
+                .find(|it| it.topic == *topic && it.partition == *partition)
+                .expect("it is reported");
+            let end = if is_complete {
+                i64::MAX
+            } else {
+                row.end.max(whole.start)
+            };
+            let is_compacted = original.compacted.contains(topic);
+            let table = whole.table(whole.start);
+            for (offset, record) in whole
+                .records
+                .range(whole.start..end)
+                .filter(|(offset, it)| !is_compacted || table.get(&it.key) == Some(offset))
+            {
+                assert!(
+                    log.records.get(offset) == Some(record),
+                    "{at:?} is restored without offset {offset}"
+                );
+            }
+            if !is_compacted || *topic == RECEIPTS {
+                let extra = log
+                    .records
+                    .range(whole.start..)
+                    .map(|(offset, _)| offset)
+                    .find(|it| !whole.records.contains_key(it));
+                assert_eq!(extra, None, "{at:?} is restored with an aborted record");
+            } else if is_complete {
+                assert_eq!(log.table(whole.start), table, "the keys of {at:?}");
+            }
+        }
+        assert!(
+            self.offsets
+                .iter()
+                .all(|(at, it)| *it <= original.offsets[at]),
+            "a group skips records"
+        );
+        assert!(
+            !is_complete
+                || self.offsets == original.offsets && self.logs.len() == original.logs.len(),
+            "{:?} are restored of {:?}",
+            self.offsets,
+            original.offsets
+        );
+        self.logs.values().map(|it| it.records.len() as u64).sum()
+    }
+}
+
+/// The operator's command is killed at times, and run again. `None` if the bucket has no catalog yet.
+pub async fn restore(scene: Shared, seed: u64) -> Option<Report> {
+    let mut prng = Prng::new(seed);
+    let bucket = Link::new(&scene, None, prng.next_u64());
+    let options = Options {
+        replication_factor: Some(scene.borrow().shape.nodes as i32),
+        ..Options::default()
+    };
+    loop {
+        let is_disturbed = scene.borrow().is_busy;
+        let client = connect(&scene).await;
+        let attempt = async || {
+            highwater_restore::restore(
+                &client,
+                &bucket,
+                Source::read::<Lan>(&bucket, &[], None).await?,
+                &options,
+            )
+            .await
+        };
+        let timeout = Duration::from_millis(if is_disturbed {
+            prng.below(800)
+        } else {
+            30_000
+        });
+        let error = match Lan::timeout(timeout, attempt()).await {
+            Some(Ok(report)) => return Some(report),
+            Some(Err(error)) => error.to_string(),
+            None => continue,
+        };
+        scene
+            .borrow()
+            .note(|| format!("the restore fails: {error}"));
+        if error.contains("has no catalog") {
+            return None;
+        }
+        if error.contains("already owns a bucket")
+            && let Ok(source) = Source::read::<Lan>(&bucket, &[], None).await
+        {
+            return highwater_restore::plan(&source, &options).ok();
+        }
+        Lan::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+pub async fn continue_topic(scene: Shared) {
+    let client = connect_with_metadata(&scene).await;
+    let producer = ProducerHandle::start(&client, producer_settings(), |it| {
+        assert!(it.outcome.is_ok(), "{it:?}")
+    });
+    let record = RecordToSend {
+        key: Some(b"restored"),
+        ..RecordToSend::default()
+    };
+    if client.with_metadata(|it| it.topic(TOPIC).is_some()) {
+        patiently("sending", async || producer.send(TOPIC, &record).await).await;
+    }
+    producer.flush().await;
+}
