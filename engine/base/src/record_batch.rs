@@ -272,8 +272,9 @@ pub fn batches_in(bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, std::ops::
     })
 }
 
-/// The leader epoch in a produced batch that brings its own offsets, for a topic that is being restored.
-pub const IMPORTED_EPOCH: i32 = -2;
+/// The producer epoch of a batch that a restore has made. It has no producer, and its offsets may have
+/// gaps.
+pub const IMPORTED_EPOCH: i16 = -2;
 
 #[cfg(test)]
 mod tests {

@@ -410,6 +410,11 @@ pub(crate) fn reactor_config(
         peer_greeting_bytes_max: highwater_peer::GREETING_BYTES_MAX,
         reserve_bytes_max: RESERVE_BYTES_MAX,
         open_files_max: config.open_files_max,
+        other_descriptors: if config.tier_url.is_empty() {
+            0
+        } else {
+            highwater_objects::Threads::descriptors(cpus.cores)
+        },
         unsent_bytes_max: (config.receive_buffers_mb << 20) / 2,
         receive_bytes_max: config.receive_buffers_mb << 20,
         frame_receive_timeout: Duration::from_millis(config.frame_receive_timeout_ms as u64),

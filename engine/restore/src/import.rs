@@ -31,7 +31,7 @@ fn empty_at(base_offset: i64) -> BatchHeader {
     BatchHeader {
         base_offset,
         batch_length: 0,
-        partition_leader_epoch: IMPORTED_EPOCH,
+        partition_leader_epoch: -1,
         magic: 2,
         crc: 0,
         attributes: 0,
@@ -39,7 +39,7 @@ fn empty_at(base_offset: i64) -> BatchHeader {
         base_timestamp: -1,
         max_timestamp: -1,
         producer_id: -1,
-        producer_epoch: -1,
+        producer_epoch: IMPORTED_EPOCH,
         base_sequence: -1,
         record_count: 0,
     }

@@ -129,3 +129,13 @@ fn guarantees_hold_with_transactions() {
             > 0
     );
 }
+
+#[test]
+fn guarantees_hold_with_tiering() {
+    let plan = |seed| Plan {
+        profile: Profile::Tiering,
+        ..Plan::of(seed)
+    };
+    let counts = counts_of(&Vec::from_iter((26..40).chain([176]).map(plan)));
+    assert!(counts.bucket_reads > 0 && counts.restored_records > 0);
+}

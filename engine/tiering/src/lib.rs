@@ -15,6 +15,7 @@ pub mod bucket;
 pub mod catalog;
 pub mod chain;
 pub mod format;
+pub mod fuzzing;
 pub mod garbage;
 pub mod head;
 pub mod host;

@@ -6,6 +6,8 @@ mod credentials;
 mod http;
 mod location;
 mod store;
+#[cfg(test)]
+mod tests;
 mod threads;
 
 pub use credentials::parse_keys;

@@ -30,6 +30,11 @@ pub struct Threads {
 }
 
 impl Threads {
+    /// How many descriptors their requests and idle connections take at most.
+    pub fn descriptors(cores: usize) -> usize {
+        2 * REQUESTS_MAX * cores.div_ceil(CORES_PER_THREAD)
+    }
+
     /// Each thread calls `prepare` first, and its own threads inherit the effect.
     ///
     /// # Errors

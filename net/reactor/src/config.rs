@@ -120,6 +120,8 @@ pub struct ReactorConfig {
     pub peer_connect_timeout: Duration,
     /// Descriptors of data files that one core keeps open.
     pub open_files_max: usize,
+    /// Descriptors that are set aside for other threads of the process.
+    pub other_descriptors: usize,
     /// Chunks of files that one core reads and sends at once.
     pub cold_reads_in_flight_max: usize,
     /// How far one core reads ahead of what it sends from files, over all connections that do.
@@ -170,6 +172,7 @@ impl Default for ReactorConfig {
             peer_frame_bytes_max: 100 * 1024 * 1024,
             peer_connect_timeout: Duration::from_secs(10),
             open_files_max: 16_384,
+            other_descriptors: 0,
             cold_reads_in_flight_max: 2,
             cold_read_ahead_bytes: 4 * 1024 * 1024,
             cold_read_share_percent: 25,

@@ -138,7 +138,7 @@ pub(crate) fn fit(mut config: ReactorConfig, limit: usize) -> ReactorConfig {
     // A connection that is being made has two descriptors.
     let peers = peers + peers.min(CONNECTS_MAX * config.cores);
     let (connections, files) = (config.connections_max, config.open_files_max);
-    let left = limit.saturating_sub(peers);
+    let left = limit.saturating_sub(peers + config.other_descriptors);
     let budget = DescriptorBudget::of(left, config.cores, connections, files);
     if budget.connections_max < connections {
         tracing::warn!(

@@ -10,7 +10,7 @@ use crate::base::batch_check::Refusal;
 /// Checks the header of a batch for such a topic.
 #[cold]
 pub fn check_fields(header: &BatchHeader) -> Result<Codec, Refusal> {
-    if header.partition_leader_epoch != IMPORTED_EPOCH {
+    if header.producer_epoch != IMPORTED_EPOCH {
         return Err(Refusal::new(
             ErrorCode::NotEnoughReplicas,
             "the topic is being restored; it accepts records when `highwater cluster restore` has finished",

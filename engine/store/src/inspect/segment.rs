@@ -1,6 +1,7 @@
 //! One segment: every batch in it, and the verdict on the first byte that is none.
 
 use highwater_base::disk::{BootDisk, DiskError};
+use highwater_base::record_batch::IMPORTED_EPOCH;
 use highwater_base::{BatchHeader, Offset};
 
 use super::partition::{FoundSegment, Known, holds_batches, is_new};
@@ -297,7 +298,11 @@ fn wrong_field(header: &BatchHeader, is_compacted: bool) -> Option<String> {
         ));
     }
     let offsets = i64::from(header.last_offset_delta) + 1;
-    let fewest = if is_compacted { 0 } else { offsets };
+    let fewest = if is_compacted || header.producer_epoch == IMPORTED_EPOCH {
+        0
+    } else {
+        offsets
+    };
     if !(fewest..=offsets).contains(&i64::from(header.record_count)) {
         let (count, delta) = (header.record_count, header.last_offset_delta);
         return Some(format!(

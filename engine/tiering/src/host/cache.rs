@@ -17,7 +17,10 @@ const NEEDED_MS: u64 = 2000;
 const UNUSED_MS: u64 = 60_000;
 /// Chunks ahead of one reader. The distance doubles with each chunk that it reads to the end.
 const AHEAD_MAX: usize = 16;
-const ENTRIES_MAX: usize = 1024;
+/// Of chunks, and of lists.
+const ENTRIES_MAX: usize = 512;
+/// Footers and pages get the cache divided by this.
+const LIST_SHARES: usize = 16;
 
 type Key = (Prefix, Name, u32);
 
@@ -51,6 +54,7 @@ struct Entry {
     content: Option<Result<Node, Miss>>,
     bytes: usize,
     used_ns: u64,
+    is_chunk: bool,
     is_needed: bool,
     /// How many chunks its first reader loads ahead.
     ahead: usize,
@@ -73,10 +77,6 @@ impl Cache {
             bytes_max,
             ..Cache::default()
         }
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
     }
 
     /// Descends to the extent of a chunk.
@@ -121,13 +121,14 @@ impl Cache {
             return Ok(node);
         }
         // A chunk's batches, and the decoded form of everything else.
-        let batches = if extent.level == CHUNK {
+        let is_chunk = extent.level == CHUNK;
+        let batches = if is_chunk {
             extent.batch_bytes.min(extent.len.into()) as usize
         } else {
             0
         };
         let bytes = batches + 8 * (extent.len as usize - batches) + 512;
-        if self.loads < LOADS_MAX && self.make_space(bytes) {
+        if self.loads < LOADS_MAX && self.make_space(is_chunk, bytes) {
             self.loads += 1;
             self.bytes += bytes;
             self.entries.insert(
@@ -137,7 +138,8 @@ impl Cache {
                     content: None,
                     bytes,
                     used_ns: self.now.monotonic_ns,
-                    is_needed: extent.level == CHUNK,
+                    is_chunk,
+                    is_needed: is_chunk,
                     ahead: 0,
                 },
             );
@@ -150,21 +152,32 @@ impl Cache {
         Err(Miss::Pending)
     }
 
-    /// An entry that exceeds the whole cache is admitted when nothing else is left.
-    fn make_space(&mut self, bytes: usize) -> bool {
-        while !self.is_empty()
-            && (self.bytes + bytes > self.bytes_max || self.entries.len() >= ENTRIES_MAX)
-        {
-            let idle = self
+    /// Chunks and lists evict only their own kind, or a large chunk and its footer would evict each other.
+    /// An entry that exceeds the whole share is admitted when nothing else is left.
+    fn make_space(&mut self, is_chunk: bool, bytes: usize) -> bool {
+        let of_lists = self.bytes_max / LIST_SHARES;
+        let share = if is_chunk {
+            self.bytes_max - of_lists
+        } else {
+            of_lists
+        };
+        loop {
+            let kind = self
                 .entries
                 .iter()
-                .filter(|(_, it)| it.content.is_some() && !it.is_needed);
+                .filter(|(_, it)| it.is_chunk == is_chunk);
+            let (count, used) = kind.clone().fold((0, 0), |(count, used), (_, it)| {
+                (count + 1, used + it.bytes)
+            });
+            if count == 0 || count < ENTRIES_MAX && used + bytes <= share {
+                return true;
+            }
+            let idle = kind.filter(|(_, it)| it.content.is_some() && !it.is_needed);
             let Some((&key, _)) = idle.min_by_key(|(_, it)| it.used_ns) else {
                 return false;
             };
             self.bytes -= self.entries.remove(&key).map_or(0, |it| it.bytes);
         }
-        true
     }
 
     /// A reader has reached the end of a chunk, so it will want the next ones before offset `end`.

@@ -1,0 +1,40 @@
+//! Feeds every decoder of the bucket, for the fuzzer and for seeded tests.
+
+use highwater_base::crc::crc32c;
+
+use crate::catalog::Catalog;
+use crate::chain::Version;
+use crate::format::{CHUNK, Extent, FOOTER, seal, unseal};
+use crate::head::Head;
+use crate::object::{Aborted, Node};
+
+/// Decodes `content` as each structure, with right checksums around it. Returns whether any accepts it.
+pub fn decode_all(content: &[u8]) -> bool {
+    let mut sealed = [&seal(&())[..4], content].concat();
+    sealed.extend(crc32c(&sealed).to_le_bytes());
+    let sequence = unseal::<u64>(&sealed).unwrap_or(0);
+    let _ = Version::<Catalog>::decode(&sealed, sequence);
+    let mut is_accepted = Version::<Head>::decode(&sealed, sequence).is_ok();
+    let chunk = [content, &seal(&Vec::<Aborted>::new())].concat();
+    for (level, bytes, batch_bytes) in [
+        (CHUNK, &chunk, content.len()),
+        (CHUNK, &sealed, 0),
+        (FOOTER, &sealed, 0),
+        (9, &sealed, 0),
+    ] {
+        let extent = Extent {
+            len: bytes.len() as u32,
+            crc: crc32c(bytes),
+            level,
+            to: 1,
+            batch_bytes: batch_bytes as u64,
+            ..Extent::default()
+        };
+        let node = Node::decode(&extent, bytes.clone());
+        if let Ok(Node::Chunk(it)) = &node {
+            assert!(it.slice(0..1, 0).1 > 0, "a reader advances");
+        }
+        is_accepted |= node.is_ok();
+    }
+    is_accepted
+}
