@@ -8,7 +8,7 @@ import subprocess
 import sys
 from dataclasses import dataclass
 
-from kit import packages
+from kit import bucket, packages
 from kit.binary import ROOT
 from kit.refused_calls import SYS_IO_URING_SETUP
 
@@ -115,6 +115,15 @@ class Downloads(Need):
     def installation(self) -> str | None:
         is_there = (packages.CACHE / f"{self.stamp}.stamp").exists()
         return None if is_there else f"{self.what}, into {packages.CACHE}"
+
+
+class SeaweedFs(Need):
+    def obstacle(self, _may_install: bool) -> str | None:
+        is_possible = bucket.PROGRAM.exists() or shutil.which("micromamba")
+        return None if is_possible else f"it needs micromamba, or SeaweedFS as {bucket.PROGRAM}"
+
+    def installation(self) -> str | None:
+        return None if bucket.PROGRAM.exists() else f"SeaweedFS, into {packages.TOOLS}"
 
 
 class Root(Need):

@@ -201,6 +201,50 @@ tests:
             exp_annotations:
               summary: a cannot reload its keys
               description: "It uses the previous ones. Its log has the reason."
+  - name: tiered storage
+    interval: 1m
+    input_series:
+      - series: highwater_tier_failing_partitions{instance="a"}
+        values: 0x5 1x60
+      - series: highwater_tier_disk_seconds_left{instance="a"}
+        values: -1x5 600x60
+      - series: highwater_tier_lag_seconds{instance="a"}
+        values: 600x5 4000x60
+      - series: highwater_tier_errors_total{instance="a"}
+        values: 0x5 0+60x60
+    alert_rule_test:
+      - {eval_time: 8m, alertname: HighwaterTierFailing, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterTierFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a cannot write to its bucket
+              description: "Records stay on its disk. highwater topic describe shows the reason."
+      - {eval_time: 8m, alertname: HighwaterTierDiskFilling, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterTierDiskFilling
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: The disk of a fills within six hours
+              description: "Uploads fail, so no local records can be removed."
+      - {eval_time: 8m, alertname: HighwaterTierLagging, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterTierLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: Uploads of a have been behind for an hour
+              description: "A restore would lack the records that are not uploaded."
+      - {eval_time: 8m, alertname: HighwaterTierErrors, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterTierErrors
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: Requests of a to its bucket keep failing
+              description: "Its log names the partition, and any missing or corrupt object."
   - name: compaction
     interval: 1m
     input_series:

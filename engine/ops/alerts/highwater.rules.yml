@@ -277,6 +277,34 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} delays the purge of tombstones in {{ $labels.topic }}"
           description: "Tombstones stay until every replica has had them compacted for delete.retention.ms."
+      - alert: HighwaterTierFailing
+        expr: highwater_tier_failing_partitions > 0 or highwater_tier_catalog_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to its bucket"
+          description: "Records stay on its disk. highwater topic describe shows the reason."
+      - alert: HighwaterTierDiskFilling
+        expr: highwater_tier_disk_seconds_left >= 0 and highwater_tier_disk_seconds_left < 6 * 3600
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} fills within six hours"
+          description: "Uploads fail, so no local records can be removed."
+      - alert: HighwaterTierLagging
+        expr: highwater_tier_lag_seconds > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Uploads of {{ $labels.instance }} have been behind for an hour"
+          description: "A restore would lack the records that are not uploaded."
+      - alert: HighwaterTierErrors
+        expr: increase(highwater_tier_errors_total[5m]) > 10
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to its bucket keep failing"
+          description: "Its log names the partition, and any missing or corrupt object."
       - alert: HighwaterUnvouched
         expr: sum by (instance) (highwater_partitions_unvouched) > 0
         labels: {severity: warning}

@@ -33,14 +33,16 @@ class Topic(NamedTuple):
     replicas: int = 3
     is_compacted: bool = False
     is_steady: bool = True
+    is_tiered: bool = False
 
 
 TOPICS = {
     "plain": Topic(2),
     "sized": Topic(1),
-    "compacted": Topic(2, is_compacted=True),
+    "compacted": Topic(2, is_compacted=True, is_tiered=True),
     "moved": Topic(1, replicas=2),
     "moved-compacted": Topic(1, replicas=2, is_compacted=True),
+    "tiered": Topic(1, replicas=2, is_tiered=True),
     "transactional": Topic(2, is_steady=False),
     "wide": Topic(WIDE, is_steady=False),
 }

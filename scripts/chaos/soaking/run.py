@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from confluent_kafka import KafkaException
-from kit import commands
+from kit import commands, machine
 from kit.cluster import Cluster
 from kit.procedures import command
 from kit.waiting import until
@@ -28,6 +28,9 @@ SAMPLE_S = 5
 # names the node that is left out. Node 1 is never restarted, which would hide a leak.
 CYCLE = (("kill", 2), ("move", 1), ("restart", 3), ("move", 2), ("kill", 3), ("move", 3))
 EVENT_GAP_MIN_S = 30
+BUCKET = site.SCRATCH / "bucket"
+# Three times what a retention of 180 s needs, with the backups and 256 catalogs.
+BUCKET_BYTES_MAX, BUCKET_FILES_MAX = 64 << 20, 2000
 
 
 def settings(retention_s: int) -> list[str]:
@@ -40,12 +43,14 @@ def settings(retention_s: int) -> list[str]:
         f"offsets_retention_minutes={retention_s // 60}",
         "topic.segment.bytes=1MiB", "log_retention_check_interval_ms=5s",
         "offsets_topic_partitions=3", "transaction_state_log_num_partitions=3",
+        f"tier_url=file://{BUCKET}", "tier_upload_interval_ms=5s", "tier_object_bytes=256KiB",
     ]
 
 
 def soak(binary: Path, output: Path, seconds: int) -> None:
     retention_s = 180 if seconds >= FLAT_FROM_S else 60
     log = output / "nodes.log"
+    BUCKET.mkdir()
     with site.small_cluster(binary, DISKS_MIB, settings(retention_s), log) as cluster:
         create_topics(cluster, retention_s)
         budgets = {
@@ -67,6 +72,8 @@ def create_topics(cluster: Cluster, retention_s: int) -> None:
             # More than a retention period of records, so that audits treat all topics alike.
             per_second = WORKLOADS["steady"].per_second * STEADY_RECORDS * STEADY_BYTES
             configs = ["retention.ms=-1", f"retention.bytes={per_second * retention_s * 1.2:.0f}"]
+        if topic.is_tiered:
+            configs += ["remote.storage.enable=true", "local.retention.bytes=0"]
         configs.append(f"segment.ms={retention_s * 1000 // 3}")
         site.insist(
             cluster, "topic", "create", name, "--if-not-exists", "--partitions", topic.partitions,
@@ -111,6 +118,7 @@ class Soak:
                 self.disturb(action, node)
             with self.step("an audit"):
                 self.clients.audit(is_final=False)
+                self.check_bucket()
             self.log(f"{action} ({node}) done; {self.ledger.failures() or 'no failures'}")
         self.watch_until(seconds)
         self.stopping.set()
@@ -170,6 +178,13 @@ class Soak:
             (broker.kill if action == "kill" else broker.stop)()
             self.start_again(node)
         site.insist(self.cluster, "cluster", "status")
+
+    def check_bucket(self) -> None:
+        words = ("find", BUCKET, "-ignore_readdir_race", "-type", "f", "-printf", "%s ")
+        sizes = [int(it) for it in machine.run(*words).split()]
+        self.log(f"the bucket has {len(sizes)} objects of {sum(sizes) >> 10} KiB")
+        assert len(sizes) <= BUCKET_FILES_MAX and sum(sizes) <= BUCKET_BYTES_MAX, "the bucket grows"
+        commands.output(self.cluster.binary, "tier", "verify", f"--set=tier_url=file://{BUCKET}")
 
     def check_end(self) -> None:
         def open_transactions() -> list[object]:

@@ -21,6 +21,10 @@ fn core(core: u16) -> CoreFigures {
     CoreFigures {
         core,
         topics_of_node: 5,
+        tier: crate::figures::tier::CoreTier {
+            node_requests: [("get", 3)].into(),
+            ..Default::default()
+        },
         requests: vec![ApiRequests {
             api: "Produce".to_owned(),
             requests: 7,
