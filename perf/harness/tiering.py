@@ -8,7 +8,7 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Any
 
-from kit import commands, kafka, machine, operations
+from kit import kafka, machine, operations
 from kit.bucket import CURL, Store, seaweedfs
 from kit.cluster import Cluster
 from kit.procedures import command, place_topic
@@ -98,7 +98,7 @@ def reads(bench: Bench, store: Store, size: int) -> list[Line]:
         for key, delay_s, target in ((KEYS[2], 0, 0.8), (KEYS[3], DELAY_S, 0.5)):
             store.proxy.delay_s = delay_s
             got = [read_rate(bench, store, proxied if limit or delay_s else direct) for _ in rounds]
-            what = f"one consumer, +{delay_s * 1000:.0f} ms, {'200 MB/s link' if limit else 'local'}"
+            what = f"one consumer, +{delay_s * 1000:.0f} ms, {'200 MB/s' if limit else 'local'}"
             line = Line("" if limit else key, what, "MB/s", own, got)
             lines.append(at_least(line, median(got) / median(own), target))
     store.proxy.bytes_per_s = 0
@@ -143,7 +143,8 @@ def latencies(bench: Bench, store: Store) -> list[Line]:
                     process.kill()
     quiet = found.pop("quiet")
     return [
-        at_most(Line(key, f"producer's p99 {what}", "us", quiet, p99), median(p99) / median(quiet), it)
+        at_most(Line(key, f"producer's p99 {what}", "us", quiet, p99),
+                median(p99) / median(quiet), it)
         for (what, p99), key, it in zip(found.items(), KEYS[:2], (1.2, 1.5), strict=True)
     ]
 
@@ -154,8 +155,7 @@ def moves(bench: Bench, store: Store, size: int) -> Line:
         def move_s(node: int) -> float:
             os.sync()
             began = time.monotonic()
-            commands.output(bench.broker, "partition", "move", "moved", 0, "--to", node, "--no-wait",
-                            address=cluster.address)
+            command(cluster, "partition", "move", "moved", 0, "--to", node, "--no-wait")
             with cluster[node].connect() as link:
                 until(lambda: list(kafka.placements(link, "moved")[0].replicas) == [node],
                       "the move", 300, 0.01)

@@ -397,9 +397,9 @@ metrics! {
     /// Led here, and uploads fail. `topic describe` has the reason.
     Gauge "highwater_tier_failing_partitions" core(|it| it.tier.failing_partitions)
         "Partitions led here whose uploads fail."
-    /// 1 on a controller that cannot write the catalog.
+    /// 1 on a controller that cannot write the catalog, and while a restore is unfinished.
     Gauge "highwater_tier_catalog_failing" first_core(|it| it.tier.catalog_fails)
-        "Whether this node is the controller, and cannot write the catalog."
+        "Whether the catalog is not written, because of an error or an unfinished restore."
     /// While uploads fail: the time until the disk is full. Otherwise -1.
     Gauge "highwater_tier_disk_seconds_left" node(|it| it.disk_seconds_left())
         "While uploads fail, the time until the disk is full; otherwise -1."

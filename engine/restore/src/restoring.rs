@@ -182,13 +182,25 @@ impl<R: Runtime> Restoring<'_, R> {
             })
             .fold(0, i32::max);
         self.client.with_metadata(|known| {
-let brokers = known.brokers().count();
-let names = BTreeSet::from_iter(source.topics.iter().map(|it| &it.listed.name));
-Err(RestoreError::Other(if factor as usize > brokers { format!("a topic has {factor} replicas, but this cluster has {brokers} nodes; add nodes, or pass \
-                     --replication-factor") }
-else if let Some(other) = known.topics().find(|it| self.options.topics.is_empty() && !it.is_internal && !names.contains(&it.name)) { format!("this cluster has the topic {}; restore into an empty one, or use --until and --topic", other.name) }
-else { return Ok(()) }))
-})
+            let brokers = known.brokers().count();
+            let names = BTreeSet::from_iter(source.topics.iter().map(|it| &it.listed.name));
+            Err(RestoreError::Other(if factor as usize > brokers {
+                format!(
+                    "a topic has {factor} replicas, but this cluster has {brokers} nodes; \
+                     add nodes, or pass --replication-factor"
+                )
+            } else if let Some(other) = known.topics().find(|it| {
+                self.options.topics.is_empty() && !it.is_internal && !names.contains(&it.name)
+            }) {
+                format!(
+                    "this cluster has the topic {}; restore into an empty one, \
+                     or use --until and --topic",
+                    other.name
+                )
+            } else {
+                return Ok(());
+            }))
+        })
     }
 
     async fn take_over(&self, source: &Source) -> Result<Source, RestoreError> {
@@ -332,25 +344,7 @@ else { return Ok(()) }))
             .await?
             .is_zero()
         {
-            let ends = self
-                .list_offsets(name, OffsetSpec::End)
-                .await?
-                .into_iter()
-                .enumerate();
-            let copies = stream::iter(ends).map(async |(at, end)| {
-                import(
-                    self.client,
-                    (name, at as i32),
-                    self.chunks(topic, at, end)?,
-                    end,
-                    until.unwrap_or(Timestamp::MAX),
-                )
-                .await
-            });
-            copies
-                .buffered(PARTITIONS_AT_ONCE)
-                .try_collect::<()>()
-                .await?;
+            self.import(topic, name).await?;
             self.step(RestoreStep::Imported(name.clone())).await?;
         }
         if imports {
@@ -371,6 +365,28 @@ else { return Ok(()) }))
             )));
         }
         Ok(rows)
+    }
+
+    async fn import(&self, topic: &SourceTopic, name: &str) -> Result<(), RestoreError> {
+        let ends = self
+            .list_offsets(name, OffsetSpec::End)
+            .await?
+            .into_iter()
+            .enumerate();
+        let copies = stream::iter(ends).map(async |(at, end)| {
+            import(
+                self.client,
+                (name, at as i32),
+                self.chunks(topic, at, end)?,
+                end,
+                self.options.until.unwrap_or(Timestamp::MAX),
+            )
+            .await
+        });
+        copies
+            .buffered(PARTITIONS_AT_ONCE)
+            .try_collect::<()>()
+            .await
     }
 
     async fn offsets(

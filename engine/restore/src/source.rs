@@ -19,6 +19,7 @@ pub(crate) const PARTITIONS_AT_ONCE: usize = 16;
 #[derive(Clone, Debug)]
 pub struct SourceTopic {
     pub listed: CatalogTopic,
+    until: Option<Timestamp>,
     /// By partition. Empty if the topic is not tiered.
     pub heads: Vec<Result<Version<Head>, TierError>>,
 }
@@ -37,16 +38,18 @@ impl SourceTopic {
         self.heads
             .get(partition)
             .map_or(Ok(Default::default()), |it| {
-                Ok(it.clone()?.body.complete().clone())
+                Ok(it.clone()?.body.as_of(self.until.unwrap_or(Timestamp::MAX)))
             })
     }
 
     async fn read<R: Runtime>(
         bucket: &dyn Bucket,
         listed: CatalogTopic,
+        until: Option<Timestamp>,
     ) -> Result<SourceTopic, RestoreError> {
         let mut topic = SourceTopic {
             listed,
+            until,
             heads: Vec::new(),
         };
         let read = |prefix| {
@@ -145,7 +148,7 @@ impl Source {
             .drain(..)
             .filter(|it| names.is_empty() || names.contains(&it.name));
         let topics = stream::iter(wanted)
-            .map(|it| SourceTopic::read::<R>(bucket, it))
+            .map(|it| SourceTopic::read::<R>(bucket, it, until))
             .buffered(4)
             .try_collect()
             .await?;

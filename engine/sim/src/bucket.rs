@@ -80,6 +80,34 @@ impl Link {
         self.prng.borrow_mut().below(limit)
     }
 
+    fn draw_fault(&self) -> Option<Fault> {
+        let mut scene = self.scene.borrow_mut();
+        let percent = scene
+            .shape
+            .tiered
+            .filter(|_| scene.is_busy)
+            .map_or(0, |it| it.failing_percent);
+        if percent > 0 && self.below(1_000) == 0 && scene.now.reached(scene.bucket.down_until_ns) {
+            scene.counts.bucket_outages += 1;
+            scene.bucket.down_until_ns = scene.now.plus_ms(self.below(1_500));
+        }
+        if !scene.now.reached(scene.bucket.down_until_ns) {
+            return Some(Fault::LostRequest);
+        }
+        (self.below(100) < percent).then(|| {
+            pick(
+                &mut self.prng.borrow_mut(),
+                &[
+                    Fault::LostRequest,
+                    Fault::LostResponse,
+                    Fault::Late,
+                    Fault::Slow,
+                    Fault::Corrupt,
+                ],
+            )
+        })
+    }
+
     async fn exchange(&self, key: String, operation: Operation) -> Result<Reply, TierError> {
         let failure = Err(TierError::Unavailable("a simulated failure".into()));
         if self
@@ -90,36 +118,7 @@ impl Link {
             return failure;
         }
         Lan::sleep(Duration::from_micros(self.below(2_000))).await;
-        let fault = {
-            let mut scene = self.scene.borrow_mut();
-            let percent = scene
-                .shape
-                .tiered
-                .filter(|_| scene.is_busy)
-                .map_or(0, |it| it.failing_percent);
-            if percent > 0
-                && self.below(1_000) == 0
-                && scene.now.reached(scene.bucket.down_until_ns)
-            {
-                scene.counts.bucket_outages += 1;
-                scene.bucket.down_until_ns = scene.now.plus_ms(self.below(1_500));
-            }
-            if !scene.now.reached(scene.bucket.down_until_ns) {
-                return failure;
-            }
-            (self.below(100) < percent).then(|| {
-                pick(
-                    &mut self.prng.borrow_mut(),
-                    &[
-                        Fault::LostRequest,
-                        Fault::LostResponse,
-                        Fault::Late,
-                        Fault::Slow,
-                        Fault::Corrupt,
-                    ],
-                )
-            })
-        };
+        let fault = self.draw_fault();
         let delay = Duration::from_millis(self.below(800) >> self.below(6));
         match fault {
             Some(Fault::LostRequest) => return failure,

@@ -31,12 +31,13 @@ pub enum TierError {
     #[error("another writer has created object {0}")]
     Exists(String),
     #[error(
-        "the bucket belongs to another cluster; give this one its own tier_url, or fill an empty one with \
-         `highwater cluster restore`"
+        "the bucket belongs to another cluster; give this one its own tier_url, or fill an empty one \
+     with `highwater cluster restore`"
     )]
     OtherOwner,
     #[error(
-        "the bucket has no owner object, although this cluster has written one; check tier_url and its mount"
+        "the bucket has no owner object, although this cluster has written one; check tier_url and \
+         its mount"
     )]
     NoOwner,
     #[error("a leader of the later epoch {0} has written to the bucket")]

@@ -14,7 +14,7 @@ use crate::chain::{Author, Body, Version};
 use crate::format::{Extent, FOOTER, Name, Prefix, seal};
 use crate::object::Node;
 
-/// Retention waits while a head has this many entries of garbage.
+/// Retention waits while a head has this many entries of garbage that are due within an interval.
 pub const GARBAGE_MAX: usize = 64;
 
 /// The records of a partition in the bucket.
@@ -43,6 +43,14 @@ pub struct Garbage {
     pub due_ms: Timestamp,
 }
 
+/// The records that the last unclean election has dropped. They are garbage, but a restore can read them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cut {
+    pub at_ms: Timestamp,
+    pub due_ms: Timestamp,
+    pub span: Span,
+}
+
 /// The state of one partition in the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
@@ -55,6 +63,7 @@ pub struct Head {
     /// The end from which `span` replaces `previous`.
     pub complete_at: i64,
     pub garbage: Vec<Garbage>,
+    pub cut: Option<Cut>,
 }
 
 impl Body for Head {
@@ -67,6 +76,10 @@ impl Body for Head {
                 && span.extents.last().is_none_or(|it| it.to <= span.end)
         };
         self.previous.iter().chain([&self.span]).all(is_ordered)
+            && self
+                .cut
+                .iter()
+                .all(|it| is_ordered(&it.span) && it.span.extents.iter().all(Extent::is_valid))
             && self.roots().all(|it| it.is_valid() && it.level >= FOOTER)
     }
 }
@@ -75,6 +88,28 @@ impl Head {
     /// What a restore gets.
     pub fn complete(&self) -> &Span {
         self.previous.as_ref().unwrap_or(&self.span)
+    }
+
+    /// What a restore of an earlier moment gets.
+    pub fn as_of(&self, moment_ms: Timestamp) -> Span {
+        let Some(Cut { span: cut, .. }) = self.cut.as_ref().filter(|it| moment_ms < it.at_ms)
+        else {
+            return self.complete().clone();
+        };
+        let shared = self
+            .span
+            .extents
+            .iter()
+            .filter(|it| it.from < cut.start)
+            .map(|it| Extent {
+                to: it.to.min(cut.start),
+                ..*it
+            });
+        Span {
+            start: self.span.start.min(cut.start),
+            end: cut.end,
+            extents: shared.chain(cut.extents.iter().copied()).collect(),
+        }
     }
 
     /// All extents that keep objects alive.
@@ -208,6 +243,7 @@ impl Writer {
             head: known.body.clone(),
             dropped: Vec::new(),
         };
+        it.head.cut.take_if(|it| it.due_ms <= author.at_ms);
         for edit in edits {
             it.apply(edit).await?;
         }
@@ -286,6 +322,15 @@ impl Editor<'_> {
     }
 
     async fn truncate(&mut self, to: i64) -> Result<(), TierError> {
+        let mut span = self.head.span.clone();
+        span.extents.retain(|it| it.to > to);
+        span.start = to.clamp(span.start, span.end);
+        let at_ms = self.writer.author.at_ms;
+        self.head.cut = Some(Cut {
+            at_ms,
+            due_ms: at_ms.saturating_add(self.writer.grace_ms),
+            span,
+        });
         while let Some(last) = self.head.span.extents.last_mut().filter(|it| it.to > to) {
             if last.from >= to {
                 self.dropped.extend(self.head.span.extents.pop());

@@ -13,6 +13,8 @@ const NAMES: [&str; 3] = [
     "AWS_SECRET_ACCESS_KEY",
     "AWS_SESSION_TOKEN",
 ];
+const SOURCES: &str =
+    "tier_credentials must be file:PATH, environment, web-identity, container or instance";
 const ECS_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 
 pub(crate) fn apply(
@@ -46,7 +48,7 @@ pub(crate) fn apply(
         // The builder's last resort.
         "instance" => &[],
         _ => {
-            let file = KeyFile(source.strip_prefix("file:").ok_or("tier_credentials must be file:PATH, environment, web-identity, container or instance")?.into());
+            let file = KeyFile(source.strip_prefix("file:").ok_or(SOURCES)?.into());
             file.read()?;
             return Ok(builder.with_credentials(Arc::new(file)));
         }

@@ -14,6 +14,11 @@ use crate::credentials::{self, Environment};
 use crate::http::Http;
 use crate::store::Objects;
 
+const URLS: &str =
+    "tier_url must be s3://BUCKET[/PREFIX] or file:///DIRECTORY, without keys or a query";
+const ENDPOINTS: &str =
+    "tier_endpoint must be http(s)://HOST[:PORT], such as https://s3.eu-west-1.amazonaws.com";
+
 /// The settings `tier_*` of these names.
 #[derive(Clone, Debug, Default)]
 pub struct Location {
@@ -69,10 +74,19 @@ impl Location {
             .url
             .strip_prefix("s3://")
             .filter(|it| !it.contains(['@', '?', '#']));
-        let (bucket, path) = place.map(|it| it.split_once('/').unwrap_or((it, ""))).filter(|(bucket, _)| is_name(bucket))
-.ok_or("tier_url must be s3://BUCKET[/PREFIX] or file:///DIRECTORY, without keys or a query")?;
-        let endpoint = self.endpoint.parse::<Uri>().ok().filter(|it| matches!(it.scheme_str(), Some("http" | "https")) && !self.endpoint.contains(['@', '?', '#']))
-.ok_or("tier_endpoint must be http(s)://HOST[:PORT], such as https://s3.eu-west-1.amazonaws.com")?;
+        let (bucket, path) = place
+            .map(|it| it.split_once('/').unwrap_or((it, "")))
+            .filter(|(bucket, _)| is_name(bucket))
+            .ok_or(URLS)?;
+        let endpoint = self
+            .endpoint
+            .parse::<Uri>()
+            .ok()
+            .filter(|it| {
+                matches!(it.scheme_str(), Some("http" | "https"))
+                    && !self.endpoint.contains(['@', '?', '#'])
+            })
+            .ok_or(ENDPOINTS)?;
         if !is_name(&self.region) {
             return Err(format!(
                 "tier_region is {:?}; allowed is a name such as eu-west-1",

@@ -161,7 +161,8 @@ fn errors_repeat_no_key() {
         error_code(b"<Error><Code>ExpiredToken</Code><Token-0>secret</Token-0>"),
         "ExpiredToken"
     );
-    let text = "\u{feff}[default]\r\naws_access_key_id = id\r\nexport AWS_SECRET_ACCESS_KEY=\"s3cr3t=\"\r\n";
+    let text =
+        "\u{feff}[default]\r\naws_access_key_id = id\r\nexport AWS_SECRET_ACCESS_KEY='s3cr3t='";
     assert_eq!(
         parse_keys(text).map(|it| it.secret_key),
         Ok("s3cr3t=".into())

@@ -17,8 +17,13 @@ use crate::core::Core;
 
 /// The format that a record of the metadata needs; 0 if any will do.
 pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
-    let is_tiered = matches!(record, MetadataRecord::Tier(_))
-        || matches!(record, MetadataRecord::Topic { config, .. } | MetadataRecord::TopicConfig { config, .. } if highwater_meta::image::tiers::is_enabled(config));
+    let is_tiered = if let MetadataRecord::Topic { config, .. }
+    | MetadataRecord::TopicConfig { config, .. } = record
+    {
+        highwater_meta::image::tiers::is_enabled(config)
+    } else {
+        matches!(record, MetadataRecord::Tier(_))
+    };
     version(is_tiered, is_needed_by(record, image))
 }
 

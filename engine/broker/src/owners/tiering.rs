@@ -162,6 +162,17 @@ impl BucketHost {
                     Output::Expired(log, before) => {
                         cx.queries.record_deletion(cx.core, log, Offset(before))
                     }
+                    Output::Cut(log, offsets) => {
+                        let (topic, partition) = cx.core.name_of(log);
+                        tracing::error!(
+                            topic,
+                            partition,
+                            ?offsets,
+                            "the bucket's records differ after an unclean election, and are no \
+                             longer served; \
+                             `highwater cluster restore --until` copies them"
+                        );
+                    }
                     Output::Failed(log, error) => self.note_failure(cx, log, &error),
                 }
             }

@@ -241,7 +241,8 @@ impl Shard {
                 .metadata
                 .node
                 .as_ref()
-                .is_some_and(|it| it.publisher.problem.is_some()),
+                .is_some_and(|it| it.publisher.problem.is_some())
+                || self.core.image.tiers.phase == highwater_meta::image::tiers::Phase::Restoring,
             ..self.owners.bucket.figures(&self.core, now)
         }
     }

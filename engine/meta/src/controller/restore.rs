@@ -82,17 +82,7 @@ impl Controller {
                     .into()
                 }));
             }
-            RestoreStep::Records(ref batch) => {
-                let decoded = BatchHeader::parse(batch)
-                    .ok()
-                    .and_then(|header| crate::record::decode_batch(&header, batch).ok());
-                records.extend(
-                    decoded
-                        .map_or_else(|| invalid("a corrupt batch"), Ok)?
-                        .into_iter()
-                        .filter(|it| is_restored(it, image)),
-                );
-            }
+            RestoreStep::Records(ref batch) => records.extend(records_in(batch, image)?),
             RestoreStep::Finish => {
                 records.extend(tiers.owner.filter(|_| tiers.phase == Phase::Restoring).map(
                     |owner| {
@@ -202,4 +192,14 @@ fn is_restored(record: &MetadataRecord, image: &Image) -> bool {
         }
         _ => record.is_of_security() || matches!(record, MetadataRecord::GroupConfig { .. }),
     }
+}
+
+fn records_in(batch: &[u8], image: &Image) -> Result<Vec<MetadataRecord>, ChangeError> {
+    let Ok(Ok(mut records)) =
+        BatchHeader::parse(batch).map(|header| crate::record::decode_batch(&header, batch))
+    else {
+        return invalid("a corrupt batch");
+    };
+    records.retain(|it| is_restored(it, image));
+    Ok(records)
 }

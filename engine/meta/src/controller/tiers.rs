@@ -62,8 +62,8 @@ pub(super) fn check_overrides(
         (Some(_), false)
             if value(&overrides, "remote.log.delete.on.disable").is_none_or(|it| it != "true") =>
         {
-            "turning remote.storage.enable off deletes the topic's records from the bucket; confirm that with \
-             remote.log.delete.on.disable=true, or only stop uploads with remote.log.copy.disable=true"
+            "turning remote.storage.enable off deletes the topic's records from the bucket; confirm that \
+             with remote.log.delete.on.disable=true, or stop uploads with remote.log.copy.disable=true"
         }
         (Some(topic), true)
             if compacts(&topic.overrides).unwrap_or(false)

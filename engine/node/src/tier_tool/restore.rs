@@ -108,17 +108,11 @@ async fn execute(args: &RestoreArgs) -> Result<(), CommandError> {
         format!("The bucket has these records. Would {action}.\n")
     };
     report.warnings.iter().for_each(|it| warn(it));
-    let rows = report.partitions.iter().map(|it| {
-        json!({
-            "topic": it.topic, "partition": it.partition, "start": it.start, "end": it.end,
-            "last_timestamp": it.last_timestamp,
-        })
-    });
-    let document = json!({
-        "restored": is_done, "partitions": Vec::from_iter(rows), "groups": report.groups,
-        "empty_topics": report.empty_topics, "warnings": report.warnings,
-    });
-    print_either(args.common.json, &document, &(text(&report) + &summary))?;
+    print_either(
+        args.common.json,
+        &document(&report, is_done),
+        &(text(&report) + &summary),
+    )?;
     report
         .warnings
         .is_empty()
@@ -151,4 +145,17 @@ fn text(report: &Report) -> String {
         ));
     }
     text
+}
+
+fn document(report: &Report, is_done: bool) -> serde_json::Value {
+    let rows = report.partitions.iter().map(|it| {
+        json!({
+            "topic": it.topic, "partition": it.partition, "start": it.start, "end": it.end,
+            "last_timestamp": it.last_timestamp,
+        })
+    });
+    json!({
+        "restored": is_done, "partitions": Vec::from_iter(rows), "groups": report.groups,
+        "empty_topics": report.empty_topics, "warnings": report.warnings,
+    })
 }

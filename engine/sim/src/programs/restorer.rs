@@ -98,31 +98,13 @@ impl Contents {
                     .extend(fetched.records.into_iter().map(|it| (it.offset, it)));
             }
             for partition in partitions {
-                let offset_of = async |spec| {
-                    patiently("listing offsets", async || {
-                        client.list_offsets(topic, spec).await?[&partition].clone()
-                    })
-                    .await
-                };
-                let log = all.logs.entry((topic, partition)).or_default();
-                log.start = offset_of(OffsetSpec::Beginning).await.unwrap_or(0);
-                // Compaction may go on meanwhile.
-                let is_uncompacted = log.records.values().all(|it| it.key.is_none());
-                let mut records = log.records.range(log.start..).map(|(_, it)| it);
-                if let Some(middle) = records
-                    .clone()
-                    .nth(log.records.len() / 2)
-                    .filter(|_| topic == TOPIC && is_uncompacted)
-                {
-                    let first = records
-                        .find(|it| it.timestamp >= middle.timestamp)
-                        .map(|it| it.offset);
-                    assert_eq!(
-                        offset_of(OffsetSpec::Timestamp(middle.timestamp)).await,
-                        first,
-                        "a lookup by time"
-                    );
-                }
+                check_offsets(
+                    &client,
+                    topic,
+                    partition,
+                    all.logs.entry((topic, partition)).or_default(),
+                )
+                .await;
             }
         }
         let call = OffsetFetch {
@@ -255,4 +237,33 @@ pub async fn continue_topic(scene: Shared) {
         patiently("sending", async || producer.send(TOPIC, &record).await).await;
     }
     producer.flush().await;
+}
+
+/// Notes the start of a log that was read, and looks one of its records up by time.
+async fn check_offsets(client: &Client<Lan>, topic: &str, partition: i32, log: &mut Log) {
+    let offset_of = async |spec| {
+        patiently("listing offsets", async || {
+            client.list_offsets(topic, spec).await?[&partition].clone()
+        })
+        .await
+    };
+
+    log.start = offset_of(OffsetSpec::Beginning).await.unwrap_or(0);
+    // Compaction may go on meanwhile.
+    let is_uncompacted = log.records.values().all(|it| it.key.is_none());
+    let mut records = log.records.range(log.start..).map(|(_, it)| it);
+    if let Some(middle) = records
+        .clone()
+        .nth(log.records.len() / 2)
+        .filter(|_| topic == TOPIC && is_uncompacted)
+    {
+        let first = records
+            .find(|it| it.timestamp >= middle.timestamp)
+            .map(|it| it.offset);
+        assert_eq!(
+            offset_of(OffsetSpec::Timestamp(middle.timestamp)).await,
+            first,
+            "a lookup by time"
+        );
+    }
 }

@@ -137,4 +137,6 @@ pub enum Output {
     /// Retention has passed the uploaded end. The metadata has to record that, because the head cannot.
     Expired(LogId, i64),
     Failed(LogId, String),
+    /// After an unclean election, these offsets are dropped from the head.
+    Cut(LogId, std::ops::Range<i64>),
 }

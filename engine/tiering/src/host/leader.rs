@@ -174,6 +174,7 @@ impl Leader {
             safe_end: self.safe_end,
             behind_since_ns: self.behind_since_ns,
             failures: self.failures,
+            sweep_ns: self.sweep_ns,
             ..Leader::new(session, self.settings)
         };
         self.report(cx, error.to_string());
@@ -281,7 +282,15 @@ impl Leader {
                 .map_while(|it| it.map(|(extent, last)| Edit::Append(extent, last))),
         );
         let is_due = cx.now.reached(self.trim_ns);
-        if is_due && head.garbage.len() < GARBAGE_MAX {
+        let soon_ms = cx.now.wall_ms + cx.config.interval_ms as i64;
+        if is_due
+            && head
+                .garbage
+                .iter()
+                .filter(|it| it.due_ms <= soon_ms)
+                .count()
+                < GARBAGE_MAX
+        {
             edits.extend(
                 Some(self.trim(cx, &head.span))
                     .filter(|it| it.changes(&head.span))
@@ -318,10 +327,13 @@ impl Leader {
             at_ms: cx.now.wall_ms,
         };
         let (prefix, edits) = (self.settings.prefix, self.edits(cx));
-        let grace_ms = if self.stage == Stage::Truncating {
-            cx.config.quarantine_ms
-        } else {
-            cx.config.interval_ms
+        let grace_ms = match (self.stage, self.settings.role) {
+            // The bucket may have the only copy of years of records that the new leader lacks.
+            (Stage::Truncating, Role::History { total, .. }) => u64::try_from(total.ms)
+                .unwrap_or(u64::MAX)
+                .max(cx.config.quarantine_ms),
+            (Stage::Truncating, _) => cx.config.quarantine_ms,
+            _ => cx.config.interval_ms,
         };
         for edit in &edits {
             match edit {
@@ -344,7 +356,7 @@ impl Leader {
             author,
             nonces: Prng::new(cx.prng.next_u64()),
             page_extents: cx.config.page_extents,
-            grace_ms: grace_ms as i64,
+            grace_ms: i64::try_from(grace_ms).unwrap_or(i64::MAX),
         };
         Some(job(async move |bucket| {
             let mut seen = None;
@@ -438,10 +450,19 @@ impl Leader {
             self.open(end);
         } else if is_unclean {
             self.stage = Stage::Truncating;
+            cx.out
+                .push(Output::Cut(log, cx.store.log_start(log).0..end));
         } else {
             self.stage = Stage::Diverged;
-            self.report(cx, format!("the bucket has records up to offset {} that this log lacks, so nothing is uploaded; was the \
-                     data directory restored from a copy? See docs/tiering.md", end - 1));
+            self.report(
+                cx,
+                format!(
+                    "the bucket has records up to offset {} that this log lacks, so \
+                                     nothing is uploaded; \
+                     was the data directory restored from a copy? See docs/tiering.md",
+                    end - 1
+                ),
+            );
         }
         None
     }

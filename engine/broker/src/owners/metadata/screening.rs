@@ -308,5 +308,9 @@ impl Screening {
 /// A restore creates users and ACLs.
 fn check_restore(access: Access<'_>) -> Checked {
     if access.mode() != Mode::Off || !access.core.node.config.super_users.is_empty() {
-        require_super_user(access, "the cluster by a restore")?; } access.require(Operation::Alter, ResourceType::Cluster, CLUSTER).map_err(denied)
+        require_super_user(access, "the cluster by a restore")?;
+    }
+    access
+        .require(Operation::Alter, ResourceType::Cluster, CLUSTER)
+        .map_err(denied)
 }

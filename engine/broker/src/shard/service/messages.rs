@@ -59,9 +59,7 @@ impl Shard {
                 self.owners.metadata.changes.request_for(topic, *it, out)
             }
             Message::ChangeAfter(it) => self.owners.metadata.changes.request_after(core, *it, out),
-            Message::Queue(mail) => self
-                .queues
-                .receive(*mail.downcast().expect("only queues send it")),
+            Message::Queue(it) => self.queues.receive(*it.downcast().expect("queues send it")),
             Message::Found(id, result) => self.queues.receive(QueueMail::Found(id, result)),
             Message::Call(node, envelope) => {
                 transactions::receive(&mut self.split(now, out).1, node, *envelope)

@@ -90,7 +90,8 @@ keys! {
          than 1048576 as 1048576.";
     LOCAL_RETENTION_BYTES: Long "local.retention.bytes" = "-2", Rule::Range(-2, LONG_MAX),
         broker "log.local.retention.bytes",
-        "With remote.storage.enable: bytes that a replica keeps of what is uploaded. -2 is retention.bytes.";
+        "With remote.storage.enable: bytes that a replica keeps of what is uploaded. -2 is \
+         retention.bytes.";
     LOCAL_RETENTION_MS: Long "local.retention.ms" = "-2", Rule::Range(-2, LONG_MAX),
         broker "log.local.retention.ms",
         "With remote.storage.enable: how long a replica keeps uploaded records. -2 is retention.ms.";
