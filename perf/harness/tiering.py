@@ -51,7 +51,7 @@ def store_rate(url: str, keys: list[str]) -> float:
     """MB/s of whole objects on one connection, or on four if that is more."""
     def rate(connections: int) -> float:
         began = time.monotonic()
-        sizes = machine.run(*CURL, "--parallel", "--parallel-max", connections, "-w",
+        sizes = machine.run(*CURL, "--parallel", "--parallel-max", str(connections), "-w",
                             "%{size_download} ", *(f"-o{os.devnull}" for _ in keys),
                             *(f"{url}/{it}" for it in keys))
         return sum(map(int, sizes.split())) / MB / (time.monotonic() - began)

@@ -458,7 +458,7 @@ impl Leader {
                 cx,
                 format!(
                     "the bucket has records up to offset {} that this log lacks, so \
-                                     nothing is uploaded; \
+                     nothing is uploaded; \
                      was the data directory restored from a copy? See docs/tiering.md",
                     end - 1
                 ),
