@@ -39,6 +39,21 @@ impl Location {
         })
     }
 
+    fn open_directory(&self, directory: &str) -> Result<Objects, String> {
+        if !(self.endpoint.is_empty() && self.credentials.is_empty()) {
+            return Err(
+                "tier_url is a directory, which takes no tier_endpoint or tier_credentials".into(),
+            );
+        }
+        // The directory may be mounted later, so it is a prefix of the keys rather than the store's root.
+        let store = LocalFileSystem::new().with_fsync(true);
+        Ok(Objects::new(
+            Arc::new(store),
+            prefix(directory)?,
+            Some(directory.into()),
+        ))
+    }
+
     pub(crate) fn open_with<C: HttpConnector>(
         &self,
         environment: Environment<'_>,
@@ -49,20 +64,7 @@ impl Location {
             .strip_prefix("file://")
             .filter(|it| it.starts_with('/'))
         {
-            if !(self.endpoint.is_empty() && self.credentials.is_empty()) {
-                return Err(
-                    "tier_url is a directory, which takes no tier_endpoint or tier_credentials"
-                        .into(),
-                );
-            }
-            // The directory may be mounted later, so it is a prefix of the keys rather than the store's
-            // root.
-            let store = LocalFileSystem::new().with_fsync(true);
-            return Ok(Objects::new(
-                Arc::new(store),
-                prefix(directory)?,
-                Some(directory.into()),
-            ));
+            return self.open_directory(directory);
         }
         let is_name = |it: &str| {
             !it.is_empty()

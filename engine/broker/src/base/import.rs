@@ -39,6 +39,10 @@ pub fn misplaced(header: &BatchHeader, log_end: Offset) -> Option<Result<Appende
             duplicate: true,
         }));
     }
-    (base_offset != log_end).then(|| Err(Refusal::new(ErrorCode::OffsetOutOfRange, format!("the \
-                                                                                            batch begins at {base_offset}, but the log ends at {log_end}; repeat the restore"))))
+    (base_offset != log_end).then(|| {
+        let why = format!(
+            "the batch begins at {base_offset}, but the log ends at {log_end}; repeat the restore"
+        );
+        Err(Refusal::new(ErrorCode::OffsetOutOfRange, why))
+    })
 }

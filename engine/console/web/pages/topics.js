@@ -184,7 +184,10 @@ function partitionList(view) {
           "Compaction",
           (it) => it.log?.compaction && compaction(it.log.compaction),
         ],
-        listing.rows.some((it) => it.log?.tier) && ["Tiered storage", (it) => it.log?.tier && tier(it.log.tier)],
+        listing.rows.some((it) => it.log?.tier) && [
+          "Tiered storage",
+          (it) => it.log?.tier && tier(it.log.tier),
+        ],
       ]),
     );
   });

@@ -486,7 +486,7 @@ mod tests {
             ("compression.gzip.level", "0"),
             ("cleanup.policy", "compact,squeeze"),
             ("cleanup.policy", "delete,"),
-            ("remote.storage.enable", "true"),
+            ("remote.storage.enable", "s3"),
             ("preallocate", "yes"),
             ("leader.replication.throttled.replicas", "1"),
         ];

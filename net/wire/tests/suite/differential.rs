@@ -29,7 +29,7 @@ const UNKNOWN: [(&str, i16); 8] = [
 ];
 
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
-const OURS: [&str; 18] = [
+const OURS: [&str; 22] = [
     "queue_us",
     "disk_us",
     "replication_us",
@@ -48,6 +48,10 @@ const OURS: [&str; 18] = [
     "elected_epoch",
     "elected_at_ms",
     "absent_voters",
+    "local_start",
+    "uploaded_end",
+    "bucket_bytes",
+    "lag_bytes",
 ];
 const MESSAGES_WITH_OURS: [&str; 4] = [
     "ProduceResponse",
