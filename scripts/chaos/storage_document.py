@@ -278,7 +278,9 @@ class Content:
         if word == "box":
             distance, after = self.number(one, "i32", at)
             self.check(0 <= at + distance < at, at, f"{one.name} points to {at + distance}")
-            return self.read(rest.removeprefix("of "), at + distance)[0], after
+            name = rest.removeprefix("of ")
+            name = name if name in self.layouts else f"{name} {self.data[at + distance]}"
+            return self.read(name, at + distance)[0], after
         if word == "array":
             count, at = self.number(one, "i32be", at)
             return self.elements(count, rest.removeprefix("of "), at)
