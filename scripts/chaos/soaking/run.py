@@ -29,8 +29,8 @@ SAMPLE_S = 5
 CYCLE = (("kill", 2), ("move", 1), ("restart", 3), ("move", 2), ("kill", 3), ("move", 3))
 EVENT_GAP_MIN_S = 30
 BUCKET = site.SCRATCH / "bucket"
-# Three times what a retention of 180 s needs, with the backups and 256 catalogs.
-BUCKET_BYTES_MAX, BUCKET_FILES_MAX = 64 << 20, 2000
+# About three times what the retained records, the backups and 256 catalogs need.
+BUCKET_BYTES_MAX, BUCKET_FILES_MAX = 24 << 20, 1500
 
 
 def settings(retention_s: int) -> list[str]:
