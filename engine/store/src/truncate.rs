@@ -334,5 +334,7 @@ impl Store {
         state.holes = Holes::default();
         state.positions = Default::default();
         self.adopt_received_producers(log, to);
+        // The committed end has jumped, and a consumer may wait at the former one.
+        self.outbox.event(StoreEvent::Located { log });
     }
 }
