@@ -325,8 +325,12 @@ impl Store {
             }
             let path = self.files.detach(segment.file.file, &mut self.outbox);
             self.remove_later(path);
-            for path in LogFile::sidecar_paths(&directory, segment.base_offset, segment.epoch) {
-                self.outbox.remove(path);
+            let [index, producers] =
+                LogFile::sidecar_paths(&directory, segment.base_offset, segment.epoch);
+            self.outbox.remove(index);
+            // Corruption can empty the segment at the start. Only its snapshot knows the earlier batches.
+            if segment.base_offset < upto {
+                self.outbox.remove(producers);
             }
         }
     }
