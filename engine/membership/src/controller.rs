@@ -344,6 +344,11 @@ impl Controller {
         (epoch, promised): (Epoch, Epoch),
     ) {
         let assignment = cluster.partition(partition);
+        if assignment.is_some_and(|it| it.epoch < epoch)
+            && let Some(it) = self.elections.get_mut(&partition)
+        {
+            it.abandoned = it.abandoned.max(Some((epoch, promised)));
+        }
         let is_outdated = assignment.is_none_or(|it| it.epoch != epoch);
         let election = self.elections.get(&partition);
         if is_outdated || election.is_some_and(|it| it.covers(promised)) {
@@ -412,8 +417,12 @@ impl Controller {
                 Some(Change::Elected(partition)),
             ) => {
                 let election = self.elections.get(&partition);
+                let abandoned = election.and_then(|it| it.abandoned);
                 if election.is_some_and(|it| it.epoch() <= *epoch) {
                     self.end_election(now_ns, partition);
+                }
+                if let Some(epochs) = abandoned {
+                    self.abandoned(now_ns, cluster, partition, epochs);
                 }
                 self.ensure_leader_after_election(now_ns, cluster, partition);
             }

@@ -58,6 +58,8 @@ pub(crate) struct Election {
     pub may_be_unclean: bool,
     /// Every replica that is there was fenced, and the best of them leads when the time is over.
     pub is_last_resort: bool,
+    /// The epoch and the promise of a winner that has resigned before the controller applied its election.
+    pub abandoned: Option<(Epoch, Epoch)>,
 }
 
 impl Election {
