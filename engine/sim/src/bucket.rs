@@ -120,11 +120,6 @@ impl Link {
         Lan::sleep(Duration::from_micros(self.below(2_000))).await;
         let fault = self.draw_fault();
         let delay = Duration::from_millis(self.below(800) >> self.below(6));
-        if fault.is_some() {
-            let mut scene = self.scene.borrow_mut();
-            let end_ns = scene.now.plus_ms(delay.as_millis() as u64);
-            scene.bucket.calm_from_ns = scene.bucket.calm_from_ns.max(end_ns);
-        }
         match fault {
             Some(Fault::LostRequest) => return failure,
             Some(Fault::Late) => {

@@ -29,8 +29,6 @@ const MS: u64 = 1_000_000;
 const RESPONSE_MS_MAX: u64 = 250;
 /// A fetch may wait for records this much longer: the default of consumers.
 const FETCH_WAIT_MS: u64 = 500;
-/// A fetch that has no records waits this much longer for a bucket that fails. No other request does.
-const BUCKET_WAIT_MS: u64 = 1_000;
 /// A connection is closed when its oldest request has waited this long.
 const TIMEOUT_MS: u64 = 4_000;
 /// Roles stop sending at so many requests in flight on one connection.
@@ -244,9 +242,6 @@ impl Link {
     fn check_latency(&self, scene: &Scene, sent: &Sent) {
         let limit_ms = match sent.api {
             ApiKey::JoinGroup | ApiKey::SyncGroup => return,
-            ApiKey::Fetch if sent.at_ns < scene.bucket.calm_from_ns => {
-                RESPONSE_MS_MAX + FETCH_WAIT_MS + BUCKET_WAIT_MS
-            }
             ApiKey::Fetch => RESPONSE_MS_MAX + FETCH_WAIT_MS,
             _ => RESPONSE_MS_MAX,
         };

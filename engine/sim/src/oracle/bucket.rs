@@ -24,8 +24,6 @@ pub struct WatchedBucket {
     /// The prefixes of deleted topics that may be purged now.
     pub retired: BTreeSet<String>,
     pub down_until_ns: u64,
-    /// No request has failed or been slow since this moment.
-    pub calm_from_ns: u64,
 }
 
 impl WatchedBucket {

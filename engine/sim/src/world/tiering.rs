@@ -212,7 +212,6 @@ impl World {
         world.machines.wall_ms_max = world.machines.now().wall_ms;
         world.scene.borrow_mut().bucket = bucket;
         world.scene.borrow_mut().bucket.down_until_ns = 0;
-        world.scene.borrow_mut().bucket.calm_from_ns = 0;
         world.note(|| format!("a new cluster restores the bucket; complete: {is_complete}"));
         world.heal();
         let seed = prng.next_u64();

@@ -13,6 +13,8 @@ use crate::base::slab::Key;
 
 /// How long an answer that is due waits for a position at most.
 const POSITION_WAIT_MS: u64 = 1000;
+/// The same for the bucket, which may be down. Later responses of the connection wait too.
+const BUCKET_WAIT_MS: u64 = 100;
 
 /// Where a pending fetch stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +64,8 @@ pub struct PartitionRead {
     pub preferred_read_replica: i32,
     /// Nothing could be read yet: the position is being looked up.
     pub locating: bool,
+    /// That lookup is in the bucket.
+    pub in_bucket: bool,
     /// Range of the fetch's `pieces` and the record bytes in it.
     pub pieces_start: usize,
     pub pieces_count: usize,
@@ -87,6 +91,7 @@ impl PartitionRead {
             diverging: None,
             preferred_read_replica: NO_REPLICA,
             locating: false,
+            in_bucket: false,
             pieces_start: 0,
             pieces_count: 0,
             bytes: 0,
@@ -276,7 +281,12 @@ impl PendingFetch {
             return false;
         }
         if self.last_round && !std::mem::replace(&mut self.waited_for_position, true) {
-            self.deadline_ns = now.plus_ms(POSITION_WAIT_MS);
+            let in_bucket = self.reads.iter().any(|read| read.in_bucket);
+            self.deadline_ns = now.plus_ms(if in_bucket {
+                BUCKET_WAIT_MS
+            } else {
+                POSITION_WAIT_MS
+            });
             self.has_deadline = false;
         }
         !self.last_round || !now.reached(self.deadline_ns)

@@ -193,7 +193,7 @@ impl Reader {
                 self.from_bucket = Some(it);
             }
             Ok(_) => {}
-            Err(Miss::Pending) => read.locating = true,
+            Err(Miss::Pending) => (read.locating, read.in_bucket) = (true, true),
             Err(Miss::Lost) => read.error = ErrorCode::KafkaStorageError,
         }
         read
