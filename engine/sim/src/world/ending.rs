@@ -251,8 +251,11 @@ impl World {
                     let starts = extents[&partition].iter().map(|it| it.1[0]);
                     let start = starts.max().expect("this replica is one of them");
                     let start = start.max(shard.store().live_start(log));
-                    let scanned = shard.store().scan(&disk, log, start, &mut visit);
-                    scanned.expect("all of it is on disk");
+                    // The segment of an empty log may have deleted batches, which no replica repairs.
+                    if start < shard.store().log_end(log) {
+                        let scanned = shard.store().scan(&disk, log, start, &mut visit);
+                        scanned.expect("all of it is on disk");
+                    }
                     let other = logs.entry(partition).or_insert_with(|| batches.clone());
                     assert!(
                         *other == batches,
