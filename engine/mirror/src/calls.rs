@@ -36,7 +36,8 @@ pub(crate) struct Request<'a>(pub &'a str, pub Step);
 impl Call for Request<'_> {
     const API: ApiKey = ApiKey::CreateTopics;
 
-    type Answer = Changed;
+    /// With the size of the response.
+    type Answer = (Changed, usize);
 
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         CreateTopicsRequest {
@@ -46,20 +47,21 @@ impl Call for Request<'_> {
         .encode(version, out)
     }
 
-    fn decode(&self, version: i16, body: &[u8]) -> Result<Changed, AnswerError> {
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
         let result: Result<Changed, ChangeError> = serde_json::from_slice(
             CreateTopicsResponse::parse(version, body)?
                 .mirrors
                 .unwrap_or_default(),
         )
         .or(Err(ClientError::Usage(
-            "this broker has no mirrors; they need a Highwater release after 0.2.0".into(),
+            "this broker has no mirrors; they need Highwater 0.3.0 or later".into(),
         )))?;
-        Ok(result.map_err(|it| ClientError::Broker {
+        let changed = result.map_err(|it| ClientError::Broker {
             subject: format!("mirror {}", self.0),
             code: it.code,
             detail: Some(it.message),
-        })?)
+        })?;
+        Ok((changed, body.len()))
     }
 }
 

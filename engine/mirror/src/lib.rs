@@ -9,6 +9,7 @@ mod batches;
 mod calls;
 pub mod copier;
 mod cursor;
+mod description;
 mod duties;
 mod error;
 pub mod fuzzing;
@@ -26,7 +27,8 @@ mod topics;
 pub mod verify;
 
 pub use batches::gap_marker;
+pub use description::describe;
 pub use error::MirrorError;
 pub use highwater_meta::mirror as model;
-pub use sites::{Sites, change, describe};
+pub use sites::{Sites, change};
 pub use topics::Selection;

@@ -11,9 +11,10 @@ use highwater_meta::mirror::{Checkpoint, Description, Loss, MirroredTopic, Phase
 
 use crate::MirrorError;
 use crate::cursor::divergence;
+use crate::description::describe;
 use crate::groups::Ends;
 use crate::sites::{
-    Sites, change, change_in_pages, describe, epoch_end, for_partitions, offset, stable_range,
+    Sites, change, change_in_pages, epoch_end, for_partitions, offset, stable_range,
 };
 use crate::topics::original;
 

@@ -20,8 +20,9 @@ use crate::appending::{Run, append};
 use crate::batches::{Converter, Position, gap_marker};
 use crate::calls::{Bound, EpochEnd, OwnedLink, fetch, rows_of};
 use crate::cursor::Identity;
+use crate::description::describe;
 use crate::sites::{
-    Sites, change_in_pages, describe, epoch_end, for_partitions, offset, stable_range, topics_of,
+    Sites, change_in_pages, epoch_end, for_partitions, offset, stable_range, topics_of,
 };
 use crate::topics::{Selection, delete_retention_ms, settings_of};
 

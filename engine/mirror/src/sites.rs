@@ -10,8 +10,7 @@ use highwater_client::calls::{FetchMetadata, OffsetSpec, Target};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
 use highwater_client::metadata::TopicMetadata;
-use highwater_meta::change::Changed;
-use highwater_meta::mirror::{Definition, Description, PAGE_MAX, Step};
+use highwater_meta::mirror::{Definition, PAGE_MAX, Step};
 
 use crate::MirrorError;
 use crate::calls::{Bound, EpochEnd, Request};
@@ -46,39 +45,6 @@ pub(crate) async fn change_in_pages<R: Runtime, T: Clone>(
         change(client, mirror, step(page.to_vec())).await?;
     }
     Ok(())
-}
-
-/// All mirrors, and the topics of this one, or of all if the name is empty.
-pub async fn describe<R: Runtime>(
-    client: &Client<R>,
-    mirror: &str,
-) -> Result<Description, ClientError> {
-    let mut all = Description {
-        next: Some(Default::default()),
-        ..Description::default()
-    };
-    while let Some((topic, index)) = all.next.take()
-        && let Changed::Mirrors(page) = client
-            .call(Target::Any, &Request(mirror, Step::Describe(topic, index)))
-            .await?
-    {
-        (all.mirrors, all.next) = (page.mirrors, page.next);
-        all.notes.extend(page.notes);
-        for topic in page.topics {
-            match all
-                .topics
-                .last_mut()
-                .filter(|it| it.link.topic == topic.link.topic)
-            {
-                Some(begun) if begun.link.id == topic.link.id => {
-                    begun.partitions.extend(topic.partitions)
-                }
-                Some(_) => {}
-                None => all.topics.push(topic),
-            }
-        }
-    }
-    Ok(all)
 }
 
 pub(crate) type Topics = BTreeMap<String, TopicMetadata>;
