@@ -239,7 +239,8 @@ impl Acls {
             .filter(is_named)
             .flat_map(|it| [it, "\n"]);
         Subject {
-            groups: Groups(lines.collect()),
+            // Without spare capacity, which the memory budget does not count.
+            groups: Groups(Vec::from_iter(lines).concat()),
             ..subject.clone()
         }
     }

@@ -29,6 +29,8 @@ const SUBSCRIPTION_SHARES: usize = 8;
 const IDLE_CONNECTION_BYTES: usize = 8 << 10;
 /// A group with a few committed offsets. Raising `groups_max` raises the default memory of groups too.
 const GROUP_BYTES: usize = 2 << 10;
+/// The groups of a login, and the copy in `Caller::narrowed`.
+const CALLER_GROUPS_BYTES: usize = 2 * GROUPS_BYTES_MAX;
 
 /// How much of the memory there is the reduced defaults take, in percent: topics, partitions and the page
 /// cache live from the rest.
@@ -97,7 +99,7 @@ impl MemoryBudget {
             subscriptions_bytes: (config.tail_cache_mb << 20) / SUBSCRIPTION_SHARES * cores,
             rings_bytes: MAILBOX_BYTES * cores * cores,
             connections_bytes: config.connections_max
-                * (IDLE_CONNECTION_BYTES + usize::from(has_groups) * GROUPS_BYTES_MAX),
+                * (IDLE_CONNECTION_BYTES + usize::from(has_groups) * CALLER_GROUPS_BYTES),
             compaction_bytes: config.compaction_map_bytes * cores,
             mirror_bytes: config.mirror_memory_mb << 20,
             decoder_bytes: if [
