@@ -134,7 +134,7 @@ pub fn start(
     node: Arc<Node>,
     policy: Policy,
     decoder: Option<DecoderArguments>,
-    sso: Option<SsoSettings>,
+    sso: Option<Arc<SsoSettings>>,
     dial: Dial,
 ) -> io::Result<()> {
     let (sender, mut visits) = mpsc::channel(VISITS_MAX);

@@ -57,13 +57,13 @@ impl Grant {
 }
 
 pub(crate) struct Provider {
-    pub settings: SsoSettings,
+    pub settings: Arc<SsoSettings>,
     issuers: Arc<Issuers>,
     discovery: Mutex<Option<(Instant, Arc<Discovery>)>>,
 }
 
 impl Provider {
-    pub fn new(settings: SsoSettings, issuers: Arc<Issuers>) -> Provider {
+    pub fn new(settings: Arc<SsoSettings>, issuers: Arc<Issuers>) -> Provider {
         Provider {
             settings,
             issuers,
@@ -164,7 +164,7 @@ impl Provider {
             issuer,
             url,
             ..
-        } = &self.settings;
+        } = &*self.settings;
         let known = self.discover()?;
         let response = client.grant(&known.token_endpoint, fields)?;
         let text = response["id_token"]

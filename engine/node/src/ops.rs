@@ -9,7 +9,7 @@ use highwater_base::CoreId;
 use highwater_broker::memory_budget::MemoryBudget;
 use highwater_broker::message::Message;
 use highwater_cli_base::schemas::decoder::DecoderArguments;
-use highwater_console::{Level, Policy};
+use highwater_console::{Level, Policy, SsoSettings};
 use highwater_meta::config::NodeConfig;
 use highwater_ops::figures::ProcessFigures;
 use highwater_ops::{Cores, Node, OpenQuestion};
@@ -61,6 +61,7 @@ const CONSOLE_FRAME_BYTES_MAX: usize = 32 << 20;
 /// shards once they run.
 pub(crate) fn start_console(
     config: &NodeConfig,
+    sso: Option<Arc<SsoSettings>>,
     node: &Arc<Node>,
     running: Arc<OnceLock<Shards>>,
 ) -> io::Result<()> {
@@ -82,7 +83,7 @@ pub(crate) fn start_console(
         Arc::clone(node),
         policy,
         decoder(config).map_err(io::Error::other)?,
-        crate::security::sso::settings(config).map_err(io::Error::other)?,
+        sso,
         Arc::new(move |subject| dial(&running, subject.clone(), CONSOLE_FRAME_BYTES_MAX)),
     )
 }

@@ -9,7 +9,7 @@ mod key_files;
 mod placement;
 pub(crate) mod private_files;
 mod reload;
-pub(crate) mod sso;
+mod sso;
 mod token_keys;
 
 use std::collections::BTreeMap;
@@ -21,6 +21,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use highwater_broker::identity::{KerberosService, Listener, NodeSecurity};
 use highwater_cli::text_file::SETTINGS_BYTES_MAX;
+use highwater_console::SsoSettings;
 use highwater_meta::config::{Advertise, NodeConfig, Origin};
 use highwater_ops::access::OpsSecurity;
 use highwater_reactor::{ListenerSecurity, PeerSecurity, PeerStep, TransportSecurity, now};
@@ -42,6 +43,7 @@ pub(crate) struct Material {
     certificates: BTreeMap<String, Arc<Keys>>,
     pub peers: Option<Arc<PeerSecurity>>,
     tokens: Arc<Issuers>,
+    sso: Option<Arc<SsoSettings>>,
     kerberos: Option<Arc<KerberosService>>,
     first_user: Option<User>,
 }
@@ -188,7 +190,7 @@ impl Material {
             None => None,
         };
         let tokens = Arc::new(token_keys::issuers(config)?);
-        sso::settings(config)?;
+        let sso = sso::settings(config)?.map(Arc::new);
         let first_user = (!config.first_user_file.is_empty())
             .then(|| read_first_user(config))
             .transpose()?;
@@ -196,6 +198,7 @@ impl Material {
             certificates,
             peers,
             tokens,
+            sso,
             kerberos: kerberos::load(config)?,
             first_user,
         })
@@ -315,6 +318,7 @@ impl Material {
             node,
             ops,
             advertised,
+            sso: self.sso,
         })
     }
 
@@ -371,6 +375,7 @@ pub(crate) struct Started {
     pub transport: TransportSecurity,
     pub node: NodeSecurity,
     pub ops: OpsSecurity,
+    pub sso: Option<Arc<SsoSettings>>,
     /// Of the first listener.
     pub advertised: (String, u16),
 }

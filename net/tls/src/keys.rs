@@ -129,7 +129,11 @@ impl Loaded {
     fn new(contents: Contents, files: &KeyFiles, now_s: i64) -> Result<Loaded, String> {
         let is_node = files.client_auth == ClientAuth::Nodes;
         let chain = &files.open(&contents.chain, &contents.key_password, "key")?;
-        let key = &files.open(&contents.key, &contents.key_password, "key")?;
+        let key = if contents.key == contents.chain {
+            chain
+        } else {
+            &files.open(&contents.key, &contents.key_password, "key")?
+        };
         let open = |it| files.open(it, &contents.authorities_password, "ca");
         let authorities = contents.authorities.as_ref().map(open).transpose()?;
         let pair = chain.with_key(key)?;

@@ -1,64 +1,77 @@
 //! The files of each port that has TLS.
 
+use std::path::PathBuf;
+
 use highwater_meta::config::NodeConfig;
+use highwater_meta::config::listeners::ListenerSettings;
 use highwater_tls::TlsPolicy;
 use highwater_tls::keys::{ClientAuth, KeyFiles};
 
 use super::path_of;
 
+fn path_if_set(config: &NodeConfig, key: &str, value: &str) -> Option<PathBuf> {
+    (!value.is_empty()).then(|| path_of(config, key, value))
+}
+
+fn policy(config: &NodeConfig) -> TlsPolicy {
+    TlsPolicy {
+        requires_1_3: config.tls_min_version.ends_with("1.3"),
+        cipher_suites: config.tls_cipher_suites.clone(),
+    }
+}
+
+/// A listener's own files replace those of the node.
+fn of_listener(config: &NodeConfig, name: &str, own: &ListenerSettings) -> KeyFiles {
+    let path = |key: &str, own: &str, shared: &str| {
+        path_if_set(config, &format!("listener.{name}.{key}"), own)
+            .or_else(|| path_if_set(config, key, shared))
+    };
+    KeyFiles {
+        chain: path("tls_cert_file", &own.tls_cert_file, &config.tls_cert_file).unwrap_or_default(),
+        key: path("tls_key_file", &own.tls_key_file, &config.tls_key_file).unwrap_or_default(),
+        authorities: path("tls_ca_file", &own.tls_ca_file, &config.tls_ca_file).unwrap_or_default(),
+        revocations: path("tls_crl_file", &own.tls_crl_file, &config.tls_crl_file),
+        key_password: path(
+            "tls_key_password_file",
+            &own.tls_key_password_file,
+            &config.tls_key_password_file,
+        ),
+        authorities_password: path(
+            "tls_ca_password_file",
+            &own.tls_ca_password_file,
+            &config.tls_ca_password_file,
+        ),
+        client_auth: match &own.client_auth[..] {
+            "required" => ClientAuth::Required,
+            "requested" => ClientAuth::Requested,
+            _ => ClientAuth::None,
+        },
+        policy: policy(config),
+    }
+}
+
+fn of_peers(config: &NodeConfig) -> KeyFiles {
+    let path = |key, value: &str| path_if_set(config, key, value);
+    KeyFiles {
+        chain: path("peer_cert_file", &config.peer_cert_file).unwrap_or_default(),
+        key: path("peer_key_file", &config.peer_key_file).unwrap_or_default(),
+        authorities: path("peer_ca_file", &config.peer_ca_file).unwrap_or_default(),
+        revocations: path("peer_crl_file", &config.peer_crl_file),
+        key_password: path("peer_key_password_file", &config.peer_key_password_file),
+        authorities_password: path("peer_ca_password_file", &config.peer_ca_password_file),
+        client_auth: ClientAuth::Nodes,
+        policy: policy(config),
+    }
+}
+
 /// By listener. The endpoint is `ops`, and the port for nodes is `peers`.
 pub(super) fn of(config: &NodeConfig) -> Vec<(&str, KeyFiles)> {
-    // Only `data_dir` could be no text.
-    let values = serde_json::json!(NodeConfig {
-        data_dir: "".into(),
-        ..config.clone()
-    });
-    let files = |name: &str, prefix: &str, client_auth| {
-        let path = |kind: &str| {
-            let shared = format!("{prefix}_{kind}_file");
-            let own = (
-                format!("listener.{name}.{shared}"),
-                &values["listener"][name][&shared],
-            );
-            [own, (shared.clone(), &values[&shared])]
-                .into_iter()
-                .find_map(|(key, value)| {
-                    value
-                        .as_str()
-                        .filter(|it| !it.is_empty())
-                        .map(|it| path_of(config, &key, it))
-                })
-        };
-        KeyFiles {
-            chain: path("cert").unwrap_or_default(),
-            key: path("key").unwrap_or_default(),
-            authorities: path("ca").unwrap_or_default(),
-            client_auth,
-            revocations: path("crl"),
-            key_password: path("key_password"),
-            authorities_password: path("ca_password"),
-            policy: TlsPolicy {
-                requires_1_3: config.tls_min_version.ends_with("1.3"),
-                cipher_suites: config.tls_cipher_suites.clone(),
-            },
-        }
-    };
-    let listeners = config
-        .listeners()
-        .filter(|(_, it)| it.protocol().has_tls)
-        .map(|(name, it)| {
-            let client_auth = match &it.client_auth[..] {
-                "required" => ClientAuth::Required,
-                "requested" => ClientAuth::Requested,
-                _ => ClientAuth::None,
-            };
-            (name, "tls", client_auth)
-        });
-    let ops = config.ops_tls.then_some(("ops", "tls", ClientAuth::None));
-    let peers = (config.peer_tls != "off").then_some(("peers", "peer", ClientAuth::Nodes));
+    let listeners = config.listeners().filter(|(_, it)| it.protocol().has_tls);
+    let ops = config.ops_tls.then(|| ("ops", ListenerSettings::default()));
+    let peers = (config.peer_tls != "off").then(|| ("peers", of_peers(config)));
     listeners
         .chain(ops)
+        .map(|(name, it)| (name, of_listener(config, name, &it)))
         .chain(peers)
-        .map(|(name, prefix, auth)| (name, files(name, prefix, auth)))
         .collect()
 }

@@ -22,7 +22,7 @@ pub(super) fn host(config: &NodeConfig) -> Option<String> {
 }
 
 /// `None` if single sign-on is off.
-pub(crate) fn settings(config: &NodeConfig) -> Result<Option<SsoSettings>, String> {
+pub(super) fn settings(config: &NodeConfig) -> Result<Option<SsoSettings>, String> {
     if config.ops_sso_client_id.is_empty() {
         return Ok(None);
     }
