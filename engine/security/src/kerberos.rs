@@ -14,6 +14,7 @@ use highwater_base::mutants::mutant;
 
 /// As in Kafka, only TLS protects later messages. The size of their buffer has to be 0 then.
 const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
+const NEEDS_LAYER: &str = "the other end requires a SASL security layer; use SASL_SSL instead";
 
 /// What a token has led to.
 #[derive(Debug)]
@@ -40,11 +41,22 @@ pub trait Acceptor: Debug + Send + Sync {
     fn accept(&self) -> Result<Box<dyn Context>, String>;
 }
 
-/// As in Kafka, an authorization id after the layers has no effect: stock clients send various names.
-fn check_layers(context: &mut dyn Context, token: &[u8]) -> Result<(), String> {
-    match context.verify(token)?[..] {
-        [layers, _, _, _, ..] if layers & NO_LAYER[0] != 0 => Ok(()),
-        _ => Err("the other end requires a SASL security layer; use SASL_SSL instead".into()),
+/// RFC 4752, 3.1. The size is ignored, because no layer will use a buffer.
+fn check_offer(offer: &[u8]) -> Result<(), &'static str> {
+    match offer {
+        [layers, _, _, _] if layers & NO_LAYER[0] != 0 => Ok(()),
+        [_, _, _, _] => Err(NEEDS_LAYER),
+        _ => Err("the offer of SASL security layers is malformed"),
+    }
+}
+
+/// RFC 4752, 3.2. As in Kafka, the authorization id at the end has no effect: stock clients send various
+/// names.
+fn check_choice(choice: &[u8]) -> Result<(), &'static str> {
+    match choice {
+        [layer, _, _, _, ..] if *layer == NO_LAYER[0] => Ok(()),
+        [_, _, _, _, ..] => Err(NEEDS_LAYER),
+        _ => Err("the choice of a SASL security layer is malformed"),
     }
 }
 
@@ -80,7 +92,7 @@ impl Server {
         match self.client {
             Some(principal) if self.has_offered => {
                 if !mutant("I08") {
-                    check_layers(&mut *self.context, message)?;
+                    check_choice(&self.context.verify(message)?)?;
                 }
                 return Ok(Progress::Authenticated { principal });
             }
@@ -135,8 +147,29 @@ impl Client {
         if self.has_chosen {
             return Ok(None);
         }
-        check_layers(&mut *self.context, message)?;
+        check_offer(&self.context.verify(message)?)?;
         self.has_chosen = true;
         self.context.sign(&NO_LAYER).map(Some)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_can_choose_only_the_offered_layer() {
+        for layers in 0..=u8::MAX {
+            assert_eq!(check_choice(&[layers, 1, 0, 0, b'a']).is_ok(), layers == 1);
+        }
+        assert!(check_choice(&[1, 0, 0]).is_err());
+    }
+
+    #[test]
+    fn an_offer_has_four_bytes_and_may_include_other_layers() {
+        assert_eq!(check_offer(&[7, 1, 0, 0]), Ok(()));
+        for offer in [&[6, 1, 0, 0][..], &[1, 0, 0], &[1, 0, 0, 0, 0]] {
+            assert!(check_offer(offer).is_err(), "{offer:?}");
+        }
     }
 }
