@@ -153,6 +153,26 @@ def http(site: Site, url: str, login: str = "", **headers: str) -> tuple[int, st
         return error.code, error.read().decode()
 
 
+# The query and the status for a user who may describe the cluster and read the topic `app`.
+ROUTES = {
+    "/v1/config": ("", 403),
+    "/v1/sso": ("", 405),
+    "/v1/cluster/nodes": ("", 405),
+    "/v1/cluster/elections": ("", 405),
+    "/v1/cluster/partitions": ("topic=app", 200),
+    "/v1/cluster/settings": ("topic=app", 403),
+    "/v1/cluster/broker-settings": ("", 403),
+    "/v1/cluster/offsets": ("topic=app&time=0", 200),
+    "/v1/cluster/records": ("topic=hidden", 404),
+    "/v1/cluster/download": ("topic=hidden&partition=0&offset=0&part=value", 404),
+    "/v1/cluster/group": ("group=hidden", 404),
+    "/v1/cluster/mirror": ("mirror=other", 404),
+    "/v1/cluster/quotas": ("", 403),
+}
+# As in Kafka, Describe on the cluster allows these listings in full.
+LIST_ALL = {"/v1/cluster/users", "/v1/cluster/acls"}
+
+
 @in_directory
 def the_endpoint_has_the_same_users(args: Namespace, path: Path) -> None:
     site, app = new_site(args, path), f"app:{PASSWORD}"
@@ -166,13 +186,10 @@ def the_endpoint_has_the_same_users(args: Namespace, path: Path) -> None:
         site.allow("app", "describe", "--cluster")
         assert http(site, f"{url}/metrics", app, Host="other.example")[0] == 403
         for route in json.loads(http(site, f"{url}/v1/openapi.json", app)[1])["paths"]:
-            status, text = http(site, url + re.sub("{.*", "hidden", route) + "?limit=1", app)
-            assert status == 404 if "{" in route else "hidden" not in text, f"{route}: {text}"
-            if route.startswith(("/v1/cluster", "/v1/session", "/v1/sso")):
-                # Some need other fields or rights. scripts/chaos/console has those.
-                assert status in {200, 400, 403, 405}, f"{route}: {text}"
-                continue
-            assert status == 200 or "{" in route or route == "/v1/config"
+            query, expected = ROUTES.get(route, ("", 404 if "{" in route else 200))
+            status, text = http(site, f"{url}{re.sub('{.*', 'hidden', route)}?{query}", app)
+            assert status == expected, f"{route}: {status} {text}"
+            assert "hidden" not in text or status == 404 or route in LIST_ALL, f"{route}: {text}"
         metrics, _ = operations.samples(http(site, f"{url}/metrics", app)[1])
         assert any('topic="app"' in name for name in metrics)
         assert metrics['highwater_certificate_expiry_seconds{listener="SECURE"}'] > 360 * 86_400
