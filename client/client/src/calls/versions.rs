@@ -91,7 +91,7 @@ impl BrokerVersions {
         self.has_conditional_append.then_some(()).ok_or_else(|| {
             ClientError::Usage(
                 "this broker would ignore the expected offset, so nothing was \
-                                sent; conditional append needs a Highwater release after 0.2.0"
+                                sent; conditional append needs Highwater 0.3.0 or later"
                     .into(),
             )
         })
