@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use highwater_meta::config::NodeConfig;
-use highwater_meta::config::listeners::ListenerSettings;
 use highwater_tls::TlsPolicy;
 use highwater_tls::keys::{ClientAuth, KeyFiles};
 
@@ -21,7 +20,9 @@ fn policy(config: &NodeConfig) -> TlsPolicy {
 }
 
 /// A listener's own files replace those of the node.
-fn of_listener(config: &NodeConfig, name: &str, own: &ListenerSettings) -> KeyFiles {
+fn of_listener(config: &NodeConfig, name: &str) -> KeyFiles {
+    // Not from `listeners()`, which fills in the node's paths: those are relative to another key's origin.
+    let own = config.listener.get(name).cloned().unwrap_or_default();
     let path = |key: &str, own: &str, shared: &str| {
         path_if_set(config, &format!("listener.{name}.{key}"), own)
             .or_else(|| path_if_set(config, key, shared))
@@ -67,11 +68,48 @@ fn of_peers(config: &NodeConfig) -> KeyFiles {
 /// By listener. The endpoint is `ops`, and the port for nodes is `peers`.
 pub(super) fn of(config: &NodeConfig) -> Vec<(&str, KeyFiles)> {
     let listeners = config.listeners().filter(|(_, it)| it.protocol().has_tls);
-    let ops = config.ops_tls.then(|| ("ops", ListenerSettings::default()));
     let peers = (config.peer_tls != "off").then(|| ("peers", of_peers(config)));
     listeners
-        .chain(ops)
-        .map(|(name, it)| (name, of_listener(config, name, &it)))
+        .map(|(name, _)| name)
+        .chain(config.ops_tls.then_some("ops"))
+        .map(|name| (name, of_listener(config, name)))
         .chain(peers)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use highwater_meta::config::Origin;
+    use highwater_meta::config::listeners::ListenerSettings;
+
+    use super::*;
+
+    #[test]
+    fn a_relative_path_starts_at_the_file_that_names_it() {
+        let listener = ListenerSettings {
+            protocol: "SSL".into(),
+            tls_key_file: "own.key".into(),
+            ..Default::default()
+        };
+        let mut config = NodeConfig {
+            tls_cert_file: "node.pem".into(),
+            tls_key_file: "node.key".into(),
+            listener: [("SECURE".into(), listener)].into(),
+            ops_tls: true,
+            ..Default::default()
+        };
+        for key in ["tls_cert_file", "tls_key_file"] {
+            config
+                .origins
+                .insert(key.into(), Origin::File("/etc/highwater.toml".into()));
+        }
+        let [("SECURE", secure), ("ops", ops)] = &of(&config)[..] else {
+            panic!("two ports have TLS");
+        };
+        assert_eq!(secure.chain, Path::new("/etc/node.pem"));
+        assert_eq!(secure.key, Path::new("own.key"));
+        assert_eq!(ops.key, Path::new("/etc/node.key"));
+    }
 }
