@@ -63,8 +63,9 @@ pub(crate) fn start_console(
     config: &NodeConfig,
     sso: Option<Arc<SsoSettings>>,
     node: &Arc<Node>,
-    running: Arc<OnceLock<Shards>>,
+    running: &Arc<OnceLock<Shards>>,
 ) -> io::Result<()> {
+    let running = Arc::clone(running);
     let policy = Policy {
         level: match &config.ops_console[..] {
             "off" => Some(Level::Off),

@@ -86,8 +86,7 @@ pub fn serve(
         security: security.transport,
         ..boot::reactor_config(&config, &probe, &cpus, &factory.limits)
     };
-    crate::ops::start_console(&config, security.sso, &node, Arc::clone(&running))
-        .map_err(BootError::of)?;
+    crate::ops::start_console(&config, security.sso, &node, &running).map_err(BootError::of)?;
     let ending = highwater_runtime::run(
         reactor,
         addresses,
