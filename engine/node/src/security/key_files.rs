@@ -98,7 +98,7 @@ mod tests {
             tls_key_file: "node.key".into(),
             listener: [("SECURE".into(), listener)].into(),
             ops_tls: true,
-            ..Default::default()
+            ..NodeConfig::load(None, [], &[]).expect("valid")
         };
         for key in ["tls_cert_file", "tls_key_file"] {
             config
