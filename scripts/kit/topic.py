@@ -113,14 +113,22 @@ class Topic:
 
     def read(self, partition):
         """Its values; the place of each is its offset."""
-        self.wait_until_led([partition])
         values = []
-        with self.connect(self.placements()[partition].leader) as connection:
-            while True:
-                error, end, _, data = kafka.fetch(connection, self.name, partition, len(values))
-                assert error == 0, f"fetch of partition {partition}: error {error}"
-                for base, some in records.batches(data):
-                    assert base == len(values), f"offset {base} follows {len(values)} records"
-                    values += some
-                if len(values) >= end:
-                    return values
+
+        def has_read_all() -> bool:
+            self.wait_until_led([partition])
+            with self.connect(self.placements()[partition].leader) as connection:
+                while True:
+                    error, end, _, data = kafka.fetch(connection, self.name, partition, len(values))
+                    # The leader may have moved since the look-up.
+                    if error == Error.NOT_LEADER_OR_FOLLOWER:
+                        return False
+                    assert error == 0, f"fetch of partition {partition}: error {error}"
+                    for base, some in records.batches(data):
+                        assert base == len(values), f"offset {base} follows {len(values)} records"
+                        values.extend(some)
+                    if len(values) >= end:
+                        return True
+
+        until(has_read_all, f"{self.name}: a leader serves partition {partition}", LIMIT_S)
+        return values
