@@ -68,11 +68,13 @@ def digest_of(*parts):
 def stamped(name, digest, build):
     """Calls `build` unless the stamp of that name already holds the digest."""
     stamp = CACHE / f"{name}.stamp"
-    if stamp.exists() and stamp.read_text() == digest:
-        return
-    build()
     stamp.parent.mkdir(parents=True, exist_ok=True)
-    stamp.write_text(digest)
+    # Parts of the suite run side by side, and a build begins by deleting its directory.
+    with stamp.with_suffix(".lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not stamp.exists() or stamp.read_text() != digest:
+            build()
+            stamp.write_text(digest)
 
 
 def conda_install(program: Path, *specifications: str) -> None:

@@ -5,6 +5,7 @@ import io
 import socket
 import tempfile
 import unittest
+from concurrent import futures
 from pathlib import Path
 from unittest import mock
 
@@ -163,6 +164,21 @@ class Machine(unittest.TestCase):
                 packages.stamped("thing", "c", {}.popitem)
             packages.stamped("thing", "b", fails)
         self.assertEqual(built, ["a", "b"])
+
+    def test_a_second_run_waits_for_a_build_in_progress(self):
+        with (
+            machine.directory("test") as cache,
+            mock.patch.object(packages, "CACHE", cache),
+            futures.ThreadPoolExecutor(1) as pool,
+        ):
+            second = []
+
+            def build():
+                second.append(pool.submit(packages.stamped, "thing", "a", fails))
+                self.assertFalse(futures.wait(second, 0.2).done)
+
+            packages.stamped("thing", "a", build)
+            second[0].result()
 
 
 if __name__ == "__main__":
