@@ -54,9 +54,11 @@ def trust_file(*authorities: Path) -> Path:
     return file
 
 
-def revocation_list(by: Path, *revoked: Path) -> bytes:
+def revocation_list(by: Path, *revoked: Path, padding: int = 0) -> bytes:
+    """`padding` is a number of further entries, with short serial numbers."""
     index, settings = by.with_suffix(".index"), by.with_suffix(".cnf")
-    index.write_text("")
+    entry = "R\t300101000000Z\t260101000000Z,superseded\t{0:06X}\tunknown\t/CN={0}\n"
+    index.write_text("".join(entry.format(0x10000 + it) for it in range(padding)))
     settings.write_text(f"[own]\ndatabase={index}\ndefault_md=sha256\ndefault_crl_days=1\n")
     words = ("ca", "-config", settings, "-name=own", "-cert", by, "-keyfile", by)
     for it in revoked:

@@ -4,10 +4,10 @@ import ssl
 from argparse import Namespace
 from pathlib import Path
 
-from kit import commands, logins, operations
+from kit import commands, logins, machine, operations
 from kit.checks import in_directory
 from kit.connection import Connection
-from kit.secure import PASSWORD, SecureCluster, Site
+from kit.secure import PASSWORD, SecureCluster, SecureNode, Site
 from kit.token_issuer import openssl
 from kit.waiting import until
 
@@ -22,6 +22,11 @@ def certified(site: Site, identity: Path) -> Connection:
     context = logins.tls_context(site.authority, identity)
     assert is_served(connection := logins.connect(f"127.0.0.1:{site.port + 2}", context))
     return connection
+
+
+def metrics_of(site: Site, node: SecureNode) -> dict[str, float]:
+    login = f"admin:{site.settings['sasl.password']}"
+    return dict(operations.samples(http(site, f"{node.operations}/metrics", login)[1])[0])
 
 
 @in_directory
@@ -89,11 +94,27 @@ def a_revocation_list_ends_open_connections(args: Namespace, path: Path) -> None
             assert [is_admitted(site, it, version) for it in held] == [True, False, False]
         assert is_served(held[kept])
         audited(site, "login_failed", "CN=stolen", "is revoked")
-        login = f"admin:{site.settings['sasl.password']}"
-        metrics, _ = operations.samples(http(site, f"{node.operations}/metrics", login)[1])
+        metrics = metrics_of(site, node)
         for name, listener, days in (("certificate", ":ca", 30), ("revocation_list", "", 1)):
             seconds = metrics[f'highwater_{name}_expiry_seconds{{listener="SECOND{listener}"}}']
             assert round(seconds / 86_400) == days, name
+
+
+@in_directory
+def the_largest_revocation_lists_fit_the_budget(args: Namespace, path: Path) -> None:
+    site, root, file = new_site(args, path), issue(path / "root", None, CA), path / "lists"
+    file.write_bytes(revocation_list(root))
+    second = site.listener("SSL", "client_auth=required", f"tls_crl_file={file}")
+    with serving(site, *second, f"tls_ca_file={root}") as node:
+        budget = metrics_of(site, node)['highwater_memory_budget_bytes{pool="revocation_lists"}']
+        before = machine.process_bytes(node.process.pid, "VmRSS")
+        for name in ("first", "second", "third"):
+            held = certified(site, stolen := issue(path / name, root))
+            text = revocation_list(root, stolen, padding=116_000)
+            assert file.write_bytes(openssl("crl", "-outform=DER", stdin=text)) > 4_150_000
+            until(lambda it=held: not is_served(it), "the new list applies", 60)
+        grown = machine.process_bytes(node.process.pid, "VmHWM") - before
+        assert grown <= budget, f"the lists took {grown} bytes of {budget}"
 
 
 @in_directory

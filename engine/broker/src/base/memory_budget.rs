@@ -31,6 +31,10 @@ const IDLE_CONNECTION_BYTES: usize = 8 << 10;
 const GROUP_BYTES: usize = 2 << 10;
 /// The groups of a login, and the copy in `Caller::narrowed`.
 const CALLER_GROUPS_BYTES: usize = 2 * GROUPS_BYTES_MAX;
+/// A port's revocation lists, from a file of the largest size with the shortest entries.
+const REVOCATION_LISTS_BYTES: usize = 24 << 20;
+/// Parsing such a file while the previous lists are in use. The ports reload one after another.
+const REVOCATION_RELOAD_BYTES: usize = 96 << 20;
 
 /// How much of the memory there is the reduced defaults take, in percent: topics, partitions and the page
 /// cache live from the rest.
@@ -80,6 +84,21 @@ pub struct MemoryBudget {
     pub decoder_bytes: usize,
     /// What mirrors have fetched and not yet stored (`mirror_memory_mb`).
     pub mirror_bytes: usize,
+    /// Certificate revocation lists (`tls_crl_file`, `peer_crl_file`).
+    pub revocations_bytes: usize,
+}
+
+/// Each port that asks for certificates loads its own copy of the lists.
+fn revocations_bytes(config: &NodeConfig) -> usize {
+    let listeners = config.listener.values().filter(|it| {
+        matches!(&it.client_auth[..], "required" | "requested")
+            && !(it.tls_crl_file.is_empty() && config.tls_crl_file.is_empty())
+    });
+    let of_peers = config.peer_tls != "off" && !config.peer_crl_file.is_empty();
+    match listeners.count() + usize::from(of_peers) {
+        0 => 0,
+        ports => REVOCATION_RELOAD_BYTES + ports * REVOCATION_LISTS_BYTES,
+    }
 }
 
 impl MemoryBudget {
@@ -102,6 +121,7 @@ impl MemoryBudget {
                 * (IDLE_CONNECTION_BYTES + usize::from(has_groups) * CALLER_GROUPS_BYTES),
             compaction_bytes: config.compaction_map_bytes * cores,
             mirror_bytes: config.mirror_memory_mb << 20,
+            revocations_bytes: revocations_bytes(config),
             decoder_bytes: if [
                 &config.schema_registry_url,
                 &config.schema_registry_file,
@@ -153,6 +173,7 @@ impl MemoryBudget {
             ("tiered_storage", self.tier_bytes),
             ("schema_decoder", self.decoder_bytes),
             ("mirrors", self.mirror_bytes),
+            ("revocation_lists", self.revocations_bytes),
         ]
     }
 
@@ -379,6 +400,23 @@ mod tests {
     fn a_raised_groups_max_raises_the_default_memory_of_groups() {
         let config = configured(&[("groups_max", "1048576")]);
         assert_eq!(MemoryBudget::of(&config, 1).groups_bytes, 2 << 30);
+    }
+
+    #[test]
+    fn revocation_lists_count_for_each_port_that_loads_them() {
+        let mib = |config: &NodeConfig| MemoryBudget::of(config, 64).revocations_bytes >> 20;
+        let mut config = configured(&[]);
+        for (name, client_auth) in [("A", "required"), ("B", "requested"), ("C", "none")] {
+            config.listener.entry(name.into()).or_default().client_auth = client_auth.into();
+        }
+        config.peer_crl_file = "nodes.crl".into();
+        assert_eq!(mib(&config), 0);
+        config.listener.entry("A".into()).or_default().tls_crl_file = "own.crl".into();
+        assert_eq!(mib(&config), 96 + 24);
+        config.tls_crl_file = "shared.crl".into();
+        assert_eq!(mib(&config), 96 + 2 * 24);
+        config.peer_tls = "require".into();
+        assert_eq!(mib(&config), 96 + 3 * 24);
     }
 
     #[test]
