@@ -70,7 +70,8 @@ def stamped(name, digest, build):
     stamp = CACHE / f"{name}.stamp"
     stamp.parent.mkdir(parents=True, exist_ok=True)
     # Parts of the suite run side by side, and a build begins by deleting its directory.
-    with stamp.with_suffix(".lock").open("a") as lock:
+    # The lock is read-only, because a step under sudo may have created it.
+    with open(os.open(stamp.with_suffix(".lock"), os.O_RDONLY | os.O_CREAT, 0o644), "rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not stamp.exists() or stamp.read_text() != digest:
             build()
