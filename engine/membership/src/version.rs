@@ -12,13 +12,14 @@
 //! | 4 | calls to the leaders of partitions | transactions; groups of KIP-848; users, ACLs, quotas |
 //! | 5 | | new partitions map to cores by ranges; share and Streams groups; tiered storage |
 //! | 5 | | mirrors; roles |
+//! | 6 | | bucket format 2; checkpoints; claims; attached topics; retention floors |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
 /// The oldest one that this release knows, and that of a cluster whose metadata name none.
 pub const OLDEST: u16 = 2;
 /// The newest one, and that of a new cluster.
-pub const NEWEST: u16 = 5;
+pub const NEWEST: u16 = 6;
 
 /// From this one on, replicas compare their logs.
 pub const DIGESTS: u16 = 3;
@@ -55,3 +56,6 @@ pub const TIERING: u16 = 5;
 pub const MIRRORS: u16 = 5;
 /// Roles.
 pub const ROLES: u16 = 5;
+
+/// Bucket format 2, checkpoints, claims, attached topics and retention floors.
+pub const ARCHIVE: u16 = 6;

@@ -31,6 +31,8 @@ const FORMAT_VERSION_AT_REST: u32 = 1;
 pub const FORMAT_VERSION_COMPACTED: u32 = 3;
 /// Format of one that has coordinated a share or Streams group. Earlier releases would drop their records.
 pub const FORMAT_VERSION_QUEUES: u32 = 4;
+/// Format of one whose metadata protects records from deletion. Earlier releases would ignore that.
+pub const FORMAT_VERSION_ARCHIVE: u32 = 5;
 pub(crate) const COPIES: usize = 4;
 const AGREEING_MIN: usize = 2;
 pub(crate) const CONTENT_BYTES: usize = 64;
@@ -148,7 +150,7 @@ impl Superblock {
         }
         for copy in &copies {
             if let Copy::Foreign(found) = copy {
-                let supported = FORMAT_VERSION_QUEUES;
+                let supported = FORMAT_VERSION_ARCHIVE;
                 return Err(SuperblockError::UnknownFormat {
                     found: *found,
                     supported,
@@ -343,7 +345,7 @@ pub(crate) fn decode(block: &[u8]) -> Copy {
         return Copy::Damaged;
     }
     let format_version = u32::from_le_bytes(take(block, 4));
-    if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION_QUEUES).contains(&format_version) {
+    if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION_ARCHIVE).contains(&format_version) {
         return Copy::Foreign(format_version);
     }
     Copy::Good(Superblock {
