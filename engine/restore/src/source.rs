@@ -4,10 +4,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use highwater_base::{Timestamp, TopicId};
 use highwater_client::driver::Runtime;
 use highwater_meta::catalog::{Catalog, CatalogTopic};
-use highwater_tiering::catalog::{self, CATALOG, OWNER};
+use highwater_tiering::catalog::{self, CATALOG};
 use highwater_tiering::chain::{Author, Body, Version, sequences};
 use highwater_tiering::format::{Prefix, unseal};
 use highwater_tiering::head::{self, Head};
+use highwater_tiering::owner::{OWNER, Tenure};
 use highwater_tiering::{Bucket, TierError};
 
 use crate::error::{RestoreError, retried};
@@ -160,7 +161,7 @@ impl Source {
         bucket: &dyn Bucket,
         author: Author,
     ) -> Result<Source, RestoreError> {
-        adopt::<R, ()>(bucket, OWNER, author, |()| {}).await?;
+        adopt::<R, Tenure>(bucket, OWNER, author, |it| it.renewals = 0).await?;
         adopt::<R, catalog::Catalog>(bucket, CATALOG, author, |_| {}).await?;
         let mut source = Source::read::<R>(bucket, &[], None).await?;
         for topic in &mut source.topics {

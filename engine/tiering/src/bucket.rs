@@ -31,8 +31,8 @@ pub enum TierError {
     #[error("another writer has created object {0}")]
     Exists(String),
     #[error(
-        "the bucket belongs to another cluster; give this one its own tier_url, or fill an empty one \
-     with `highwater cluster restore`"
+        "the bucket belongs to another cluster, so this one only reads it; `highwater tier claim` takes \
+         it over, or begins with a new one"
     )]
     OtherOwner,
     #[error(
@@ -40,6 +40,21 @@ pub enum TierError {
          its mount"
     )]
     NoOwner,
+    #[error(
+        "the bucket is newer than this cluster's metadata, so this copy of the cluster only reads it; \
+         if the original has stopped for good, run `highwater tier claim`"
+    )]
+    StaleCluster,
+    #[error(
+        "the bucket is older than this cluster has seen it, so nothing is written or deleted there; \
+         bring the current one back, or accept this one with `highwater tier claim`"
+    )]
+    StaleBucket,
+    #[error(
+        "this cluster comes from `highwater cluster recover`, so it only reads the bucket; if the \
+         original has stopped for good, run `highwater tier claim`"
+    )]
+    Recovered,
     #[error("a leader of the later epoch {0} has written to the bucket")]
     Fenced(u32),
     #[error(

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::{Bucket, TierError};
-use crate::format::{Flaw, require, seal, unseal};
+use crate::format::{Flaw, require, seal_as, unseal_extended};
 
 /// The random id under which a cluster writes. Unlike the cluster id, no configuration can repeat it.
 pub type Owner = [u8; 16];
@@ -17,6 +17,11 @@ pub type Owner = [u8; 16];
 pub trait Body: Clone + Default + Serialize + DeserializeOwned {
     /// How many versions stay. At least two.
     const KEPT: u64;
+
+    /// The lowest format that can hold the value.
+    fn format(&self) -> u8 {
+        1
+    }
 
     fn is_valid(&self) -> bool {
         true
@@ -40,7 +45,7 @@ pub struct Version<T> {
     pub body: T,
 }
 
-fn key(directory: &str, sequence: u64) -> String {
+pub(crate) fn key(directory: &str, sequence: u64) -> String {
     format!("{directory}/{sequence:020}")
 }
 
@@ -59,7 +64,7 @@ pub async fn sequences(bucket: &dyn Bucket, directory: &str) -> Result<Vec<u64>,
 
 impl<T: Body> Version<T> {
     pub fn decode(bytes: &[u8], sequence: u64) -> Result<Self, Flaw> {
-        let it: Self = unseal(bytes)?;
+        let it: Self = unseal_extended(bytes)?;
         require(
             it.sequence == sequence && sequence < u64::MAX,
             "its name has another sequence",
@@ -122,11 +127,19 @@ impl<T: Body> Version<T> {
             bucket.delete(vec![name.clone()]).await?;
         }
         bucket
-            .create(name.clone(), vec![seal(&next).into()])
+            .create(
+                name.clone(),
+                vec![seal_as(next.body.format(), &next).into()],
+            )
             .await?;
         let all = sequences(bucket, directory).await?;
-        // Without its predecessor, the directory was purged or unmounted.
         if all != [1] && !all.ends_with(&[self.sequence, next.sequence]) && !mutant("O14") {
+            // Without its predecessor, the directory was purged, unmounted or replaced by an old copy.
+            // The version must not count there, because the objects that it names are missing.
+            if all.last() == Some(&next.sequence) && !mutant("O20") {
+                bucket.delete(vec![name]).await?;
+                return Err(TierError::StaleBucket);
+            }
             return Err(TierError::Exists(name));
         }
         let old = all

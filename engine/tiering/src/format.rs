@@ -8,7 +8,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8] = b"HWT";
-const FORMAT_VERSION: u8 = 1;
+/// The newest format that this release reads.
+const FORMAT_MAX: u8 = 2;
 /// The largest batch, and its aborted ranges.
 const EXTENT_BYTES_MAX: u32 = 576 << 20;
 
@@ -23,16 +24,38 @@ pub(crate) fn require(holds: bool, why: &'static str) -> Result<(), Flaw> {
     holds.then_some(()).ok_or(Flaw::Corrupt(why))
 }
 
-/// Magic, version, the value in postcard's encoding, and the CRC32C of those.
+/// Seals a value of format 1.
 pub fn seal(value: &impl Serialize) -> Vec<u8> {
+    seal_as(1, value)
+}
+
+/// Magic, format, the value in postcard's encoding, and the CRC32C of those.
+pub fn seal_as(format: u8, value: &impl Serialize) -> Vec<u8> {
     let mut bytes =
-        postcard::to_extend(value, [MAGIC, &[FORMAT_VERSION]].concat()).expect("a vector grows");
+        postcard::to_extend(value, [MAGIC, &[format]].concat()).expect("a vector grows");
     bytes.extend(crc32c(&bytes).to_le_bytes());
     bytes
 }
 
 /// The inverse of [`seal`].
 pub fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Flaw> {
+    decode(open_envelope(bytes)?.1)
+}
+
+/// The same for a value to which format 2 has added a last field. In format 1 that is 0, `None` or empty.
+pub fn unseal_extended<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Flaw> {
+    match open_envelope(bytes)? {
+        (1, body) => decode(&[body, &[0]].concat()),
+        (_, body) => decode(body),
+    }
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Flaw> {
+    postcard::from_bytes(body).or(Err(Flaw::Corrupt("it cannot be decoded")))
+}
+
+/// The format and the body of a sealed value.
+fn open_envelope(bytes: &[u8]) -> Result<(u8, &[u8]), Flaw> {
     let (covered, crc) = bytes
         .split_last_chunk()
         .ok_or(Flaw::Corrupt("it is truncated"))?;
@@ -41,9 +64,7 @@ pub fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Flaw> {
         "its checksum is wrong",
     )?;
     match covered.strip_prefix(MAGIC) {
-        Some([FORMAT_VERSION, body @ ..]) => {
-            postcard::from_bytes(body).or(Err(Flaw::Corrupt("it cannot be decoded")))
-        }
+        Some([format @ 1..=FORMAT_MAX, body @ ..]) => Ok((*format, body)),
         Some(_) => Err(Flaw::Newer),
         None => Err(Flaw::Corrupt("Highwater has not written it")),
     }

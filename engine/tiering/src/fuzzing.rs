@@ -4,17 +4,20 @@ use highwater_base::crc::crc32c;
 
 use crate::catalog::Catalog;
 use crate::chain::Version;
-use crate::format::{CHUNK, Extent, FOOTER, seal, unseal};
+use crate::format::{CHUNK, Extent, FOOTER, seal, seal_as, unseal};
 use crate::head::Head;
 use crate::object::{Aborted, Node};
+use crate::owner::Tenure;
 
 /// Decodes `content` as each structure, with right checksums around it. Returns whether any accepts it.
 pub fn decode_all(content: &[u8]) -> bool {
-    let mut sealed = [&seal(&())[..4], content].concat();
+    let mut sealed = [&seal_as(2, &())[..4], content].concat();
     sealed.extend(crc32c(&sealed).to_le_bytes());
     let sequence = unseal::<u64>(&sealed).unwrap_or(0);
     let _ = Version::<Catalog>::decode(&sealed, sequence);
-    let mut is_accepted = Version::<Head>::decode(&sealed, sequence).is_ok();
+    let _ = Version::<Tenure>::decode(&sealed, sequence);
+    let head = Version::<Head>::decode(&sealed, sequence);
+    let mut is_accepted = head.map(|it| it.body.as_of(i64::MIN)).is_ok();
     let chunk = [content, &seal(&Vec::<Aborted>::new())].concat();
     for (level, bytes, batch_bytes) in [
         (CHUNK, &chunk, content.len()),

@@ -9,6 +9,9 @@ use crate::format::{Extent, FOOTER, Name, Prefix};
 use crate::head::Head;
 use crate::object::Node;
 
+/// One sweep returns at most this many objects, and leaves the rest to the next one.
+const ORPHANS_MAX: usize = 4096;
+
 /// Deletes a page of garbage, after the objects that it leads to.
 pub async fn delete_page(
     bucket: &dyn Bucket,
@@ -57,26 +60,27 @@ pub async fn unreferenced(
     Ok(names)
 }
 
-/// Deletes what earlier writers have uploaded and not committed. No later head can name it.
-pub async fn sweep(bucket: &dyn Bucket, prefix: Prefix, head: &Head) -> Result<(), TierError> {
+/// Finds what earlier writers have uploaded and not committed. No later head can name it.
+pub async fn sweep(
+    bucket: &dyn Bucket,
+    prefix: Prefix,
+    head: &Head,
+) -> Result<Vec<Name>, TierError> {
     let names = unreferenced(bucket, prefix, head).await?.into_iter();
     let stale = names.filter(|it| it.takeover < head.takeover || mutant("O07"));
-    delete_and_tidy(bucket, prefix, stale.map(|it| prefix.key(it)).collect()).await
+    tidy(bucket, prefix).await?;
+    Ok(stale.take(ORPHANS_MAX).collect())
 }
 
 /// Deletes everything of a partition.
 pub async fn purge(bucket: &dyn Bucket, prefix: Prefix) -> Result<(), TierError> {
     let names = bucket.list(&prefix.to_string()).await?;
     let keys = names.iter().map(|name| format!("{prefix}/{name}"));
-    delete_and_tidy(bucket, prefix, keys.collect()).await
+    bucket.delete(keys.collect()).await?;
+    tidy(bucket, prefix).await
 }
 
-async fn delete_and_tidy(
-    bucket: &dyn Bucket,
-    prefix: Prefix,
-    keys: Vec<String>,
-) -> Result<(), TierError> {
-    bucket.delete(keys).await?;
+async fn tidy(bucket: &dyn Bucket, prefix: Prefix) -> Result<(), TierError> {
     bucket
         .request(prefix.to_string(), Operation::Tidy)
         .await

@@ -14,10 +14,12 @@ use highwater_base::prng::Prng;
 use highwater_base::{BufferSlice, Now, Offset};
 use highwater_store::{BACKGROUND_LOOKUP, LogId, Lookup, Store};
 
+use crate::chain::Version;
+use crate::head::Head;
 use crate::host::cache::Cache;
 use crate::host::draft::Draft;
 use crate::host::jobs::{CLEANINGS_MAX, HEAD_JOBS_MAX, Session, UPLOADS_MAX};
-use crate::host::leader::{Context, Leader};
+use crate::host::leader::{Context, Leader, Stage};
 
 pub use self::cache::Miss;
 pub use self::jobs::{Config, Done, Job, Output, Requests, Runner, fail, job};
@@ -185,6 +187,23 @@ impl Tiering {
         self.outputs.push(Output::Changed(log));
     }
 
+    /// Uploads the stable records of a log that is led here, without waiting for a full object.
+    pub fn flush(&mut self, now: Now, log: LogId) {
+        if let Some(leader) = self.work.logs.leader_mut(log) {
+            leader.flush(now, &self.config);
+            self.work.checks.push(log);
+        }
+    }
+
+    /// The last head that this leader has written, while it agrees with the log.
+    pub fn written_head(&self, log: LogId) -> Option<&Version<Head>> {
+        let leader = self.work.logs.leader(log)?;
+        leader
+            .head
+            .as_deref()
+            .filter(|_| leader.stage == Stage::Open)
+    }
+
     /// When [`Input::Tick`] is due, unless [`Tiering::has_work`].
     #[inline]
     pub fn deadline_ns(&self) -> Option<u64> {
@@ -268,7 +287,7 @@ impl Work {
                 self.totals.downloaded_bytes += result.as_ref().map_or(0, |_| extent.len.into());
                 return cache.loaded(prefix, extent, result, cx.out);
             }
-            Done::Other(..) => unreachable!("the owner keeps its own results"),
+            Done::Other(..) | Done::Response(..) => unreachable!("the owner keeps its own results"),
         };
         self.checks.push(session.log);
     }

@@ -20,5 +20,6 @@ pub mod garbage;
 pub mod head;
 pub mod host;
 pub mod object;
+pub mod owner;
 
 pub use bucket::{Bucket, TierError};

@@ -8,9 +8,9 @@ use highwater_base::{Epoch, Offset};
 use highwater_tiering::bucket::MemoryBucket;
 use highwater_tiering::chain::{Author, Version};
 use highwater_tiering::format::{CHUNK, Extent, Name, Prefix, seal};
-use highwater_tiering::head::{self, Edit, Head, LastBatch, Trim, Writer};
+use highwater_tiering::head::{self, Edit, Head, LastBatch, Reason, Trim, Writer};
 use highwater_tiering::object::{Aborted, Chunk, Node, put_object};
-use highwater_tiering::{TierError, catalog, garbage};
+use highwater_tiering::{TierError, catalog, garbage, owner};
 
 const PREFIX: Prefix = Prefix {
     topic: highwater_base::TopicId::ZERO,
@@ -58,7 +58,7 @@ impl Partition {
             bucket: MemoryBucket::default(),
             head: Version::default(),
         };
-        now(catalog::claim(&it.bucket, AUTHOR)).expect("it is unused");
+        now(owner::hand_over(&it.bucket, AUTHOR, None)).expect("it is unused");
         it.open(AUTHOR).expect("it is claimed");
         (0..count).for_each(|_| it.append());
         it
@@ -75,6 +75,8 @@ impl Partition {
             nonces: Prng::new(self.head.sequence),
             page_extents: PAGE_EXTENTS,
             grace_ms: 0,
+            keep_ms: 0,
+            begins_history: true,
         };
         now(writer.commit(&self.bucket, &self.head, vec![edit])).map(|it| self.head = it)
     }
@@ -143,7 +145,7 @@ fn any_edits_keep_the_records_and_leave_no_garbage() {
             let at = expected.start + prng.below((expected.end - expected.start) as u64 + 1) as i64;
             let edit = if prng.chance(1, 3) {
                 expected.end = at;
-                Edit::Truncate(at)
+                Edit::Cut(at, Reason::Conflict)
             } else {
                 expected.start = at;
                 Edit::Trim(Trim {
@@ -152,6 +154,7 @@ fn any_edits_keep_the_records_and_leave_no_garbage() {
                 })
             };
             it.edit(edit).expect("the only writer");
+            it.edit(Edit::Expire).expect("the only writer");
             for entry in it.head.body.garbage.clone() {
                 now(garbage::delete_page(&it.bucket, PREFIX, entry.page)).expect("no fault");
                 it.edit(Edit::Forget(entry.page.name))
@@ -210,7 +213,10 @@ fn a_stale_writer_fails_even_if_its_number_is_free_again() {
         (0..later_heads).for_each(|_| it.append());
         let newest = std::mem::replace(&mut it.head, stale);
         assert!(
-            matches!(it.edit(Edit::Truncate(0)), Err(TierError::Exists(_))),
+            matches!(
+                it.edit(Edit::Cut(0, Reason::Conflict)),
+                Err(TierError::Exists(_))
+            ),
             "{later_heads}"
         );
         assert_eq!(now(head::read(&it.bucket, PREFIX)), Ok(newest));
@@ -234,7 +240,8 @@ fn an_earlier_epoch_or_another_cluster_changes_nothing() {
         now(catalog::publish(
             &it.bucket,
             stranger,
-            catalog::Catalog(vec![1])
+            catalog::Catalog(vec![1]),
+            0
         )),
         Err(TierError::OtherOwner)
     );
@@ -247,7 +254,8 @@ fn a_sweep_spares_the_uploads_of_the_current_writer() {
     it.upload();
     it.open(AUTHOR).expect("the same epoch");
     let current = it.upload();
-    now(garbage::sweep(&it.bucket, PREFIX, &it.head.body)).expect("no fault");
+    let orphans = now(garbage::sweep(&it.bucket, PREFIX, &it.head.body)).expect("no fault");
+    it.edit(Edit::Orphans(orphans)).expect("the only writer");
     assert_eq!(it.unreferenced(), [current.name]);
     assert_eq!(
         it.offsets(&it.head.body.span.extents),

@@ -3,7 +3,17 @@
 use crate::api_versions::{ApiVersion, ApiVersionsResponse};
 use crate::{ApiKey, Array};
 
+/// The software name of the clients for which ApiVersions lists the private APIs.
+pub const OWN_SOFTWARE: &str = "highwater";
+const FIRST_PRIVATE_KEY: i16 = 10_000;
+
 impl ApiKey {
+    /// Whether only Highwater has this API.
+    #[must_use]
+    pub fn is_private(self) -> bool {
+        self as i16 >= FIRST_PRIVATE_KEY
+    }
+
     /// The API with this key.
     #[must_use]
     pub fn from_code(code: i16) -> Option<ApiKey> {

@@ -7,6 +7,7 @@ mod acls;
 mod attempts;
 mod batch_reader;
 mod batches;
+mod bucket;
 mod cluster;
 mod compaction;
 mod configs;
@@ -39,6 +40,7 @@ pub use acls::{CreateAcls, DeleteAcls, DescribeAcls};
 pub use attempts::{AfterFailure, Attempts};
 pub use batch_reader::{BatchReader, FetchIsolated, ReadBatch};
 pub use batches::{FetchBatches, ProduceBatch};
+pub use bucket::{BucketState, InspectBucket};
 pub use cluster::{
     ClusterDescription, DescribeBalancer, DescribeCluster, DescribeVoters, DescribedBroker,
     ElectionInDoubt, ListElectionsInDoubt, UnregisterBroker,

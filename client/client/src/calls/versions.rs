@@ -11,7 +11,7 @@ use super::{AnswerError, Call};
 use crate::error::ClientError;
 
 /// How the client names itself (KIP-511).
-const SOFTWARE_NAME: &str = "highwater";
+const SOFTWARE_NAME: &str = highwater_wire::offered::OWN_SOFTWARE;
 
 /// Requests the APIs and versions that the broker answers.
 #[derive(Clone, Copy, Debug, Default)]

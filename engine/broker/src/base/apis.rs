@@ -139,6 +139,10 @@ macro_rules! with_apis {
             reads [Topics, Transactions] changes [Transactions]
             needs [Write TransactionalId, IdempotentWrite Cluster]
         }
+        InspectBucket: inspect_bucket::handle {
+            reads [Topics] changes [] needs [Alter Cluster]
+            denied AtAdmission inspect_bucket::InspectBucketResponse
+        }
         JoinGroup: join_group::handle {
             reads [] changes [] needs [Read Group]
         }

@@ -3,16 +3,17 @@
 //! Reads of local logs run in turns of their own, after a message to this same core.
 
 pub(crate) mod catalog;
+mod requests;
 
 use highwater_base::{Now, Offset};
+use highwater_membership::version;
 use highwater_meta::config::NodeConfig;
 use highwater_meta::config::topic::keys;
 use highwater_meta::image::is_internal;
-use highwater_meta::image::tiers::Phase;
 use highwater_ops::figures::tier::{CoreTier, PartitionTier};
 use highwater_store::LogId;
 use highwater_tiering::format::Prefix;
-use highwater_tiering::host::{Config, Input, Output, Role, Settings, Tiering};
+use highwater_tiering::host::{Config, Done, Input, Output, Role, Settings, Tiering};
 
 use crate::base::log_facts::Leadership;
 use crate::base::message::Message;
@@ -56,7 +57,7 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
             }
         },
         copies: !(topic.config.is_tiered && topic.config.get(keys::REMOTE_LOG_COPY_DISABLE)),
-        owner: tiers.owner.filter(|_| tiers.phase != Phase::Unclaimed),
+        owner: tiers.writer(),
         // A standalone node does not repeat deletions in its local log.
         first_kept: core
             .image
@@ -64,6 +65,7 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
             .min(core.store.log_start(log))
             .max(core.logs[log].first_kept)
             .0,
+        has_history: core.cluster_version() >= version::ARCHIVE,
         unclean_epoch: core
             .image
             .cluster
@@ -96,6 +98,7 @@ struct Fill {
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct BucketHost {
+    pub requests: requests::BucketRequests,
     /// A [`Message::Tier`] is on its way.
     is_woken: bool,
     errors: u64,
@@ -128,6 +131,12 @@ impl BucketHost {
     }
 
     pub fn step(&mut self, cx: &mut Context<'_>, input: Input) {
+        if let Input::Done(done) = &input
+            && let Done::Response(ticket, body) = &**done
+        {
+            return self.requests.finish(cx, *ticket, body);
+        }
+
         self.is_woken &= !matches!(input, Input::Tick);
         if cx.core.stop != Stop::Serving {
             return;

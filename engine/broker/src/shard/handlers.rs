@@ -37,6 +37,7 @@ mod find_coordinator;
 mod group_members;
 mod heartbeat;
 mod init_producer_id;
+mod inspect_bucket;
 mod join_group;
 mod leave_group;
 mod list_config_resources;

@@ -119,6 +119,12 @@ impl Tiers {
         self.last_number > 0
     }
 
+    /// The id under which the cluster may write to its bucket now.
+    #[must_use]
+    pub fn writer(&self) -> Option<[u8; 16]> {
+        self.owner.filter(|_| self.phase != Phase::Unclaimed)
+    }
+
     /// A topic was created or configured.
     pub(super) fn follow(&mut self, topic: &Topic) {
         if !topic.config.is_tiered {

@@ -168,8 +168,11 @@ impl World {
             .collect();
         drop(scene);
         self.machines.wall_ms_max = i64::MAX;
-        self.machines.skipped_ms += SKIPPED_MS;
-        let is_clean = (0..200).any(|_| {
+        let is_clean = (0..200).any(|round| {
+            // What a sweep finds meanwhile waits as long as dropped records do.
+            if round % 10 == 0 {
+                self.machines.skipped_ms += SKIPPED_MS;
+            }
             self.pass(200 * MS);
             self.scene.borrow().bucket.garbage().is_empty()
         });

@@ -79,15 +79,17 @@ pub enum Done {
         memory_bytes: usize,
         result: Result<(Extent, LastBatch), TierError>,
     },
-    /// With the page of garbage, unless it was a sweep.
+    /// With the page of garbage that is deleted, or else with the objects that a sweep has found.
     Cleaned {
         session: Session,
         page: Option<Name>,
-        result: Result<(), TierError>,
+        result: Result<Vec<Name>, TierError>,
     },
     Loaded(Prefix, Extent, Result<Node, TierError>),
     /// Of a job that the core's owner has made, with its ticket.
     Other(u64, Result<(), TierError>),
+    /// Of a client's request, with its ticket and the body of the response.
+    Response(u64, Vec<u8>),
 }
 
 /// The sizes and times of one core.
@@ -98,11 +100,11 @@ pub struct Config {
     pub object_bytes: usize,
     pub chunk_bytes: usize,
     pub page_extents: usize,
-    /// Records wait at most this long for a full object, and dropped objects stay this long.
+    /// Records wait at most this long for a full object, and garbage stays this long.
     pub interval_ms: u64,
     /// Between two checks of a partition, and before the first retry.
     pub check_ms: u64,
-    /// How long objects stay that an unclean election has dropped.
+    /// How long dropped records stay restorable.
     pub quarantine_ms: u64,
 }
 

@@ -20,7 +20,7 @@ use highwater_store::{Retention, Store};
 use crate::bucket::TierError;
 use crate::chain::{Author, Owner, Version};
 use crate::format::{Extent, Name, Prefix, batch_bytes};
-use crate::head::{Edit, GARBAGE_MAX, Head, LastBatch, Span, Trim, Writer};
+use crate::head::{BACKUPS_MAX, Edit, GARBAGE_MAX, Head, LastBatch, Reason, Span, Trim, Writer};
 use crate::host::draft::Draft;
 use crate::host::jobs::{Config, Done, Job, Output, Session, job};
 use crate::object::put_object;
@@ -54,6 +54,8 @@ pub struct Settings {
     /// Records before this offset are deleted.
     pub first_kept: i64,
     pub unclean_epoch: Option<i32>,
+    /// The cluster's version allows bucket format 2.
+    pub has_history: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +94,8 @@ pub(super) struct Leader {
     uploads: BTreeMap<i64, Option<(Extent, LastBatch)>>,
     /// Pages of garbage that are deleted, and that the head still lists.
     deleted: Vec<Name>,
+    /// Objects that a sweep has found, and that the head does not list as garbage yet.
+    orphans: Vec<Name>,
     is_writing: bool,
     is_cleaning: bool,
     failures: u32,
@@ -119,6 +123,7 @@ impl Leader {
             drafted: 0,
             uploads: BTreeMap::new(),
             deleted: Vec::new(),
+            orphans: Vec::new(),
             is_writing: false,
             is_cleaning: false,
             failures: 0,
@@ -180,6 +185,13 @@ impl Leader {
         self.report(cx, error.to_string());
     }
 
+    pub fn flush(&mut self, now: Now, config: &Config) {
+        // The next check lowers this to the stable end.
+        self.flush_to = i64::MAX;
+        // The timer gives way to a caller that flushes once per interval, or each would make its own objects.
+        self.flush_ns = now.plus_ms(config.interval_ms + config.interval_ms / 10 + config.check_ms);
+    }
+
     /// Follows the clock and the log, and applies retention to the local log.
     pub fn check(&mut self, cx: &mut Context<'_>) {
         let log = self.session.log;
@@ -190,6 +202,7 @@ impl Leader {
         if !is_behind && self.stage == Stage::Open {
             (self.problem, self.failures) = (None, 0);
         }
+        self.flush_to = self.flush_to.min(end);
         if self.stage == Stage::Open && self.drafted < end && cx.now.reached(self.flush_ns) {
             (self.flush_to, self.flush_ns) = (end, cx.now.plus_ms(cx.config.interval_ms));
         }
@@ -223,7 +236,16 @@ impl Leader {
         if let Some(start) = cx.store.expired_end(cx.now, log, total, Offset(i64::MAX))
             && start.0 > self.safe_end.max(self.settings.first_kept)
         {
-            cx.out.push(Output::Expired(log, start.0));
+            // Records pass through a working bucket, where a mistaken retention can be undone.
+            if self.settings.copies
+                && self.settings.owner.is_some()
+                && self.failures == 0
+                && start.0 <= end
+            {
+                self.flush_to = self.flush_to.max(start.0);
+            } else {
+                cx.out.push(Output::Expired(log, start.0));
+            }
         }
     }
 
@@ -238,6 +260,7 @@ impl Leader {
                     older_than_ms: total.oldest_ms(cx.now),
                     excess_bytes: u64::try_from(total.bytes)
                         .map_or(0, |max| bytes.saturating_sub(max)),
+                    ..Trim::NOTHING
                 }
             }
             Role::Compacted => Trim {
@@ -254,13 +277,16 @@ impl Leader {
         let Some(span) = self.span().filter(|it| !it.extents.is_empty()) else {
             return false;
         };
+        let history = self.head.iter().flat_map(|head| &head.body.history);
+        // One more replaced backup would push out another that has to stay restorable.
+        let has_room = history.flat_map(|it| it.backups()).count() < BACKUPS_MAX;
         let is_large = || {
             batch_bytes(&span.extents)
                 > 2 * cx.store.size_bytes(log) + cx.config.object_bytes as u64
         };
         match self.settings.role {
             Role::History { .. } => false,
-            Role::Compacted => is_large(),
+            Role::Compacted => has_room && is_large(),
             Role::Rewritten => is_large() || self.drafted < cx.store.log_start(log).0,
         }
     }
@@ -272,7 +298,10 @@ impl Leader {
         match self.stage {
             Stage::Closed | Stage::Comparing | Stage::Diverged => return Vec::new(),
             Stage::Truncating => {
-                return vec![Edit::Truncate(cx.store.log_start(self.session.log).0)];
+                return vec![Edit::Cut(
+                    cx.store.log_start(self.session.log).0,
+                    Reason::Conflict,
+                )];
             }
             Stage::Open => {}
         }
@@ -296,6 +325,12 @@ impl Leader {
                     .filter(|it| it.changes(&head.span))
                     .map(Edit::Trim),
             );
+            if head.drops().iter().any(|it| it.due_ms <= cx.now.wall_ms) {
+                edits.push(Edit::Expire);
+            }
+            if !self.orphans.is_empty() && head.garbage.len() < GARBAGE_MAX {
+                edits.push(Edit::Orphans(self.orphans.clone()));
+            }
             if self.uploads.is_empty() && self.needs_restart(cx) {
                 edits.push(Edit::Restart {
                     complete_at: self.uploadable_end(cx.store),
@@ -327,18 +362,15 @@ impl Leader {
             at_ms: cx.now.wall_ms,
         };
         let (prefix, edits) = (self.settings.prefix, self.edits(cx));
-        let grace_ms = match (self.stage, self.settings.role) {
-            // The bucket may have the only copy of years of records that the new leader lacks.
-            (Stage::Truncating, Role::History { total, .. }) => u64::try_from(total.ms)
-                .unwrap_or(u64::MAX)
-                .max(cx.config.quarantine_ms),
-            (Stage::Truncating, _) => cx.config.quarantine_ms,
-            _ => cx.config.interval_ms,
-        };
         for edit in &edits {
             match edit {
-                Edit::Append(..) | Edit::Truncate(_) => {}
-                Edit::Trim(_) | Edit::Forget(_) => {
+                Edit::TakeOver { .. }
+                | Edit::Append(..)
+                | Edit::Cut(..)
+                | Edit::Skip(_)
+                | Edit::Purge { .. } => {}
+                Edit::Orphans(_) => self.orphans.clear(),
+                Edit::Trim(_) | Edit::Expire | Edit::Forget(_) => {
                     self.trim_ns = cx.now.plus_ms(cx.config.interval_ms / 10)
                 }
                 // A draft that is under way must not follow.
@@ -356,7 +388,9 @@ impl Leader {
             author,
             nonces: Prng::new(cx.prng.next_u64()),
             page_extents: cx.config.page_extents,
-            grace_ms: i64::try_from(grace_ms).unwrap_or(i64::MAX),
+            grace_ms: cx.config.interval_ms as i64,
+            keep_ms: cx.config.quarantine_ms as i64,
+            begins_history: self.settings.has_history,
         };
         Some(job(async move |bucket| {
             let mut seen = None;
@@ -549,7 +583,9 @@ impl Leader {
         self.is_cleaning = true;
         Some(job(async move |bucket| {
             let result = match page {
-                Some(page) => garbage::delete_page(bucket, prefix, page).await,
+                Some(page) => garbage::delete_page(bucket, prefix, page)
+                    .await
+                    .and(Ok(Vec::new())),
                 None => garbage::sweep(bucket, prefix, &head.body).await,
             };
             Done::Cleaned {
@@ -564,15 +600,18 @@ impl Leader {
         &mut self,
         cx: &mut Context<'_>,
         page: Option<Name>,
-        result: Result<(), TierError>,
+        result: Result<Vec<Name>, TierError>,
     ) {
         self.is_cleaning = false;
         match (result, page) {
-            (Ok(()), Some(page)) => self.deleted.push(page),
-            (Ok(()), None) if std::mem::take(&mut self.sweeps_twice) => {
-                self.sweep_ns = cx.now.plus_ms(SWEEP_INTERVALS * cx.config.interval_ms)
+            (Ok(_), Some(page)) => self.deleted.push(page),
+            (Ok(orphans), None) => {
+                self.orphans = orphans;
+                self.sweep_ns = match std::mem::take(&mut self.sweeps_twice) {
+                    true => cx.now.plus_ms(SWEEP_INTERVALS * cx.config.interval_ms),
+                    false => u64::MAX,
+                };
             }
-            (Ok(()), None) => self.sweep_ns = u64::MAX,
             (Err(error), _) => {
                 self.clean_ns = cx.now.plus_ms(cx.config.interval_ms);
                 cx.out.push(Output::Failed(

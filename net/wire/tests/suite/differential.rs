@@ -140,10 +140,11 @@ where
 
 fn compare_all(sample: &Sample) -> bool {
     let mut known = false;
-    // kafka-protocol lacks the messages of Streams groups.
+    // kafka-protocol lacks the messages of Streams groups, and the private ones.
     macro_rules! check {
-        (streams_group_heartbeat $($rest:tt)*) => { check!(streams_group_describe $($rest)*) };
-        (streams_group_describe $message:ident $ours:ident $bytes:ident) => {
+        (streams_group_heartbeat $($rest:tt)*) => { check!(by_schema $($rest)*) };
+        (streams_group_describe $($rest:tt)*) => { check!(by_schema $($rest)*) };
+        (by_schema $message:ident $ours:ident $bytes:ident) => {
             assert_eq!($bytes, sample.bytes, "{}", $ours)
         };
         ($module:ident $message:ident $ours:ident $bytes:ident) => {
@@ -151,8 +152,8 @@ fn compare_all(sample: &Sample) -> bool {
         };
     }
     macro_rules! one {
-        ($module:ident $message:ident) => {
-            if sample.name == stringify!($message) {
+        ($module:ident $message:ident $checked_like:ident) => {
+            if !known && sample.name == stringify!($message) {
                 known = true;
                 let message =
                     highwater_wire::$module::$message::parse(sample.version, &sample.bytes);
@@ -163,16 +164,22 @@ fn compare_all(sample: &Sample) -> bool {
                     .encode(sample.version, &mut bytes)
                     .expect("what was decoded encodes");
                 let ours = format!("{message:?}");
-                check!($module $message ours bytes);
+                check!($checked_like $message ours bytes);
             }
         };
     }
     macro_rules! every {
         ($($module:ident $request:ident $response:ident,)*) => {
-            $(one!($module $request); one!($module $response);)*
+            $(one!($module $request $module); one!($module $response $module);)*
         };
     }
-    for_each_api!(every);
+    macro_rules! remaining {
+        ($($module:ident $request:ident $response:ident,)*) => {
+            $(one!($module $request by_schema); one!($module $response by_schema);)*
+        };
+    }
+    for_each_api!(every, public and);
+    for_each_api!(remaining);
     known
 }
 

@@ -202,7 +202,13 @@ pub fn samples(count: u64, seed: u64) -> Vec<Sample> {
 /// Calls a macro with every generated module and its request and response types.
 macro_rules! for_each_api {
     ($call:ident) => {
+        for_each_api! { $call, public and
+            inspect_bucket InspectBucketRequest InspectBucketResponse,
+        }
+    };
+    ($call:ident, public and $($private:tt)*) => {
         $call! {
+            $($private)*
             alter_configs AlterConfigsRequest AlterConfigsResponse,
             alter_partition_reassignments
                 AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse,

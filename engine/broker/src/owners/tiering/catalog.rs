@@ -10,7 +10,7 @@ use highwater_meta::image::tiers::{Phase, Retired, TierRecord};
 use highwater_tiering::chain::Author;
 use highwater_tiering::format::{Prefix, seal};
 use highwater_tiering::host::{Done, job};
-use highwater_tiering::{TierError, catalog, garbage};
+use highwater_tiering::{TierError, catalog, garbage, owner};
 
 use super::run;
 use crate::parts::context::Context;
@@ -61,13 +61,8 @@ impl Publisher {
             .values()
             .filter(|it| it.due_ms.is_none());
         let records = Vec::from_iter(undated.take(RETIRED_PER_STEP).map(|it| {
-            let delay_ms = if it.is_deleted {
-                config.quarantine_ms
-            } else {
-                config.interval_ms
-            };
             TierRecord::Retired(Retired {
-                due_ms: Some(cx.now.wall_ms + delay_ms as i64),
+                due_ms: Some(cx.now.wall_ms + config.quarantine_ms as i64),
                 ..*it
             })
         }));
@@ -110,7 +105,7 @@ impl Publisher {
                 run(
                     cx,
                     job(async move |bucket| {
-                        Done::Other(PUBLICATION, catalog::claim(bucket, author).await)
+                        Done::Other(PUBLICATION, owner::hand_over(bucket, author, None).await)
                     }),
                 );
             }
@@ -120,13 +115,19 @@ impl Publisher {
                     due,
                 });
                 let build = Catalog::of(image);
+                let keep_ms = cx.core.tiers.config().quarantine_ms as i64;
                 run(
                     cx,
                     job(async move |bucket| {
                         Done::Other(
                             PUBLICATION,
-                            catalog::publish(bucket, author, catalog::Catalog(seal(&build())))
-                                .await,
+                            catalog::publish(
+                                bucket,
+                                author,
+                                catalog::Catalog(seal(&build())),
+                                keep_ms,
+                            )
+                            .await,
                         )
                     }),
                 );

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use highwater_base::ErrorCode;
 use highwater_membership::version::{FEATURE, NEWEST, OLDEST, QUEUES, TRANSACTIONS};
 use highwater_wire::api_versions::{ApiVersionsRequest, FinalizedFeatureKey, SupportedFeatureKey};
-use highwater_wire::offered::{api_versions_response, offered_apis};
+use highwater_wire::offered::{OWN_SOFTWARE, api_versions_response, offered_apis};
 use highwater_wire::produce_request::CONDITIONAL_APPEND;
 use highwater_wire::{ApiKey, Array};
 
@@ -32,7 +32,9 @@ const KAFKA_FEATURES: [(&str, i16, u16); 4] = [
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let known = ApiKey::ApiVersions.answers(arrived.request.version);
-    let (code, version) = match known.then(|| arrived.decode(ApiVersionsRequest::parse)) {
+    let decoded = known.then(|| arrived.decode(ApiVersionsRequest::parse));
+    let is_own = matches!(&decoded, Some(Ok(it)) if it.client_software_name == OWN_SOFTWARE);
+    let (code, version) = match decoded {
         None => (ErrorCode::UnsupportedVersion, 0),
         Some(Err(_)) => (ErrorCode::InvalidRequest, 0),
         Some(Ok(decoded)) => (
@@ -45,7 +47,8 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         ..arrived.request
     };
     let mut apis = offered_apis();
-    apis.retain(|it| ApiKey::from_code(it.api_key).is_some_and(|api| is_offered(cx.core, api)));
+    let is_listed = |api: ApiKey| is_offered(cx.core, api) && (is_own || !api.is_private());
+    apis.retain(|it| ApiKey::from_code(it.api_key).is_some_and(is_listed));
     let mut response = api_versions_response(code.code(), &apis);
     let level = cx.core.cluster_version() as i16;
     let mut supported = vec![
