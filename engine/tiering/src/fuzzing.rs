@@ -4,6 +4,8 @@ use highwater_base::crc::crc32c;
 
 use crate::catalog::Catalog;
 use crate::chain::Version;
+use crate::checkpoint::Checkpoint;
+use crate::checkpointer::messages::Envelope;
 use crate::format::{CHUNK, Extent, FOOTER, seal, seal_as, unseal};
 use crate::head::Head;
 use crate::object::{Aborted, Node};
@@ -18,6 +20,8 @@ pub fn decode_all(content: &[u8]) -> bool {
     let _ = Version::<Tenure>::decode(&sealed, sequence);
     let head = Version::<Head>::decode(&sealed, sequence);
     let mut is_accepted = head.map(|it| it.body.as_of(i64::MIN)).is_ok();
+    is_accepted |= Version::<Checkpoint>::decode(&sealed, sequence).is_ok();
+    let _ = Envelope::decode(content);
     let chunk = [content, &seal(&Vec::<Aborted>::new())].concat();
     for (level, bytes, batch_bytes) in [
         (CHUNK, &chunk, content.len()),

@@ -287,7 +287,9 @@ impl Work {
                 self.totals.downloaded_bytes += result.as_ref().map_or(0, |_| extent.len.into());
                 return cache.loaded(prefix, extent, result, cx.out);
             }
-            Done::Other(..) | Done::Response(..) => unreachable!("the owner keeps its own results"),
+            Done::Checkpoint(..) | Done::Other(..) | Done::Response(..) => {
+                unreachable!("the owner keeps its own results")
+            }
         };
         self.checks.push(session.log);
     }

@@ -14,11 +14,14 @@
 pub mod bucket;
 pub mod catalog;
 pub mod chain;
+pub mod checkpoint;
+pub mod checkpointer;
 pub mod format;
 pub mod fuzzing;
 pub mod garbage;
 pub mod head;
 pub mod host;
+pub mod lineage;
 pub mod object;
 pub mod owner;
 

@@ -112,6 +112,14 @@ impl Store {
             .map_or(0, |it| it.aborted.len())
     }
 
+    /// Whether the log remembers a transaction, or a producer that has ended one in it.
+    #[must_use]
+    pub fn has_transactions(&self, log: LogId) -> bool {
+        self.logs[log]
+            .transactions()
+            .is_some_and(|it| !it.is_empty())
+    }
+
     /// The transactions that hold back the last stable offset, oldest first.
     pub fn open_transactions(&self, log: LogId) -> impl Iterator<Item = &OpenTransaction> {
         self.logs[log]

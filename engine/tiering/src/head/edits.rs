@@ -8,11 +8,14 @@ use super::{Dropped, Garbage, Head, History, LastBatch, Reason, Span};
 use crate::bucket::{Bucket, TierError};
 use crate::chain::{Author, Version};
 use crate::format::{Extent, FOOTER, Name, Prefix, seal};
+use crate::lineage::{Lineage, Note};
 use crate::object::Node;
 
 /// A drop with more extents has some of them folded into a page.
 const DROPPED_EXTENTS_MAX: usize = 16;
 const FOLDED_MIN: usize = 4;
+/// A replaced backup stays for at least so many intervals, because the last checkpoint may end in it.
+const BACKUP_INTERVALS_MIN: i64 = 8;
 
 /// What retention and DeleteRecords remove.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +58,7 @@ pub enum Edit {
         accepted_ms: Timestamp,
     },
     Append(Extent, LastBatch),
+    Note(Note),
     Trim(Trim),
     /// The records from this offset on no longer count.
     Cut(i64, Reason),
@@ -137,6 +141,9 @@ impl Writer {
         for edit in edits {
             editor.apply(edit).await?;
         }
+        let starts = editor.head.spans().map(|span| span.start);
+        let start = starts.min().unwrap_or(0);
+        editor.change_lineage(|lineage| lineage.forget_before(start));
         editor.fold().await?;
         editor.fold_drops().await?;
 
@@ -162,6 +169,10 @@ impl Editor<'_> {
                 }
             }
             Edit::Append(extent, last) => self.append(extent, last),
+            Edit::Note(note) => {
+                let now_ms = self.writer.author.at_ms;
+                self.change_lineage(|lineage| lineage.note(note, now_ms));
+            }
             Edit::Trim(trim) => self.trim(trim).await?,
             Edit::Cut(to, reason) => self.cut(to, reason).await?,
             Edit::Skip(to) => {
@@ -197,14 +208,23 @@ impl Editor<'_> {
                 let former = std::mem::take(&mut head.span);
                 head.last = None;
                 head.complete_at = complete_at;
+                let becomes_previous = head.previous.is_none();
                 match head.previous {
                     // An incomplete backup has never counted.
                     Some(_) => self.garbage.extend(former.extents),
                     None => head.previous = Some(former),
                 }
+                self.change_lineage(|lineage| lineage.advance(becomes_previous));
             }
         }
         Ok(())
+    }
+
+    /// A head of format 1 has no lineage, and its cluster takes no checkpoints.
+    fn change_lineage(&mut self, change: impl FnOnce(&mut Lineage)) {
+        if let Some(history) = &mut self.head.history {
+            change(&mut history.lineage);
+        }
     }
 
     /// Keeps records restorable that have left the span. Format 1 cannot, so they are garbage there.
@@ -220,11 +240,16 @@ impl Editor<'_> {
         };
 
         let at_ms = self.writer.author.at_ms;
+        let lineage = (reason == Reason::Replaced).then_some(history.lineage.previous);
+        let keep_ms_min = lineage.map_or(0, |_| {
+            BACKUP_INTERVALS_MIN.saturating_mul(self.writer.grace_ms)
+        });
         self.garbage.extend(history.push(Dropped {
             reason,
             first_ms: at_ms,
             at_ms,
-            due_ms: at_ms.saturating_add(self.writer.keep_ms),
+            due_ms: at_ms.saturating_add(self.writer.keep_ms.max(keep_ms_min)),
+            lineage,
             former_start,
             span,
             shared,
@@ -343,6 +368,10 @@ impl Editor<'_> {
         self.head.span.start = start.min(to);
         self.head.span.end = to;
         self.head.last = None;
+        // A restore cuts where its checkpoint ends, which therefore still applies if it is run again.
+        if reason != Reason::Restore {
+            self.change_lineage(|lineage| lineage.advance(false));
+        }
         self.drop_records(
             reason,
             start,

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Head, Span, is_root};
 use crate::format::Extent;
+use crate::lineage::Lineage;
+use crate::object::Aborted;
 
 /// Beyond this many drops, neighbouring trims are merged. They are then undone and expire together.
 pub const DROPS_MAX: usize = 32;
@@ -52,6 +54,8 @@ pub struct Dropped {
     pub span: Span,
     /// The dropped part of the object that a cut has divided.
     pub shared: Option<Extent>,
+    /// The [`Lineage::number`] of a replaced backup.
+    pub lineage: Option<u32>,
 }
 
 impl Dropped {
@@ -111,6 +115,7 @@ pub struct History {
     pub purged_ms: Timestamp,
     /// The last `tier accept-loss` that a takeover has used up.
     pub accepted_ms: Timestamp,
+    pub lineage: Lineage,
 }
 
 impl History {
@@ -202,6 +207,38 @@ impl Head {
         self.history.as_ref().map_or(&[], |history| &history.drops)
     }
 
+    pub fn lineage(&self) -> &Lineage {
+        self.history
+            .as_ref()
+            .map_or(Lineage::FIRST, |history| &history.lineage)
+    }
+
+    /// The span or the backup with this [`Lineage::number`], if the head still has it.
+    pub fn span_of_lineage(&self, number: u32) -> Option<&Span> {
+        if number == self.lineage().number {
+            return Some(&self.span);
+        }
+        let previous = self
+            .previous
+            .as_ref()
+            .filter(|_| number == self.lineage().previous);
+        let replaced = self
+            .drops()
+            .iter()
+            .find(|dropped| dropped.lineage == Some(number));
+        previous.or(replaced.map(|dropped| &dropped.span))
+    }
+
+    /// The transactions of [`Head::as_of`] that restores have aborted.
+    pub fn aborted_as_of(&self, moment_ms: Timestamp) -> impl Iterator<Item = Aborted> {
+        // Once a restore's cut has expired, the rest of its transactions cannot come back.
+        let since_ms = self
+            .history
+            .as_ref()
+            .map_or(moment_ms, |history| history.since_ms);
+        self.lineage().aborted_by(moment_ms.max(since_ms))
+    }
+
     /// The complete span, with the records that were dropped after a moment.
     pub fn as_of(&self, moment_ms: Timestamp) -> Span {
         let of_format_1 = self.cut.as_ref().map(|cut| Dropped {
@@ -216,6 +253,7 @@ impl Head {
                 .min(cut.span.start),
             span: cut.span.clone(),
             shared: None,
+            lineage: None,
         });
 
         let newest_first = self.drops().iter().rev().chain(&of_format_1);

@@ -23,6 +23,8 @@ pub(super) struct Draft {
     pub end: i64,
     pub last: Option<LastBatch>,
     pub memory_bytes: usize,
+    /// The end of its last batch that may have records of a transaction, or 0.
+    pub transactional_end: i64,
     expected_bytes: usize,
     chunks: Vec<(SharedBuffer, BTreeSet<Aborted>)>,
 }
@@ -35,6 +37,7 @@ impl Draft {
             end: offsets.end,
             last: None,
             memory_bytes: 0,
+            transactional_end: 0,
             expected_bytes,
             chunks: Vec::new(),
         }
@@ -81,6 +84,14 @@ impl Draft {
             }
             self.next = header.next_offset().0;
             let is_original = Offset(header.base_offset) >= store.live_start(log);
+            // Compaction has removed the marks of transactions from the other batches.
+            let may_be_transactional = match is_original {
+                true => header.is_transactional() && !header.is_control(),
+                false => store.has_transactions(log),
+            };
+            if may_be_transactional {
+                self.transactional_end = self.next;
+            }
             self.last = Some(LastBatch {
                 epoch: header.partition_leader_epoch,
                 crc: is_original.then_some(header.crc),

@@ -9,6 +9,7 @@ use highwater_store::LogId;
 
 use crate::bucket::{Bucket, Operation, Reply, TierError};
 use crate::chain::Version;
+use crate::checkpoint::Checkpoint;
 use crate::format::{Extent, Name, Prefix};
 use crate::head::{Head, LastBatch};
 use crate::object::Node;
@@ -86,6 +87,8 @@ pub enum Done {
         result: Result<Vec<Name>, TierError>,
     },
     Loaded(Prefix, Extent, Result<Node, TierError>),
+    /// Of a job of the checkpointer, with its ticket and the checkpoint that it has read.
+    Checkpoint(u64, Result<Option<Checkpoint>, TierError>),
     /// Of a job that the core's owner has made, with its ticket.
     Other(u64, Result<(), TierError>),
     /// Of a client's request, with its ticket and the body of the response.

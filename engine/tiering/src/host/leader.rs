@@ -23,6 +23,7 @@ use crate::format::{Extent, Name, Prefix, batch_bytes};
 use crate::head::{BACKUPS_MAX, Edit, GARBAGE_MAX, Head, LastBatch, Reason, Span, Trim, Writer};
 use crate::host::draft::Draft;
 use crate::host::jobs::{Config, Done, Job, Output, Session, job};
+use crate::lineage::Note;
 use crate::object::put_object;
 use crate::{garbage, head};
 
@@ -90,6 +91,8 @@ pub(super) struct Leader {
     pub behind_since_ns: Option<u64>,
     /// The first offset that no draft has taken.
     drafted: i64,
+    /// No draft has had records of transactions from this offset on.
+    transactional_end: i64,
     /// By their first offsets. `None` while the upload is under way.
     uploads: BTreeMap<i64, Option<(Extent, LastBatch)>>,
     /// Pages of garbage that are deleted, and that the head still lists.
@@ -121,6 +124,7 @@ impl Leader {
             problem: None,
             behind_since_ns: None,
             drafted: 0,
+            transactional_end: 0,
             uploads: BTreeMap::new(),
             deleted: Vec::new(),
             orphans: Vec::new(),
@@ -310,6 +314,10 @@ impl Leader {
                 .values()
                 .map_while(|it| it.map(|(extent, last)| Edit::Append(extent, last))),
         );
+        if let Some(Edit::Append(last, _)) = edits.last() {
+            let end = self.transactional_end.min(last.to);
+            edits.push(Edit::Note(Note::Transactional { end }));
+        }
         let is_due = cx.now.reached(self.trim_ns);
         let soon_ms = cx.now.wall_ms + cx.config.interval_ms as i64;
         if is_due
@@ -331,11 +339,13 @@ impl Leader {
             if !self.orphans.is_empty() && head.garbage.len() < GARBAGE_MAX {
                 edits.push(Edit::Orphans(self.orphans.clone()));
             }
-            if self.uploads.is_empty() && self.needs_restart(cx) {
-                edits.push(Edit::Restart {
-                    complete_at: self.uploadable_end(cx.store),
-                });
-            }
+        }
+        // A backup is replaced once per flush at most, so the head keeps the one of the last checkpoint.
+        let is_flush_due = self.drafted < self.flush_to || cx.now.reached(self.flush_ns);
+        if is_flush_due && self.uploads.is_empty() && self.needs_restart(cx) {
+            edits.push(Edit::Restart {
+                complete_at: self.uploadable_end(cx.store),
+            });
         }
         if is_due || !edits.is_empty() {
             edits.extend(self.deleted.iter().copied().map(Edit::Forget));
@@ -367,6 +377,7 @@ impl Leader {
                 Edit::TakeOver { .. }
                 | Edit::Append(..)
                 | Edit::Cut(..)
+                | Edit::Note(_)
                 | Edit::Skip(_)
                 | Edit::Purge { .. } => {}
                 Edit::Orphans(_) => self.orphans.clear(),
@@ -538,6 +549,7 @@ impl Leader {
             nonce: cx.prng.next_u64(),
         };
         self.drafted = draft.next;
+        self.transactional_end = self.transactional_end.max(draft.transactional_end);
         self.uploads.insert(from, None);
         let (session, prefix, now_ms) = (self.session, self.settings.prefix, cx.now.wall_ms);
         Some(job(async move |bucket| {

@@ -12,6 +12,7 @@ use crate::host::cache::{Miss, Search};
 use crate::host::jobs::Output;
 use crate::host::leader::{Role, Settings, Stage};
 use crate::host::{Tiered, Tiering};
+use crate::lineage::with_aborted;
 use crate::object::{Chunk, Node};
 
 /// A response may keep a chunk alive that is this many times its size. Smaller ones are copied.
@@ -140,6 +141,11 @@ impl Tiering {
         let Node::Chunk(chunk) = self.cache.get(&search, extent, out)? else {
             return Err(Miss::Lost);
         };
+        let undone = leader
+            .head
+            .iter()
+            .flat_map(|head| head.body.aborted_as_of(Timestamp::MAX));
+        let chunk = with_aborted(chunk, extent.from..extent.to, undone);
         let end = offsets.end.min(extent.to);
         let (bytes, next) = chunk.slice(offsets.start.max(extent.from)..end, bytes_max);
         if next >= end {
