@@ -13,6 +13,7 @@
 
 pub mod bucket;
 pub mod catalog;
+pub mod catalog_choice;
 pub mod chain;
 pub mod checkpoint;
 pub mod checkpointer;
