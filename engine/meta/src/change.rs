@@ -101,6 +101,13 @@ pub struct Deletion {
     pub partition: i32,
     /// The first offset that stays.
     pub before: i64,
+    /// Since version 6: the retention floor against which the leader has checked the records.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub floor_ms: i64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// Where a partition is to be.
@@ -110,7 +117,7 @@ pub struct Reassignment {
     pub partition: i32,
     /// The preferred leader first; nothing to stay where it was.
     pub brokers: Option<Vec<i32>>,
-    #[serde(default, skip_serializing_if = "Pinning::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub pinning: Pinning,
 }
 
@@ -121,12 +128,6 @@ pub enum Pinning {
     Pin,
     Keep,
     Unpin,
-}
-
-impl Pinning {
-    fn is_default(&self) -> bool {
-        *self == Pinning::Pin
-    }
 }
 
 /// The size of a partition in bytes, and the bytes per second between its leader and clients.
@@ -170,6 +171,9 @@ pub enum Change {
     Configure {
         changes: Vec<ConfigChange>,
         validate_only: bool,
+        /// Since version 6: the node that the client asked vouches that it may lower a retention floor.
+        #[serde(default, skip_serializing_if = "is_default")]
+        by_super_user: bool,
     },
     ProducerIds,
     /// Since version 5.

@@ -6,6 +6,7 @@
 //! meets the new state. A change that is refused, or only validated, writes nothing.
 
 mod configure;
+pub mod floor;
 mod internal_topics;
 mod mirror_reports;
 mod mirrored_topics;
@@ -23,7 +24,7 @@ use highwater_base::prng::Prng;
 use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, TopicId};
 
-use self::configure::{check_configs, configure_all};
+use self::configure::{Requester, check_configs, configure_as};
 use self::internal_topics::internal_topic_config;
 use self::placement::{Wanted, replicas_of};
 pub use self::reassign::known_partition;
@@ -203,8 +204,13 @@ impl Controller {
             Change::CreatePartitions { topics, .. } => {
                 self.create_partitions(topics, false, image, records)
             }
-            Change::Configure { changes, .. } => {
-                configure_all(changes, image, &self.broker_ids(image), records)
+            Change::Configure {
+                changes,
+                by_super_user,
+                ..
+            } => {
+                let requester = Requester::client(*by_super_user);
+                configure_as(requester, changes, image, &self.broker_ids(image), records)
             }
             Change::Security { entries, .. } => security::decide(entries, image, records),
             Change::CreateInternalTopic(topic) => internal(topic.name),
@@ -535,6 +541,7 @@ fn delete_topics(
             let topic = topic?;
             once(&topic.name, &repeated)?;
             check_not_internal(&topic.name)?;
+            floor::check_deletion(topic)?;
             records.push(MetadataRecord::TopicDeleted {
                 topic_id: topic.id.0,
             });

@@ -69,6 +69,7 @@ fn alter(image: &mut Image, key: &str, value: Option<&str>) -> bool {
     let configure = Change::Configure {
         changes: vec![change],
         validate_only: false,
+        by_super_user: false,
     };
     apply(image, configure)
 }

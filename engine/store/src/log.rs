@@ -49,6 +49,8 @@ pub struct LogConfig {
     pub retention_ms: i64,
     /// `retention.bytes`, -1 without bound.
     pub retention_bytes: i64,
+    /// `retention.floor.ms`, 0 for none.
+    pub floor_ms: i64,
     /// `index.interval.bytes`
     pub index_interval_bytes: usize,
     /// `verify.on.fetch`: what is read from files is checked each time and sent from memory.
@@ -62,6 +64,7 @@ impl Default for LogConfig {
             segment_ms: 7 * 24 * 3600 * 1000,
             retention_ms: 7 * 24 * 3600 * 1000,
             retention_bytes: -1,
+            floor_ms: 0,
             index_interval_bytes: highwater_base::limits::INDEX_INTERVAL_BYTES,
             verify_on_fetch: false,
         }

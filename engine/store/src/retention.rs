@@ -30,6 +30,8 @@ const SHORT_RETENTION_MS_MIN: u64 = 1000;
 pub struct Retention {
     pub ms: i64,
     pub bytes: i64,
+    /// Neither limit removes a record that is younger than this. 0 is no floor.
+    pub floor_ms: i64,
 }
 
 impl Retention {
@@ -39,7 +41,17 @@ impl Retention {
         if self.ms < 0 {
             i64::MIN
         } else {
-            now.wall_ms.saturating_sub(self.ms)
+            now.wall_ms.saturating_sub(self.ms.max(self.floor_ms))
+        }
+    }
+
+    /// The floor protects the records from this time on.
+    #[must_use]
+    pub fn kept_from_ms(self, now: Now) -> i64 {
+        if self.floor_ms > 0 {
+            now.wall_ms.saturating_sub(self.floor_ms)
+        } else {
+            i64::MAX
         }
     }
 }
@@ -50,6 +62,7 @@ impl crate::log::LogConfig {
         Retention {
             ms: self.retention_ms,
             bytes: self.retention_bytes,
+            floor_ms: self.floor_ms,
         }
     }
 }
@@ -201,6 +214,18 @@ impl Store {
     ) -> Option<Offset> {
         self.retention_start(now, log, (retention, upto))
             .filter(|it| *it > self.log_start(log) && self.logs[log].truncation.is_none())
+    }
+
+    /// The first offset of the first segment that has no timestamps and was written at `since_ms` or later.
+    /// A lookup by time passes over such records.
+    #[must_use]
+    pub fn first_untimed(&self, log: LogId, since_ms: i64) -> Option<Offset> {
+        let parts = self.sealed_log(log).into_iter().chain([log]);
+        parts
+            .flat_map(|part| self.logs[part].segments.iter())
+            .filter(|segment| segment.next_offset > self.log_start(log))
+            .find(|segment| segment.max_timestamp < 0 && segment.youngest_ms() >= since_ms)
+            .map(|segment| segment.base_offset)
     }
 
     /// Removes the segments before a result of [`Store::expired_end`].
@@ -365,7 +390,11 @@ impl Log {
             let too_large = retention.bytes >= 0 && kept_bytes - bytes >= retention.bytes as u64;
             let is_old = (below || segment.youngest_ms() < retention.oldest_ms(now))
                 && !self.awaits_repair_of(segment);
-            if !(is_old || too_large) {
+            let is_protected = retention.floor_ms > 0
+                && (segment.youngest_ms() >= retention.kept_from_ms(now)
+                    || self.awaits_repair_of(segment))
+                && !mutant("O60");
+            if !(is_old || too_large && !is_protected) {
                 break;
             }
             kept_bytes -= bytes;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use highwater_base::BatchHeader;
 use highwater_client::RecordToSend;
-use highwater_client::calls::{DeleteRecords, OffsetSpec};
+use highwater_client::calls::{ConfigResource, DeleteRecords, DescribeConfigs, OffsetSpec, Target};
 use highwater_client::driver::on_tokio::{Client, ProducerHandle};
 use highwater_client::producer::ProducerSettings;
 
@@ -90,6 +90,8 @@ impl<'a> KeptOffsets<'a> {
                 grouped(FILLERS_MAX as u64)
             )));
         }
+        self.check_no_floor().await?;
+
         let deliveries = Rc::new(RefCell::new(Deliveries::new(Reports::None)));
         let counted = Rc::clone(&deliveries);
         let count = move |delivery: &_| counted.borrow_mut().count(delivery);
@@ -109,6 +111,28 @@ impl<'a> KeptOffsets<'a> {
             before: wanted,
         };
         Ok(client.call_leader(topic, partition, &call).await?)
+    }
+
+    /// A retention floor would keep the empty records from being deleted again.
+    async fn check_no_floor(&self) -> Result<(), CommandError> {
+        let resource = ConfigResource::Topic(self.topic.to_owned());
+        // A user who may not read the settings learns of a floor from the deletion.
+        let settings = self
+            .client
+            .call(Target::Any, &DescribeConfigs { resource })
+            .await;
+        let floor = settings
+            .iter()
+            .flatten()
+            .find(|entry| entry.name == "retention.floor.ms");
+        if floor.is_some_and(|entry| entry.value.as_deref() != Some("0")) {
+            return Err(CommandError::Failed(format!(
+                "{} has a retention floor, so it cannot skip offsets; set retention.floor.ms after the \
+                 copy, or omit --keep-offsets",
+                self.topic
+            )));
+        }
+        Ok(())
     }
 
     /// After all is delivered: whether nobody else has written in between.

@@ -179,14 +179,16 @@ pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result
     Ok(())
 }
 
-/// The protocol has no message for a rejected deletion.
+/// Only a rejection by the retention floor comes with a message.
 fn explain(topic: &str, error: ClientError) -> CommandError {
-    match error.code() {
-        Some(ErrorCode::PolicyViolation) if !topic.starts_with("__") => {
-            CommandError::Failed(format!(
-                "{error}; to delete records of a compacted topic, set cleanup.policy=compact,delete"
-            ))
-        }
+    match error {
+        ClientError::Broker {
+            code: ErrorCode::PolicyViolation,
+            detail: None,
+            ..
+        } if !topic.starts_with("__") => CommandError::Failed(format!(
+            "{error}; to delete records of a compacted topic, set cleanup.policy=compact,delete"
+        )),
         _ => error.into(),
     }
 }

@@ -173,7 +173,7 @@ impl Call for DeleteRecords {
                 .find(|one| one.partition_index == self.partition)
         });
         let result = result.ok_or_else(|| AnswerError::Missing(subject.clone()))?;
-        ClientError::check(&subject, result.error_code, None)?;
+        ClientError::check(&subject, result.error_code, result.error_message)?;
         Ok(result.low_watermark)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use highwater_base::limits::MAILBOX_SLOT_BYTES;
 use highwater_base::transaction::{Isolation, Marker};
 use highwater_base::{
-    BatchHeader, CoreId, ErrorCode, NodeId, Offset, SharedSlice, Timestamp, TopicId,
+    BatchHeader, CoreId, ErrorCode, NodeId, Now, Offset, SharedSlice, Timestamp, TopicId,
 };
 use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Change, ChangeOutcome, MetadataRecord};
@@ -186,8 +186,8 @@ pub enum Query {
     },
     /// OffsetForLeaderEpoch.
     EpochEnd { epoch: i32, current_epoch: i32 },
-    /// DeleteRecords: -1 means the high-water mark.
-    DeleteRecords { offset: i64 },
+    /// DeleteRecords: -1 means the high-water mark. The ages of the records count from `now`.
+    DeleteRecords { offset: i64, now: Now },
     /// DeleteRecords of a damaged partition of offsets: what is known of it is all there is.
     AcceptLoss,
     /// DeleteRecords with our tag: a pass of compaction over everything that is committed.
@@ -228,6 +228,8 @@ pub enum QueryResult {
     },
     /// To `LogSize`: the partition could not be recovered, and why.
     Offline(Arc<str>),
+    /// The retention floor forbids a deletion, and why.
+    Protected(Box<str>),
     Error(ErrorCode),
 }
 

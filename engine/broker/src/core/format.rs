@@ -1,16 +1,20 @@
 //! When the data directory gets the format that earlier releases reject: before its first compacted topic,
 //! transaction, group of KIP-848, user, ACL or quota. They would serve aborted records, drop the records of
 //! such groups, and ignore the ACLs. The first share group, Streams group, mirror, role or tiered topic
-//! raises it once more.
+//! raises it once more, and so does the first retention floor, which they would ignore.
 
 use highwater_base::CoreId;
 use highwater_base::disk::DiskError;
+use highwater_base::mutants::mutant;
+use highwater_meta::config::topic::has_floor;
 use highwater_meta::image::Image;
 use highwater_meta::internal_topics;
 use highwater_meta::record::MetadataRecord;
 use highwater_port::Outbox;
 use highwater_security::authorizer::MODE_KEY;
-use highwater_store::superblock::{FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES};
+use highwater_store::superblock::{
+    FORMAT_VERSION_ARCHIVE, FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES,
+};
 
 use crate::base::message::Message;
 use crate::core::Core;
@@ -20,6 +24,9 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
     let needs_fourth = if let MetadataRecord::Topic { config, .. }
     | MetadataRecord::TopicConfig { config, .. } = record
     {
+        if has_floor(config) && !mutant("O69") {
+            return FORMAT_VERSION_ARCHIVE;
+        }
         highwater_meta::image::tiers::is_enabled(config)
     } else {
         matches!(
@@ -32,6 +39,12 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
 
 /// The same for all of the metadata.
 pub fn needed_in(image: &Image) -> u32 {
+    if image
+        .topics_by_name()
+        .any(|topic| topic.config.floor_ms > 0)
+    {
+        return FORMAT_VERSION_ARCHIVE;
+    }
     version(
         image.tiers.is_used()
             || image.security.acls.roles.count() > 0
@@ -108,4 +121,26 @@ pub fn announce(core: &Core, result: Result<u32, DiskError>, out: &mut Outbox<Me
         tracing::error!(%error, "cannot update the superblock; retrying");
     }
     (0..core.cores as u16).for_each(|to| out.mail(CoreId(to), Message::FormatRaised(result.ok())));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_floor_locks_earlier_releases_out() {
+        for (floor_ms, format) in [("0", 0), ("1", FORMAT_VERSION_ARCHIVE)] {
+            let mut image = Image::new(1, Default::default());
+            let record = MetadataRecord::Topic {
+                topic_id: [7; 16],
+                name: "ledger".to_owned(),
+                partitions: 1,
+                core_slot_base: 0,
+                config: vec![("retention.floor.ms".to_owned(), floor_ms.to_owned())],
+            };
+            assert_eq!(needed_by(&record, &image), format);
+            image.apply(&record);
+            assert_eq!(needed_in(&image), format);
+        }
+    }
 }

@@ -3,6 +3,8 @@
 //! A request gathers one reply per partition ([`Gather`]); each query runs on the core that owns the
 //! partition and may have to wait for the disk there.
 
+mod ages;
+mod deletions;
 mod in_bucket;
 mod list_offset;
 mod look_up;
@@ -12,6 +14,7 @@ mod timestamps;
 
 use std::collections::BTreeMap;
 
+use self::ages::{AGE_SEARCH, AgeSearch};
 use self::list_offset::list_offset;
 use self::timestamps::OWN_SEARCH;
 use highwater_base::disk::DiskError;
@@ -72,7 +75,9 @@ pub struct Queries {
     /// DeleteRecords that wait for the ledger, by log.
     trims: LogMap<Vec<PendingTrim>>,
     /// The deletions of this turn, for the metadata: the highest offset for each partition.
-    deletions: BTreeMap<(TopicId, i32), i64>,
+    deletions: BTreeMap<(TopicId, i32), Deletion>,
+    /// Each waits for one lookup by time, so the limits on lookups apply.
+    age_searches: Slab<AgeSearch>,
     commands: Vec<(ReplyTo, LogId, Command)>,
 }
 
@@ -201,7 +206,9 @@ impl Queries {
                 Err(code) => QueryResult::Error(code),
                 Ok(()) => epoch_end(core, log, epoch),
             }),
-            Query::DeleteRecords { offset } => self.delete_records(core, reply_to, log, offset),
+            Query::DeleteRecords { offset, now } => {
+                self.delete_records(core, reply_to, log, offset, now, out)
+            }
             Query::Compact { accepts_loss } => Some(compact(core, policies, log, accepts_loss)),
             Query::AcceptLoss => {
                 self.commands.push((reply_to, log, Command::AcceptLoss));
@@ -298,56 +305,6 @@ impl Queries {
         }
     }
 
-    fn delete_records(
-        &mut self,
-        core: &mut Core,
-        reply_to: ReplyTo,
-        log: LogId,
-        offset: i64,
-    ) -> Option<QueryResult> {
-        let high_watermark = core.store.committed_end(log);
-        let offset = match offset {
-            -1 => high_watermark,
-            offset => Offset(offset),
-        };
-        if offset.0 < 0 || offset > high_watermark {
-            return Some(QueryResult::Error(ErrorCode::OffsetOutOfRange));
-        }
-        if offset <= core.store.log_start(log).min(core.log_start(log)) {
-            return Some(QueryResult::LogStart(core.log_start(log)));
-        }
-        self.record_deletion(core, log, offset);
-        let is_recorded = false;
-        self.trims[log].push(PendingTrim {
-            reply_to,
-            offset,
-            is_recorded,
-        });
-        None
-    }
-
-    /// Asks the metadata to record that a log starts at `offset`.
-    pub fn record_deletion(&mut self, core: &Core, log: LogId, offset: Offset) {
-        let key = core.store.key(log).expect("it is led here");
-        let before = self
-            .deletions
-            .entry((key.topic_id, key.partition.0))
-            .or_default();
-        *before = offset.0.max(*before);
-    }
-
-    /// The deletions since the last call, if there were any.
-    #[inline]
-    pub fn take_deletions(&mut self) -> Option<Vec<Deletion>> {
-        let deletion = |((topic_id, partition), before)| Deletion {
-            topic_id,
-            partition,
-            before,
-        };
-        let take = |it: &mut BTreeMap<_, _>| std::mem::take(it).into_iter().map(deletion).collect();
-        (!self.deletions.is_empty()).then(|| take(&mut self.deletions))
-    }
-
     /// The metadata has recorded a deletion, or has failed to.
     pub fn deletion_recorded(
         &mut self,
@@ -441,6 +398,8 @@ impl Queries {
             self.replied(core, to.ticket, [(to.index, reply)], out);
         } else if to.core == OWN_SEARCH {
             out.mail(core.id, Message::Found(to.ticket, Box::new(reply)));
+        } else if to.core == AGE_SEARCH {
+            self.age_found(core, to.ticket, reply, out);
         } else if to.core == OPERATIONS_THREAD {
             self.timestamp_found(to, &reply);
         } else {

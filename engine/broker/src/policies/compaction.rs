@@ -115,11 +115,11 @@ impl Host for Replicas<'_> {
 impl Compaction {
     /// Applies a topic's settings to one of its logs.
     pub fn configure(&mut self, core: &mut Core, log: LogId, config: &TopicConfig) {
-        let delete_retention_ms = || config.get(keys::DELETE_RETENTION_MS);
+        let delete_retention_ms = || config.tombstone_retention_ms();
         let settings = config.compacts.then(|| Settings {
             delete_retention_ms: delete_retention_ms(),
             min_dirty_ratio: config.get(keys::MIN_CLEANABLE_DIRTY_RATIO),
-            min_lag_ms: config.get(keys::MIN_COMPACTION_LAG_MS),
+            min_lag_ms: config.compaction_lag_ms(),
             max_lag_ms: config.get(keys::MAX_COMPACTION_LAG_MS),
             segment_bytes: config.segment_bytes,
             segment_ms: config.segment_ms,

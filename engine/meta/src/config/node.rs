@@ -465,10 +465,12 @@ impl NodeConfig {
     pub fn topic_defaults(&self) -> Result<TopicConfig, ConfigError> {
         let mut config = TopicConfig::default();
         for (key, value) in &self.topic {
-            config.set(key, value).map_err(|error| ConfigError {
-                key: Some(format!("topic.{key}")),
-                ..ConfigError::new(format!("topic default {error}"))
-            })?;
+            config
+                .set_default(key, value)
+                .map_err(|error| ConfigError {
+                    key: Some(format!("topic.{key}")),
+                    ..ConfigError::new(format!("topic default {error}"))
+                })?;
         }
         Ok(config)
     }

@@ -254,6 +254,7 @@ impl SharedSettings {
                 replace: false,
             }],
             validate_only: false,
+            by_super_user: false,
         })
     }
 

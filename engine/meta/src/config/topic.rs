@@ -5,6 +5,7 @@
 //! scripts and copies of topics work. The documentation of keys marked "no effect" has the reason.
 
 pub mod keys;
+mod retention;
 mod tiers;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use highwater_wire::compression::Codec;
 use highwater_wire::writer::STRING_BYTES_MAX;
 
 pub use self::keys::KEYS;
+pub use self::retention::{RETENTION_FLOOR, Tightening, has_floor};
 
 /// Kafka's type numbers in DescribeConfigs answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +96,8 @@ pub struct TopicConfig {
     pub timestamp_after_max_ms: i64,
     pub retention_ms: i64,
     pub retention_bytes: i64,
+    /// `retention.floor.ms`: no younger record is deleted. 0 is no floor.
+    pub floor_ms: i64,
     pub segment_bytes: u64,
     pub segment_ms: i64,
     pub index_interval_bytes: usize,
@@ -124,6 +128,7 @@ impl Default for TopicConfig {
             timestamp_after_max_ms: 0,
             retention_ms: 0,
             retention_bytes: 0,
+            floor_ms: 0,
             segment_bytes: 0,
             segment_ms: 0,
             index_interval_bytes: 0,
@@ -248,6 +253,7 @@ impl TopicConfig {
             segment_ms: self.segment_ms,
             retention_ms: if deletes { self.retention_ms } else { -1 },
             retention_bytes: if deletes { self.retention_bytes } else { -1 },
+            floor_ms: self.floor_ms,
             index_interval_bytes: self.index_interval_bytes,
             verify_on_fetch: self.verify_on_fetch,
         }
@@ -412,7 +418,7 @@ mod tests {
         assert!(config.set("segment.colour", "blue").is_err());
     }
     /// Every key that DescribeConfigs of Kafka 4.2.0 shows of a new topic, with its value there.
-    const KAFKA_DEFAULTS: [(&str, &str); 35] = [
+    const KAFKA_DEFAULTS: [(&str, &str); 36] = [
         ("cleanup.policy", "delete"),
         ("compression.gzip.level", "-1"),
         ("compression.lz4.level", "9"),
@@ -441,6 +447,7 @@ mod tests {
         ("record.validation", "full"),
         ("remote.storage.enable", "false"),
         ("retention.bytes", "-1"),
+        ("retention.floor.ms", "0"),
         ("retention.ms", "604800000"),
         ("segment.bytes", "1073741824"),
         ("segment.index.bytes", "10485760"),

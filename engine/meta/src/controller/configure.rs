@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use highwater_base::mutants::mutant;
 use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::version::{
-    BALANCER, COMPACTION, QUEUES, SECURITY, TIERING, TRANSACTIONS,
+    ARCHIVE, BALANCER, COMPACTION, QUEUES, SECURITY, TIERING, TRANSACTIONS,
 };
 use highwater_security::authorizer::{MODE_KEY, Mode};
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
@@ -87,6 +88,7 @@ pub(super) fn check_version(name: &str, value: &str, image: &Image) -> Result<()
     let needed = match name {
         BALANCER_MODE | NODE_MODE => BALANCER,
         MODE_KEY => SECURITY,
+        topic::RETENTION_FLOOR if value != "0" && !mutant("O66") => ARCHIVE,
         ENABLE if value == "true" => TIERING,
         _ if name.starts_with("consumer.") => TRANSACTIONS,
         _ if group::KEYS.iter().any(|it| it.name == name) => QUEUES,
@@ -103,8 +105,37 @@ pub(super) fn check_version(name: &str, value: &str, image: &Image) -> Result<()
     Ok(())
 }
 
-/// Decides on the changes of one request. Each entry succeeds or fails by itself.
+/// Who asks for a change of settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Requester {
+    Client,
+    SuperUser,
+    Mirror,
+}
+
+impl Requester {
+    pub(super) fn client(is_super_user: bool) -> Requester {
+        if is_super_user {
+            Requester::SuperUser
+        } else {
+            Requester::Client
+        }
+    }
+}
+
+/// Decides on the settings that a mirror gives its copies.
 pub(super) fn configure_all(
+    changes: &[ConfigChange],
+    image: &Image,
+    broker_ids: &[i32],
+    records: &mut Vec<MetadataRecord>,
+) -> ChangeOutcome {
+    configure_as(Requester::Mirror, changes, image, broker_ids, records)
+}
+
+/// Decides on the changes of one request. Each entry succeeds or fails by itself.
+pub(super) fn configure_as(
+    requester: Requester,
     changes: &[ConfigChange],
     image: &Image,
     broker_ids: &[i32],
@@ -129,7 +160,7 @@ pub(super) fn configure_all(
             }
             records.push(match &change.target {
                 ConfigTarget::Group(name) => configure_group(name, change, image)?,
-                ConfigTarget::Topic(name) => configure_topic(name, change, image)?,
+                ConfigTarget::Topic(name) => configure_topic(name, change, requester, image)?,
                 ConfigTarget::Broker(name) => configure_broker(name, change, image, broker_ids)?,
             });
             Ok(Changed::Done)
@@ -166,6 +197,7 @@ fn spoken(target: &ConfigTarget) -> String {
 fn configure_topic(
     name: &str,
     change: &ConfigChange,
+    requester: Requester,
     image: &Image,
 ) -> Result<MetadataRecord, ChangeError> {
     let topic = known_topic(name, image)?;
@@ -193,6 +225,7 @@ fn configure_topic(
     let stored_conflict = topic.config.check_together().err();
     let config = check_changed_configs(&pairs, kept, stored_conflict.as_ref(), image)?;
     let config = super::tiers::check_overrides(Some(topic), config, image)?;
+    super::floor::check_settings(topic, &image.config_with(topic, &config), change, requester)?;
     Ok(MetadataRecord::TopicConfig {
         topic_id: topic.id.0,
         config,

@@ -424,6 +424,7 @@ mod tests {
                 replace: false,
             }],
             validate_only: false,
+            by_super_user: false,
         }
     }
 
@@ -475,6 +476,7 @@ mod tests {
                 replace: true,
             }],
             validate_only: false,
+            by_super_user: false,
         };
         assert!(run(&mut controller, &mut image, replace)[0].is_ok());
         assert_eq!(image.shared().publication(image.dynamic(), 3), None);
@@ -557,6 +559,7 @@ mod tests {
         let change = Change::Configure {
             changes: changes.to_vec(),
             validate_only: false,
+            by_super_user: false,
         };
         let outcome = run(&mut controller, &mut image, change);
         assert_eq!(

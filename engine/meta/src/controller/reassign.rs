@@ -131,9 +131,10 @@ pub(super) fn delete_records(
     image: &Image,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<Changed, ChangeError> {
-    if image.topic(deletion.topic_id).is_none() {
+    let Some(topic) = image.topic(deletion.topic_id) else {
         return refuse(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
-    }
+    };
+    super::floor::check_records(topic, deletion)?;
     records.push(MetadataRecord::RecordsDeleted {
         topic_id: deletion.topic_id.0,
         partition: deletion.partition,

@@ -1,3 +1,5 @@
+mod floor;
+
 use highwater_base::CoreId;
 use highwater_groups::OFFSETS_TOPIC;
 
@@ -235,6 +237,7 @@ fn the_topic_of_offsets_is_created_once_and_cannot_be_changed_by_clients() {
                 replace: true,
             }],
             validate_only: false,
+            by_super_user: false,
         },
     ];
     for change in changes {
@@ -302,6 +305,7 @@ fn configuration_steps_build_on_what_is_in_force() {
             replace,
         }],
         validate_only: false,
+        by_super_user: false,
     };
     run(
         &mut controller,
@@ -396,6 +400,7 @@ fn a_resource_altered_twice_in_one_request_keeps_its_configuration() {
     let twice = Change::Configure {
         changes: vec![set(&[("retention.ms", "5")]), set(&[("segment.ms", "7")])],
         validate_only: false,
+        by_super_user: false,
     };
     let outcome = run(&mut controller, &mut image, twice);
     let refused = ErrorCode::InvalidRequest;
@@ -404,6 +409,7 @@ fn a_resource_altered_twice_in_one_request_keeps_its_configuration() {
     let key_twice = Change::Configure {
         changes: vec![set(&[("retention.ms", "5"), ("retention.ms", "6")])],
         validate_only: false,
+        by_super_user: false,
     };
     let outcome = run(&mut controller, &mut image, key_twice);
     assert_eq!(code(&outcome[0]), refused);
@@ -526,6 +532,7 @@ fn a_list_cannot_grow_beyond_what_a_description_can_hold() {
                 replace: false,
             }],
             validate_only: false,
+            by_super_user: false,
         };
         code(&run(&mut controller, &mut image, change)[0])
     };
@@ -556,6 +563,7 @@ fn null_values_are_refused_as_kafka_refuses_them() {
                 replace: false,
             }],
             validate_only: false,
+            by_super_user: false,
         };
         let outcome = run(&mut controller, &mut image, change);
         assert_eq!(code(&outcome[0]), expected);

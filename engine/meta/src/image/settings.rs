@@ -5,7 +5,7 @@ use highwater_security::authorizer::Mode;
 
 use std::sync::Arc;
 
-use super::Image;
+use super::{Image, Topic};
 use crate::config::shared::{SharedSettings, automatic_replication_factor};
 use crate::config::{NodeConfig, TopicConfig};
 
@@ -42,6 +42,11 @@ impl Image {
             topic.config = Arc::new(config);
         }
         self.configure_all_quorums();
+    }
+
+    /// The configuration that a topic would have with other overrides.
+    pub(crate) fn config_with(&self, topic: &Topic, overrides: &[(String, String)]) -> TopicConfig {
+        self.parse_config(topic.id, &topic.name, overrides)
     }
 
     /// The settings that all nodes of a cluster share.

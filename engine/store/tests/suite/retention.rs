@@ -373,3 +373,34 @@ fn a_snapshot_is_not_written_while_its_name_is_being_removed() {
         );
     }
 }
+
+#[test]
+fn the_floor_outranks_retention_by_time_and_by_size() {
+    for (retention_ms, retention_bytes) in [(1000, -1), (-1, 0)] {
+        let (mut world, log) = world_with(LogConfig {
+            retention_bytes,
+            floor_ms: 3 * INTERVAL_MS as i64,
+            segment_ms: 1000,
+            ..retained_for(retention_ms)
+        });
+        let now_ms = world.now.wall_ms;
+        append(&mut world, log, 0);
+        append(&mut world, log, now_ms);
+
+        world.pass_ms(2 * INTERVAL_MS);
+        world.settle();
+        assert_eq!(
+            world.store.log_start(log),
+            Offset(1),
+            "only the old record expires"
+        );
+
+        world.pass_ms(2 * INTERVAL_MS);
+        world.settle();
+        assert_eq!(
+            world.store.log_start(log),
+            Offset(2),
+            "the other one has aged"
+        );
+    }
+}

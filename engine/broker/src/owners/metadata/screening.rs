@@ -7,6 +7,7 @@ use highwater_meta::change::{Changed, ConfigChange, ConfigTarget, SecurityChange
 use highwater_meta::config::broker::Layer;
 use highwater_meta::config::group::DEAD_LETTER_TOPIC;
 use highwater_meta::config::shared::PUBLISHED;
+use highwater_meta::config::topic::RETENTION_FLOOR;
 use highwater_meta::mirror::Step;
 use highwater_meta::{Change, ChangeError, ChangeOutcome};
 use highwater_ops::access::{CUT_OFF, Freshness};
@@ -74,6 +75,27 @@ fn require_super_user(access: Access<'_>, what: &str) -> Result<(), ChangeError>
         ErrorCode::ClusterAuthorizationFailed,
         message,
     ))
+}
+
+/// Whether the client has a super user's rights. Everybody does on a cluster without access control.
+pub(crate) fn is_super_user(access: Access<'_>) -> bool {
+    let is_open = access.mode() == Mode::Off && access.core.node.config.super_users.is_empty();
+    is_open || require_super_user(access, "this").is_ok()
+}
+
+/// Tells the controller whether the client may lower a floor. Only the controller knows for certain
+/// whether the change does that.
+fn vouch(access: Access<'_>, change: &mut Change) {
+    if let Change::Configure {
+        changes,
+        by_super_user,
+        ..
+    } = change
+    {
+        let mut operations = changes.iter().flat_map(|change| &change.operations);
+        *by_super_user =
+            operations.any(|(key, ..)| key == RETENTION_FLOOR) && is_super_user(access);
+    }
 }
 
 fn check_security(access: Access<'_>, entry: &SecurityChange) -> Checked {
@@ -227,6 +249,7 @@ impl Screening {
     /// Removes the entries that are denied.
     pub fn of(access: Access<'_>, change: &mut Change) -> Screening {
         let is_logged = !change.only_validates() && access.api != ApiKey::DescribeQuorum;
+        vouch(access, change);
         Screening::sift(access, change, is_logged)
     }
 
@@ -239,6 +262,16 @@ impl Screening {
         access
             .caller()
             .ok_or(denied(ErrorCode::ClusterAuthorizationFailed))?;
+        if matches!(
+            change,
+            Change::Configure {
+                by_super_user: true,
+                ..
+            }
+        ) && !is_super_user(access)
+        {
+            return require_super_user(access, RETENTION_FLOOR);
+        }
         let again = Screening::sift(access, &mut change.clone(), false);
         again.entries.into_iter().try_for_each(|it| it.map(drop))
     }

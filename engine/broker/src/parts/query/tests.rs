@@ -1,5 +1,6 @@
 //! Queries of single partitions, answered by a shard on a disk in memory.
 
+use highwater_base::Now;
 use highwater_store::StoreConfig;
 
 use super::*;
@@ -17,6 +18,21 @@ fn cold_shard(config: &[(&str, &str)]) -> TestShard {
         shard.append(0, &[at * 10], 1000);
     }
     shard
+}
+
+const NOW: Now = Now {
+    monotonic_ns: 0,
+    wall_ms: 1_000_000,
+};
+/// At [`NOW`] it protects the records from the time 1000 on: in [`cold_shard`], from offset 100.
+const FLOOR: (&str, &str) = ("retention.floor.ms", "999000");
+
+fn delete_before(offset: i64) -> Query {
+    Query::DeleteRecords { offset, now: NOW }
+}
+
+fn settled(shard: &mut TestShard, query: &Query) -> String {
+    shard.query(0, query) + &shard.settle()
 }
 
 fn by_time(timestamp: i64) -> Query {
@@ -69,7 +85,7 @@ fn found(shard: &mut TestShard, timestamp: i64) -> String {
 fn a_time_before_the_log_start_leads_to_the_first_record_left() {
     let mut shard = cold_shard(&[]);
     assert_eq!(found(&mut shard, 15), "offset: 2, timestamp: 20");
-    shard.query(0, &Query::DeleteRecords { offset: 57 });
+    shard.query(0, &delete_before(57));
     assert!(shard.settle().contains("LogStart"));
     assert_eq!(found(&mut shard, 15), "offset: 57, timestamp: 570");
     assert_eq!(found(&mut shard, 571), "offset: 58, timestamp: 580");
@@ -92,12 +108,12 @@ fn the_search_goes_on_when_the_record_the_index_knows_of_is_gone() {
     let largest = |shard: &mut TestShard| found(shard, MAX_TIMESTAMP);
     assert_eq!(found(&mut shard, 60_000), "offset: 0, timestamp: 90000");
     assert_eq!(largest(&mut shard), "offset: 0, timestamp: 90000");
-    shard.query(0, &Query::DeleteRecords { offset: 1 });
+    shard.query(0, &delete_before(1));
     assert!(shard.settle().contains("LogStart"));
     assert_eq!(found(&mut shard, 60_000), "offset: 1500, timestamp: 70000");
     assert_eq!(largest(&mut shard), "offset: 1500, timestamp: 70000");
     assert_eq!(found(&mut shard, 1999), "offset: 1500, timestamp: 70000");
-    shard.query(0, &Query::DeleteRecords { offset: 1501 });
+    shard.query(0, &delete_before(1501));
     assert!(shard.settle().contains("LogStart"));
     assert_eq!(found(&mut shard, 1999), "offset: 1999, timestamp: 1999");
     assert_eq!(largest(&mut shard), "offset: 1999, timestamp: 1999");
@@ -141,11 +157,46 @@ fn the_answers_of_a_turn_are_one_message() {
     for _ in 0..10 {
         shard.append(0, &[1], 10);
     }
-    let delete = |offset| (0, Query::DeleteRecords { offset });
+    let delete = |offset| (0, delete_before(offset));
     let queries: Vec<_> = (0..5000).map(|at| delete(at % 9)).collect();
     let mut sent = shard.query_all(&queries);
     sent.push_str(&shard.settle());
     let messages = sent.matches("QueryDone").count();
     assert!(messages <= 2, "{messages} messages");
     assert_eq!(sent.matches("LogStart").count(), 5000);
+}
+
+#[test]
+fn records_are_deleted_up_to_the_floor_and_no_further() {
+    let mut shard = cold_shard(&[FLOOR]);
+    for offset in [101, -1] {
+        let sent = settled(&mut shard, &delete_before(offset));
+        assert!(
+            sent.contains("offset 100 of partition 0 is younger"),
+            "{sent}"
+        );
+        assert_eq!(shard.shard.core.log_start(shard.log(0)), Offset(0));
+    }
+    settled(&mut shard, &delete_before(100));
+    assert_eq!(shard.shard.core.log_start(shard.log(0)), Offset(100));
+}
+
+#[test]
+fn the_floor_protects_records_out_of_order_and_without_timestamps() {
+    for timestamps in [[5, 2000, 5], [-1; 3]] {
+        let mut shard = TestShard::new(StoreConfig::default());
+        shard.create_topic(1, &[FLOOR]);
+        shard.append(0, &timestamps, 10);
+        let sent = settled(&mut shard, &delete_before(3));
+        assert!(sent.contains("Protected"), "{timestamps:?}: {sent}");
+    }
+}
+
+#[test]
+fn the_floor_protects_records_whose_age_cannot_be_read() {
+    let mut shard = cold_shard(&[FLOOR]);
+    shard.query(0, &delete_before(101));
+    let sent = shard.execute(Some(DiskError::NotFound)) + &shard.settle();
+    assert!(sent.contains("QueryDone"), "{sent}");
+    assert_eq!(shard.shard.core.log_start(shard.log(0)), Offset(0));
 }

@@ -108,6 +108,7 @@ impl Queries {
             | QueryResult::EpochEnd { .. }
             | QueryResult::LogStart(_)
             | QueryResult::Producers(_)
+            | QueryResult::Protected(_)
             | QueryResult::LogSize { .. }
             | QueryResult::Offline(_)
             | QueryResult::Error(_) => NextRecord::Unknown,

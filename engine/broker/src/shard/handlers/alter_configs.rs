@@ -68,6 +68,7 @@ fn configure<'a>(
     Change::Configure {
         changes: changes.collect(),
         validate_only,
+        by_super_user: false,
     }
 }
 

@@ -75,9 +75,21 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
                         }
                         denied => denied,
                     };
-                    (refused, Query::DeleteRecords { offset })
+                    (
+                        refused,
+                        Query::DeleteRecords {
+                            offset,
+                            now: cx.now,
+                        },
+                    )
                 }
-                offset => (id, Query::DeleteRecords { offset }),
+                offset => (
+                    id,
+                    Query::DeleteRecords {
+                        offset,
+                        now: cx.now,
+                    },
+                ),
             };
             log.add(id.err(), || match compact {
                 0 => json!({"topic": topic, "partition": partition, "offset": offset}),
@@ -98,7 +110,7 @@ fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
     let decoded = to.held.decode(DeleteRecordsRequest::parse);
     let requested = offsets_of(&decoded);
     let mut results = replies.iter();
-    let partitions: Vec<Vec<DeleteRecordsPartitionResult>> = requested
+    let partitions: Vec<Vec<DeleteRecordsPartitionResult<'_>>> = requested
         .values()
         .map(|offsets| {
             let partitions = offsets.keys().zip(&mut results);
@@ -123,7 +135,7 @@ fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
     response.encode(to.version, to.bytes)
 }
 
-fn low_watermark(partition_index: i32, result: &QueryResult) -> DeleteRecordsPartitionResult {
+fn low_watermark(partition_index: i32, result: &QueryResult) -> DeleteRecordsPartitionResult<'_> {
     let mut answer = DeleteRecordsPartitionResult {
         partition_index,
         low_watermark: -1,
@@ -132,6 +144,10 @@ fn low_watermark(partition_index: i32, result: &QueryResult) -> DeleteRecordsPar
     match *result {
         QueryResult::LogStart(offset) => answer.low_watermark = offset.0,
         QueryResult::Error(code) => answer.error_code = as_code(code),
+        QueryResult::Protected(ref message) => {
+            answer.error_code = as_code(ErrorCode::PolicyViolation);
+            answer.error_message = Some(message);
+        }
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
         | QueryResult::Producers(_)

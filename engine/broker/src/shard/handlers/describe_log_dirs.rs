@@ -176,6 +176,7 @@ fn partition_row<'a>(
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
         | QueryResult::Producers(_)
+        | QueryResult::Protected(_)
         | QueryResult::LogStart(_)
         | QueryResult::Error(_) => None,
     }
@@ -209,6 +210,7 @@ fn holes_of(result: &QueryResult) -> Vec<DescribeLogDirsHole> {
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
         | QueryResult::Producers(_)
+        | QueryResult::Protected(_)
         | QueryResult::LogStart(_)
         | QueryResult::Offline(_)
         | QueryResult::Error(_) => &[],

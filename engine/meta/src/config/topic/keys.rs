@@ -128,6 +128,10 @@ keys! {
         broker "log.retention.bytes",
         sets |it, bytes| it.retention_bytes = bytes,
         "Bytes a partition keeps; older segments are deleted. -1 keeps all.";
+    RETENTION_FLOOR_MS: Long "retention.floor.ms" = "0", Rule::Range(0, LONG_MAX),
+        sets |it, ms| it.floor_ms = ms,
+        "No setting or request deletes a record that is younger than this, and the topic cannot be \
+         deleted. Only a super user lowers it. 0 is no floor.";
     RETENTION_MS: Long "retention.ms" = "604800000", Rule::Range(-1, LONG_MAX), broker "log.retention.ms",
         sets |it, ms| it.retention_ms = ms,
         "How long records are kept, in milliseconds. -1 keeps all.";

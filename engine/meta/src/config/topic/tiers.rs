@@ -16,6 +16,7 @@ impl TopicConfig {
         Retention {
             ms: limit(self.retention_ms),
             bytes: limit(self.retention_bytes),
+            floor_ms: self.floor_ms,
         }
     }
 
@@ -31,6 +32,8 @@ impl TopicConfig {
         Retention {
             ms: or_total(keys::LOCAL_RETENTION_MS, total.ms),
             bytes: or_total(keys::LOCAL_RETENTION_BYTES, total.bytes),
+            // The bucket still has what a replica evicts.
+            floor_ms: 0,
         }
     }
 
@@ -48,7 +51,7 @@ impl TopicConfig {
         }
         let conflict = if self.compacts {
             "a compacted topic; turn remote.storage.enable off instead"
-        } else if local != total {
+        } else if (local.ms, local.bytes) != (total.ms, total.bytes) {
             "a local retention, which could no longer apply; set local.retention.ms and .bytes to -2"
         } else {
             return Ok(());
