@@ -6,7 +6,7 @@
 use highwater_base::CoreId;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
-use highwater_meta::config::topic::has_floor;
+use highwater_meta::config::topic::protects_records;
 use highwater_meta::image::Image;
 use highwater_meta::internal_topics;
 use highwater_meta::record::MetadataRecord;
@@ -24,7 +24,7 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
     let needs_fourth = if let MetadataRecord::Topic { config, .. }
     | MetadataRecord::TopicConfig { config, .. } = record
     {
-        if has_floor(config) && !mutant("O69") {
+        if is_protected(config) && !mutant("O69") {
             return FORMAT_VERSION_ARCHIVE;
         }
         highwater_meta::image::tiers::is_enabled(config)
@@ -41,7 +41,7 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
 pub fn needed_in(image: &Image) -> u32 {
     if image
         .topics_by_name()
-        .any(|topic| topic.config.floor_ms > 0)
+        .any(|topic| is_protected(&topic.overrides))
     {
         return FORMAT_VERSION_ARCHIVE;
     }
@@ -52,6 +52,12 @@ pub fn needed_in(image: &Image) -> u32 {
             || image.mirrors.records().next().is_some(),
         is_needed_in(image),
     )
+}
+
+fn is_protected(overrides: &[(String, String)]) -> bool {
+    overrides
+        .iter()
+        .any(|(key, value)| protects_records(key, value))
 }
 
 fn version(needs_fourth: bool, needs_third: bool) -> u32 {

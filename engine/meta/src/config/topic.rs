@@ -8,7 +8,7 @@ pub mod keys;
 mod retention;
 mod tiers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::str::FromStr;
 
@@ -17,7 +17,7 @@ use highwater_wire::compression::Codec;
 use highwater_wire::writer::STRING_BYTES_MAX;
 
 pub use self::keys::KEYS;
-pub use self::retention::{RETENTION_FLOOR, Tightening, has_floor};
+pub use self::retention::{RETENTION_FLOOR, Tightening, protects_records};
 
 /// Kafka's type numbers in DescribeConfigs answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +45,8 @@ enum Rule {
     Ratio,
     /// `*`, or a list of PARTITION:BROKER.
     Replicas,
+    /// A list of topic keys, which may be empty.
+    Keys,
 }
 
 /// One key of the table.
@@ -73,6 +75,9 @@ pub const THROTTLED_REPLICAS: [&str; 2] = [
     "leader.replication.throttled.replicas",
     "follower.replication.throttled.replicas",
 ];
+
+/// The key that lists the settings of a mirror's copy which do not follow the source.
+pub const MIRROR_LOCAL_KEYS_NAME: &str = keys::MIRROR_LOCAL_KEYS.name;
 
 /// How Kafka configures `__consumer_offsets`.
 pub const OFFSETS_TOPIC_CONFIG: [(&str, &str); 3] = [
@@ -305,6 +310,12 @@ impl ConfigKey {
                 }
                 Some(policies.join(","))
             }
+            Rule::Keys if value.is_empty() => Some(String::new()),
+            Rule::Keys => {
+                let names = value.split(',').map(|name| Some(find(name.trim())?.name));
+                let names: BTreeSet<&str> = names.collect::<Option<_>>()?;
+                Some(Vec::from_iter(names).join(","))
+            }
             Rule::Boolean => {
                 let value = value.to_ascii_lowercase();
                 (value == "true" || value == "false").then_some(value)
@@ -342,6 +353,7 @@ impl Rule {
             }
             Rule::Boolean => "true or false".to_string(),
 
+            Rule::Keys => "a list of topic keys".to_string(),
             Rule::Ratio => "0.0 to 1.0".to_string(),
             Rule::Replicas => "* or a list of PARTITION:BROKER".to_string(),
         }
@@ -418,7 +430,7 @@ mod tests {
         assert!(config.set("segment.colour", "blue").is_err());
     }
     /// Every key that DescribeConfigs of Kafka 4.2.0 shows of a new topic, with its value there.
-    const KAFKA_DEFAULTS: [(&str, &str); 36] = [
+    const KAFKA_DEFAULTS: [(&str, &str); 37] = [
         ("cleanup.policy", "delete"),
         ("compression.gzip.level", "-1"),
         ("compression.lz4.level", "9"),
@@ -441,6 +453,7 @@ mod tests {
         ("min.cleanable.dirty.ratio", "0.5"),
         ("min.compaction.lag.ms", "0"),
         ("min.insync.replicas", "1"),
+        ("mirror.local.keys", ""),
         ("preallocate", "false"),
         ("remote.log.copy.disable", "false"),
         ("remote.log.delete.on.disable", "false"),
@@ -478,6 +491,11 @@ mod tests {
             ("unclean.leader.election.enable", "True", "true"),
             ("min.insync.replicas", "2", "2"),
             ("cleanup.policy", "", ""),
+            (
+                "mirror.local.keys",
+                "segment.ms, flush.ms,segment.ms",
+                "flush.ms,segment.ms",
+            ),
             ("cleanup.policy", "delete, delete", "delete"),
             ("retention.bytes", "-5", "-5"),
             ("segment.ms", "+60000", "60000"),
@@ -499,6 +517,7 @@ mod tests {
             ("cleanup.policy", "delete,"),
             ("remote.storage.enable", "s3"),
             ("preallocate", "yes"),
+            ("mirror.local.keys", "retention"),
             ("leader.replication.throttled.replicas", "1"),
         ];
         for (name, value) in refused {

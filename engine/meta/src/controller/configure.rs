@@ -88,7 +88,7 @@ pub(super) fn check_version(name: &str, value: &str, image: &Image) -> Result<()
     let needed = match name {
         BALANCER_MODE | NODE_MODE => BALANCER,
         MODE_KEY => SECURITY,
-        topic::RETENTION_FLOOR if value != "0" && !mutant("O66") => ARCHIVE,
+        _ if topic::protects_records(name, value) && !mutant("O66") => ARCHIVE,
         ENABLE if value == "true" => TIERING,
         _ if name.starts_with("consumer.") => TRANSACTIONS,
         _ if group::KEYS.iter().any(|it| it.name == name) => QUEUES,

@@ -1,13 +1,14 @@
 //! Authorizes a client's change of the metadata entry by entry. The controller gets only the permitted
 //! entries, and trusts the node. The node that the client asked writes the audit log.
 
-use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
+use highwater_base::{ErrorCode, TopicId};
 use highwater_meta::change::{Changed, ConfigChange, ConfigTarget, SecurityChange, TopicRef};
 use highwater_meta::config::broker::Layer;
 use highwater_meta::config::group::DEAD_LETTER_TOPIC;
 use highwater_meta::config::shared::PUBLISHED;
 use highwater_meta::config::topic::RETENTION_FLOOR;
+use highwater_meta::controller::floor;
 use highwater_meta::mirror::Step;
 use highwater_meta::{Change, ChangeError, ChangeOutcome};
 use highwater_ops::access::{CUT_OFF, Freshness};
@@ -178,6 +179,20 @@ fn check_configuration(access: Access<'_>, change: &ConfigChange) -> Checked {
     Ok(permit)
 }
 
+/// A mirror's rebuild deletes a topic, and trusts the client to have saved its records.
+fn check_rebuild(access: Access<'_>, step: &Step) -> Result<(), ChangeError> {
+    if let Step::Rebuild(_, former) = step
+        && let Some(topic) = access.core.image.topic(TopicId(*former))
+        && topic.config.floor_ms > 0
+        && !is_super_user(access)
+    {
+        let problem = "so only one of super_users may rebuild it";
+        let message = floor::violation(&topic.name, topic.config.floor_ms, problem);
+        return Err(ChangeError::new(ErrorCode::PolicyViolation, message));
+    }
+    Ok(())
+}
+
 /// A request whose entries are being checked.
 struct Sieve<'a> {
     access: Access<'a>,
@@ -228,10 +243,11 @@ impl Sieve<'_> {
         self.retain(
             &mut vec![step],
             |it| json!({"mirror": name, "step": it}),
-            |_| {
-                access
+            |step| {
+                let permit = access
                     .require(operation, ResourceType::Cluster, CLUSTER)
-                    .map_err(denied)
+                    .map_err(denied)?;
+                check_rebuild(access, step).and(Ok(permit))
             },
         )
     }

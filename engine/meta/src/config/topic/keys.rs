@@ -116,6 +116,9 @@ keys! {
         broker "min.insync.replicas",
         "Replicas that must have a record on disk before acks=all is acknowledged. A majority is \
          needed anyway; a value above the number of replicas counts as that number.";
+    MIRROR_LOCAL_KEYS: List "mirror.local.keys" = "", Rule::Keys,
+        "The settings of a mirror's copy that no longer follow the source. A change on the copy and the \
+         way back add to it, and a promotion clears it.";
     PREALLOCATE: Boolean "preallocate" = "true", Rule::Boolean, broker "log.preallocate",
         "No effect: segments are always prepared ahead.";
     RECORD_VALIDATION: String "record.validation" = "full", Rule::OneOf(&["full", "uncompressed"]),

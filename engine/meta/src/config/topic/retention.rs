@@ -8,12 +8,11 @@ use super::{TopicConfig, TopicConfigError, keys};
 /// The name of the floor's key.
 pub const RETENTION_FLOOR: &str = keys::RETENTION_FLOOR_MS.name;
 
-/// Whether a topic with these stored overrides has a floor.
+/// Whether an override protects records in a way that releases before cluster version 6 would ignore.
 #[must_use]
-pub fn has_floor(overrides: &[(String, String)]) -> bool {
-    overrides
-        .iter()
-        .any(|(key, value)| key == RETENTION_FLOOR && value != "0")
+pub fn protects_records(key: &str, value: &str) -> bool {
+    key == RETENTION_FLOOR && value != "0"
+        || key == super::MIRROR_LOCAL_KEYS_NAME && !value.is_empty()
 }
 
 /// The limits that a change of settings makes stricter.
