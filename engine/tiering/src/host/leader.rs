@@ -230,11 +230,16 @@ impl Leader {
         if let Some(start) = cx.store.expired_end(cx.now, log, local, safe_end) {
             cx.store.expire_below(log, start);
         }
-        if self.span().is_none_or(|it| {
-            it.extents
-                .iter()
-                .any(|it| it.youngest_ms >= total.oldest_ms(cx.now))
-        }) {
+
+        // Expiring local records that are not uploaded also drops everything before them in the bucket.
+        let may_have_since = |since_ms| {
+            self.span()
+                .is_none_or(|span| span.extents.iter().any(|it| it.youngest_ms >= since_ms))
+        };
+        if total.floor_ms > 0 && may_have_since(total.kept_from_ms(cx.now)) {
+            return;
+        }
+        if may_have_since(total.oldest_ms(cx.now)) {
             total.ms = -1;
         }
         if let Some(start) = cx.store.expired_end(cx.now, log, total, Offset(i64::MAX))
@@ -264,7 +269,7 @@ impl Leader {
                     older_than_ms: total.oldest_ms(cx.now),
                     excess_bytes: u64::try_from(total.bytes)
                         .map_or(0, |max| bytes.saturating_sub(max)),
-                    ..Trim::NOTHING
+                    kept_from_ms: total.kept_from_ms(cx.now),
                 }
             }
             Role::Compacted => Trim {
