@@ -18,6 +18,7 @@ pub mod meters;
 pub mod offline;
 pub mod partition_table;
 pub mod per_core;
+pub mod preview;
 pub mod quarantine;
 pub mod reads;
 pub mod recompression;

@@ -12,6 +12,7 @@ mod mirror_reports;
 mod mirrored_topics;
 mod mirrors;
 mod placement;
+pub mod preview;
 mod reassign;
 mod restore;
 mod security;

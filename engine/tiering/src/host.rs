@@ -2,6 +2,7 @@
 
 mod cache;
 mod draft;
+mod forecast;
 mod jobs;
 mod leader;
 mod reads;

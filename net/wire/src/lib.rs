@@ -73,3 +73,15 @@ pub const NO_EFFECT: &str = "No effect: ";
 pub const BALANCER_MODE: &str = "balancer.mode";
 /// The broker key that takes one Highwater node out of service.
 pub const NODE_MODE: &str = "node.mode";
+
+/// The values of `action` in a PreviewDeletion request.
+pub mod preview_action {
+    /// Changes `settings` of the topic `name`. A null value unsets its key.
+    pub const TOPIC_SETTINGS: i8 = 0;
+    /// The same for the broker whose id is `name`, or for all brokers if that is empty.
+    pub const BROKER_SETTINGS: i8 = 1;
+    /// Deletes the topic `name`.
+    pub const DELETE_TOPIC: i8 = 2;
+    /// Deletes the records of the topic `name` before the offsets in `partitions`.
+    pub const DELETE_RECORDS: i8 = 3;
+}

@@ -181,6 +181,9 @@ macro_rules! with_apis {
         OffsetForLeaderEpoch: offset_for_leader_epoch::handle {
             reads [Topics, Records] changes [] needs [Describe Topic] or [ClusterAction Cluster]
         }
+        PreviewDeletion: preview_deletion::handle {
+            reads [Topics, Records] changes [] needs [Describe Topic]
+        }
         Produce: produce::handle {
             reads [Topics] changes [Records] needs [Write TransactionalId, Write Topic]
         }

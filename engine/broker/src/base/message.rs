@@ -18,6 +18,7 @@ use highwater_wire::produce_response::RecordError;
 
 use crate::base::connection::Travelling;
 use crate::base::fetch::mail::FetchMail;
+use crate::base::preview::{Forecast, Proposal};
 use crate::base::request::Request;
 
 /// One message. Tickets are the sender's keys and come back with the answer.
@@ -194,6 +195,8 @@ pub enum Query {
     Compact { accepts_loss: bool },
     /// DescribeLogDirs: what the log takes on disk and where it begins and ends.
     LogSize,
+    /// PreviewDeletion. The ages of the records count from `now`.
+    Preview { proposal: Box<Proposal>, now: Now },
     /// DescribeProducers.
     Producers,
     /// WriteTxnMarkers: an operator aborts an open transaction.
@@ -230,6 +233,7 @@ pub enum QueryResult {
     Offline(Arc<str>),
     /// The retention floor forbids a deletion, and why.
     Protected(Box<str>),
+    Forecast(Forecast),
     Error(ErrorCode),
 }
 

@@ -8,6 +8,7 @@ mod deletions;
 mod in_bucket;
 mod list_offset;
 mod look_up;
+mod preview;
 #[cfg(test)]
 mod tests;
 mod timestamps;
@@ -94,6 +95,21 @@ impl Queries {
         policies: &mut Policies,
         held: HeldRequest,
         encode: Encoder<Replies<QueryResult>>,
+        queries: Vec<TopicQuery>,
+        out: &mut Outbox<Message>,
+    ) {
+        let finish: Finish<_> =
+            Box::new(move |core, out, held, all| held.respond(core, out, encode, &all));
+        self.gather_for(core, policies, held, finish, queries, out);
+    }
+
+    /// The same for a response that needs more than the request and the replies.
+    pub fn gather_for(
+        &mut self,
+        core: &mut Core,
+        policies: &mut Policies,
+        held: HeldRequest,
+        finish: Finish<QueryResult>,
         mut queries: Vec<TopicQuery>,
         out: &mut Outbox<Message>,
     ) {
@@ -102,8 +118,6 @@ impl Queries {
             let refused = Err(ErrorCode::InvalidRequest);
             queries.iter_mut().for_each(|(topic, ..)| *topic = refused);
         }
-        let finish: Finish<_> =
-            Box::new(move |core, out, held, all| held.respond(core, out, encode, &all));
         let gather = Gather::new(held, finish, queries.len());
         if queries.is_empty() {
             return gather.respond(core, out);
@@ -180,9 +194,10 @@ impl Queries {
                 timestamp: EARLIEST | EARLIEST_LOCAL,
                 ..
             } => core.check_leads(log),
-            Query::ListOffset { .. } | Query::DeleteRecords { .. } | Query::Compact { .. } => {
-                core.check_knows_end(log)
-            }
+            Query::ListOffset { .. }
+            | Query::DeleteRecords { .. }
+            | Query::Compact { .. }
+            | Query::Preview { .. } => core.check_knows_end(log),
             Query::EpochEnd { .. } | Query::AcceptLoss | Query::Abort(_) => core.check_leads(log),
             // Every replica has these.
             Query::LogSize | Query::Producers => Ok(()),
@@ -208,6 +223,9 @@ impl Queries {
             }),
             Query::DeleteRecords { offset, now } => {
                 self.delete_records(core, reply_to, log, offset, now, out)
+            }
+            Query::Preview { ref proposal, now } => {
+                self.preview(core, reply_to, log, **proposal, now, out)
             }
             Query::Compact { accepts_loss } => Some(compact(core, policies, log, accepts_loss)),
             Query::AcceptLoss => {

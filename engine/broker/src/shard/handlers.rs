@@ -51,6 +51,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod partition_reassignments;
+mod preview_deletion;
 mod produce;
 mod sasl;
 mod scram_credentials;

@@ -6,6 +6,7 @@ use highwater_security::authorizer::Mode;
 use std::sync::Arc;
 
 use super::{Image, Topic};
+use crate::config::broker::Layer;
 use crate::config::shared::{SharedSettings, automatic_replication_factor};
 use crate::config::{NodeConfig, TopicConfig};
 
@@ -47,6 +48,17 @@ impl Image {
     /// The configuration that a topic would have with other overrides.
     pub(crate) fn config_with(&self, topic: &Topic, overrides: &[(String, String)]) -> TopicConfig {
         self.parse_config(topic.id, &topic.name, overrides)
+    }
+
+    /// An image without topics, and with the defaults that would be in force if a layer were replaced.
+    pub(crate) fn defaults_with(&self, layer: Layer, pairs: &[(String, String)]) -> Image {
+        let mut image = Image::new(self.node_id, self.file_defaults.clone());
+        image.dynamic = self.dynamic.clone();
+        image.dynamic.put(layer, pairs);
+        image.shared = self.shared.clone();
+        image.shared.resolve(&image.dynamic, &self.cluster);
+        image.apply_defaults();
+        image
     }
 
     /// The settings that all nodes of a cluster share.

@@ -35,7 +35,7 @@ impl Trim {
         kept_from_ms: Timestamp::MAX,
     };
 
-    fn removes(&self, extent: &Extent) -> bool {
+    pub(crate) fn removes(&self, extent: &Extent) -> bool {
         let is_expired =
             extent.youngest_ms < self.older_than_ms || extent.batch_bytes <= self.excess_bytes;
         let is_spared =

@@ -22,6 +22,7 @@ use crate::chain::{Author, Owner, Version};
 use crate::format::{Extent, Name, Prefix, batch_bytes};
 use crate::head::{BACKUPS_MAX, Edit, GARBAGE_MAX, Head, LastBatch, Reason, Span, Trim, Writer};
 use crate::host::draft::Draft;
+use crate::host::forecast::expiry;
 use crate::host::jobs::{Config, Done, Job, Output, Session, job};
 use crate::lineage::Note;
 use crate::object::put_object;
@@ -261,17 +262,10 @@ impl Leader {
     fn trim(&self, cx: &Context<'_>, span: &Span) -> Trim {
         let log = self.session.log;
         match self.settings.role {
-            Role::History { total, .. } => {
-                let bytes = batch_bytes(&span.extents)
-                    .saturating_add(cx.store.bytes_from(log, Offset(span.end)));
-                Trim {
-                    before: self.settings.first_kept,
-                    older_than_ms: total.oldest_ms(cx.now),
-                    excess_bytes: u64::try_from(total.bytes)
-                        .map_or(0, |max| bytes.saturating_sub(max)),
-                    kept_from_ms: total.kept_from_ms(cx.now),
-                }
-            }
+            Role::History { total, .. } => Trim {
+                before: self.settings.first_kept,
+                ..expiry(cx.store, log, span, total, cx.now)
+            },
             Role::Compacted => Trim {
                 before: cx.store.log_start(log).0,
                 ..Trim::NOTHING

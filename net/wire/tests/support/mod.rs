@@ -204,6 +204,7 @@ macro_rules! for_each_api {
     ($call:ident) => {
         for_each_api! { $call, public and
             inspect_bucket InspectBucketRequest InspectBucketResponse,
+            preview_deletion PreviewDeletionRequest PreviewDeletionResponse,
         }
     };
     ($call:ident, public and $($private:tt)*) => {

@@ -5,6 +5,7 @@ use highwater_store::StoreConfig;
 
 use super::*;
 use crate::base::log_facts::Leadership;
+use crate::base::preview::Proposal;
 use crate::test_shard::TestShard;
 
 /// A small cache, and more records than it holds: look-ups in the first ones read the disk.
@@ -198,5 +199,23 @@ fn the_floor_protects_records_whose_age_cannot_be_read() {
     shard.query(0, &delete_before(101));
     let sent = shard.execute(Some(DiskError::NotFound)) + &shard.settle();
     assert!(sent.contains("QueryDone"), "{sent}");
+    assert_eq!(shard.shard.core.log_start(shard.log(0)), Offset(0));
+}
+
+#[test]
+fn a_preview_counts_expired_records_that_share_a_segment_with_young_ones() {
+    let mut shard = cold_shard(&[]);
+    let old = shard.shard.core.image.defaults().clone();
+    let mut new = old.clone();
+    new.set("retention.ms", "999500").expect("valid");
+    let proposal = Box::new(Proposal::Settings(
+        old.tightening(&new).expect("it is shorter"),
+    ));
+
+    let sent = settled(&mut shard, &Query::Preview { proposal, now: NOW });
+    assert!(
+        sent.contains(&format!("new_start: {:?}", Offset(50))),
+        "{sent}"
+    );
     assert_eq!(shard.shard.core.log_start(shard.log(0)), Offset(0));
 }

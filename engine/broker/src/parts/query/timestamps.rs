@@ -108,6 +108,7 @@ impl Queries {
             | QueryResult::EpochEnd { .. }
             | QueryResult::LogStart(_)
             | QueryResult::Producers(_)
+            | QueryResult::Forecast(_)
             | QueryResult::Protected(_)
             | QueryResult::LogSize { .. }
             | QueryResult::Offline(_)

@@ -151,6 +151,7 @@ fn low_watermark(partition_index: i32, result: &QueryResult) -> DeleteRecordsPar
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
         | QueryResult::Producers(_)
+        | QueryResult::Forecast(_)
         | QueryResult::LogSize { .. }
         | QueryResult::Offline(_) => {
             answer.error_code = as_code(ErrorCode::UnknownServerError);

@@ -176,6 +176,7 @@ fn partition_row<'a>(
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
         | QueryResult::Producers(_)
+        | QueryResult::Forecast(_)
         | QueryResult::Protected(_)
         | QueryResult::LogStart(_)
         | QueryResult::Error(_) => None,
@@ -210,6 +211,7 @@ fn holes_of(result: &QueryResult) -> Vec<DescribeLogDirsHole> {
         QueryResult::Offset { .. }
         | QueryResult::EpochEnd { .. }
         | QueryResult::Producers(_)
+        | QueryResult::Forecast(_)
         | QueryResult::Protected(_)
         | QueryResult::LogStart(_)
         | QueryResult::Offline(_)

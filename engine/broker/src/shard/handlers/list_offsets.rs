@@ -135,6 +135,7 @@ fn partition_response(
         QueryResult::EpochEnd { .. }
         | QueryResult::LogStart(_)
         | QueryResult::Producers(_)
+        | QueryResult::Forecast(_)
         | QueryResult::Protected(_)
         | QueryResult::LogSize { .. }
         | QueryResult::Offline(_) => {

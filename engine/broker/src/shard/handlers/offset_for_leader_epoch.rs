@@ -77,6 +77,7 @@ fn epoch_end(partition: i32, result: &QueryResult) -> EpochEndOffset {
         QueryResult::Offset { .. }
         | QueryResult::LogStart(_)
         | QueryResult::Producers(_)
+        | QueryResult::Forecast(_)
         | QueryResult::Protected(_)
         | QueryResult::LogSize { .. }
         | QueryResult::Offline(_) => {
