@@ -60,6 +60,13 @@ pub struct Unprompted {
 }
 
 impl Confirmation {
+    /// For a command with flags of its own that scripts could always run without `--yes`. It prompts only
+    /// where somebody can see the question and answer it.
+    pub fn if_attended(yes: bool, dry_run: bool) -> Confirmation {
+        let is_attended = io::stdin().is_terminal() && io::stderr().is_terminal();
+        Confirmation { yes, dry_run }.implied(!is_attended)
+    }
+
     /// Skips the confirmation if there is no terminal and every target was named literally. This is for
     /// the commands that scripts could run without the flag in an earlier release.
     pub fn implied_in_scripts(self, is_literal: bool) -> Confirmation {

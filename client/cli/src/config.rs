@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use highwater_base::ErrorCode;
+use highwater_cli_base::deletions::{Forecast, Proposal, Survey};
 use highwater_client::ClientError;
 use highwater_client::calls::{
     AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, ConfigSource, DescribeConfigs,
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::{Common, key_value};
-use crate::confirmation::Unprompted;
+use crate::confirmation::Confirmation;
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, print_either};
 use crate::watch::{Report, Watched};
@@ -39,6 +40,8 @@ pub enum ConfigCommand {
     /// Set configuration of a topic or of running brokers; the other keys stay as they are.
     #[command(after_help = "Examples:
   highwater config set orders retention.ms=86400000       records are kept for a day
+  highwater config set orders retention.ms=1h --dry-run   how many records that would delete
+  highwater config set orders retention.floor.ms=30d      nothing deletes younger records
   highwater config set orders 'clicks-*' retention.bytes=1073741824 compression.type=zstd
   highwater config set --broker 1 log.retention.ms=86400000   for topics without an override
   highwater config set --all-brokers message.max.bytes=2097152 --validate-only")]
@@ -75,11 +78,12 @@ pub struct Change {
     /// Change all brokers of the cluster instead of a topic.
     #[arg(long)]
     all_brokers: bool,
-    /// Only validate the change; do not apply it.
+    /// Only validate the change, and show how many records it would delete.
     #[arg(long, visible_alias = "dry-run")]
     validate_only: bool,
-    #[command(flatten)]
-    _unprompted: Unprompted,
+    /// Do not prompt on a terminal if the change deletes records.
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     syntax: Syntax,
 }
@@ -180,38 +184,66 @@ pub(crate) async fn run(command: ConfigCommand) -> Result<(), CommandError> {
         return Err(CommandError::Usage(usage.to_string()));
     }
     let client = common.connect.connect().await?;
-    for resource in resources(&client, change.brokers(), (&topics, change.syntax)).await? {
-        alter(
-            &client,
-            &common,
+    let resources = resources(&client, change.brokers(), (&topics, change.syntax)).await?;
+    alter_all(&client, &common, &change, resources, &changes).await
+}
+
+/// Says what the changes delete, asks once on a terminal, and then makes them in order.
+async fn alter_all(
+    client: &Client,
+    common: &Common,
+    flags: &Change,
+    resources: Vec<ConfigResource>,
+    changes: &[AlterConfig],
+) -> Result<(), CommandError> {
+    let mut survey = Survey::new(client);
+    let (mut plan, mut ending) = (Vec::new(), Ok(()));
+    for resource in resources {
+        let mut call = AlterConfigs {
             resource,
-            changes.clone(),
-            change.validate_only,
-        )
-        .await?;
+            changes: changes.to_vec(),
+            validate_only: true,
+        };
+        let forecast = survey.preview(&Proposal::of_settings(&call)).await;
+        // A change that will be rejected deletes nothing. The command ends there, after the earlier ones.
+        if !forecast.is_harmless()
+            && let Err(error) = send(client, &call).await
+        {
+            ending = Err(error);
+            break;
+        }
+        call.validate_only = flags.validate_only;
+        plan.push((call, forecast));
     }
-    Ok(())
+
+    let total = Forecast::total(plan.iter().map(|(_, forecast)| forecast));
+    total.announce();
+    Confirmation::if_attended(flags.yes, flags.validate_only)
+        .implied(total.is_harmless())
+        .allows(&format!("delete {}", total.amount()))?;
+
+    for (call, forecast) in &plan {
+        alter(client, common, call, forecast).await?;
+    }
+    ending
+}
+
+async fn send(client: &Client, call: &AlterConfigs) -> Result<(), CommandError> {
+    let target = match &call.resource {
+        ConfigResource::Broker(id) => Target::Broker(*id),
+        ConfigResource::Topic(_) | ConfigResource::AllBrokers => Target::Controller,
+    };
+    reject_unknown_unsets(client, call).await?;
+    Ok(client.call(target, call).await?)
 }
 
 async fn alter(
     client: &Client,
     common: &Common,
-    resource: ConfigResource,
-    changes: Vec<AlterConfig>,
-    validate_only: bool,
+    call: &AlterConfigs,
+    forecast: &Forecast,
 ) -> Result<(), CommandError> {
-    let target = match &resource {
-        ConfigResource::Broker(id) => Target::Broker(*id),
-        ConfigResource::Topic(_) | ConfigResource::AllBrokers => Target::Controller,
-    };
-    let names: Vec<String> = changes.iter().map(|change| change.name.clone()).collect();
-    let call = AlterConfigs {
-        resource,
-        changes,
-        validate_only,
-    };
-    reject_unknown_unsets(client, &call).await?;
-    client.call(target, &call).await?;
+    send(client, call).await?;
     if let ConfigResource::Topic(topic) = &call.resource {
         let set = call
             .changes
@@ -224,7 +256,9 @@ async fn alter(
         )
         .await;
     }
-    let done = match validate_only {
+
+    let names = Vec::from_iter(call.changes.iter().map(|change| change.name.as_str()));
+    let done = match call.validate_only {
         true => "Could change",
         false => "Changed",
     };
@@ -233,7 +267,8 @@ async fn alter(
         other => other.subject(),
     };
     let text = format!("{done} {} of {subject}\n", names.join(", "));
-    let mut document = json!({"changed": names, "validated_only": validate_only});
+    let mut document = json!({"changed": names, "validated_only": call.validate_only});
+    document["deletes"] = forecast.to_json();
     match &call.resource {
         ConfigResource::Topic(topic) => document["topic"] = json!(topic),
         ConfigResource::Broker(id) => document["broker"] = json!(id),

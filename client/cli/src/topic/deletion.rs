@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use clap::Args;
+use highwater_cli_base::deletions::{Forecast, Proposal, Survey};
 use highwater_client::calls::{DeleteRecords, DeleteTopic, OffsetSpec, Target};
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::{ClientError, ErrorCode};
@@ -68,6 +69,27 @@ struct Cut {
     records: u64,
 }
 
+/// Says what the proposals delete. If a retention floor forbids one of them, none is carried out.
+async fn announce(
+    client: &Client,
+    proposals: impl Iterator<Item = Proposal>,
+) -> Result<Vec<Forecast>, CommandError> {
+    let (mut survey, mut forecasts) = (Survey::new(client), Vec::new());
+    for proposal in proposals {
+        let forecast = survey.preview(&proposal).await;
+        if forecast.rejection.is_some() {
+            return Err(CommandError::Client(ClientError::Broker {
+                subject: "nothing was deleted".to_owned(),
+                code: ErrorCode::PolicyViolation,
+                detail: forecast.rejection,
+            }));
+        }
+        forecasts.push(forecast);
+    }
+    Forecast::total(&forecasts).announce();
+    Ok(forecasts)
+}
+
 pub(super) async fn delete(arguments: &DeleteArguments) -> Result<(), CommandError> {
     let client = arguments.common.connect.connect().await?;
     let names = arguments.topics.names()?;
@@ -84,9 +106,16 @@ pub(super) async fn delete(arguments: &DeleteArguments) -> Result<(), CommandErr
         (true, false) => return Err(names.nothing("topic")),
         (false, _) => {}
     }
+
+    let proposals = topics
+        .iter()
+        .cloned()
+        .map(|topic| Proposal::DeleteTopic { topic });
+    let forecasts = announce(&client, proposals).await?;
     let action = format!("delete {} with all records", some_of(&topics));
     let executes = arguments.confirmation.allows(&action)?;
-    for name in topics {
+
+    for (name, forecast) in topics.into_iter().zip(forecasts) {
         if executes {
             client
                 .call(Target::Controller, &DeleteTopic { name: name.clone() })
@@ -95,7 +124,7 @@ pub(super) async fn delete(arguments: &DeleteArguments) -> Result<(), CommandErr
         let text = format!("{} topic {name}\n", deleted(executes));
         print_either(
             arguments.common.json,
-            &json!({"name": name, "deleted": executes}),
+            &json!({"name": name, "deleted": executes, "deletes": forecast.to_json()}),
             &text,
         )?;
     }
@@ -139,12 +168,22 @@ pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result
     for topic in &topics {
         plan.push(cuts_of(&client, arguments, topic).await?);
     }
+
+    let proposals = topics
+        .iter()
+        .zip(&plan)
+        .map(|(topic, cuts)| Proposal::DeleteRecords {
+            topic: topic.clone(),
+            before: cuts.iter().map(|cut| (cut.partition, cut.before)).collect(),
+        });
+    let forecasts = announce(&client, proposals).await?;
     let records = counted(plan.iter().flatten().map(|cut| cut.records).sum(), "record");
     let executes = arguments
         .confirmation
         .implied_in_scripts(names.is_literal())
         .allows(&format!("delete {records} of {}", some_of(&topics)))?;
-    for (topic, cuts) in topics.iter().zip(plan) {
+
+    for ((topic, cuts), forecast) in topics.iter().zip(plan).zip(forecasts) {
         let (mut text, mut rows) = (String::new(), Vec::new());
         for Cut {
             partition,
@@ -169,6 +208,7 @@ pub(super) async fn delete_records(arguments: &DeleteRecordsArguments) -> Result
             rows.push(json!({"partition": partition, "log_start": before, "records": records}));
         }
         let mut document = json!({"topic": topic, "executed": executes, "partitions": rows});
+        document["deletes"] = forecast.to_json();
         // The first release worked on one partition, and printed its fields at the top level.
         if let [row] = &rows[..] {
             document["partition"] = row["partition"].clone();
