@@ -4,6 +4,7 @@ mod access;
 pub(crate) mod cluster;
 mod groups;
 mod mirrors;
+mod previews;
 mod records;
 mod scan;
 mod settings;
@@ -13,6 +14,7 @@ mod transactions;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use highwater_cli_base::deletions::{Forecast, PreviewDeletion};
 use serde_json::{Value, json};
 
 use crate::Level::{self, Describe, Read, Write};
@@ -42,6 +44,7 @@ const ROUTES: &[(&str, &str, Level, &str)] = &[
     ("POST", "cluster/partitions", Write, "topic partitions"),
     ("GET", "cluster/settings", Describe, "topic"),
     ("POST", "cluster/settings", Write, "topic settings"),
+    ("POST", "cluster/previews", Write, "topic node settings offsets"),
     ("GET", "cluster/offsets", Describe, "topic time"),
     ("GET", "cluster/records", Read, "topic partition from to limit key value header"),
     ("POST", "cluster/records", Write, "topic partition key value headers base64"),
@@ -134,6 +137,7 @@ pub(crate) async fn respond(
         ("POST", "partitions") => topics::grow(caller, it).await,
         ("GET", "settings") => settings::of_topic(caller, it).await,
         ("POST", "settings") => settings::configure_topic(caller, it).await,
+        ("POST", "previews") => previews::preview(caller, it).await,
         ("GET", "offsets") => records::offsets(caller, it).await,
         ("GET", "records") => scan::scan(caller, it).await,
         ("POST", "records") => records::produce(caller, it).await,
@@ -213,6 +217,7 @@ tasks! {
         records::ProduceBytes => records::Produced;
     "settings" Arguments::whole => settings::settings_here, settings::GetSettings => Vec<settings::Setting>;
     "configure" Arguments::whole => settings::configure_here, settings::Configure => Done;
+    "preview" Arguments::whole => previews::preview_here, PreviewDeletion => Forecast;
 }
 
 #[cfg(test)]

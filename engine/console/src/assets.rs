@@ -12,7 +12,7 @@ const FILES: &[(&str, &str)] = embedded! {
     "chart.js" "scan.js" "pages/overview.js" "pages/topics.js" "pages/records.js" "pages/groups.js"
     "pages/transactions.js" "pages/cluster.js" "pages/access.js" "pages/settings.js" "pages/mirrors.js"
     "pages/record.js" "pages/record-changes.js" "content.js" "table.js" "units.js" "pages/login.js"
-    "vendor/uPlot.iife.min.js" "vendor/uPlot.min.css" "vendor/LICENSE"
+    "deletions.js" "vendor/uPlot.iife.min.js" "vendor/uPlot.min.css" "vendor/LICENSE"
 };
 
 pub(crate) fn find(path: &str) -> Option<Response> {

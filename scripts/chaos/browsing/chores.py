@@ -10,11 +10,12 @@ from typing import Any
 
 from browsing.flows import AS_TEXT, HOSTILE, SETS, client
 from browsing.guards import Api
-from kit import machine
+from kit import kafka, machine
 from kit.browser import Console, browse
 from kit.checks import check, in_directory, running
 from kit.cluster import Cluster
 from kit.procedures import command, place_topic
+from kit.records import now_ms, record_batch
 from kit.registry import SAMPLES, Registry
 from kit.waiting import until
 
@@ -157,6 +158,45 @@ def everyday_jobs_work_through_another_node(args: Namespace, path: Path) -> None
                          deletions):
                 print(f"    {flow.__name__}", flush=True)
                 flow(it, cluster)
+
+
+@in_directory
+def deletions_are_previewed_and_stop_at_the_floor(args: Namespace, path: Path) -> None:
+    with Cluster(args.binary, path, 1, SETS) as cluster, browse(cluster[1].operations) as it:
+        place_topic(cluster, "ledger", [2])
+        batch = record_batch([b"entry"] * 7, timestamp=now_ms() - 7_200_000)
+        until(lambda: kafka.produce(cluster[2].connect(), "ledger", batch)[0] == 0, "a leader")
+
+        pages = {"cluster/settings": "log.retention.ms", "topics/settings": "retention.ms"}
+        for page, key in pages.items():
+            it.open(page, topic="ledger")
+            it.press(f"Change {key}")
+            it.submit("Apply", value="1 h")
+            it.shows("This deletes 7 records of ledger.", "This cannot be undone.")
+            it.audit("preview")
+            it.press("Cancel")
+        assert "3600000" not in command(cluster, "config", "describe", "ledger")
+        it.press("Delete topic")
+        it.shows("This deletes 7 records of ledger.")
+        it.press("Cancel")
+
+        it.change("Change retention.floor.ms", "Apply", value="1 d")
+        for opener, button, fields, reason in (
+            ("Change retention.ms", "Apply", {"value": "1 h"}, "set it to at least the floor"),
+            ("Delete records", "Preview", {}, "offset 0 of partition 0 is younger"),
+            ("Delete topic", "Delete", {"name": "ledger"}, "so it cannot be deleted"),
+        ):
+            it.press(opener)
+            it.submit(button, **fields)
+            it.shows(reason)
+            it.press("Cancel")
+
+        it.change("Reset retention.floor.ms", "Apply")
+        it.press("Change retention.ms")
+        it.submit("Apply", value="1 h")
+        it.shows("This deletes 7 records of ledger.")
+        it.submit("Apply and delete")
+        it.row("Settings", "retention.ms", "1 h", "topic")
 
 
 @check

@@ -49,18 +49,20 @@ async fn describe(caller: &Caller, resource: ConfigResource) -> Outcome<Vec<Sett
         .collect())
 }
 
-async fn alter(caller: &Caller, resource: ConfigResource, settings: Settings) -> Outcome<Done> {
+pub(super) fn alteration(resource: ConfigResource, settings: Settings) -> AlterConfigs {
     let changes = settings.into_iter().map(|(name, value)| AlterConfig {
         name,
         operation: value.map_or(ConfigOperation::Unset, ConfigOperation::Set),
     });
-    caller
-        .call(&AlterConfigs {
-            resource,
-            changes: changes.collect(),
-            validate_only: false,
-        })
-        .await?;
+    AlterConfigs {
+        resource,
+        changes: changes.collect(),
+        validate_only: false,
+    }
+}
+
+async fn alter(caller: &Caller, resource: ConfigResource, settings: Settings) -> Outcome<Done> {
+    caller.call(&alteration(resource, settings)).await?;
     Ok(Done {})
 }
 

@@ -2,6 +2,7 @@
 
 import { get, send } from "../api.js";
 import { encode } from "../content.js";
+import { forecast } from "../deletions.js";
 import { h, warnings } from "../dom.js";
 import { assignments, dialog, field, input, select } from "../forms.js";
 import { figure, table } from "../table.js";
@@ -56,16 +57,17 @@ async function previewDeletion(topic, { partition, target, offset, time }) {
     .map((it) => ({ ...it, before: Math.min(offset ? Number(offset) : (it.at_time ?? it.end), it.end) }))
     .filter((it) => it.before > it.start);
   if (!cuts.length) throw new Error("No available partition has such records.");
+  const { summary } = await forecast({ topic, offsets: cuts.map((it) => [it.partition, it.before]) });
   dialog(
     `Delete records of ${topic}`,
     [
-      warnings(logs.warnings),
+      warnings([...logs.warnings, ...summary]),
       table("Deleted offsets", cuts, "", [
         ["Partition", (it) => it.partition],
         figure("Offsets deleted", (it) => it.before - it.start),
         figure("Offsets kept", (it) => it.end - it.before),
       ]),
-      input("This cannot be undone. Type the topic's name to confirm", "name", { required: true }),
+      input("Type the topic's name to confirm", "name", { required: true }),
     ],
     "Delete",
     async ({ name }) => {

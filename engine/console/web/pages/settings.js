@@ -1,6 +1,7 @@
 // The settings of a topic, and of the brokers.
 
 import { get, send } from "../api.js";
+import { applyOrAsk } from "../deletions.js";
 import { address, badge, h, muted } from "../dom.js";
 import { dialog, input, select } from "../forms.js";
 import { isUnlimited, unitHint, withUnit } from "../units.js";
@@ -11,7 +12,8 @@ import { isUnlimited, unitHint, withUnit } from "../units.js";
  * @typedef {object} Owner
  * @property {string[]} sources Those whose values can be reset.
  * @property {(setting: Setting) => Child} scope A choice of where a change applies.
- * @property {(settings: object, scope: string) => Promise<unknown>} apply
+ * @property {string} path The route that changes its settings.
+ * @property {(scope: string) => object} target The fields that name it in a request.
  */
 
 /** Each read is an entry in the audit log. */
@@ -37,9 +39,12 @@ function configure(owner, setting, isReset) {
           ],
     ],
     "Apply",
-    async ({ value, scope = setting.source }) => {
-      await owner.apply({ [name]: value?.trim() ?? null }, scope);
-      return `Changed ${name}.`;
+    ({ value, scope = setting.source }) => {
+      const change = { ...owner.target(scope), settings: { [name]: value?.trim() ?? null } };
+      return applyOrAsk(`Delete records by changing ${name}?`, change, async () => {
+        await send("POST", owner.path, change);
+        return `Changed ${name}.`;
+      });
     },
   );
 }
@@ -92,7 +97,8 @@ export function topicSettings(view) {
   const owner = {
     sources: ["topic"],
     scope: () => null,
-    apply: (settings) => send("POST", "cluster/settings", { topic, settings }),
+    path: "cluster/settings",
+    target: () => ({ topic }),
   };
   return [
     view.searchBar(),
@@ -116,8 +122,8 @@ export function brokerSettings(view) {
         { cluster: "All nodes without a value of their own", broker: `Node ${node}` },
         it.source,
       ),
-    apply: (settings, scope) =>
-      send("POST", "cluster/broker-settings", { settings, node: scope === "broker" ? node : null }),
+    path: "cluster/broker-settings",
+    target: (scope) => ({ node: scope === "broker" ? node : null }),
   };
   const links = view.live(
     async () =>

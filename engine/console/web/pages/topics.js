@@ -1,7 +1,8 @@
 // The list of topics, and one topic with its partitions and settings.
 
 import { send } from "../api.js";
-import { address, badge, h, tabs, topicLink } from "../dom.js";
+import { forecast } from "../deletions.js";
+import { address, badge, failure, h, muted, tabs, topicLink, warnings } from "../dom.js";
 import { bytes, rate, sum } from "../format.js";
 import { assignments, dialog, field, input } from "../forms.js";
 import { figure } from "../table.js";
@@ -62,10 +63,15 @@ function growTopic(topic) {
 
 /** @param {string} topic */
 function deleteTopic(topic) {
+  const losses = h("div", { role: "status" }, muted("Counting its records…"));
+  forecast({ topic })
+    .then(({ summary }) => warnings(summary), failure)
+    .then((shown) => losses.replaceChildren(shown));
   dialog(
     `Delete ${topic}`,
     [
       h("p", {}, "Clients lose the topic and all its records."),
+      losses,
       input("Type its name to confirm", "name", { required: true }),
     ],
     "Delete",
