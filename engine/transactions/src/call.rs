@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_base::transaction::{Claim, Outcome, ProducerEpoch, Protocol};
-use highwater_base::{CoreId, ErrorCode, Offset, TopicId};
+use highwater_base::{CoreId, ErrorCode, Offset, Timestamp, TopicId};
 use highwater_wire::stored::{put_text, unknown};
 use highwater_wire::writer::Fixed;
 use highwater_wire::{DecodeError, Reader};
@@ -23,6 +23,9 @@ pub enum Call {
         producer: ProducerEpoch,
         outcome: Outcome,
         stamp: Stamp,
+        /// The timestamp of all markers of the transaction, so that a copy up to a moment has all of it or
+        /// nothing. Before cluster version 6 it is `None`, and each leader takes its own time.
+        decided_ms: Option<Timestamp>,
     },
     /// To a coordinator. The reply is a [`Verdict`]. Earlier releases drop this call.
     Inquire(Inquiry),
@@ -97,10 +100,14 @@ impl Call {
                 producer,
                 outcome,
                 stamp,
+                decided_ms,
             } => {
                 out.push(*outcome as u8);
                 put_producer(out, *producer);
                 put_stamp(out, *stamp);
+                if let Some(decided_ms) = decided_ms {
+                    decided_ms.put(out);
+                }
             }
             Call::Verify { claim, partition } => {
                 out.push(2 + claim.protocol as u8);
@@ -134,6 +141,9 @@ impl Call {
                 producer,
                 outcome: [Outcome::Abort, Outcome::Commit][kind as usize],
                 stamp: read_stamp(reader)?,
+                decided_ms: (reader.left() > 0)
+                    .then(|| reader.fixed("time of decision"))
+                    .transpose()?,
             }),
             2 | 3 => Ok(Call::Verify {
                 claim: Claim {

@@ -170,6 +170,7 @@ fn perform(
                 producer,
                 outcome,
                 stamp,
+                decided_ms,
             },
             None,
         ) => markers::mark(
@@ -183,6 +184,7 @@ fn perform(
                 },
                 stamp,
             ),
+            decided_ms,
             caller,
         ),
         (Call::Verify { claim, partition }, Some(_)) => verify(cx, caller, &claim, partition)?,
@@ -289,6 +291,7 @@ mod tests {
                 producer,
                 outcome: Outcome::Commit,
                 stamp: Stamp::default(),
+                decided_ms: None,
             };
             let envelope = Envelope {
                 core: OTHER_CORE,

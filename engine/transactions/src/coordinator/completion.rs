@@ -117,6 +117,7 @@ impl Coordinator {
                         producer: record.marker_producer(),
                         outcome,
                         stamp,
+                        decided_ms: Some(record.updated_ms),
                     },
                 }))
             }));

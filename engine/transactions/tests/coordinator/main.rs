@@ -316,6 +316,13 @@ fn whatever_decodes_survives_a_round_trip() {
             producer,
             outcome: Outcome::Commit,
             stamp: Stamp::default(),
+            decided_ms: None,
+        },
+        Call::Mark {
+            producer,
+            outcome: Outcome::Abort,
+            stamp: Stamp::default(),
+            decided_ms: Some(7),
         },
     ] {
         let envelope = Envelope {

@@ -2,7 +2,7 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
-use highwater_base::{ErrorCode, Offset};
+use highwater_base::{ErrorCode, Offset, Timestamp};
 use highwater_store::LogId;
 use highwater_transactions::call::Body;
 use highwater_transactions::guard::Stamp;
@@ -18,6 +18,7 @@ pub(crate) fn mark(
     cx: &mut Context<'_>,
     log: LogId,
     (marker, stamp): (Marker, Stamp),
+    decided_ms: Option<Timestamp>,
     caller: Caller,
 ) {
     let (sender, producer) = (Sender::Coordinator(caller), marker.producer);
@@ -44,7 +45,7 @@ pub(crate) fn mark(
         // No batch of a later epoch is appended while the transaction is open.
         reply(cx, sender, Ok(()));
     } else {
-        append(cx, log, marker, sender);
+        append(cx, log, marker, decided_ms, sender);
     }
 }
 
@@ -75,6 +76,7 @@ pub fn abort_for_operator(cx: &mut Context<'_>, log: LogId, marker: Marker, repl
                     coordinator_epoch: status.coordinator_epoch,
                     ..marker
                 },
+                None,
                 sender,
             );
         }
@@ -95,7 +97,7 @@ pub(crate) fn end_suspect(
         outcome,
         coordinator_epoch: status.coordinator_epoch,
     };
-    append(cx, log, marker, Sender::Leader);
+    append(cx, log, marker, None, Sender::Leader);
     if cx
         .core
         .store
@@ -113,7 +115,13 @@ pub(crate) fn end_suspect(
     }
 }
 
-fn append(cx: &mut Context<'_>, log: LogId, marker: Marker, sender: Sender) {
+fn append(
+    cx: &mut Context<'_>,
+    log: LogId,
+    marker: Marker,
+    decided_ms: Option<Timestamp>,
+    sender: Sender,
+) {
     if cx.core.check_leads(log).is_err() || !cx.core.may_append(log) {
         return reply(cx, sender, Err(ErrorCode::NotLeaderOrFollower));
     }
@@ -130,7 +138,7 @@ fn append(cx: &mut Context<'_>, log: LogId, marker: Marker, sender: Sender) {
             .release_guard(cx.core, log, marker.producer.id);
         return reply(cx, sender, Ok(()));
     }
-    let (_, batch) = marker.encode(cx.now.wall_ms);
+    let (_, batch) = marker.encode(decided_ms.unwrap_or(cx.now.wall_ms));
     let Ok(appended) = cx.core.append(cx.now, log, &batch) else {
         return reply(cx, sender, Err(ErrorCode::KafkaStorageError));
     };
