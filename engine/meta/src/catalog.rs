@@ -1,15 +1,22 @@
 //! The part of the metadata that the controller keeps in the bucket. Its encoding is a stored format.
 
+use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
+use highwater_membership::version::ARCHIVE;
 use serde::{Deserialize, Serialize};
 
 use crate::config::broker::Layer;
+use crate::config::shared::PUBLISHED;
 use crate::config::topic;
 use crate::image::Image;
+use crate::image::nodes::REMOVED_DISKS;
 use crate::image::tiers::TierRecord;
-use crate::record::encode_batch;
+use crate::record::{MetadataRecord, encode_batch};
 
 /// A restored cluster skips at least this many producer ids, which the lost one may have issued.
 pub const PRODUCER_ID_JUMP: i64 = 1 << 32;
+const BATCH_RECORDS: usize = 100;
+/// A mirror's progress is rounded down to this, so that it does not cause a new catalog every minute.
+const MIRROR_PROGRESS_MS: i64 = 3_600_000;
 /// A restored topic keeps the values of these keys, whatever the new cluster's defaults are.
 const KEPT_DEFAULTS: [&str; 7] = [
     "cleanup.policy",
@@ -46,11 +53,54 @@ pub struct Catalog {
     pub next_producer_id: i64,
     pub last_number: u32,
     pub first_epoch: u32,
-    /// Batches of metadata records: users, ACLs, quotas, the settings of groups, and retired topics.
+    /// Batches of metadata records: users, ACLs, quotas, the settings of groups, and retired topics. From
+    /// cluster version 6 on also that version, mirrors, attached topics, and the settings of single nodes.
     pub batches: Vec<Vec<u8>>,
 }
 
+/// Encodes records for a catalog, or for the steps of a restore.
+#[must_use]
+pub fn batches_of(records: &[MetadataRecord]) -> Vec<Vec<u8>> {
+    records
+        .chunks(BATCH_RECORDS)
+        .map(|it| encode_batch(it, 0))
+        .collect()
+}
+
+/// The records that a catalog has from cluster version 6 on.
+fn archive_records(image: &Image) -> Vec<MetadataRecord> {
+    let mut records = vec![MetadataRecord::VersionFinalized { version: ARCHIVE }];
+
+    let mut mirrors = image.mirrors.clone();
+    for checkpoint in mirrors.checkpoints.values_mut() {
+        checkpoint.current_ms -= checkpoint.current_ms % MIRROR_PROGRESS_MS;
+    }
+    records.extend(mirrors.records());
+
+    for (layer, config) in image.dynamic().layers() {
+        let mut config = config.to_vec();
+        // The cluster maintains these keys itself.
+        config.retain(|(key, _)| key != PUBLISHED && key != REMOVED_DISKS);
+        if let (Layer::Node(id), false) = (layer, config.is_empty()) {
+            records.push(MetadataRecord::BrokerConfig {
+                node_id: Some(id),
+                config,
+            });
+        }
+    }
+    records
+}
+
 impl Catalog {
+    /// Whether a cluster can have written it.
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        let fits = |topic: &CatalogTopic| {
+            (1..=PARTITIONS_PER_TOPIC_MAX).contains(&(topic.partitions as usize))
+        };
+        self.topics.iter().all(fits)
+    }
+
     /// Copies what it needs of the image. The result does the costly rest, on any thread.
     pub fn of(image: &Image) -> impl FnOnce() -> Catalog + Send + use<> {
         let topics = image.topics_by_name().map(|it| CatalogTopic {
@@ -65,6 +115,9 @@ impl Catalog {
             is_compacted: it.config.compacts,
             overrides: it.overrides.clone(),
         });
+        let is_standalone = image.cluster.nodes().next().is_none();
+        let is_archive = is_standalone || image.cluster.version() >= ARCHIVE;
+
         let defaults = KEPT_DEFAULTS.into_iter().filter_map(topic::find);
         let catalog = Catalog {
             topics: topics.collect(),
@@ -83,11 +136,15 @@ impl Catalog {
             .values()
             .map(|it| TierRecord::Retired(*it).into());
         let mut records = Vec::from_iter(image.group_settings.records().chain(retired));
+        if is_archive {
+            records.extend(archive_records(image));
+        }
+
         let security = image.security.clone();
         move || {
             records.extend(security.records());
             Catalog {
-                batches: records.chunks(100).map(|it| encode_batch(it, 0)).collect(),
+                batches: batches_of(&records),
                 ..catalog
             }
         }

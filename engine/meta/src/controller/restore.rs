@@ -1,19 +1,24 @@
 //! The steps by which `highwater cluster restore` changes the metadata. Each can be repeated.
 
+use std::collections::BTreeMap;
+
 use highwater_base::{BatchHeader, ErrorCode, TopicId};
 
 use super::configure::check_version;
 use super::tiers::check_bucket;
 use super::{Controller, known_topic, refuse};
-use crate::change::{ChangeError, Changed, RestoreStep, RestoredTopic};
+use crate::change::{ChangeError, Changed, NewTopic, RestoreStep, RestoredTopic};
 use crate::config::topic;
+use crate::image::mirrors::MirrorRecord;
 use crate::image::tiers::{ENABLE, Phase, Restored, TierRecord};
 use crate::image::{Image, is_internal};
+use crate::mirror::State;
 use crate::record::MetadataRecord;
 
 /// Leaves space for the offsets, ids and epochs that follow.
 pub(super) const COUNTER_MAX: i64 = 1 << 62;
 const EPOCH_MAX: u32 = 1 << 30;
+const MIN_INSYNC: &str = "min.insync.replicas";
 
 fn with_id(topic_id: TopicId) -> Changed {
     Changed::Created {
@@ -38,7 +43,7 @@ impl Controller {
         image: &Image,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<Changed, ChangeError> {
-        check_version(ENABLE, "true", image)?;
+        image.check_can_restore()?;
         let tiers = &image.tiers;
         match *step {
             RestoreStep::Begin {
@@ -48,7 +53,7 @@ impl Controller {
             } => {
                 let owner = tiers.owner.unwrap_or_else(|| self.new_topic_id(image).0);
                 if tiers.phase != Phase::Restoring {
-                    check_empty(image)?;
+                    image.check_can_take_over()?;
                     if next > COUNTER_MAX || first_epoch.max(last_number) > EPOCH_MAX {
                         return invalid("a counter that is too large");
                     }
@@ -147,8 +152,7 @@ impl Controller {
                 .filter(differs)
                 .map(|(key, value)| (key.clone(), Some(value.clone()))),
         );
-        self.create_topics(&[wanted], Some(id), image, records)
-            .remove(0)?;
+        self.create_as_it_ran(wanted, id, image, records)?;
         let live = it.number.map(|number| TierRecord::Live {
             topic_id: id.0,
             number,
@@ -161,19 +165,78 @@ impl Controller {
         );
         result(id, &it.restored)
     }
+
+    /// Creates a topic even if its settings conflict. The former cluster ran with them, for example after a
+    /// change of a default, and nobody can correct them there any more.
+    fn create_as_it_ran(
+        &mut self,
+        mut wanted: NewTopic,
+        id: TopicId,
+        image: &Image,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<(), ChangeError> {
+        match self
+            .create_topics(std::slice::from_ref(&wanted), Some(id), image, records)
+            .remove(0)
+        {
+            Err(error) if error.code == ErrorCode::InvalidConfig => {}
+            other => return other.map(drop),
+        }
+
+        // The command has named the settings that are invalid by themselves.
+        let valid = BTreeMap::from_iter(wanted.configs.drain(..).filter_map(|(name, value)| {
+            let value = topic::find(&name)?.parse(&name, &value?).ok()?;
+            check_version(&name, &value, image)
+                .ok()
+                .and(Some((name, value)))
+        }));
+        if valid.get(ENABLE).is_some_and(|it| it == "true") {
+            check_bucket(image)?;
+        }
+
+        // The placement depends on only one setting.
+        let quorum = valid
+            .get(MIN_INSYNC)
+            .map(|it| (MIN_INSYNC.to_owned(), Some(it.clone())));
+        wanted.configs.extend(quorum);
+        wanted
+            .configs
+            .push((ENABLE.to_owned(), Some("false".to_owned())));
+        self.create_topics(&[wanted], Some(id), image, records)
+            .remove(0)?;
+        for record in records {
+            if let MetadataRecord::Topic { config, .. } = record {
+                *config = Vec::from_iter(valid.clone());
+            }
+        }
+        Ok(())
+    }
 }
 
-fn check_empty(image: &Image) -> Result<(), ChangeError> {
-    check_bucket(image)?;
-    let reason = match image.topics_by_name().find(|it| !is_internal(&it.name)) {
-        _ if image.tiers.phase == Phase::Active => "already owns a bucket".to_owned(),
-        Some(topic) => format!("has the topic {}", topic.name),
-        None => return Ok(()),
-    };
-    refuse(
-        ErrorCode::PolicyViolation,
-        format!("this cluster {reason}; restore into an empty one, or copy topics with --until"),
-    )
+impl Image {
+    /// Checks that every node knows the steps of a restore.
+    pub fn check_can_restore(&self) -> Result<(), ChangeError> {
+        check_version(ENABLE, "true", self)
+    }
+
+    /// Checks that the cluster is empty, or has begun to restore a bucket.
+    pub fn check_can_take_over(&self) -> Result<(), ChangeError> {
+        check_bucket(self)?;
+        let reason = match (
+            self.tiers.phase,
+            self.topics_by_name().find(|it| !is_internal(&it.name)),
+        ) {
+            (Phase::Restoring, _) | (Phase::Unclaimed, None) => return Ok(()),
+            (Phase::Unclaimed, Some(topic)) => format!("has the topic {}", topic.name),
+            _ => "already owns a bucket".to_owned(),
+        };
+        refuse(
+            ErrorCode::PolicyViolation,
+            format!(
+                "this cluster {reason}; restore into an empty one, or copy topics with --until"
+            ),
+        )
+    }
 }
 
 /// Credentials that the cluster has already stay, so that its operator can still log in.
@@ -190,6 +253,7 @@ fn is_restored(record: &MetadataRecord, image: &Image) -> bool {
         MetadataRecord::Tier(it) => {
             matches!(**it, TierRecord::Retired(_)) && image.tiers.phase == Phase::Restoring
         }
+        MetadataRecord::Mirror(_) => image.tiers.phase == Phase::Restoring,
         _ => record.is_of_security() || matches!(record, MetadataRecord::GroupConfig { .. }),
     }
 }
@@ -201,5 +265,15 @@ fn records_in(batch: &[u8], image: &Image) -> Result<Vec<MetadataRecord>, Change
         return invalid("a corrupt batch");
     };
     records.retain(|it| is_restored(it, image));
+
+    // The source may have failed over meanwhile, so the operator decides whether a mirror goes on.
+    for record in &mut records {
+        if let MetadataRecord::Mirror(record) = record
+            && let MirrorRecord::Defined(mirror) = &mut **record
+            && mirror.state == State::Running
+        {
+            mirror.state = State::Paused;
+        }
+    }
     Ok(records)
 }
