@@ -143,6 +143,10 @@ macro_rules! with_apis {
             reads [Topics] changes [] needs [Alter Cluster]
             denied AtAdmission inspect_bucket::InspectBucketResponse
         }
+        InspectRestore: inspect_restore::handle {
+            reads [Topics] changes [] needs [Alter Cluster]
+            denied AtAdmission inspect_restore::InspectRestoreResponse
+        }
         JoinGroup: join_group::handle {
             reads [] changes [] needs [Read Group]
         }

@@ -38,6 +38,7 @@ mod group_members;
 mod heartbeat;
 mod init_producer_id;
 mod inspect_bucket;
+mod inspect_restore;
 mod join_group;
 mod leave_group;
 mod list_config_resources;

@@ -204,6 +204,7 @@ macro_rules! for_each_api {
     ($call:ident) => {
         for_each_api! { $call, public and
             inspect_bucket InspectBucketRequest InspectBucketResponse,
+            inspect_restore InspectRestoreRequest InspectRestoreResponse,
             preview_deletion PreviewDeletionRequest PreviewDeletionResponse,
         }
     };

@@ -384,7 +384,7 @@ impl Screening {
 }
 
 /// A restore creates users and ACLs.
-fn check_restore(access: Access<'_>) -> Checked {
+pub(crate) fn check_restore(access: Access<'_>) -> Checked {
     if access.mode() != Mode::Off || !access.core.node.config.super_users.is_empty() {
         require_super_user(access, "the cluster by a restore")?;
     }
