@@ -1,12 +1,20 @@
-//! The two requests that only a restore makes.
+//! The requests that only a restore makes.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::TopicId;
-use highwater_client::ClientError;
-use highwater_client::calls::{AnswerError, Call};
-use highwater_meta::change::RestoreStep;
-use highwater_wire::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+use highwater_client::calls::{
+    AlterConfig, AlterConfigs, AnswerError, Call, ConfigOperation, ConfigResource,
+};
+use highwater_client::{ClientError, ErrorKind};
+use highwater_meta::change::{NewTopic, RestoreStep};
+use highwater_meta::image::tiers::ENABLE;
+use highwater_wire::create_topics::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
+};
+use highwater_wire::inspect_restore::{InspectRestoreRequest, InspectRestoreResponse};
 use highwater_wire::produce::{PartitionProduceData, ProduceRequest, ProduceResponse};
-use highwater_wire::{ApiKey, EncodeError, produce_request};
+use highwater_wire::{ApiKey, Array, EncodeError, produce_request};
 
 /// The request names no topic, so a broker that does not know the tag changes nothing.
 pub(crate) struct Step(pub RestoreStep);
@@ -35,6 +43,97 @@ impl Call for Step {
         ))?;
         ClientError::check("the restore", row.error_code, row.error_message)?;
         Ok(row.topic_id)
+    }
+}
+
+/// Asks a cluster what would keep it from restoring the topics with these names.
+pub(crate) struct InspectRestore<'a>(pub Vec<&'a str>);
+
+/// The cluster into which a restore goes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Destination {
+    /// Why it cannot become the owner of a bucket.
+    pub obstacle: Option<String>,
+    /// Whether its cluster version has bucket format 2.
+    pub has_history: bool,
+    /// Its `delete_retention_hours`, in milliseconds.
+    pub keep_ms: i64,
+    /// Empty on a standalone node.
+    pub nodes: Vec<i32>,
+    /// The topics that exist, each with the source from which a restore has created it, or "".
+    pub sources: BTreeMap<String, String>,
+    pub deleted: BTreeSet<String>,
+}
+
+impl Call for InspectRestore<'_> {
+    const API: ApiKey = ApiKey::InspectRestore;
+
+    type Answer = Destination;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        InspectRestoreRequest {
+            topics: Array::from(&self.0),
+        }
+        .encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Destination, AnswerError> {
+        let response = InspectRestoreResponse::parse(version, body)?;
+        ClientError::check("the restore", response.error_code, response.error_message)?;
+
+        let existing = response.existing_topics.iter();
+        Ok(Destination {
+            obstacle: response.obstacle.map(str::to_owned),
+            has_history: response.bucket_format >= 2,
+            keep_ms: response.delete_retention_ms,
+            nodes: response.nodes.iter().collect(),
+            sources: existing
+                .map(|it| (it.name.to_owned(), it.source.to_owned()))
+                .collect(),
+            deleted: response.deleted_topics.iter().map(str::to_owned).collect(),
+        })
+    }
+}
+
+/// Returns why topics could not be created together. It leaves out their settings, for which the controller
+/// rejects no restored topic.
+pub(crate) struct ValidateTopics<'a>(pub Vec<&'a NewTopic>);
+
+impl Call for ValidateTopics<'_> {
+    const API: ApiKey = ApiKey::CreateTopics;
+
+    type Answer = Vec<ClientError>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let configs = [CreatableTopicConfig {
+            name: ENABLE,
+            value: Some("false"),
+        }];
+        let topics = Vec::from_iter(self.0.iter().map(|topic| CreatableTopic {
+            name: &topic.name,
+            num_partitions: topic.partitions,
+            replication_factor: topic.replication_factor as i16,
+            configs: Array::from(&configs),
+            ..Default::default()
+        }));
+        CreateTopicsRequest {
+            topics: Array::from(&topics),
+            validate_only: true,
+            ..Default::default()
+        }
+        .encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Vec<ClientError>, AnswerError> {
+        let mut errors = Vec::new();
+        for row in CreateTopicsResponse::parse(version, body)?.topics.iter() {
+            let subject = format!("topic {:?}", row.name);
+            match ClientError::check(&subject, row.error_code, row.error_message) {
+                Err(error) if error.kind() == ErrorKind::Retriable => return Err(error.into()),
+                other => errors.extend(other.err()),
+            }
+        }
+        Ok(errors)
     }
 }
 
@@ -88,5 +187,16 @@ impl Call for Import<'_> {
             row.error_code,
             row.error_message,
         )?)
+    }
+}
+
+pub(crate) fn set_for_all_brokers(name: &str, value: &str, validate_only: bool) -> AlterConfigs {
+    AlterConfigs {
+        resource: ConfigResource::AllBrokers,
+        changes: vec![AlterConfig {
+            name: name.into(),
+            operation: ConfigOperation::Set(value.into()),
+        }],
+        validate_only,
     }
 }

@@ -8,18 +8,48 @@ use highwater_tiering::TierError;
 
 /// The pause doubles from 50 ms, so these span about 13 s.
 const RETRIES_MAX: u32 = 8;
+/// The error of S3 for an object that a lifecycle rule has archived.
+const ARCHIVED: &str = "InvalidObjectState";
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error(transparent)]
-    Bucket(#[from] TierError),
+    Bucket(TierError),
+    #[error(
+        "the store has archived an object; bring it back to a storage class that can be read: {0}"
+    )]
+    Archived(String),
+    #[error("the batch at offset {offset} cannot be read: {why}")]
+    Batch { offset: i64, why: String },
+    /// A check has failed.
+    #[error("nothing was changed: {0}")]
+    Rejected(String),
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error("{0}")]
     Other(String),
 }
 
+impl From<TierError> for RestoreError {
+    fn from(error: TierError) -> RestoreError {
+        match error {
+            TierError::Unavailable(why) if why.contains(ARCHIVED) => RestoreError::Archived(why),
+            other => RestoreError::Bucket(other),
+        }
+    }
+}
+
 impl RestoreError {
+    /// Whether one object is unusable, which says nothing about the others.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(
+            self,
+            RestoreError::Bucket(TierError::Missing(_) | TierError::Corrupt { .. })
+                | RestoreError::Archived(_)
+                | RestoreError::Batch { .. }
+        )
+    }
+
     pub fn is_retriable(&self) -> bool {
         match self {
             RestoreError::Bucket(it) => {
@@ -28,7 +58,10 @@ impl RestoreError {
             RestoreError::Client(it) => {
                 it.kind() == ErrorKind::Retriable || matches!(it, ClientError::UnknownTopic { .. })
             }
-            RestoreError::Other(_) => false,
+            RestoreError::Archived(_)
+            | RestoreError::Batch { .. }
+            | RestoreError::Rejected(_)
+            | RestoreError::Other(_) => false,
         }
     }
 }

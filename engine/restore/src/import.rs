@@ -2,9 +2,6 @@
 //!
 //! A batch begins where the previous one ended, as after compaction, so the log has no gap between batches.
 
-use std::ops::ControlFlow;
-
-use highwater_base::Timestamp;
 use highwater_base::record_batch::{BatchHeader, HEADER_BYTES, IMPORTED_EPOCH};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
@@ -15,7 +12,8 @@ use highwater_wire::writer::put_varlong;
 
 use crate::calls::Import;
 use crate::error::{RestoreError, retried};
-use crate::records::{Chunks, visit};
+use crate::records::{Chunks, Entry};
+use crate::selection::Selection;
 
 /// Before compression.
 const BATCH_BYTES: usize = 256 << 10;
@@ -109,13 +107,13 @@ impl Batcher {
     }
 }
 
-/// Imports the chunks, up to the first record after `until`. The log ends at `end` so far.
+/// Imports the selected records of the chunks. The log ends at `end` so far.
 pub(crate) async fn import<R: Runtime>(
     client: &Client<R>,
     (topic, partition): (&str, i32),
     mut chunks: Chunks<'_>,
     end: i64,
-    until: Timestamp,
+    selection: &Selection,
 ) -> Result<(), RestoreError> {
     let mut batcher = Batcher {
         header: empty_at(end),
@@ -123,14 +121,16 @@ pub(crate) async fn import<R: Runtime>(
         body: Vec::new(),
         ready: Vec::new(),
     };
-    while let Some((offsets, chunk)) = chunks.next::<R>(Timestamp::MIN).await {
-        let flow = visit(&*chunk?, offsets, |record, codec| {
-            if record.timestamp > until {
-                Ok(ControlFlow::Break(()))
-            } else {
-                batcher.push(record, codec).map(ControlFlow::Continue)
+    while let Some(piece) = chunks.next::<R>().await {
+        let offsets = piece.offsets.clone();
+        let read = piece.visit(|header, entry| match entry {
+            Entry::Record(record, codec) if selection.takes(header, &record) => {
+                batcher.push(record, codec)
             }
-        })?;
+            Entry::Record(..) | Entry::Marker => Ok(()),
+        });
+        selection.excuse(&offsets, read)?;
+
         batcher.flush()?;
         for batch in batcher.ready.drain(..) {
             let call = Import {
@@ -140,9 +140,6 @@ pub(crate) async fn import<R: Runtime>(
             };
             retried::<R, _>(async || Ok(client.call_leader(topic, partition, &call).await?))
                 .await?;
-        }
-        if flow.is_break() {
-            break;
         }
     }
     Ok(())

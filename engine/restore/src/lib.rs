@@ -2,21 +2,37 @@
 //!
 //! | a restore | the bucket | records of tiered topics | of compacted topics |
 //! |---|---|---|---|
-//! | of the latest state | gets a new owner | stay in the bucket | are imported |
+//! | of the last checkpoint | gets a new owner | stay in the bucket | are imported |
 //! | of an earlier moment | is only read | are imported | are imported |
 //!
-//! Every step can be repeated, so a restore that was interrupted is simply run again.
+//! ```text
+//!  source ──▶ checks ──▶ fence ──▶ restoring
+//!  └─ change nothing ┘   └─ can be repeated ┘
+//! ```
+//!
+//! A restore that was interrupted is simply run again. docs/restore.md is the manual.
 #![forbid(unsafe_code)]
 
 mod calls;
+mod checks;
 mod error;
+mod fence;
 mod import;
+mod metadata;
 mod offsets;
+mod options;
+mod partition;
 mod records;
+mod report;
 mod restoring;
+mod selection;
 mod source;
+mod topics;
 pub mod verify;
 
+pub use checks::{Checked, check};
 pub use error::RestoreError;
-pub use restoring::{Options, Report, RestoredPartition, plan, restore};
-pub use source::{Source, SourceTopic};
+pub use options::{Options, Progress};
+pub use report::{Report, RestoredPartition, plan};
+pub use restoring::restore;
+pub use source::Source;

@@ -1,9 +1,8 @@
 //! Replays the backup of `__consumer_offsets`, and commits its offsets in the new cluster.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
-use highwater_base::{Timestamp, TopicId};
+use highwater_base::TopicId;
 use highwater_client::ClientError;
 use highwater_client::calls::{
     CommittedOffset, FetchShareOffsets, OffsetCommit, OffsetFetch, ResetShareOffsets,
@@ -16,7 +15,9 @@ use highwater_wire::reader::Reader;
 use highwater_wire::record_stream::RawRecord;
 
 use crate::error::{RestoreError, retried};
-use crate::records::{Chunks, visit};
+use crate::options::{Progress, READERS_AT_ONCE};
+use crate::records::{Chunks, Entry};
+use crate::selection::Selection;
 
 /// A group's offset in each partition.
 type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
@@ -38,21 +39,25 @@ fn value_of<'a>(record: &RawRecord<'a>) -> Option<&'a [u8]> {
 }
 
 impl Groups {
-    /// The state at `until`. If the backup begins later, each offset is the first one that it has.
+    /// The state after the selected records. If the backup begins later, each offset is its first one.
     pub async fn read<R: Runtime>(
         mut chunks: Chunks<'_>,
         names: &BTreeMap<TopicId, &str>,
-        until: Timestamp,
+        selection: &Selection,
     ) -> Result<Groups, RestoreError> {
-        let (mut groups, mut begins_later) = (Groups::default(), None);
-        while let Some((offsets, chunk)) = chunks.next::<R>(Timestamp::MIN).await {
-            let _ = visit(&*chunk?, offsets, |record, _| {
-                let is_late = record.timestamp > until;
-                if *begins_later.get_or_insert(is_late && record.offset.0 > 0) || !is_late {
-                    groups.apply(&record, names, !is_late);
+        let mut groups = Groups::default();
+        while let Some(piece) = chunks.next::<R>().await {
+            let offsets = piece.offsets.clone();
+            let read = piece.visit(|header, entry| {
+                if let Entry::Record(record, _) = entry {
+                    let is_selected = selection.takes(header, &record);
+                    if is_selected || selection.begins_later() {
+                        groups.apply(&record, names, is_selected);
+                    }
                 }
-                Ok(ControlFlow::Continue(()))
-            })?;
+                Ok(())
+            });
+            selection.excuse(&offsets, read)?;
         }
         Ok(groups)
     }
@@ -101,13 +106,13 @@ impl Groups {
         Some(())
     }
 
-    /// Commits what the groups have not committed yet, at most the `ends`. Returns the number of groups.
+    /// Commits what the groups have not committed yet, at most the `ends`. Returns each group's result.
     pub async fn commit<R: Runtime>(
         self,
         client: &Client<R>,
         ends: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<usize, RestoreError> {
-        let mut count = 0;
+    ) -> Result<Vec<(String, Result<(), RestoreError>)>, RestoreError> {
+        let mut all = Vec::new();
         for (groups, is_queue) in [(self.consumers, false), (self.queues, true)] {
             for (group, mut offsets) in groups {
                 offsets.retain(|at, it| {
@@ -116,19 +121,24 @@ impl Groups {
                         .is_some()
                 });
                 if !offsets.is_empty() {
-                    count += 1;
-                    retried::<R, _>(async || {
-                        Ok(if is_queue {
-                            start_queue(client, &group, &offsets).await
-                        } else {
-                            commit(client, &group, offsets.clone()).await
-                        }?)
-                    })
-                    .await?;
+                    all.push((group, offsets, is_queue));
                 }
             }
         }
-        Ok(count)
+
+        let restore = async |(group, offsets, is_queue): (String, Offsets, bool)| {
+            let attempt = async || match is_queue {
+                true => Ok(start_queue(client, &group, &offsets).await?),
+                false => Ok(commit(client, &group, offsets.clone()).await?),
+            };
+            match retried::<R, _>(attempt).await {
+                Err(error) if error.is_retriable() => Err(error),
+                result => Ok((group, result)),
+            }
+        };
+        Progress::default()
+            .each("", READERS_AT_ONCE, all, restore)
+            .await
     }
 }
 

@@ -1,112 +1,195 @@
 //! Reads the committed records of one partition from the bucket, in order.
 
-use std::ops::{ControlFlow, Range};
+use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_base::Timestamp;
-use highwater_base::record_batch::{ATTRIBUTE_LOG_APPEND_TIME, batches_in};
+use highwater_base::record_batch::{ATTRIBUTE_LOG_APPEND_TIME, BatchHeader, batches_in};
 use highwater_client::driver::Runtime;
 use highwater_tiering::Bucket;
 use highwater_tiering::format::{Extent, Prefix};
-use highwater_tiering::object::{Chunk, Node};
+use highwater_tiering::head::Span;
+use highwater_tiering::lineage::with_aborted;
+use highwater_tiering::object::{Aborted, Chunk, Node};
 use highwater_wire::compression::Codec;
 use highwater_wire::record_stream::{RawRecord, RecordStream, Streamed};
 
 use crate::error::{RestoreError, retried};
 
+/// Offsets whose records cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lost {
+    pub offsets: Range<i64>,
+    pub why: String,
+}
+
+impl Lost {
+    /// Offsets of a span that no object has.
+    pub fn gap(offsets: Range<i64>) -> Lost {
+        Lost {
+            offsets,
+            why: "they were lost before their upload".into(),
+        }
+    }
+}
+
+impl fmt::Display for Lost {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Range { start, end } = self.offsets;
+        write!(out, "offsets {start} to {}: {}", end - 1, self.why)
+    }
+}
+
+/// Walks through the chunks of a span.
 pub(crate) struct Chunks<'a> {
     bucket: &'a dyn Bucket,
     prefix: Prefix,
     /// The next one is last.
     open: Vec<Extent>,
-    /// The first offset that it has not returned.
-    pub next: i64,
+    /// The offsets that it has not passed.
+    rest: Range<i64>,
+    /// Transactions that count as aborted, whatever their chunks say.
+    pub aborted: &'a [Aborted],
+    /// It skips the chunks without a timestamp from this one on.
+    pub since: Timestamp,
+    /// The offsets that it has passed, and that no object has.
+    pub gaps: Vec<Range<i64>>,
+}
+
+/// A chunk with the offsets of it that count, or why those cannot be read.
+pub(crate) struct Piece {
+    pub offsets: Range<i64>,
+    pub chunk: Result<Arc<Chunk>, RestoreError>,
+}
+
+/// What [`Piece::visit`] finds.
+pub(crate) enum Entry<'a> {
+    /// With the codec of its batch.
+    Record(RawRecord<'a>, Codec),
+    /// The end of a transaction.
+    Marker,
 }
 
 impl<'a> Chunks<'a> {
     pub fn new(
         bucket: &'a dyn Bucket,
         prefix: Prefix,
-        extents: &[Extent],
-        next: i64,
+        span: &Span,
+        offsets: Range<i64>,
     ) -> Chunks<'a> {
         Chunks {
             bucket,
             prefix,
-            open: extents.iter().rev().copied().collect(),
-            next,
+            open: span.extents.iter().rev().copied().collect(),
+            rest: span.start.max(offsets.start)..span.end.min(offsets.end),
+            aborted: &[],
+            since: Timestamp::MIN,
+            gaps: Vec::new(),
         }
     }
 
-    /// The next chunk that has a timestamp from `since` on, with the offsets of it that count.
-    pub async fn next<R: Runtime>(
-        &mut self,
-        since: Timestamp,
-    ) -> Option<(Range<i64>, Result<Arc<Chunk>, RestoreError>)> {
-        loop {
-            let extent = self.open.pop()?;
-            let offsets = extent.from.max(self.next)..extent.to;
-            if offsets.is_empty() || extent.max_timestamp < since {
+    pub async fn next<R: Runtime>(&mut self) -> Option<Piece> {
+        while let Some(extent) = self.open.pop() {
+            let offsets = extent.from.max(self.rest.start)..extent.to.min(self.rest.end);
+            if offsets.is_empty() {
                 continue;
             }
-            let result = match retried::<R, _>(async || {
-                Ok(Node::load(self.bucket, self.prefix, extent).await?)
-            })
-            .await
-            {
-                Ok(Node::List(all)) => {
-                    self.open.extend(all.iter().rev().map(|it| Extent {
-                        to: it.to.min(extent.to),
-                        ..*it
+            self.pass_gap(offsets.start);
+            if extent.max_timestamp < self.since {
+                self.rest.start = offsets.end;
+                continue;
+            }
+
+            let load = async || Ok(Node::load(self.bucket, self.prefix, extent).await?);
+            let chunk = match retried::<R, _>(load).await {
+                Ok(Node::List(children)) => {
+                    self.open.extend(children.iter().rev().map(|child| Extent {
+                        to: child.to.min(extent.to),
+                        ..*child
                     }));
                     continue;
                 }
-                Ok(Node::Chunk(chunk)) => Ok(chunk),
+                Ok(Node::Chunk(chunk)) => Ok(with_aborted(
+                    chunk,
+                    offsets.clone(),
+                    self.aborted.iter().copied(),
+                )),
                 Err(error) => Err(error),
             };
-            self.next = offsets.end;
-            return Some((offsets, result));
+            self.rest.start = offsets.end;
+            return Some(Piece { offsets, chunk });
+        }
+
+        self.pass_gap(self.rest.end);
+        None
+    }
+
+    fn pass_gap(&mut self, to: i64) {
+        if self.rest.start < to {
+            self.gaps.push(self.rest.start..to);
+            self.rest.start = to;
         }
     }
 }
 
-/// Visits the records within `offsets` that a `read_committed` consumer gets, with their batch's codec.
-pub(crate) fn visit(
-    chunk: &Chunk,
-    offsets: Range<i64>,
-    mut take: impl FnMut(RawRecord<'_>, Codec) -> Result<ControlFlow<()>, RestoreError>,
-) -> Result<ControlFlow<()>, RestoreError> {
-    let bytes = chunk.batches.bytes();
-    let mut stream = RecordStream::default();
-    for (header, place) in
-        batches_in(bytes).filter(|(it, _)| !it.is_control() && !chunk.is_aborted(it))
-    {
-        let unreadable = |why: String| {
-            RestoreError::Other(format!(
-                "the batch at offset {} cannot be read: {why}",
-                header.base_offset
-            ))
-        };
-        let codec = Codec::from_attributes(header.attributes)
-            .ok_or_else(|| unreadable("its codec is unknown".into()))?;
-        stream.begin(&header, codec);
-        loop {
-            match stream
-                .step(&header, &bytes[place.clone()])
-                .map_err(|it| unreadable(it.to_string()))?
-            {
-                Streamed::Record(mut record) if offsets.contains(&record.offset.0) => {
-                    if header.attributes & ATTRIBUTE_LOG_APPEND_TIME != 0 {
-                        record.timestamp = header.max_timestamp;
-                    }
-                    if take(record, codec)?.is_break() {
-                        return Ok(ControlFlow::Break(()));
-                    }
+impl Piece {
+    /// Visits the markers, and the records that a `read_committed` consumer gets. A batch that cannot be
+    /// decoded fails it only after the others were visited.
+    pub fn visit(
+        self,
+        mut take: impl FnMut(&BatchHeader, Entry<'_>) -> Result<(), RestoreError>,
+    ) -> Result<(), RestoreError> {
+        let (chunk, offsets) = (self.chunk?, self.offsets);
+        let bytes = chunk.batches.bytes();
+        let mut stream = RecordStream::default();
+        let mut result = Ok(());
+
+        for (header, place) in batches_in(bytes) {
+            if header.next_offset().0 <= offsets.start || offsets.end <= header.base_offset {
+                continue;
+            }
+            if header.is_control() {
+                take(&header, Entry::Marker)?;
+            } else if !chunk.is_aborted(&header) {
+                match visit_batch(&mut stream, &header, &bytes[place], &offsets, &mut take) {
+                    Err(error) if error.is_loss() => result = result.and(Err(error)),
+                    other => other?,
                 }
-                Streamed::Record(_) | Streamed::Unpacked(_) => {}
-                Streamed::End => break,
             }
         }
+        result
     }
-    Ok(ControlFlow::Continue(()))
+}
+
+fn visit_batch(
+    stream: &mut RecordStream,
+    header: &BatchHeader,
+    batch: &[u8],
+    offsets: &Range<i64>,
+    take: &mut impl FnMut(&BatchHeader, Entry<'_>) -> Result<(), RestoreError>,
+) -> Result<(), RestoreError> {
+    let unreadable = |why: String| RestoreError::Batch {
+        offset: header.base_offset,
+        why,
+    };
+    let codec = Codec::from_attributes(header.attributes)
+        .ok_or_else(|| unreadable("its codec is unknown".into()))?;
+
+    stream.begin(header, codec);
+    loop {
+        match stream
+            .step(header, batch)
+            .map_err(|it| unreadable(it.to_string()))?
+        {
+            Streamed::Record(mut record) if offsets.contains(&record.offset.0) => {
+                if header.attributes & ATTRIBUTE_LOG_APPEND_TIME != 0 {
+                    record.timestamp = header.max_timestamp;
+                }
+                take(header, Entry::Record(record, codec))?;
+            }
+            Streamed::Record(_) | Streamed::Unpacked(_) => {}
+            Streamed::End => return Ok(()),
+        }
+    }
 }
