@@ -211,7 +211,9 @@ impl Controller {
                 ..
             } => {
                 let requester = Requester::client(*by_super_user);
-                configure_as(requester, changes, image, &self.broker_ids(image), records)
+                let outcome =
+                    configure_as(requester, changes, image, &self.broker_ids(image), records);
+                mirrored_topics::keep_changes_of_copies(changes, outcome, image, records)
             }
             Change::Security { entries, .. } => security::decide(entries, image, records),
             Change::CreateInternalTopic(topic) => internal(topic.name),

@@ -1,6 +1,8 @@
 //! The stored state of mirrors, and the requests about it. Those travel as JSON in a tagged field of
 //! CreateTopics and between nodes, so their names are part of both protocols.
 
+pub mod settings;
+
 use serde::{Deserialize, Serialize};
 
 pub const MIRRORS_MAX: usize = 16;
@@ -205,9 +207,10 @@ pub enum Step {
     Delete,
     /// Creates the copy of a topic, or updates its partitions and settings.
     Topic(SourceTopic),
-    /// Links an existing topic, in the phase `Rewinding`.
+    /// Links an existing topic, in the phase `Rewinding`. It keeps its retention.
     Adopt(Link),
-    /// Creates a topic in that phase. It replaces a rewinding one with this id.
+    /// Creates a topic in that phase. It replaces a rewinding one with this id, or else saves the one with
+    /// the source's id, and inherits the settings and the replication factor of that topic.
     Rebuild(SourceTopic, [u8; 16]),
     SetPhase(Vec<String>, Phase),
     Checkpoints(Vec<(Key, Checkpoint)>),

@@ -1,14 +1,19 @@
 //! Creates the topics of a mirror, and keeps their partitions and settings in step with the source.
 
+mod local_settings;
+
+use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, TopicId};
 
+pub(super) use self::local_settings::keep_changes_of_copies;
 use super::configure::configure_all;
 use super::{Controller, check_not_internal, known_topic, refuse};
 use crate::change::{ChangeError, ConfigChange, ConfigOperation, ConfigTarget, NewTopic};
 use crate::config::{TopicConfig, topic};
 use crate::image::mirrors::MirrorRecord;
-use crate::image::tiers::{Restored, TierRecord};
+use crate::image::tiers::{CLEANUP_POLICY, ENABLE, Restored, TierRecord};
 use crate::image::{Image, Topic};
+use crate::mirror::settings::{FLOOR, Settings, effective};
 use crate::mirror::{Definition, Link, Phase, SourceTopic, State};
 use crate::record::MetadataRecord;
 
@@ -35,36 +40,95 @@ pub(super) fn adopt(
     mirror: &Definition,
     link: &Link,
     image: &Image,
-) -> Result<Option<MetadataRecord>, ChangeError> {
+    records: &mut Vec<MetadataRecord>,
+) -> Result<(), ChangeError> {
     let topic = known_topic(&link.topic, image)?;
-    if topic.id.0 != link.id || topic.config.mirror.as_deref() == Some(&mirror.name) {
-        return Ok(None);
+    let known = image
+        .mirrors
+        .active(&link.topic)
+        .filter(|it| it.mirror == mirror.name);
+    match known {
+        // Release 0.3.0 may have begun this rewind, without keeping the retention.
+        Some(known) if known.phase == Phase::Rewinding => {
+            records.extend(local_settings::keep_retention(topic, image)?);
+        }
+        None if topic.id.0 == link.id => {
+            check_running(mirror)
+                .and(check_not_internal(&link.topic))
+                .and(check_unmirrored(topic))?;
+            records.extend(local_settings::keep_retention(topic, image)?);
+            let link = Link {
+                mirror: mirror.name.clone(),
+                phase: Phase::Rewinding,
+                ..link.clone()
+            };
+            records.push(MirrorRecord::Linked(link).into());
+        }
+        _ => {}
     }
-    check_running(mirror)
-        .and(check_not_internal(&link.topic))
-        .and(check_unmirrored(topic))?;
-    Ok(Some(
-        MirrorRecord::Linked(Link {
-            mirror: mirror.name.clone(),
-            phase: Phase::Rewinding,
-            ..link.clone()
-        })
-        .into(),
-    ))
+    Ok(())
 }
 
-/// A topic that a rewind has saved is nobody's copy, so it leaves the mirror when it is released.
-pub(super) fn in_phase(link: &Link, phase: Phase) -> Link {
-    let leaves = (link.phase, phase) == (Phase::Rewinding, Phase::Released);
-    Link {
+pub(super) fn set_phase(
+    link: &Link,
+    phase: Phase,
+    image: &Image,
+    records: &mut Vec<MetadataRecord>,
+) {
+    let mut changed = Link {
         phase,
-        mirror: if leaves {
-            String::new()
-        } else {
-            link.mirror.clone()
-        },
         ..link.clone()
+    };
+    // A topic that a rewind has saved is nobody's copy, so it leaves the mirror when it is released.
+    if (link.phase, phase) == (Phase::Rewinding, Phase::Released) {
+        changed.mirror.clear();
     }
+    records.push(MirrorRecord::Linked(changed).into());
+
+    if phase == Phase::Released {
+        records.extend(
+            image
+                .topic(TopicId(link.id))
+                .and_then(local_settings::clear),
+        );
+    }
+}
+
+/// The first copy of a topic of the source.
+fn new_copy(mirror: &Definition, source: &SourceTopic, image: &Image) -> NewTopic {
+    NewTopic {
+        name: source.name.clone(),
+        partitions: source.starts.len() as i32,
+        replication_factor: if mirror.replication_factor > 0 {
+            mirror.replication_factor
+        } else {
+            -1
+        },
+        assignments: Vec::new(),
+        configs: differing(source, image.defaults()),
+    }
+}
+
+/// Gives a topic that takes the records of `original` its replicas and its settings, except for `changes`.
+fn inherit(new: &mut NewTopic, original: &Topic, changes: &[(String, String)], image: &Image) {
+    let mut settings = Settings::from_iter(original.overrides.iter().cloned());
+    // The defaults of these keys apply differently to a new topic and to an existing one.
+    for key in [ENABLE, CLEANUP_POLICY].into_iter().filter_map(topic::find) {
+        if original.config.value(key) != image.defaults().value(key) {
+            settings.insert(key.name.into(), original.config.value(key));
+        }
+    }
+    settings.extend(changes.iter().filter(|(key, _)| key != FLOOR).cloned());
+    settings.retain(|key, _| topic::find(key).is_some());
+    new.configs = settings
+        .into_iter()
+        .map(|(key, value)| (key, Some(value)))
+        .collect();
+
+    new.replication_factor = (0..original.partitions)
+        .filter_map(|index| image.cluster.partition(original.partition(index)))
+        .map(|assignment| assignment.target.nodes.len() as i32)
+        .fold(new.replication_factor, i32::max);
 }
 
 /// The settings of the source that `current` lacks.
@@ -105,6 +169,7 @@ impl Controller {
         &mut self,
         mirror: &Definition,
         (source, phase): (&SourceTopic, Phase),
+        topic: NewTopic,
         image: &Image,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), ChangeError> {
@@ -121,17 +186,6 @@ impl Controller {
             })
             .into(),
         );
-        let topic = NewTopic {
-            name: source.name.clone(),
-            partitions: source.starts.len() as i32,
-            replication_factor: if mirror.replication_factor > 0 {
-                mirror.replication_factor
-            } else {
-                -1
-            },
-            assignments: Vec::new(),
-            configs: differing(source, image.defaults()),
-        };
         self.create_topics(&[topic], Some(id), image, records)
             .remove(0)
             .map(drop)
@@ -150,7 +204,8 @@ impl Controller {
             .get(&source.name)
             .filter(|it| it.mirror == mirror.name)
         else {
-            return self.create_copy(mirror, (source, Phase::Copying), image, records);
+            let topic = new_copy(mirror, source, image);
+            return self.create_copy(mirror, (source, Phase::Copying), topic, image, records);
         };
         if link.phase != Phase::Copying || link.source_id != source.id {
             return Ok(());
@@ -174,10 +229,16 @@ impl Controller {
             )
             .remove(0)?;
         }
+
+        // The copier may not have seen an operator's latest change, so the controller decides again.
+        let changes = mirror.changes(
+            &effective(&topic.config),
+            &source.settings.iter().cloned().collect(),
+        );
         let operations = Vec::from_iter(
-            differing(source, &topic.config)
+            changes
                 .into_iter()
-                .map(|(key, value)| (key, ConfigOperation::Set, value)),
+                .map(|(key, value)| (key, ConfigOperation::Set, Some(value))),
         );
         if !operations.is_empty() {
             configure_all(
@@ -204,6 +265,17 @@ impl Controller {
         image: &Image,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), ChangeError> {
+        let mut topic = new_copy(mirror, source, image);
+        match (
+            image.topic(TopicId(former)),
+            image.topic(TopicId(source.id)),
+        ) {
+            _ if mutant("X22") => {}
+            (Some(replaced), _) => inherit(&mut topic, replaced, &[], image),
+            (None, Some(saved)) => inherit(&mut topic, saved, &source.settings, image),
+            (None, None) => {}
+        }
+
         let mut image = std::borrow::Cow::Borrowed(image);
         if let Some(link) = image
             .mirrors
@@ -217,6 +289,6 @@ impl Controller {
             image.to_mut().apply(&deletion);
             records.push(deletion);
         }
-        self.create_copy(mirror, (source, Phase::Rewinding), &image, records)
+        self.create_copy(mirror, (source, Phase::Rewinding), topic, &image, records)
     }
 }

@@ -4,11 +4,12 @@ use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::answer_text::shortened;
 
 use super::configure::check_configs;
-use super::mirrored_topics::{adopt, in_phase};
+use super::mirrored_topics::{adopt, set_phase};
 use super::{Controller, refuse};
 use crate::change::{ChangeError, Changed};
 use crate::image::mirrors::MirrorRecord;
 use crate::image::{Image, is_topic_name};
+use crate::mirror::settings::LOCAL_KEYS;
 use crate::mirror::{Checkpoint, Definition, Key, Link, Loss, MIRRORS_MAX, State, Step};
 use crate::record::MetadataRecord;
 
@@ -60,7 +61,7 @@ impl Controller {
             }
             Step::SetPhase(topics, phase) => {
                 for it in topics.iter().filter_map(|it| active(name, it, image)) {
-                    log(MirrorRecord::Linked(in_phase(it, *phase)));
+                    set_phase(it, *phase, image, records);
                 }
             }
             Step::Checkpoints(all) => all
@@ -73,7 +74,7 @@ impl Controller {
                 .for_each(|(key, it)| self.mirror_reports.add(*key, it, image)),
             Step::Notes(node, notes) => self.mirror_reports.add_notes(name, *node, notes, image),
             Step::Topic(topic) => self.follow_topic(known()?, topic, image, records)?,
-            Step::Adopt(link) => records.extend(adopt(known()?, link, image)?),
+            Step::Adopt(link) => adopt(known()?, link, image, records)?,
             Step::Rebuild(topic, former) => {
                 self.rebuild_topic(known()?, topic, *former, image, records)?
             }
@@ -170,6 +171,8 @@ fn check_definition(it: &Definition, replaces: bool, image: &Image) -> Result<()
             "the credentials are {:?}; allowed is the name of a file in mirror_dir, without a directory",
             it.credentials
         )
+    } else if it.sets(LOCAL_KEYS) {
+        format!("a mirror cannot set {LOCAL_KEYS}; set it on a topic")
     } else if texts.map(String::len).sum::<usize>() > TEXT_BYTES_MAX {
         format!(
             "the source, the patterns and the settings may have {TEXT_BYTES_MAX} bytes together"

@@ -6,6 +6,7 @@ use highwater_base::TopicId;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::{Effect, Image, Topic};
+use crate::mirror::settings::effective;
 use crate::mirror::{Checkpoint, Definition, Key, Link, Phase};
 use crate::record::MetadataRecord;
 
@@ -43,6 +44,12 @@ impl Mirrors {
             .filter(|it| it.phase != Phase::Released)
     }
 
+    /// The mirror of a topic that is not released.
+    #[must_use]
+    pub fn definition_of(&self, topic: &str) -> Option<&Definition> {
+        self.definitions.get(&self.active(topic)?.mirror)
+    }
+
     /// The part of a snapshot, which precedes the topics.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.definitions
@@ -75,6 +82,22 @@ impl Mirrors {
 }
 
 impl Image {
+    /// Whether a copier may delete the records of a topic that its source has deleted.
+    #[must_use]
+    pub fn follows_log_start(&self, topic: &str) -> bool {
+        let is_copying = self
+            .mirrors
+            .active(topic)
+            .is_some_and(|it| it.phase == Phase::Copying);
+        let copy = self
+            .mirrors
+            .definition_of(topic)
+            .zip(self.topic_by_name(topic));
+        is_copying
+            && copy
+                .is_some_and(|(mirror, topic)| mirror.follows_log_start(&effective(&topic.config)))
+    }
+
     pub(super) fn apply_to_mirrors(&mut self, record: &MirrorRecord) -> Effect {
         let mirrors = &mut self.mirrors;
         match record.clone() {

@@ -59,6 +59,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         let only_compacts = access
             .topic(topic)
             .is_ok_and(|it| it.config.compacts && !it.config.deletes);
+        let is_fenced = super::mirrors::fences_deletion(access, topic);
         for (partition, (offset, compact)) in offsets {
             let (id, query) = match offset {
                 _ if compact != 0 => (
@@ -68,7 +69,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
                     },
                 ),
                 ALL if is_internal => (id, Query::AcceptLoss),
-                offset if is_internal || only_compacts => {
+                offset if is_internal || only_compacts || is_fenced => {
                     let refused = match id {
                         Ok(_) | Err(ErrorCode::UnknownTopicOrPartition) => {
                             Err(ErrorCode::PolicyViolation)

@@ -1,12 +1,26 @@
 //! The requests about mirrors, which arrive in a tagged field of CreateTopics.
 
 use highwater_base::ErrorCode;
+use highwater_base::mutants::mutant;
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Changed};
+use highwater_meta::mirror::COPIER_ID;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::create_topics::CreateTopicsResponse;
 
 use super::{Context, Encoded, Owners, Respond};
 use crate::base::request::Arrived;
+use crate::core::access::Access;
+
+/// Whether the request comes from the copier of a mirror.
+pub(super) fn is_copier(access: Access<'_>) -> bool {
+    let connection = access.core.connections.get(access.connection);
+    connection.is_some_and(|it| it.client.id.as_deref() == Some(COPIER_ID.as_bytes()))
+}
+
+/// A copier that has not noticed a promotion or a new retention must delete no record.
+pub(super) fn fences_deletion(access: Access<'_>, topic: &str) -> bool {
+    is_copier(access) && !access.core.image.follows_log_start(topic) && !mutant("X25")
+}
 
 pub(super) fn handle(
     cx: &mut Context<'_>,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity, PartitionResults};
-use highwater_meta::mirror::{COPIER_ID, Phase};
+use highwater_meta::mirror::Phase;
 use highwater_security::acl::ResourceType;
 use highwater_wire::Array;
 use highwater_wire::offset_commit::{
@@ -170,11 +170,7 @@ pub(super) fn merged<'a>(
 
 /// A copier that has not noticed a promotion must not move a group back.
 pub(super) fn is_late_copy(access: Access<'_>, topic: &str) -> bool {
-    access
-        .core
-        .connections
-        .get(access.connection)
-        .is_some_and(|it| it.client.id.as_deref() == Some(COPIER_ID.as_bytes()))
+    super::mirrors::is_copier(access)
         && access
             .core
             .image
