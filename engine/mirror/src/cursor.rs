@@ -19,8 +19,8 @@ const RETRY_MS: u64 = 100;
 const SLOW_RETRY_MS: u64 = 2000;
 /// The bounds of the interval at which a compacted partition stores how current it is.
 const SAVE_INTERVAL_MS: (i64, i64) = (10_000, 3_600_000);
-pub(crate) const COPY_ANEW: &str = "delete the topic here to copy it anew, or keep it with \
-                                    `highwater mirror failover`";
+pub(crate) const COPY_ANEW: &str = "keep the topic with `highwater mirror failover`, or delete it here to \
+                                    copy it anew, which discards the records that the source lacks";
 
 /// A partition with its leaders on both sides. If any of this changes, the partition gets a new cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +60,8 @@ pub(crate) struct Cursor {
     /// The log starts of the copy and of the source.
     pub start: i64,
     pub source_start: i64,
+    /// The copy did not take the source's last deletion, because of its own retention or its floor.
+    pub defers_deletion: bool,
     /// A time, and where the source ended then.
     target: Option<(i64, i64)>,
     gap_due_ns: Option<u64>,
@@ -195,8 +197,8 @@ impl Cursor {
                 format!(
                     "the copy is more than delete.retention.ms behind, and the source has \
                          compacted from offset {from} on, so deleted keys may survive here; \
-                         delete the topic here to copy it anew, or run `highwater mirror resume \
-                         --accept-loss`"
+                         run `highwater mirror resume --accept-loss`, or delete the topic here to copy \
+                         it anew, which discards the records that the source lacks"
                 ),
             );
             return Ok(Vec::new());

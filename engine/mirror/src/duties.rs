@@ -6,6 +6,7 @@ use std::rc::Rc;
 use futures_util::future::join3;
 use futures_util::{StreamExt, stream};
 use highwater_base::ErrorCode;
+use highwater_client::ClientError;
 use highwater_client::calls::{DeleteRecords, FindCoordinator, ListedGroup, Target};
 use highwater_client::driver::Runtime;
 use highwater_client::group::TopicPartition;
@@ -13,14 +14,15 @@ use highwater_meta::mirror::{MirroredTopic, Phase, State};
 
 use crate::MirrorError;
 use crate::copier::{Host, interval};
+use crate::effects::deletes_with_source;
 use crate::groups::Ends;
 use crate::session::{Duty, Session, Shared};
 use crate::sites::{CALLS_AT_ONCE, Sites, stable_range};
-use crate::topics::original;
+use crate::topics::{original, settings_of};
 
 /// The pause between two rounds, in intervals.
 const PAUSE: u32 = 4;
-/// Settings, ACLs and quotas are compared in one of so many rounds.
+/// Settings, ACLs and quotas are compared, and deferred deletions retried, in one of so many rounds.
 const FULL_EVERY: u64 = 5;
 
 pub(crate) async fn run<H: Host>(session: Rc<Session<H>>, sites: Sites<H::Runtime>) {
@@ -37,10 +39,12 @@ pub(crate) async fn run<H: Host>(session: Rc<Session<H>>, sites: Sites<H::Runtim
                 session.note(Duty::Groups, follow_groups(session, sites).await)
             }
         }),
-        repeat(session, async |_| {
+        repeat(session, async |round| {
             let cursors = Vec::from_iter(session.cursors.borrow().values().cloned());
             stream::iter(&cursors)
-                .for_each_concurrent(CALLS_AT_ONCE, |it| follow_bounds(sites, it))
+                .for_each_concurrent(CALLS_AT_ONCE, |it| {
+                    follow_bounds(sites, it, round.is_multiple_of(FULL_EVERY))
+                })
                 .await;
         }),
     )
@@ -141,7 +145,7 @@ async fn follow_groups<H: Host>(
 
 /// Deletes what the source has deleted, and measures the lag of a partition that is not being fetched. A
 /// failure waits for the next round.
-async fn follow_bounds<R: Runtime>(sites: &Sites<R>, cursor: &Shared) {
+async fn follow_bounds<R: Runtime>(sites: &Sites<R>, cursor: &Shared, is_full: bool) {
     let (identity, is_fetched, deleted) = {
         let it = cursor.borrow();
         (
@@ -151,30 +155,36 @@ async fn follow_bounds<R: Runtime>(sites: &Sites<R>, cursor: &Shared) {
         )
     };
     let (topic, (_, partition)) = (&identity.topic, identity.key);
-    let has_own_retention = sites
-        .mirror
-        .settings
-        .iter()
-        .any(|(key, _)| key.starts_with("retention."));
     if !is_fetched {
         if let Ok(offsets) = stable_range(&sites.source, topic, partition).await {
             cursor.borrow_mut().progress.source_end = Some(offsets.end);
         }
-    } else if !deleted.is_empty() && !has_own_retention {
-        let result = sites
-            .local
-            .call(
-                Target::Any,
-                &DeleteRecords {
-                    topic: topic.clone(),
-                    partition,
-                    before: deleted.end,
-                },
-            )
-            .await;
-        // A topic that is only compacted allows no deletion.
-        if !result.is_err_and(|it| it.code() != Some(ErrorCode::PolicyViolation)) {
-            cursor.borrow_mut().start = deleted.end;
+    } else if !deleted.is_empty() && (is_full || !cursor.borrow().defers_deletion) {
+        let call = DeleteRecords {
+            topic: topic.clone(),
+            partition,
+            before: deleted.end,
+        };
+        if let Ok(is_deleted) = delete(sites, &call).await {
+            let mut cursor = cursor.borrow_mut();
+            cursor.defers_deletion = !is_deleted;
+            if is_deleted {
+                cursor.start = deleted.end;
+            }
         }
+    }
+}
+
+/// Returns false if the copy keeps the records for now.
+async fn delete<R: Runtime>(sites: &Sites<R>, call: &DeleteRecords) -> Result<bool, ClientError> {
+    if !deletes_with_source(
+        &sites.mirror,
+        &settings_of(&sites.local, &call.topic).await?,
+    ) {
+        return Ok(false);
+    }
+    match sites.local.call(Target::Any, call).await {
+        Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => Ok(false),
+        other => other.map(|_| true),
     }
 }

@@ -19,13 +19,13 @@ use crate::topics::Selection;
 /// The acknowledged end of each copy.
 pub(crate) type Ends = BTreeMap<TopicPartition, i64>;
 
-type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
+pub(crate) type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
 
 fn is_queue(group: &ListedGroup) -> bool {
     group.kind.eq_ignore_ascii_case("share")
 }
 
-async fn offsets_of<R: Runtime>(
+pub(crate) async fn offsets_of<R: Runtime>(
     client: &Client<R>,
     it: &ListedGroup,
     require_stable: bool,

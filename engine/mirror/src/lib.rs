@@ -11,6 +11,7 @@ pub mod copier;
 mod cursor;
 mod description;
 mod duties;
+pub mod effects;
 mod error;
 pub mod fuzzing;
 mod groups;

@@ -115,20 +115,21 @@ pub async fn release<R: Runtime>(
     let links = topics.iter().flat_map(|it| {
         it.partitions
             .iter()
-            .map(move |(stored, _)| (&it.link, stored))
+            .map(move |(stored, reported)| (&it.link, stored, reported))
     });
     let agreed = Vec::from_iter(
         links
             .zip(&ends)
-            .filter(|((link, stored), _)| {
+            .filter(|((link, stored, _), _)| {
                 link.phase != Phase::Rewinding
                     && (stored.stop.is_empty() || stored.loss == Loss::Found)
             })
-            .map(|((link, _), it)| {
+            .map(|((link, _, reported), it)| {
                 (
                     (link.id, it.partition),
                     Checkpoint {
-                        agreed_end: it.offset.unwrap_or(0),
+                        // Without a leader the last report counts, or all history would seem diverged.
+                        agreed_end: it.offset.or(reported.end).unwrap_or(0),
                         current_ms: it.current_ms.unwrap_or(0),
                         ..Checkpoint::default()
                     },

@@ -1,43 +1,63 @@
-//! The way back: a topic becomes a copy of its own former copy, and keeps what both have.
+//! The way back: a topic becomes a copy of its own former copy, and keeps its history.
 //!
 //! Committed records are never truncated. A topic with records that the source lacks is saved in a second
 //! topic, replaced, and refilled from there up to where the histories agree. Every step can be repeated.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
-use std::rc::Rc;
+mod filling;
+mod local_groups;
+mod merge;
+mod rebuild;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, TopicId};
 use highwater_client::ClientError;
-use highwater_client::calls::{DeleteRecords, OffsetSpec};
-use highwater_client::connection::FRAME_BYTES_MAX;
+use highwater_client::calls::OffsetSpec;
 use highwater_client::driver::Runtime;
-use highwater_meta::mirror::{Checkpoint, Link, MirroredTopic, Phase, SourceTopic, Step};
+use highwater_meta::mirror::settings::{LOCAL_KEYS, RETENTION_KEYS};
+use highwater_meta::mirror::{Checkpoint, Link, MirroredTopic, Phase, Step};
 
 use crate::MirrorError;
-use crate::appending::{Run, append};
-use crate::batches::{Converter, Position, gap_marker};
-use crate::calls::{Bound, EpochEnd, OwnedLink, fetch, rows_of};
-use crate::cursor::Identity;
 use crate::description::describe;
-use crate::sites::{
-    Sites, change_in_pages, epoch_end, for_partitions, offset, stable_range, topics_of,
-};
-use crate::topics::{Selection, delete_retention_ms, settings_of};
-
-const FETCH_BYTES: usize = 8 << 20;
+use crate::sites::{Sites, change_in_pages, epoch_end, for_partitions, offset, topics_of};
+use crate::topics::{Selection, set, settings_of};
 
 /// A topic of this cluster that the source has mirrored and released.
 #[derive(Clone, Debug)]
 pub struct Rewind {
     /// As the source describes it.
     theirs: MirroredTopic,
-    /// By partition, the offsets that only this cluster has.
+    /// By partition, the offsets that were never copied to the source. The list is empty once a rebuild has
+    /// replaced the topic.
     pub diverged: Vec<Range<i64>>,
+    /// By partition, the newer offsets that the source has deleted already.
+    pub missed: Vec<Range<i64>>,
+    /// The retention settings that stay, although the source has others.
+    pub kept: Vec<KeptSetting>,
+    /// The groups that are further here than at the source, whose offsets they will get.
+    pub groups_ahead: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeptSetting {
+    pub key: &'static str,
+    pub value: String,
+    pub source_value: String,
 }
 
 impl Rewind {
+    /// Whether the topic had to be rebuilt when the plan was made.
+    #[must_use]
+    pub fn rebuilds(&self) -> bool {
+        self.diverged.is_empty() || self.has_diverged(&self.diverged)
+    }
+
+    fn has_diverged(&self, diverged: &[Range<i64>]) -> bool {
+        diverged.iter().any(|it| !it.is_empty()) || diverged.len() > self.theirs.partitions.len()
+    }
+
     #[must_use]
     pub fn topic(&self) -> &str {
         &self.theirs.link.topic
@@ -82,6 +102,69 @@ impl<R: Runtime> Sites<R> {
         Ok(if mutant("X11") { end } else { agreed.min(end) }..end)
     }
 
+    /// Fails unless the cluster can record that a topic keeps its retention.
+    async fn check_version(&self, topic: &str) -> Result<(), MirrorError> {
+        // A user who may not configure the topic gets the controller's verdict when the rewind begins.
+        let checked = set(
+            &self.local,
+            topic,
+            (LOCAL_KEYS, &RETENTION_KEYS.join(",")),
+            true,
+        )
+        .await;
+        let is_rejected =
+            checked.is_err_and(|error| error.code() == Some(ErrorCode::InvalidConfig));
+        if is_rejected
+            || !settings_of(&self.local, topic)
+                .await?
+                .contains_key(LOCAL_KEYS)
+        {
+            return Err(MirrorError::Other(format!(
+                "the way back needs cluster version 6 to keep the history of {topic}; update all nodes and \
+                 run `highwater cluster upgrade`"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn plan_rewind(
+        &self,
+        theirs: MirroredTopic,
+        diverged: Vec<Range<i64>>,
+    ) -> Result<Rewind, MirrorError> {
+        let topic = &theirs.link.topic;
+        let missed = for_partitions(diverged.len().min(theirs.partitions.len()), async |index| {
+            let start = offset(&self.source, topic, index, OffsetSpec::Beginning).await;
+            start.map(|start| diverged[index as usize].start..start)
+        });
+        let missed = missed.await.map_err(MirrorError::Source)?;
+
+        let (ours, source) = (
+            settings_of(&self.local, topic).await?,
+            self.source_settings(topic).await?,
+        );
+        let kept = RETENTION_KEYS.into_iter().filter_map(|key| {
+            let (value, source_value) = (ours.get(key)?.clone(), source.get(key)?.clone());
+            (value != source_value && !self.mirror.sets(key)).then_some(KeptSetting {
+                key,
+                value,
+                source_value,
+            })
+        });
+
+        let rewind = Rewind {
+            theirs,
+            diverged,
+            missed,
+            kept: kept.collect(),
+            groups_ahead: BTreeSet::new(),
+        };
+        if rewind.rebuilds() {
+            self.check_rebuild(rewind.topic()).await?;
+        }
+        Ok(rewind)
+    }
+
     /// The selected topics that have a way back, and are not being copied yet. It changes nothing.
     pub async fn plan_rewinds(&self) -> Result<Vec<Rewind>, MirrorError> {
         let theirs = match describe(&self.source, "").await {
@@ -121,7 +204,12 @@ impl<R: Runtime> Sites<R> {
                 (Some(Phase::Rewinding), false) => Vec::new(),
                 _ => continue,
             };
-            all.push(Rewind { theirs, diverged });
+            all.push(self.plan_rewind(theirs, diverged).await?);
+        }
+
+        if let Some(first) = all.first() {
+            self.check_version(first.topic()).await?;
+            self.plan_groups(&mut all).await?;
         }
         Ok(all)
     }
@@ -133,107 +221,6 @@ impl<R: Runtime> Sites<R> {
             .into_iter()
             .find(|it| it.link.topic == name)
             .ok_or_else(|| later(name, "it is not part of the mirror"))
-    }
-
-    /// A link to the leader of a partition, and its epoch.
-    async fn leader(&self, link: &Link, at: i32) -> Result<(OwnedLink, i32), MirrorError> {
-        if topics_of(&self.local, Some(vec![link.topic.clone()]))
-            .await?
-            .get(&link.topic)
-            .is_none_or(|it| it.id.0 != link.id)
-        {
-            return Err(later(&link.topic, "the node does not know it yet"));
-        }
-        let (leader, epoch) = self.local.with_metadata(|it| it.leader(&link.topic, at))?;
-        Ok((
-            OwnedLink(
-                self.local
-                    .dedicated_link(Some(leader), FRAME_BYTES_MAX)
-                    .await?,
-            ),
-            epoch,
-        ))
-    }
-
-    /// The end of a partition whose leader rejects producers, and has settled all of their records.
-    async fn fenced_end(&self, link: &Link, partition: i32) -> Result<i64, MirrorError> {
-        let ((leader, epoch), topic) = (self.leader(link, partition).await?, &link.topic);
-        // No log ends there, and only a leader that knows of the mirror objects to the offset.
-        let mut probe = [Run::new(
-            (link.id, partition),
-            vec![gap_marker(i64::MAX - 2..i64::MAX - 1, -1)],
-        )];
-        append::<R>(&leader.0, &mut probe).await?;
-        let stable = self
-            .local
-            .call_on(&leader.0, &Bound::stable_end(topic, partition))
-            .await?;
-        let (_, end) = self
-            .local
-            .call_on(
-                &leader.0,
-                &EpochEnd {
-                    topic,
-                    partition,
-                    leader_epoch: epoch,
-                    epoch,
-                },
-            )
-            .await?;
-        let is_fenced = probe[0]
-            .result
-            .as_ref()
-            .is_err_and(|it| it.code() == Some(ErrorCode::OffsetOutOfRange));
-        (is_fenced && stable >= end)
-            .then_some(stable)
-            .ok_or_else(|| later(topic, "a transaction or a write is still open"))
-    }
-
-    /// Copies a partition within this cluster, up to `end`.
-    async fn copy_locally(
-        &self,
-        [from, to]: [&Link; 2],
-        at: i32,
-        end: i64,
-        report: Report<'_>,
-    ) -> Result<(), MirrorError> {
-        let mut position = Position::at(self.fenced_end(to, at).await?);
-        let ((reader, source_epoch), (writer, _)) =
-            (self.leader(from, at).await?, self.leader(to, at).await?);
-        position.read = position
-            .read
-            .max(stable_range(&self.local, &from.topic, at).await?.start);
-        let identity = Rc::new(Identity {
-            topic: from.topic.clone(),
-            key: (to.id, at),
-            source_id: TopicId(from.id),
-            source_epoch,
-            ..Identity::default()
-        });
-        let mut converter = Converter::new(FRAME_BYTES_MAX);
-        while position.written < end {
-            report(&to.topic, end - position.written);
-            let (wanted, mut batches) = ([(Rc::clone(&identity), position.read)], Vec::new());
-            if position.read >= end {
-                position
-                    .cover(end, &mut batches)
-                    .map_err(MirrorError::Other)?;
-            } else if let [Some(row)] = &rows_of(
-                &fetch::<R>(&reader.0, &wanted, FETCH_BYTES, true).await?,
-                &wanted,
-            )?[..]
-            {
-                ClientError::check(&from.topic, row.error_code, None)?;
-                batches = converter
-                    .convert(row, &mut position, end)
-                    .map_err(MirrorError::Other)?
-                    .batches;
-            }
-            let mut run = [Run::new(identity.key, batches)];
-            append::<R>(&writer.0, &mut run).await?;
-            run[0].result.clone()?;
-        }
-        Ok(())
     }
 
     async fn save_checkpoints(
@@ -250,107 +237,6 @@ impl<R: Runtime> Sites<R> {
         .await
     }
 
-    /// Saves the topic, and replaces it with an empty one.
-    async fn replace(
-        &self,
-        it: &Rewind,
-        ours: &Link,
-        diverged: &[Range<i64>],
-        report: Report<'_>,
-    ) -> Result<(), MirrorError> {
-        let source = self.source_topics(Some(vec![ours.topic.clone()])).await?;
-        let mut wanted = self
-            .wanted_topic(
-                crate::topics::original(ours, &source)?,
-                0,
-                self.source_settings(&ours.topic).await?,
-            )
-            .await?;
-        // A diverged record may have replaced an earlier one, so nothing of a compacted topic is reused.
-        let is_compacted =
-            delete_retention_ms(&settings_of(&self.local, &ours.topic).await?).is_some();
-        let mut starts = for_partitions(diverged.len(), async |at| {
-            offset(&self.local, &ours.topic, at, OffsetSpec::Beginning).await
-        })
-        .await?;
-        let mut reused = vec![0; starts.len()];
-        for (at, (start, range)) in starts.iter_mut().zip(diverged).enumerate() {
-            match wanted
-                .starts
-                .get_mut(at)
-                .filter(|theirs| !is_compacted && (*start).max(**theirs) < range.start)
-            {
-                Some(first) => (*first, reused[at]) = (*start, range.start),
-                None => *start = range.start.max(*start),
-            }
-        }
-        let settings = [
-            ("cleanup.policy", "delete"),
-            ("retention.ms", "-1"),
-            ("retention.bytes", "-1"),
-        ]
-        .map(|(key, value)| (key.into(), value.into()))
-        .into();
-        self.change(Step::Rebuild(
-            SourceTopic {
-                name: it.saved_topic(),
-                id: ours.id,
-                starts,
-                settings,
-            },
-            [0; 16],
-        ))
-        .await?;
-        let saved = self.linked(&it.saved_topic()).await?.link;
-        for (at, range) in (0..).zip(diverged) {
-            self.copy_locally([ours, &saved], at, range.end, report)
-                .await?;
-        }
-        self.save_checkpoints(
-            &saved,
-            reused.into_iter().map(|agreed_end| Checkpoint {
-                agreed_end,
-                ..Checkpoint::default()
-            }),
-        )
-        .await?;
-        Ok(self.change(Step::Rebuild(wanted, ours.id)).await?)
-    }
-
-    /// Moves the common records back, which leaves the diverged ones in the saved topic.
-    async fn refill(
-        &self,
-        it: &Rewind,
-        ours: &Link,
-        report: Report<'_>,
-    ) -> Result<(), MirrorError> {
-        let MirroredTopic {
-            link: saved,
-            partitions,
-        } = self.linked(&it.saved_topic()).await?;
-        for (partition, (stored, _)) in (0..)
-            .zip(partitions)
-            .filter(|(_, (it, _))| it.agreed_end > 0)
-        {
-            self.copy_locally([&saved, ours], partition, stored.agreed_end, report)
-                .await?;
-            self.local
-                .call_leader(
-                    &saved.topic,
-                    partition,
-                    &DeleteRecords {
-                        topic: saved.topic.clone(),
-                        partition,
-                        before: stored.agreed_end,
-                    },
-                )
-                .await?;
-        }
-        Ok(self
-            .change(Step::SetPhase(vec![saved.topic], Phase::Released))
-            .await?)
-    }
-
     /// Returns whether records were moved to the saved topic.
     pub async fn rewind(&self, it: &Rewind, report: Report<'_>) -> Result<bool, MirrorError> {
         let theirs = &it.theirs.link;
@@ -360,42 +246,52 @@ impl<R: Runtime> Sites<R> {
             ..theirs.clone()
         }))
         .await?;
-        let MirroredTopic {
-            link: mut ours,
-            partitions,
-        } = self.linked(it.topic()).await?;
-        if ours.phase == Phase::Rewinding {
-            if ours.id == theirs.source_id {
-                let diverged = for_partitions(partitions.len(), async |at| {
-                    let end = self.fenced_end(&ours, at).await?;
-                    self.diverged(&it.theirs, at).await.map(|it| it.start..end)
-                })
-                .await?;
-                if diverged.iter().any(|it| !it.is_empty())
-                    || diverged.len() > it.theirs.partitions.len()
-                {
-                    self.replace(it, &ours, &diverged, report).await?;
-                    ours = self.linked(it.topic()).await?.link;
-                    if ours.id == theirs.source_id {
-                        return Err(later(it.topic(), "it is not replaced yet"));
-                    }
+        let mut ours = self.linked(it.topic()).await?;
+        let is_replaced = |ours: &MirroredTopic| ours.link.id != theirs.source_id;
+        if ours.link.phase != Phase::Rewinding {
+            return Ok(is_replaced(&ours));
+        }
+
+        if !is_replaced(&ours) {
+            let diverged = for_partitions(ours.partitions.len(), async |at| {
+                let end = self.fenced_end(&ours.link, at).await?;
+                self.diverged(&it.theirs, at)
+                    .await
+                    .map(|offsets| offsets.start..end)
+            })
+            .await?;
+            if it.has_diverged(&diverged) {
+                self.replace(it, &ours.link, &diverged, report).await?;
+                ours = self.linked(it.topic()).await?;
+                if !is_replaced(&ours) {
+                    return Err(later(it.topic(), "it is not replaced yet"));
                 }
             }
-            if ours.id == theirs.source_id {
-                self.save_checkpoints(
-                    &ours,
-                    it.theirs.partitions.iter().map(|(it, _)| Checkpoint {
-                        current_ms: it.current_ms,
-                        ..Checkpoint::default()
-                    }),
-                )
-                .await?;
-            } else {
-                self.refill(it, &ours, report).await?;
-            }
-            self.change(Step::SetPhase(vec![ours.topic], Phase::Copying))
-                .await?;
         }
-        Ok(ours.id != theirs.source_id)
+
+        // The copier has to know how old the common records are, or it could miss their tombstones.
+        let mut checkpoints =
+            Vec::from_iter(it.theirs.partitions.iter().map(|(stored, _)| Checkpoint {
+                current_ms: stored.current_ms,
+                ..Checkpoint::default()
+            }));
+        if is_replaced(&ours) {
+            let common = self
+                .refill(it, &ours.link, ours.partitions.len(), report)
+                .await?;
+            for (checkpoint, _) in checkpoints
+                .iter_mut()
+                .zip(common)
+                .filter(|(_, end)| *end == 0)
+            {
+                checkpoint.current_ms = 0;
+            }
+        }
+        self.save_checkpoints(&ours.link, checkpoints.into_iter())
+            .await?;
+
+        self.change(Step::SetPhase(vec![it.topic().into()], Phase::Copying))
+            .await?;
+        Ok(is_replaced(&ours))
     }
 }

@@ -5,20 +5,19 @@ use std::collections::BTreeMap;
 use highwater_base::TopicId;
 use highwater_base::mutants::mutant;
 use highwater_client::ClientError;
-use highwater_client::calls::{ConfigResource, DescribeConfigs, OffsetSpec, Target};
+use highwater_client::calls::{
+    AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, DescribeConfigs, OffsetSpec, Target,
+};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
 use highwater_client::metadata::TopicMetadata;
-use highwater_meta::config::topic;
+use highwater_meta::mirror::settings::{Settings, is_copied};
 use highwater_meta::mirror::{Definition, Link, MirroredTopic, Phase, SourceTopic, Step};
 use highwater_wire::pattern::Pattern;
 
 use crate::MirrorError;
 use crate::cursor::COPY_ANEW;
 use crate::sites::{Sites, Topics, for_partitions, offset};
-
-/// Parts of the names of settings that depend on a cluster's nodes or on its bucket.
-const LOCAL_SETTINGS: [&str; 4] = [".replicas", "unclean.", "remote.", "local."];
 
 /// The compiled patterns of a mirror.
 pub struct Selection {
@@ -69,7 +68,7 @@ pub(crate) fn original<'a>(
     Ok(found)
 }
 
-/// The effective settings of a topic that a copy shares.
+/// The effective settings of a topic.
 pub(crate) async fn settings_of<R: Runtime>(
     client: &Client<R>,
     name: &str,
@@ -82,18 +81,29 @@ pub(crate) async fn settings_of<R: Runtime>(
             },
         )
         .await?;
-    let is_shared = |key: &str| {
-        topic::find(key).is_some_and(|it| it.why_ineffective().is_none())
-            && !LOCAL_SETTINGS.iter().any(|it| key.contains(it))
-    };
     Ok(all
         .into_iter()
-        .filter(|it| is_shared(&it.name))
         .filter_map(|it| Some((it.name, it.value?)))
         .collect())
 }
 
-pub(crate) type Settings = BTreeMap<String, String>;
+/// Sets one key of a topic.
+pub(crate) async fn set<R: Runtime>(
+    client: &Client<R>,
+    topic: &str,
+    (key, value): (&str, &str),
+    validate_only: bool,
+) -> Result<(), ClientError> {
+    let call = AlterConfigs {
+        resource: ConfigResource::Topic(topic.into()),
+        changes: vec![AlterConfig {
+            name: key.into(),
+            operation: ConfigOperation::Set(value.into()),
+        }],
+        validate_only,
+    };
+    client.call(Target::Any, &call).await
+}
 
 /// `None` unless the topic is compacted.
 pub(crate) fn delete_retention_ms(settings: &Settings) -> Option<i64> {
@@ -104,10 +114,13 @@ pub(crate) fn delete_retention_ms(settings: &Settings) -> Option<i64> {
 }
 
 impl<R: Runtime> Sites<R> {
+    /// The settings of a topic of the source that a copy may share.
     pub(crate) async fn source_settings(&self, name: &str) -> Result<Settings, MirrorError> {
-        settings_of(&self.source, name)
+        let mut settings = settings_of(&self.source, name)
             .await
-            .map_err(MirrorError::Source)
+            .map_err(MirrorError::Source)?;
+        settings.retain(|key, _| is_copied(key));
+        Ok(settings)
     }
 
     /// The copy as it should be. It has `known` partitions so far.
@@ -140,20 +153,17 @@ impl<R: Runtime> Sites<R> {
         copy: Option<&MirroredTopic>,
     ) -> Result<(), MirrorError> {
         let known = copy.map_or(0, |it| it.partitions.len());
-        let mut wanted = self
-            .wanted_topic(it, known, self.source_settings(&it.name).await?)
-            .await?;
+        let theirs = self.source_settings(&it.name).await?;
+        let mut wanted = self.wanted_topic(it, known, theirs.clone()).await?;
         if let Some(copy) = copy {
-            wanted.id = copy.link.source_id;
-            let current = settings_of(&self.local, &it.name).await?;
-            if known >= it.partitions.len()
-                && wanted
-                    .settings
-                    .iter()
-                    .all(|(key, value)| current.get(key).is_none_or(|it| it == value))
-            {
+            let changes = self
+                .mirror
+                .changes(&settings_of(&self.local, &it.name).await?, &theirs);
+            if known >= it.partitions.len() && changes.is_empty() {
                 return Ok(());
             }
+            wanted.id = copy.link.source_id;
+            wanted.settings = changes.into_iter().collect();
         }
         Ok(self.change(Step::Topic(wanted)).await?)
     }
