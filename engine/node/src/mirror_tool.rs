@@ -1,6 +1,8 @@
 //! `highwater mirror`.
 
 mod create;
+mod deletions;
+mod plan;
 mod release;
 mod show;
 mod verify;

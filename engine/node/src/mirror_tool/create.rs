@@ -1,23 +1,23 @@
 //! `highwater mirror create`, which also prepares the way back after a failover.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 use highwater_cli_base::CommandError;
 use highwater_cli_base::arguments::key_value;
-use highwater_cli_base::confirmation::{Confirmation, some_of};
+use highwater_cli_base::confirmation::Confirmation;
 use highwater_cli_base::output::{line, print_either, warn};
 use highwater_cli_base::progress::Waiting;
 use highwater_cli_base::watch::Report;
-use highwater_client::calls::{FetchMetadata, Target};
 use highwater_client::driver::on_tokio::{Client, Tokio};
-use highwater_meta::mirror::{Definition, Phase, State, Step};
+use highwater_meta::mirror::{Definition, State, Step};
+use highwater_mirror::effects::end_own_settings;
 use highwater_mirror::rewind::Rewind;
 use highwater_mirror::status::Summary;
-use highwater_mirror::{Selection, Sites, change, describe, status};
+use highwater_mirror::{Sites, change, describe, status};
 
+use super::plan::Plan;
 use super::{Named, SourceAccess, failed, show};
 
 pub(super) const HELP: &str = "Examples:
@@ -25,7 +25,8 @@ pub(super) const HELP: &str = "Examples:
   highwater mirror create east --source east-1:9093 --credentials east.properties --acls
 
 Patterns are regular expressions for whole names. If the source has failed over from this cluster, the
-topics here keep what both have, and their other records move to TOPIC.diverged-ID.";
+topics here keep their history, retention, tiering and groups. Records that were never copied to the source
+move to TOPIC.diverged-ID.";
 /// How long the command waits for the first result of the nodes.
 const START_MS: u64 = 15_000;
 
@@ -64,11 +65,16 @@ pub struct Arguments {
     /// Also copy quotas.
     #[arg(long)]
     quotas: bool,
-    /// Give an existing mirror these options. The topics that it has stay in it.
+    /// Give an existing mirror these options. Its topics stay in it, and so do the retention settings that
+    /// --config does not name.
     #[arg(long)]
-    replace: bool,
+    pub(super) replace: bool,
+    /// Take the source's retention, log start and other settings where the topics have their own, except
+    /// for --config. This deletes the records that the source no longer has.
+    #[arg(long)]
+    pub(super) follow_source: bool,
     #[command(flatten)]
-    access: SourceAccess,
+    pub(super) access: SourceAccess,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -81,7 +87,7 @@ fn rate(text: &str) -> Result<u64, String> {
 }
 
 impl Arguments {
-    fn definition(&self) -> Definition {
+    pub(super) fn definition(&self) -> Definition {
         Definition {
             name: self.named.name.clone(),
             source: self.source.clone(),
@@ -97,70 +103,6 @@ impl Arguments {
             state: State::Running,
         }
     }
-}
-
-/// The command needs the source only if a selected topic exists here.
-async fn plan(
-    it: &Arguments,
-    client: &Client,
-    mirror: &Definition,
-) -> Result<Option<(Sites<Tokio>, Vec<Rewind>)>, CommandError> {
-    let selection = Selection::of(mirror).map_err(|it| CommandError::Usage(it.to_string()))?;
-    let copies = BTreeSet::from_iter(
-        describe(client, &mirror.name)
-            .await?
-            .topics
-            .into_iter()
-            .filter(|it| it.link.phase != Phase::Rewinding)
-            .map(|it| it.link.topic),
-    );
-    let local = client.call(Target::Any, &FetchMetadata::default()).await?;
-    if !local
-        .topics
-        .iter()
-        .any(|it| selection.has_topic(it) && !copies.contains(&it.name))
-    {
-        return Ok(None);
-    }
-    let sites = it.access.connect(client, mirror).await?;
-    if sites
-        .source
-        .with_metadata(|it| it.cluster_id() == local.cluster_id.as_deref())
-    {
-        return Err(CommandError::Usage(
-            "--source names this cluster; pass the one that gets the copy as --bootstrap-server"
-                .into(),
-        ));
-    }
-    let rewinds = sites.plan_rewinds().await.map_err(failed)?;
-    Ok(Some((sites, rewinds)).filter(|(_, it)| !it.is_empty()))
-}
-
-fn action(name: &str, rewinds: &[Rewind]) -> String {
-    let diverged = Vec::from_iter(rewinds.iter().flat_map(|topic| {
-        topic
-            .diverged
-            .iter()
-            .enumerate()
-            .filter(|(_, it)| !it.is_empty())
-            .map(|(at, it)| format!("{}-{at} ({} to {})", topic.topic(), it.start, it.end - 1))
-    }));
-    let mut text = format!("create the mirror {name}");
-    if !rewinds.is_empty() {
-        text += &format!(
-            " and make {} read-only",
-            some_of(&Vec::from_iter(
-                rewinds.iter().map(|it| it.topic().to_owned())
-            ))
-        );
-    }
-    if !diverged.is_empty() {
-        text += &format!(
-            ", and set aside the offsets that the source lacks: {}",
-            some_of(&diverged)
-        );
-    }
-    text
 }
 
 async fn rewind(sites: &Sites<Tokio>, it: &Rewind) -> Result<(), CommandError> {
@@ -193,33 +135,52 @@ async fn rewind(sites: &Sites<Tokio>, it: &Rewind) -> Result<(), CommandError> {
     }
 }
 
+async fn execute(it: &Arguments, client: &Client, plan: &Plan) -> Result<(), CommandError> {
+    let step = Step::Define {
+        definition: plan.mirror.clone(),
+        replaces: it.replace,
+    };
+    change(client, &plan.mirror.name, step).await?;
+
+    if let Some(sites) = &plan.sites {
+        for planned in &plan.rewinds {
+            rewind(sites, planned).await?;
+        }
+    }
+
+    if it.follow_source {
+        let rewound = plan.rewinds.iter().map(Rewind::topic);
+        for topic in plan.copies.iter().map(String::as_str).chain(rewound) {
+            end_own_settings(client, topic).await.map_err(failed)?;
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
-    let (Named { name, common }, mirror) = (&it.named, it.definition());
-    highwater_client::driver::addresses_of(&mirror.source)?;
+    let Named { name, common } = &it.named;
+    highwater_client::driver::addresses_of(&it.source)?;
     let client = common.connect.connect().await?;
-    let planned = plan(it, &client, &mirror).await?;
-    let action = action(name, planned.as_ref().map_or(&[], |(_, it)| it));
-    if !it.confirmation.implied(planned.is_none()).allows(&action)? {
+
+    let plan = Plan::of(it, &client).await?;
+    plan.notes().iter().for_each(|note| warn(note));
+    plan.deletions.announce();
+    let action = plan.action();
+    if !it
+        .confirmation
+        .implied(plan.is_harmless())
+        .allows(&action)?
+    {
+        let mut document = Summary::default().document(&plan.mirror);
+        document["deletes"] = plan.deletions.to_json();
         return Ok(print_either(
             common.json,
-            &Summary::default().document(&mirror),
+            &document,
             &line(&format!("Would {action}")),
         )?);
     }
-    change(
-        &client,
-        name,
-        Step::Define {
-            definition: mirror,
-            replaces: it.replace,
-        },
-    )
-    .await?;
-    if let Some((sites, rewinds)) = &planned {
-        for it in rewinds {
-            rewind(sites, it).await?;
-        }
-    }
+    execute(it, &client, &plan).await?;
+
     let deadline_ns = client.now().plus_ms(START_MS);
     let has_topics = loop {
         Waiting::silent().on(client.now(), "").await;

@@ -6,14 +6,17 @@ use clap::Args;
 use highwater_cli_base::CommandError;
 use highwater_cli_base::arguments::duration;
 use highwater_cli_base::confirmation::{Confirmation, some_of};
+use highwater_cli_base::deletions::Forecast;
 use highwater_cli_base::output::{counted, line, or_dash, print_either, time_of_day};
 use highwater_cli_base::progress::Waiting;
-use highwater_meta::mirror::{State, Step};
+use highwater_client::driver::on_tokio::Tokio;
+use highwater_meta::mirror::{MirroredTopic, State, Step};
+use highwater_mirror::effects::OwnSettings;
 use highwater_mirror::promotion::{Attempt, End};
-use highwater_mirror::{change, promotion};
+use highwater_mirror::{Sites, change, promotion};
 use serde_json::json;
 
-use super::{Named, SourceAccess, failed, find, show};
+use super::{Named, SourceAccess, deletions, failed, find, show};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -54,6 +57,7 @@ impl Arguments {
         is_done: bool,
         ends: &[End],
         obstacles: &[String],
+        deletions: &Forecast,
         summary: &str,
     ) -> Result<(), CommandError> {
         let (mut table, mut rows) = (
@@ -85,10 +89,21 @@ impl Arguments {
         text.extend(obstacles.iter().map(|it| line(&format!("  {it}"))));
         Ok(print_either(
             self.named.common.json,
-            &json!({"executed": is_done, "partitions": rows, "waits_for": obstacles}),
+            &json!({
+                "executed": is_done, "partitions": rows, "waits_for": obstacles,
+                "deletes": deletions.to_json(),
+            }),
             &text,
         )?)
     }
+}
+
+/// A promotion applies the source's latest settings, which the mirror may not have copied yet.
+async fn pending_deletions(sites: &Sites<Tokio>, topics: &[MirroredTopic]) -> Forecast {
+    let topics = topics
+        .iter()
+        .map(|it| (&it.link.topic[..], OwnSettings::Stay));
+    deletions::count(&sites.mirror, &sites.local, Some(&sites.source), topics).await
 }
 
 pub(super) async fn promote(
@@ -100,16 +115,24 @@ pub(super) async fn promote(
     }: &Promote,
 ) -> Result<(), CommandError> {
     let client = it.named.common.connect.connect().await?;
-    let (mirror, _) = find(&client, &it.named.name).await?;
+    let (mirror, all) = find(&client, &it.named.name).await?;
     if mirror.state == State::Paused {
         return Err(CommandError::Failed(
             "the mirror is paused; resume it first".into(),
         ));
     }
     let (sites, subject) = (access.connect(&client, &mirror).await?, it.subject());
+    let deletions = pending_deletions(
+        &sites,
+        &promotion::chosen(&all, &it.topics).map_err(failed)?,
+    )
+    .await;
+    deletions.announce();
+    let amount = deletions.amount();
     let executes = it.confirmation.allows(&format!(
-        "stop copying {subject} for good, and accept producers here"
+        "stop copying {subject} for good, and accept producers here, which deletes {amount}"
     ))?;
+
     let (deadline_ns, mut waiting) = (
         timeout.map(|it| client.now().plus_ms(it.as_millis() as u64)),
         Waiting::default(),
@@ -118,19 +141,12 @@ pub(super) async fn promote(
         let obstacles = match sites.try_promote(&it.topics, *idle, !executes).await {
             Ok(Attempt::Ready(ends)) => {
                 drop(waiting);
-                return it.print(
-                    executes,
-                    &ends,
-                    &[],
-                    &format!(
-                        "{} {subject}",
-                        if executes {
-                            "Promoted"
-                        } else {
-                            "Would promote"
-                        }
-                    ),
-                );
+                let summary = if executes {
+                    format!("Promoted {subject}")
+                } else {
+                    format!("Would promote {subject}, which deletes {amount}")
+                };
+                return it.print(executes, &ends, &[], &deletions, &summary);
             }
             Ok(Attempt::Waits(obstacles)) => obstacles,
             Err(error) if error.is_retriable() => vec![error.to_string()],
@@ -139,7 +155,13 @@ pub(super) async fn promote(
         if !executes || deadline_ns.is_some_and(|it| client.now().reached(it)) {
             drop(waiting);
             return it
-                .print(false, &[], &obstacles, "The promotion has to wait:")
+                .print(
+                    false,
+                    &[],
+                    &obstacles,
+                    &deletions,
+                    "The promotion has to wait:",
+                )
                 .and(Err(CommandError::Shown));
         }
         waiting
@@ -163,12 +185,18 @@ pub(super) async fn fail_over(it: &Arguments, deletes: bool) -> Result<(), Comma
             ""
         },
     );
-    let action = format!("make {count} writable without the records that are not copied{and}");
+    // A failover takes nothing more from the source, so every setting and log start stays.
+    let deletions = Forecast::default();
+    let action = format!(
+        "make {count} writable without the records that are not copied{and}, which deletes {}",
+        deletions.amount()
+    );
     if !it.confirmation.implied(topics.is_empty()).allows(&action)? {
         return it.print(
             false,
             &promotion::ends(&client, &topics).await,
             &[],
+            &deletions,
             &format!("Would {action}"),
         );
     }
@@ -182,6 +210,7 @@ pub(super) async fn fail_over(it: &Arguments, deletes: bool) -> Result<(), Comma
         true,
         &ends,
         &[],
+        &deletions,
         &if deletes {
             format!("Deleted the mirror {name}")
         } else {
