@@ -129,6 +129,7 @@ counts! {
     mirrored_records: "mirrored records",
     promotions: "promoted mirrors",
     rewinds: "topics that a mirror rewound",
+    site_switches: "switches between mirrored sites",
     recreated_sources: "recreated sources of mirrors",
     unclean_elections: "unclean elections",
 }

@@ -1,5 +1,7 @@
 //! The copiers and the operator of a mirror, and the comparison of both clusters.
 
+pub mod switching;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -241,11 +243,21 @@ pub async fn create_and_watch(
 type Records = BTreeMap<(&'static str, i32, i64), FetchedRecord>;
 
 async fn read_topic(client: &Client<Lan>, topic: &str, label: &'static str) -> Records {
+    try_read_topic(client, topic, label)
+        .await
+        .expect("all can be read")
+}
+
+async fn try_read_topic(
+    client: &Client<Lan>,
+    topic: &str,
+    label: &'static str,
+) -> Result<Records, ClientError> {
     let consumer =
         super::transactional::reader_from(client, topic, None, Start::At(OffsetSpec::Beginning))
             .await;
     let mut all = Records::new();
-    while let Some(fetched) = consumer.next_before_end().await.expect("all can be read") {
+    while let Some(fetched) = consumer.next_before_end().await? {
         all.extend(
             fetched
                 .records
@@ -253,7 +265,7 @@ async fn read_topic(client: &Client<Lan>, topic: &str, label: &'static str) -> R
                 .map(|it| ((label, fetched.partition, it.offset), it)),
         );
     }
-    all
+    Ok(all)
 }
 
 /// The committed records. Their keys are unique, so compaction removes none.

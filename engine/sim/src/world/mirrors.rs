@@ -4,6 +4,7 @@ use highwater_base::prng::Prng;
 
 use super::{Report, World};
 use crate::plan::{Kind, Plan};
+use crate::programs::mirroring::switching::Operator;
 use crate::programs::mirroring::{self, Ending, Site};
 use crate::programs::transactional::{Habit, pay, process};
 use crate::shape::{DiskFate, Shape, Transactional, pick};
@@ -76,8 +77,27 @@ pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     world.scene.borrow_mut().is_busy = true;
     world.run_to_end(
         "the mirror ends",
-        |it| mirroring::end(it, sites, ending, own()),
+        |it| mirroring::end(it, sites.clone(), ending, own()),
         faults_ms.max(1),
     );
+    switch_sites(&mut world, sites, ending, own());
     world.report(Default::default())
+}
+
+/// In half of the runs, another topic moves between the sites a few times, each under new faults.
+fn switch_sites(world: &mut World, sites: [Site; 2], ending: Ending, mut prng: Prng) {
+    if prng.chance(1, 2) {
+        return;
+    }
+    // The way back after a failover has started them already.
+    if ending != Ending::Failover {
+        sites[0].start_copiers(Prng::new(prng.next_u64()));
+    }
+
+    let mut operator = Operator::new(world.scene.clone(), sites, Prng::new(prng.next_u64()));
+    for _ in 0..pick(&mut prng, &[2, 2, 3, 4]) {
+        world.scene.borrow_mut().is_busy = true;
+        let faults_ms = 1 + prng.below(world.shape.faults_ms + 1);
+        operator = world.run_to_end("the sites switch", |_| operator.switch(), faults_ms);
+    }
 }
