@@ -2,10 +2,12 @@
 //!
 //! `requests` applies the rules, `completion` gets markers written and handles timeouts, and `leadership`
 //! loads and gives up partitions. `inquiries` responds to partition leaders, and `eviction` removes idle
-//! ids. The host calls [`Coordinator::end_turn`] and performs the [`Order`]s.
+//! ids. `hold` delays commits on request.
+//! The host calls [`Coordinator::end_turn`] and performs the [`Order`]s.
 
 mod completion;
 mod eviction;
+mod hold;
 mod inquiries;
 mod leadership;
 mod requests;
@@ -74,6 +76,9 @@ pub struct Totals {
     pub evicted: u64,
     /// Requests that exceeded the [`Limits`] while no id was idle.
     pub rejected: u64,
+    /// Holds of commits that have ended, and their summed duration.
+    pub holds: u64,
+    pub held_ns: u64,
 }
 
 /// See the module.
@@ -83,8 +88,9 @@ pub struct Coordinator {
     partitions: BTreeMap<u32, Partition>,
     /// Partitions that may have something to write in this turn.
     unflushed: BTreeSet<u32>,
-    /// Requests that wait for markers or producer ids, oldest first.
+    /// Requests that wait for markers, producer ids or the end of a hold, oldest first.
     held: VecDeque<requests::Held>,
+    hold: Option<hold::Hold>,
     timeouts: BTreeSet<(u64, Arc<str>)>,
     usage: eviction::Usage,
     sweep_at_ns: u64,
@@ -103,6 +109,7 @@ impl Coordinator {
             partitions: BTreeMap::new(),
             unflushed: BTreeSet::new(),
             held: VecDeque::new(),
+            hold: None,
             timeouts: BTreeSet::new(),
             usage: eviction::Usage::new(limits),
             sweep_at_ns: 0,

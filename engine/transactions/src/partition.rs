@@ -9,12 +9,13 @@ use std::sync::Arc;
 
 use highwater_base::coordinator::{Loss, Phase, Rewrite, Ticket, WriteId, Writes};
 use highwater_base::record_batch::{BatchHeader, HEADER_BYTES};
+use highwater_base::transaction::Outcome;
 use highwater_base::{Now, Offset};
 use highwater_wire::records::{RecordBatchBuilder, RecordIterator};
 
 use crate::Output;
 use crate::ids::Ids;
-use crate::record::{Record, decode_key, encode_key};
+use crate::record::{Record, State, decode_key, encode_key};
 use crate::request::Response;
 
 /// The log is rewritten when it has so many records for each live one, beyond a minimum.
@@ -43,6 +44,8 @@ pub(crate) struct Partition {
     /// Ids were evicted while no tombstones could be written.
     pub needs_rewrite: bool,
     pub loss: Loss,
+    /// It has been active during all of the hold in force.
+    pub holds_commits: bool,
     /// The next write, and those that are issued.
     next: Write,
     issued: Writes<Write>,
@@ -92,6 +95,15 @@ impl Partition {
             entry.write = Some(write);
             self.next.partitions += usize::from(is_new) * entry.record.partition_count();
         }
+    }
+
+    /// Whether a write that is not committed has the decision to commit a transaction.
+    pub fn is_writing_commit(&self) -> bool {
+        let writes = self.issued.pending.iter().map(|(_, write)| write);
+        let ids = writes.chain([&self.next]).flat_map(|write| &write.ids);
+        ids.filter_map(|id| self.entries.get(id)).any(|entry| {
+            entry.record.state == State::Prepare(Outcome::Commit) && entry.markers_missing.is_none()
+        })
     }
 
     pub fn is_write_full(&self) -> bool {

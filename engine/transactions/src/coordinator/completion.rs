@@ -22,6 +22,7 @@ impl Coordinator {
         (!self.partitions.is_empty()).then(|| {
             let others = [
                 self.held.front().map(|it| it.until_ns),
+                self.hold.map(|it| it.until_ns),
                 self.timeouts.first().map(|it| it.0),
             ];
             others
@@ -32,6 +33,9 @@ impl Coordinator {
     }
 
     pub fn tick(&mut self, now: Now, out: &mut Vec<Output>) {
+        if self.hold.is_some_and(|it| now.reached(it.until_ns)) {
+            self.release(now, out);
+        }
         while let Some(held) = self.held.pop_front_if(|it| now.reached(it.until_ns)) {
             out.push(Output::Answer(held.ticket, Response::Rejected(WAIT)));
         }

@@ -179,6 +179,9 @@ impl Coordinator {
     fn apply(&mut self, now: Now, id: &Arc<str>, action: &Action) -> Result<Applied, ErrorCode> {
         self.make_room(id, action)?;
         let index = self.index_of(id);
+        if self.must_hold(index, action) {
+            return Err(WAIT);
+        }
         let entries = &mut self
             .partitions
             .get_mut(&index)

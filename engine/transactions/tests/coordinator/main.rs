@@ -1,6 +1,7 @@
 //! The coordinator's safety rules, with a log whose commits the test controls.
 
 mod eviction;
+mod hold;
 mod losses;
 
 use std::collections::VecDeque;
