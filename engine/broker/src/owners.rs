@@ -1,6 +1,7 @@
 //! The features that react to metadata, peers and timers. Each owns its state, and borrows a `Context`.
 
 pub mod balancing;
+pub mod checkpoints;
 pub mod cluster;
 pub mod counters;
 pub mod logins;

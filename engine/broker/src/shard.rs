@@ -36,6 +36,7 @@ use crate::base::slab::Slab;
 use crate::base::unpacking::Unpacking;
 use crate::core::Core;
 use crate::core::audit::AuditState;
+use crate::owners::checkpoints::Checkpoints;
 use crate::owners::cluster::Member;
 use crate::owners::counters::CounterReport;
 use crate::owners::logins::{Login, Logins};
@@ -83,6 +84,7 @@ pub(crate) struct Owners {
     pub logins: Logins,
     pub inbox: Inbox,
     pub bucket: BucketHost,
+    pub checkpoints: Checkpoints,
 }
 
 /// What recovery hands to a new shard.
@@ -160,6 +162,7 @@ impl Shard {
                 routing: Routing::default(),
                 inbox: Inbox::default(),
                 bucket: BucketHost::default(),
+                checkpoints: Checkpoints::default(),
                 logins,
                 member: member.unwrap_or_default(),
             },

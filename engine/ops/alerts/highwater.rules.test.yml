@@ -220,6 +220,8 @@ tests:
         values: -1x5 600x60
       - series: highwater_tier_lag_seconds{instance="a"}
         values: 600x5 4000x60
+      - series: highwater_tier_checkpoint_overdue{instance="a"}
+        values: 0x5 1x60
       - series: highwater_tier_errors_total{instance="a"}
         values: 0x5 0+60x60
     alert_rule_test:
@@ -247,6 +249,14 @@ tests:
             exp_annotations:
               summary: Uploads of a have been behind for an hour
               description: "A restore would lack the records that are not uploaded."
+      - {eval_time: 8m, alertname: HighwaterTierCheckpointStale, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterTierCheckpointStale
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: The checkpoint of a is old or incomplete
+              description: "A restore would lose or tear transactions. The node's log has the reason."
       - {eval_time: 8m, alertname: HighwaterTierErrors, exp_alerts: []}
       - eval_time: 30m
         alertname: HighwaterTierErrors

@@ -319,6 +319,13 @@ groups:
         annotations:
           summary: "Uploads of {{ $labels.instance }} have been behind for an hour"
           description: "A restore would lack the records that are not uploaded."
+      - alert: HighwaterTierCheckpointStale
+        expr: highwater_tier_checkpoint_overdue > 0 or highwater_tier_checkpoint_left_out_partitions > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The checkpoint of {{ $labels.instance }} is old or incomplete"
+          description: "A restore would lose or tear transactions. The node's log has the reason."
       - alert: HighwaterTierErrors
         expr: increase(highwater_tier_errors_total[5m]) > 10
         for: 10m

@@ -403,6 +403,25 @@ metrics! {
     /// 1 on a controller that cannot write the catalog, and while a restore is unfinished.
     Gauge "highwater_tier_catalog_failing" first_core(|it| it.tier.catalog_fails)
         "Whether the catalog is not written, because of an error or an unfinished restore."
+    /// On the active controller. A restore would lack the transactions and group offsets of this time.
+    /// `+Inf` while no checkpoint is known.
+    Gauge "highwater_tier_checkpoint_age_seconds" checkpoint(|it| it.age_seconds())
+        "The time since the last moment that the bucket's checkpoint covers."
+    /// On the active controller: 1 if that age exceeds three upload intervals, or more with short ones.
+    Gauge "highwater_tier_checkpoint_overdue" checkpoint(|it| it.is_overdue)
+        "Whether checkpoints have stopped."
+    /// On the active controller, whose log names them.
+    Gauge "highwater_tier_checkpoint_left_out_partitions" checkpoint(|it| it.left_out_partitions)
+        "Partitions that the last checkpoint does not cover."
+    /// On the active controller. A change of leader can cause one.
+    Counter "highwater_tier_checkpoint_failures_total" checkpoint(|it| it.void_rounds)
+        "Attempts at a checkpoint that had to be repeated."
+    /// Holds of transaction commits for a checkpoint, by `core`.
+    Counter "highwater_tier_checkpoint_holds_total" core(|it| it.tier.holds)
+        "Times that the commits of transactions were held for a checkpoint."
+    /// The summed duration of those holds, by `core`.
+    Counter "highwater_tier_checkpoint_hold_seconds_total" core(|it| it.tier.held_ns as f64 / 1e9)
+        "Time for which the commits of transactions were held for checkpoints."
     /// While uploads fail: the time until the disk is full. Otherwise -1.
     Gauge "highwater_tier_disk_seconds_left" node(|it| it.disk_seconds_left())
         "While uploads fail, the time until the disk is full; otherwise -1."

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::catalog;
 use crate::collect::Topics;
 use crate::figures::compaction::TopicCompaction;
+use crate::figures::tier::CheckpointFigures;
 use crate::figures::transactions::TopicTransactions;
 use crate::figures::{
     BoundFigure, BoundScope, ClientSoftware, ClusterFigures, CommittedOffset, CoreFigures,
@@ -311,6 +312,13 @@ impl Samples<'_> {
             if let Some(seconds) = it.revocations_s {
                 self.put(&[("listener", it.listener)], seconds);
             }
+        }
+    }
+
+    /// Only the node that takes the checkpoints has a sample.
+    pub fn checkpoint<N: Number>(&mut self, value: fn(&CheckpointFigures) -> N) {
+        if let Some(figures) = self.of.cores.first().and_then(|it| it.tier.checkpoint) {
+            self.put(&[], value(&figures));
         }
     }
 

@@ -63,7 +63,10 @@ impl Exposition {
         if separator == ',' {
             self.text.push('}');
         }
-        let _ = writeln!(self.text, " {value}");
+        let _ = match value {
+            f64::INFINITY => writeln!(self.text, " +Inf"),
+            _ => writeln!(self.text, " {value}"),
+        };
     }
 
     /// What was written.

@@ -144,6 +144,12 @@ impl ControlPlane {
         matches!(self.office, ControllerRole::Active(_))
     }
 
+    /// The latest term of the metadata log that this node has heard of, or has voted in.
+    #[must_use]
+    pub fn term(&self) -> Epoch {
+        self.elector.term()
+    }
+
     /// Whether the metadata log takes records here.
     #[must_use]
     pub fn leads(&self) -> bool {

@@ -15,7 +15,7 @@ pub mod sampling;
 
 use std::sync::Arc;
 
-use highwater_base::{Now, Timestamp};
+use highwater_base::Now;
 
 pub use self::port::{Input, Kind, Output, Survey, Surveyed, Timing, Void};
 use self::round::{Absences, Context, Outcome, Round, Taken};
@@ -39,8 +39,8 @@ enum State {
 /// What an operator sees of the checkpoints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The last checkpoint has all that was acknowledged before this time. `None` if none is known.
-    pub covers_ms: Option<Timestamp>,
+    /// The last checkpoint has all that was acknowledged so long ago. `None` if none is known.
+    pub age_ms: Option<u64>,
     pub is_overdue: bool,
     /// The partitions that the last checkpoint leaves out.
     pub left_out: usize,
@@ -60,7 +60,9 @@ pub struct Checkpointer {
     absences: Absences,
     /// Rounds that were void since the last one that was not.
     failures: u32,
+    /// As of the monotonic time `status_ns`, so that a step of the wall clock does not change the age.
     status: Status,
+    status_ns: u64,
 }
 
 impl Checkpointer {
@@ -74,6 +76,7 @@ impl Checkpointer {
             absences: Absences::default(),
             failures: 0,
             status: Status::default(),
+            status_ns: now.monotonic_ns,
         }
     }
 
@@ -86,9 +89,14 @@ impl Checkpointer {
     }
 
     pub fn status(&self, now: Now) -> Status {
-        let oldest_ms = now.wall_ms - (OVERDUE_FACTOR * self.timing.absence_ms) as i64;
+        let passed_ms = now
+            .monotonic_ns
+            .saturating_sub(self.status_ns)
+            .div_ceil(1_000_000);
+        let age_ms = self.status.age_ms.map(|ms| ms + passed_ms);
         Status {
-            is_overdue: self.status.covers_ms.is_none_or(|ms| ms < oldest_ms),
+            age_ms,
+            is_overdue: age_ms.is_none_or(|ms| ms > OVERDUE_FACTOR * self.timing.absence_ms),
             ..self.status
         }
     }
@@ -142,7 +150,8 @@ impl Checkpointer {
     fn loaded(&mut self, now: Now, result: Result<Option<Checkpoint>, TierError>) {
         match result {
             Ok(Some(last)) => {
-                self.status.covers_ms = Some(last.taken_ms);
+                self.status.age_ms = now.wall_ms.saturating_sub(last.taken_ms).try_into().ok();
+                self.status_ns = now.monotonic_ns;
                 self.status.left_out = last.left_out_count();
                 self.last = Some(Arc::new(last));
             }
@@ -172,7 +181,8 @@ impl Checkpointer {
     }
 
     fn succeed(&mut self, now: Now, taken: Taken, out: &mut Vec<Output>) {
-        self.status.covers_ms = Some(taken.checkpoint.taken_ms);
+        self.status.age_ms = Some(0);
+        self.status_ns = taken.began.monotonic_ns;
         self.status.left_out = taken.left_out.len();
         if !taken.left_out.is_empty() {
             out.push(Output::LeftOut(taken.left_out));

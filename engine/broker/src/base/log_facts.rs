@@ -41,6 +41,8 @@ pub struct LogFacts {
     pub is_unverified: bool,
     /// Clients have deleted the records before this offset. The store may not know yet.
     pub first_kept: Offset,
+    /// No pass of compaction begins before this time.
+    pub compaction_deferred_ns: Option<u64>,
 }
 
 /// A log's counters at the last sweep.

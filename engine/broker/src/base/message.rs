@@ -80,6 +80,11 @@ pub enum Message {
     Tier,
     /// From the bucket's threads: the result of a job.
     Bucket(Box<highwater_tiering::host::Done>),
+    /// A message about a checkpoint, with the node that sent it.
+    Checkpoint(
+        NodeId,
+        Box<highwater_tiering::checkpointer::messages::Envelope>,
+    ),
     /// From this same core: batches wait to be decompressed, so it takes another turn.
     Unpack,
     /// From this same core, through another thread: the verdict on a password or a token.

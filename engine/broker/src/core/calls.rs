@@ -12,13 +12,15 @@ use highwater_base::NodeId;
 use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_meta::internal_topics;
 use highwater_replication::Channel;
+use highwater_tiering::checkpointer::messages as checkpoint;
 use highwater_transactions::call::Envelope;
 use serde::{Deserialize, Serialize};
 
 use crate::core::Core;
 
-/// An [`Envelope`] begins with the number of a core, which is never this.
+/// An [`Envelope`] begins with the number of a core, which is never one of these.
 const CONSOLE_PREFIX: &[u8] = &[0xff; 2];
+const CHECKPOINT_PREFIX: &[u8] = &[0xfe; 2];
 
 /// One message to another node.
 #[derive(Debug)]
@@ -29,6 +31,8 @@ pub enum NodeCall<'a> {
     Transaction(Envelope),
     /// A part of a document between two consoles.
     Console(Vec<u8>),
+    /// Since cluster version 6.
+    Checkpoint(checkpoint::Envelope),
 }
 
 /// The response to a forwarded change. Its names are part of the peer protocol.
@@ -62,6 +66,7 @@ impl NodeCall<'_> {
                 envelope.encode(&mut bytes);
                 (Channel::Data, bytes)
             }
+            NodeCall::Checkpoint(envelope) => (Channel::Data, envelope.encode(CHECKPOINT_PREFIX)),
             NodeCall::Console(bytes) => (Channel::Data, [CONSOLE_PREFIX, bytes].concat()),
         }
     }
@@ -87,6 +92,11 @@ impl NodeCall<'_> {
                 .map_err(|error| error.to_string()),
             Channel::Data if let Some(part) = bytes.strip_prefix(CONSOLE_PREFIX) => {
                 Ok(NodeCall::Console(part.to_vec()))
+            }
+            Channel::Data if let Some(body) = bytes.strip_prefix(CHECKPOINT_PREFIX) => {
+                checkpoint::Envelope::decode(body)
+                    .map(NodeCall::Checkpoint)
+                    .map_err(|flaw| format!("invalid message of a checkpoint: {flaw:?}"))
             }
             Channel::Data => Envelope::decode(bytes)
                 .map(NodeCall::Transaction)

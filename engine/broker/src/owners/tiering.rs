@@ -265,7 +265,7 @@ impl BucketHost {
 }
 
 /// A node without a bucket fails the job, as in an outage.
-fn run(cx: &mut Context<'_>, job: highwater_tiering::host::Job) {
+pub(crate) fn run(cx: &mut Context<'_>, job: highwater_tiering::host::Job) {
     match &cx.core.node.bucket {
         Some(bucket) => bucket.run(cx.core.id, job),
         None => cx.out.mail(

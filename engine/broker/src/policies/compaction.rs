@@ -77,8 +77,12 @@ impl Host for Replicas<'_> {
     }
 
     fn is_being_copied(&self, log: LogId) -> bool {
-        self.replicator
-            .is_some_and(|it| it.is_copying(self.now, log))
+        // The bucket may be copying the log for a checkpoint.
+        let deferred_ns = self.logs[log].compaction_deferred_ns;
+        deferred_ns.is_some_and(|ns| !self.now.reached(ns))
+            || self
+                .replicator
+                .is_some_and(|it| it.is_copying(self.now, log))
     }
 
     fn followers(&self, log: LogId) -> Vec<Follower> {

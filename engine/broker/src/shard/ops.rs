@@ -235,6 +235,7 @@ impl Shard {
     }
 
     fn tier_figures(&self, now: Now) -> CoreTier {
+        let totals = self.coordinators.transactions.coordinator().totals();
         CoreTier {
             catalog_fails: self
                 .owners
@@ -243,6 +244,9 @@ impl Shard {
                 .as_ref()
                 .is_some_and(|it| it.publisher.problem.is_some())
                 || self.core.image.tiers.phase == highwater_meta::image::tiers::Phase::Restoring,
+            checkpoint: self.owners.checkpoints.figures(now),
+            holds: totals.holds,
+            held_ns: totals.held_ns,
             ..self.owners.bucket.figures(&self.core, now)
         }
     }

@@ -391,6 +391,7 @@ impl Service for Shard {
             owners.replicas.deadline_ns(),
             owners.routing.deadline_ns(),
             owners.bucket.deadline_ns(core),
+            owners.checkpoints.deadline_ns(core),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -410,6 +411,9 @@ impl Service for Shard {
         if let Some(node) = &mut owners.metadata.node {
             node.end_turn(&mut cx);
         }
+        owners
+            .checkpoints
+            .end_turn(&mut cx, owners.metadata.node.as_ref());
         effects::perform_commands(&mut cx);
         cx.notify(Event::Flush);
         if self.core.replicator.is_some() {

@@ -3,6 +3,7 @@
 use highwater_base::{NodeId, Now};
 use highwater_port::Outbox;
 use highwater_replication::Channel;
+use highwater_tiering::checkpointer::Status;
 
 use super::Shard;
 use crate::base::message::Message;
@@ -20,6 +21,15 @@ impl Shard {
     #[must_use]
     pub fn transactional_id_bytes(&self) -> usize {
         self.coordinators.transactions.coordinator().bytes()
+    }
+
+    /// The checkpoints of the cluster, as of this core's last input, if it takes them.
+    #[must_use]
+    pub fn checkpoint_status(&self) -> Option<Status> {
+        self.owners.checkpoints.status(Now {
+            monotonic_ns: self.core.meters.now_ns,
+            ..Now::default()
+        })
     }
 
     /// From now on calls and replies are kept instead of sent. Returns those kept, with their destinations.

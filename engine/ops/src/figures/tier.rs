@@ -15,6 +15,22 @@ pub struct PartitionTier {
     pub problem: Option<String>,
 }
 
+/// The checkpoints of the cluster, on its active controller.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct CheckpointFigures {
+    /// The last checkpoint has everything that is older. `None` if no checkpoint is known.
+    pub age_ms: Option<u64>,
+    pub is_overdue: bool,
+    pub left_out_partitions: u64,
+    pub void_rounds: u64,
+}
+
+impl CheckpointFigures {
+    pub(crate) fn age_seconds(&self) -> f64 {
+        self.age_ms.map_or(f64::INFINITY, |ms| ms as f64 / 1e3)
+    }
+}
+
 /// One core, and the partitions that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CoreTier {
@@ -31,6 +47,10 @@ pub struct CoreTier {
     pub served_bytes: u64,
     pub cache_bytes: u64,
     pub upload_memory_bytes: u64,
+    pub checkpoint: Option<CheckpointFigures>,
+    /// How often, and for how long in all, checkpoints have held the commits of transactions.
+    pub holds: u64,
+    pub held_ns: u64,
     /// Of all cores, by operation.
     pub node_requests: BTreeMap<&'static str, u64>,
 }

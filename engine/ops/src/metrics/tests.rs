@@ -22,6 +22,7 @@ fn core(core: u16) -> CoreFigures {
         core,
         topics_of_node: 5,
         tier: crate::figures::tier::CoreTier {
+            checkpoint: Some(Default::default()),
             node_requests: [("get", 3)].into(),
             ..Default::default()
         },

@@ -93,6 +93,11 @@ impl MetadataLog {
         self.applied[0]
     }
 
+    /// Whether this core has applied every record of the log, including the last one appended.
+    pub(crate) fn is_applied(&self, cx: &Context<'_>) -> bool {
+        self.applied_here() == cx.core.store.log_end(self.id)
+    }
+
     pub(super) fn applied_by(&mut self, cx: &mut Context<'_>, core: CoreId, upto: Offset) {
         let applied = &mut self.applied[usize::from(core.0)];
         // A core may report an earlier batch after the log was reset to a snapshot.

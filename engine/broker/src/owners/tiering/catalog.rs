@@ -35,7 +35,7 @@ pub(crate) struct Publisher {
     pub problem: Option<TierError>,
     publish_at_ns: u64,
     /// The version of the image that the bucket has.
-    published: u64,
+    pub published: u64,
     /// The count of topics and the last number, at the last attempt. A new topic is published at once.
     topics: (usize, u32),
     publishing: Option<Publication>,

@@ -147,6 +147,8 @@ impl Coordinator for TransactionCoordinator {
         match input {
             Input::Request(ticket, request) => self.handle(now, ticket, request, out),
             Input::Notice(Notice::Marked(id)) => self.marked(now, &id, out),
+            Input::Notice(Notice::Hold { limit_ms }) => self.hold(now, limit_ms, out),
+            Input::Notice(Notice::Release) => self.release(now, out),
             Input::Notice(Notice::ShortenCycles(steps)) => {
                 (self.config.epoch_max, self.config.rewrite_records_min) = (steps, steps as usize)
             }
@@ -221,6 +223,11 @@ fn configure(config: &mut Config, core: &Core) {
 pub enum Notice {
     /// One marker of this transactional id is committed, or its topic is deleted.
     Marked(Arc<str>),
+    /// Decide no commit until the release, or for so long.
+    Hold {
+        limit_ms: u64,
+    },
+    Release,
     /// In simulations: epochs run out, and the log is rewritten, after so many steps.
     ShortenCycles(i16),
 }

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_base::transaction::ProducerEpoch;
+use highwater_base::transaction::{Outcome, ProducerEpoch};
 use highwater_base::{CoreId, NodeId, Now, PartitionIndex};
 use highwater_port::Outbox;
 use highwater_store::LogId;
@@ -144,6 +144,20 @@ impl Calls {
             let at_ns = now.plus_ms(call.backoff_ms);
             self.set_due(ticket, at_ns);
         }
+    }
+
+    /// The partitions of the commit markers that are not known to be committed.
+    pub fn commit_markers(&self) -> impl Iterator<Item = Address> {
+        self.outstanding.values().filter_map(|outstanding| {
+            let is_commit = matches!(
+                outstanding.call,
+                Call::Mark {
+                    outcome: Outcome::Commit,
+                    ..
+                }
+            );
+            is_commit.then_some(outstanding.to)
+        })
     }
 
     pub fn cancel_markers_of(&mut self, partition: u32) {

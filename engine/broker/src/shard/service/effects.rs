@@ -113,6 +113,7 @@ fn handle_call(
         }
         Ok(NodeCall::Changed(ticket, it)) => metadata.node().forwarding.receive(cx, ticket, Ok(it)),
         Ok(NodeCall::Transaction(envelope)) => transactions::route(cx, from, envelope),
+        Ok(NodeCall::Checkpoint(envelope)) => owners.checkpoints.receive(cx, from, envelope),
         Ok(NodeCall::Console(part)) => owners.inbox.push(from, part),
         Err(error) => {
             tracing::warn!(%error, node = from.0, "rejected an invalid call; compare the nodes' versions");

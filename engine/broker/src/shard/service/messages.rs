@@ -75,6 +75,10 @@ impl Shard {
             Message::Charges(report) => policies.quotas.learn_charges(now, &report),
             Message::Compact => policies.compaction.step(core, now, out),
             Message::Tier => self.step_tiers(now, Input::Tick, out),
+            Message::Checkpoint(node, envelope) => {
+                let (owners, mut cx) = self.split(now, out);
+                owners.checkpoints.receive(&mut cx, node, *envelope);
+            }
             Message::Bucket(done) => self.step_tiers(now, Input::Done(done), out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
                 unreachable!("it comes from the operations thread, or with a connection")
@@ -84,6 +88,11 @@ impl Shard {
 
     fn step_tiers(&mut self, now: Now, input: Input, out: &mut Outbox<Message>) {
         let (owners, mut cx) = self.split(now, out);
+        if let Input::Done(done) = &input
+            && let Done::Checkpoint(ticket, result) = &**done
+        {
+            return owners.checkpoints.stored(&mut cx, *ticket, result.clone());
+        }
         if let Input::Done(done) = &input
             && let Done::Other(ticket, result) = &**done
         {
