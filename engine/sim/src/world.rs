@@ -13,11 +13,13 @@
 //! | `generations` | checks of a compacted topic's files |
 //! | `endurance` | runs whose load never stops, with their own clients and checks |
 //! | `tiering` | the jobs of the bucket, its checks, and a restore from it |
+//! | `checkpoints` | the last checkpoint, and the cut of a restore |
 //! | `mirrors` | two clusters with a mirror between them |
 //! | `ending` | the final checks |
 
 mod backups;
 mod cast;
+mod checkpoints;
 mod disks;
 mod ending;
 mod endurance;

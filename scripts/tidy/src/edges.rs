@@ -228,6 +228,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-gossip",
             "highwater-base",
             "highwater-broker",
+            "highwater-groups",
             "highwater-client",
             "highwater-meta",
             "highwater-port",

@@ -1,6 +1,7 @@
 //! What must hold, whatever happens to the nodes. Clients report what they send and what they are told.
 
 pub mod bucket;
+pub mod cut;
 pub mod endurance;
 pub mod groups;
 pub mod offsets;

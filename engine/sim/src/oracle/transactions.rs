@@ -27,6 +27,10 @@ impl Transactions {
         self.all.len() as u32 - 1
     }
 
+    pub fn record_count(&self, number: u32) -> u32 {
+        self.all[number as usize].1
+    }
+
     pub fn note(&mut self, number: u32, fate: Fate) {
         let before = std::mem::replace(&mut self.all[number as usize].0, fate);
         let is_possible = match fate {

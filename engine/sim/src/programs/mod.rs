@@ -1,6 +1,7 @@
 //! Clients written as applications are, on the driver of the client library.
 
 pub mod compactor;
+pub mod cuts;
 pub mod deleter;
 pub mod endurance;
 pub mod mirroring;

@@ -48,11 +48,12 @@ pub enum Habit {
 }
 
 pub(super) fn payment_of(record: &FetchedRecord) -> Payment {
+    payment_of_key(record.key.as_deref())
+}
+
+pub(super) fn payment_of_key(key: Option<&[u8]>) -> Payment {
     let key = u64::from_be_bytes(
-        record
-            .key
-            .as_deref()
-            .and_then(|it| it.try_into().ok())
+        key.and_then(|it| it.try_into().ok())
             .expect("a key of 8 bytes"),
     );
     ((key >> 32) as u32, key as u32)

@@ -107,6 +107,7 @@ impl World {
                 })
         });
         self.pass((4 * tiered.interval_ms + 1_000) * MS);
+        self.settle_checkpoints();
     }
 
     pub(super) fn run_to_end<T: 'static, F: Future<Output = T> + 'static>(

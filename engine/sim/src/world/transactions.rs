@@ -14,7 +14,7 @@ use highwater_store::{LogId, Store};
 use super::{MS, World};
 use crate::node::{machine_of, rack_of};
 use crate::programs::transactional::{Habit, audit, pay, process, watch};
-use crate::programs::workers;
+use crate::programs::{cuts, workers};
 
 /// By arrival, with sender and receiver.
 pub(super) type CallsInFlight = BTreeMap<u64, Vec<(NodeId, NodeId, Vec<u8>)>>;
@@ -33,6 +33,10 @@ impl World {
         self.add_program("watcher", |it| watch(it, rack, own()));
         (0..2).for_each(|_| self.add_program("worker", |it| workers::work(it, own())));
         self.add_program("queue watcher", |it| workers::watch_starts(it, own()));
+        if self.shape.tiered.is_some() {
+            self.add_program("job without transactions", |it| cuts::remind(it, own()));
+            self.add_program("inspector of checkpoints", |it| cuts::inspect(it, own()));
+        }
     }
 
     pub(super) fn prepare_for_transactions(&mut self, shards: &mut [Shard]) {

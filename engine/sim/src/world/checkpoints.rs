@@ -1,0 +1,19 @@
+//! Worlds with a bucket: waits for the last checkpoint, and checks the cut of a restore.
+
+use super::{MS, World};
+
+impl World {
+    /// Waits as an operator does before a planned move: until the checkpoint is younger than the wait.
+    pub(super) fn settle_checkpoints(&mut self) {
+        let began_ns = self.now_ns();
+        self.settle("a checkpoint covers everything", |world| {
+            let waited_ms = (world.now_ns() - began_ns) / MS;
+            let shards = world.machines.services();
+            shards
+                .filter_map(|(_, shard)| shard.checkpoint_status())
+                .any(|status| {
+                    status.left_out == 0 && status.age_ms.is_some_and(|ms| ms < waited_ms)
+                })
+        });
+    }
+}
