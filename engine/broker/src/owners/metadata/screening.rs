@@ -3,6 +3,7 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, TopicId};
+use highwater_membership::version::ARCHIVE;
 use highwater_meta::change::{Changed, ConfigChange, ConfigTarget, SecurityChange, TopicRef};
 use highwater_meta::config::broker::Layer;
 use highwater_meta::config::group::DEAD_LETTER_TOPIC;
@@ -94,8 +95,9 @@ fn vouch(access: Access<'_>, change: &mut Change) {
     } = change
     {
         let mut operations = changes.iter().flat_map(|change| &change.operations);
-        *by_super_user =
-            operations.any(|(key, ..)| key == RETENTION_FLOOR) && is_super_user(access);
+        *by_super_user = operations.any(|(key, ..)| key == RETENTION_FLOOR)
+            && access.core.cluster_version() >= ARCHIVE
+            && is_super_user(access);
     }
 }
 
