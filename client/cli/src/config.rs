@@ -218,6 +218,9 @@ async fn alter_all(
 
     let total = Forecast::total(plan.iter().map(|(_, forecast)| forecast));
     total.announce();
+    if flags.validate_only && total.is_harmless() && !total.partitions.is_empty() {
+        crate::output::warn("This keeps less than before, but deletes no record yet.");
+    }
     Confirmation::if_attended(flags.yes, flags.validate_only)
         .implied(total.is_harmless())
         .allows(&format!("delete {}", total.amount()))?;

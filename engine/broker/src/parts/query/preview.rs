@@ -16,6 +16,10 @@ use crate::base::message::{Message, QueryResult, ReplyTo};
 use crate::base::preview::{Forecast, Proposal};
 use crate::core::Core;
 
+/// Records that expire this soon count too. A retention of a few seconds deletes the newest records before
+/// anybody could correct it.
+const HORIZON_MS: i64 = 60_000;
+
 impl Queries {
     pub(super) fn preview(
         &mut self,
@@ -66,7 +70,7 @@ fn age_limit(core: &Core, log: LogId, proposal: Proposal, now: Now) -> Option<Ti
             compaction_lag_ms,
             ..
         }) => {
-            let by_retention = (retention.ms >= 0).then(|| retention.oldest_ms(now));
+            let by_retention = (retention.ms >= 0).then(|| retention.oldest_ms(now) + HORIZON_MS);
             by_retention.max(compaction_lag_ms.map(ago))
         }
         Proposal::DeleteRecords { .. } => Some(floor_of(core, log)).filter(|ms| *ms > 0).map(ago),

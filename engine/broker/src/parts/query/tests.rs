@@ -207,7 +207,8 @@ fn a_preview_counts_expired_records_that_share_a_segment_with_young_ones() {
     let mut shard = cold_shard(&[]);
     let old = shard.shard.core.image.defaults().clone();
     let mut new = old.clone();
-    new.set("retention.ms", "999500").expect("valid");
+    // A minute after NOW, this has expired the records before the time 500.
+    new.set("retention.ms", "1059500").expect("valid");
     let proposal = Box::new(Proposal::Settings(
         old.tightening(&new).expect("it is shorter"),
     ));

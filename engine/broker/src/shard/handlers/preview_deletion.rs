@@ -1,4 +1,4 @@
-//! PreviewDeletion (private, key 10010): counts the records that a change would delete, and changes nothing.
+//! PreviewDeletion (private, key 10010): counts the records that a change would delete.
 //!
 //! The response has a row for each partition that the change affects, or for those of them that the request
 //! lists. A row of a partition that is led elsewhere names its leader, whom the client asks next.
