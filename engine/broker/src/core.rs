@@ -148,7 +148,7 @@ impl Core {
         match self.logs[log].leadership {
             Leadership::Leads | Leadership::Unconfirmed { .. } => Ok(()),
             Leadership::Follows if mutant("B15") => Ok(()),
-            Leadership::Follows => Err(ErrorCode::NotLeaderOrFollower),
+            Leadership::Follows | Leadership::Held { .. } => Err(ErrorCode::NotLeaderOrFollower),
         }
     }
 
@@ -160,7 +160,7 @@ impl Core {
         match self.logs[log].leadership {
             Leadership::Leads => Ok(()),
             Leadership::Unconfirmed { .. } => Err(ErrorCode::OffsetNotAvailable),
-            Leadership::Follows => Err(ErrorCode::NotLeaderOrFollower),
+            Leadership::Follows | Leadership::Held { .. } => Err(ErrorCode::NotLeaderOrFollower),
         }
     }
 

@@ -178,6 +178,13 @@ pub enum Change {
     ProducerIds,
     /// Since version 5.
     Restore(RestoreStep),
+    /// Since version 6: a command of `highwater tier`.
+    Archive {
+        command: ArchiveCommand,
+        validate_only: bool,
+    },
+    /// Since version 6: leaders have compared their logs with the bucket.
+    Resume(Vec<crate::image::archive::Proposal>),
     /// Since version 5: a request about the mirror with this name.
     Mirror(String, Box<crate::mirror::Step>),
     /// A coordinator's topic, unless it exists. Nodes send [`InternalTopic::creation`] for it.
@@ -221,6 +228,26 @@ pub enum Change {
     },
 }
 
+/// What an operator does with the bucket. Times are those of the node that got the request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ArchiveCommand {
+    /// The counters are those of the bucket's catalog, which this cluster must not use again.
+    Claim {
+        replaces: Option<[u8; 16]>,
+        last_number: u32,
+        next_producer_id: i64,
+    },
+    AcceptLoss {
+        topic: String,
+        at_ms: i64,
+    },
+    /// No topic stands for all deleted ones.
+    Purge {
+        topic: Option<String>,
+        at_ms: i64,
+    },
+}
+
 /// One entry of [`Change::Security`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecurityChange {
@@ -258,6 +285,7 @@ impl Change {
             Change::CreateTopics { validate_only, .. }
             | Change::CreatePartitions { validate_only, .. }
             | Change::Configure { validate_only, .. }
+            | Change::Archive { validate_only, .. }
             | Change::Finalize { validate_only, .. }
             | Change::Security { validate_only, .. } => *validate_only,
             _ => false,
@@ -280,6 +308,8 @@ impl Change {
             Change::ProducerIds
             | Change::Restore(_)
             | Change::Mirror(..)
+            | Change::Archive { .. }
+            | Change::Resume(_)
             | Change::CreateInternalTopic(_)
             | Change::DescribeQuorum
             | Change::DescribeBalancer { .. }

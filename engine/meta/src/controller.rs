@@ -5,6 +5,7 @@
 //! (2) every core has applied them, so that whatever the client does next, on whichever core,
 //! meets the new state. A change that is refused, or only validated, writes nothing.
 
+mod archive;
 mod configure;
 pub mod floor;
 mod internal_topics;
@@ -201,6 +202,8 @@ impl Controller {
                     .inspect_err(|_| records.clear()),
             ],
             Change::Restore(step) => vec![self.restore(step, image, records)],
+            Change::Archive { command, .. } => vec![self.archive(command, image, records)],
+            Change::Resume(proposals) => vec![Ok(archive::resume(proposals, image, records))],
             Change::DeleteTopics { topics } => delete_topics(topics, image, records),
             Change::CreatePartitions { topics, .. } => {
                 self.create_partitions(topics, false, image, records)

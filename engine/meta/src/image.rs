@@ -3,6 +3,7 @@
 //! `apply` is the only way to change it. It also returns what the core that holds the image has to
 //! do about the change: open partitions, drop them, hand a new configuration to the store.
 
+pub mod archive;
 pub mod mirrors;
 mod mode;
 pub(crate) mod nodes;
@@ -86,6 +87,8 @@ pub enum Effect {
         partition: Partition,
         before: Offset,
     },
+    /// A tiered partition has a new [`archive::Resumption`].
+    Resume { partition: Partition },
     /// Something about nodes or leaders, and what it has changed.
     Cluster(Record, Option<Change>),
     /// Nothing.

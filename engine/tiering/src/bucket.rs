@@ -55,7 +55,10 @@ pub enum TierError {
          original has stopped for good, run `highwater tier claim`"
     )]
     Recovered,
-    #[error("a leader of the later epoch {0} has written to the bucket")]
+    #[error(
+        "a leader of the later epoch {0} has written to the bucket; if this cluster runs on a backup, \
+         run `highwater tier claim`"
+    )]
     Fenced(u32),
     #[error(
         "the object store ignores If-None-Match, so it cannot fence a former leader; use one that supports \

@@ -12,7 +12,7 @@ use highwater_base::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::{Bucket, TierError};
-use crate::chain::{Author, Body, Version};
+use crate::chain::{Body, Version};
 use crate::format::{Extent, FOOTER, Prefix};
 
 pub use self::edits::{Edit, Trim, Writer};
@@ -141,33 +141,4 @@ pub async fn read(bucket: &dyn Bucket, prefix: Prefix) -> Result<Version<Head>, 
             .ok_or(TierError::Missing(prefix.heads()));
     }
     Ok(head)
-}
-
-/// Fences all earlier writers, and with them every request whose outcome is unknown.
-pub async fn take_over(
-    bucket: &dyn Bucket,
-    prefix: Prefix,
-    head: &Version<Head>,
-    author: Author,
-) -> Result<Version<Head>, TierError> {
-    let body = Head {
-        takeover: head.sequence + 1,
-        ..head.body.clone()
-    };
-    head.commit(bucket, &prefix.heads(), author, body).await
-}
-
-/// A leader's takeover. `seen` gets the head that it has read, which serves consumers even if this fails.
-pub async fn open(
-    bucket: &dyn Bucket,
-    prefix: Prefix,
-    author: Author,
-    seen: &mut Option<Version<Head>>,
-) -> Result<Version<Head>, TierError> {
-    let owner = crate::owner::read(bucket).await?;
-    let head = read(bucket, prefix).await?;
-    // In the bucket of an unrelated cluster, the lack of a head says nothing about this partition.
-    *seen = (head.sequence > 0).then(|| head.clone());
-    owner.admits(author).and(head.admits(author))?;
-    take_over(bucket, prefix, &head, author).await
 }

@@ -3,9 +3,11 @@
 mod cache;
 mod draft;
 mod forecast;
+mod holds;
 mod jobs;
 mod leader;
 mod reads;
+mod resuming;
 mod status;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -19,12 +21,14 @@ use crate::chain::Version;
 use crate::head::Head;
 use crate::host::cache::Cache;
 use crate::host::draft::Draft;
+use crate::host::holds::Holds;
 use crate::host::jobs::{CLEANINGS_MAX, HEAD_JOBS_MAX, Session, UPLOADS_MAX};
 use crate::host::leader::{Context, Leader, Stage};
+use crate::owner::Renewal;
 
 pub use self::cache::Miss;
 pub use self::jobs::{Config, Done, Job, Output, Requests, Runner, fail, job};
-pub use self::leader::{Role, Settings};
+pub use self::leader::{Permission, Role, Settings};
 pub use self::reads::Records;
 pub use self::status::{Status, Totals};
 
@@ -120,6 +124,11 @@ pub struct Tiering {
     prng: Prng,
     work: Work,
     cache: Cache,
+    holds: Holds,
+    /// The last renewal in the metadata. The owner sets it before each step.
+    pub renewal: Renewal,
+    /// The node writes nothing to the bucket before this time.
+    pub writes_from_ns: u64,
     /// The owner empties it.
     pub outputs: Vec<Output>,
 }
@@ -133,6 +142,8 @@ struct Work {
     uploads: Queue,
     cleanings: Queue,
     reading: Option<Reading>,
+    /// The logs that this step has checked.
+    checked: Vec<LogId>,
     round_ns: u64,
     totals: Totals,
 }
@@ -144,6 +155,9 @@ impl Tiering {
             prng: Prng::new(seed),
             work: Work::default(),
             cache: Cache::new(config.memory_bytes / 2),
+            holds: Holds::default(),
+            renewal: Renewal::default(),
+            writes_from_ns: 0,
             outputs: Vec::new(),
         }
     }
@@ -154,6 +168,11 @@ impl Tiering {
 
     /// Sets whether a log is tiered, and whether this node is its confirmed leader.
     pub fn configure(&mut self, log: LogId, settings: Option<Settings>, leads: bool) {
+        let accepted_ms = self.settings(log).map(|it| it.accepted_ms);
+        if settings.is_none_or(|new| accepted_ms.is_some_and(|ms| ms != new.accepted_ms)) {
+            self.holds.forget(log);
+        }
+
         let Work {
             logs, led, checks, ..
         } = &mut self.work;
@@ -173,7 +192,7 @@ impl Tiering {
             checks.push(log);
             Tiered::Leader(match former {
                 Some(Tiered::Leader(mut it)) if it.settings.prefix == settings.prefix => {
-                    it.settings = settings;
+                    it.reconfigure(settings, &mut self.prng);
                     it
                 }
                 _ => Box::new(Leader::new(
@@ -228,6 +247,9 @@ impl Tiering {
             config: &self.config,
             store,
             prng: &mut self.prng,
+            holds: &mut self.holds,
+            renewal: self.renewal,
+            writes_from_ns: self.writes_from_ns,
             out: &mut self.outputs,
         };
         let work = &mut self.work;
@@ -243,20 +265,27 @@ impl Tiering {
             Input::Read(result) => work.take(cx, result.as_ref().map_or(&[], BufferSlice::bytes)),
         }
         work.schedule(cx);
+
+        while let Some(log) = self.work.checked.pop() {
+            self.resume(store, log);
+        }
     }
 }
 
 impl Work {
     fn complete(&mut self, cx: &mut Context<'_>, cache: &mut Cache, done: Done) {
         let session = match done {
-            Done::Head {
-                session,
-                seen,
-                result,
-            } => {
+            Done::Found { session, result } => {
                 self.writes.running -= 1;
                 if let Some(it) = self.logs.of(session) {
-                    it.written(cx, seen, result);
+                    it.found(cx, result);
+                }
+                session
+            }
+            Done::Head { session, result } => {
+                self.writes.running -= 1;
+                if let Some(it) = self.logs.of(session) {
+                    it.written(cx, result);
                 }
                 session
             }
@@ -286,7 +315,10 @@ impl Work {
             }
             Done::Loaded(prefix, extent, result) => {
                 self.totals.downloaded_bytes += result.as_ref().map_or(0, |_| extent.len.into());
-                return cache.loaded(prefix, extent, result, cx.out);
+                // A log that is copied back from the bucket may wait for it.
+                return self
+                    .checks
+                    .push(cache.loaded(prefix, extent, result, cx.out));
             }
             Done::Checkpoint(..) | Done::Other(..) | Done::Response(..) => {
                 unreachable!("the owner keeps its own results")
@@ -301,6 +333,8 @@ impl Work {
                 continue;
             };
             leader.check(cx);
+            cx.holds.check(cx.now, log, cx.out);
+            self.checked.push(log);
             if leader.wants_to_write(cx) {
                 self.writes.push(log);
             }

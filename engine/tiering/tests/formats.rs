@@ -59,13 +59,14 @@ impl Partition {
             head: Version::default(),
         };
         now(owner::hand_over(&it.bucket, AUTHOR, None)).expect("it is unused");
-        it.open(AUTHOR).expect("it is claimed");
+        it.take_over();
         (0..count).for_each(|_| it.append());
         it
     }
 
-    fn open(&mut self, author: Author) -> Result<(), TierError> {
-        now(head::open(&self.bucket, PREFIX, author, &mut None)).map(|it| self.head = it)
+    fn take_over(&mut self) {
+        self.edit(Edit::TakeOver { accepted_ms: 0 })
+            .expect("the only writer");
     }
 
     fn edit(&mut self, edit: Edit) -> Result<(), TierError> {
@@ -225,24 +226,35 @@ fn a_stale_writer_fails_even_if_its_number_is_free_again() {
 
 #[test]
 fn an_earlier_epoch_or_another_cluster_changes_nothing() {
-    let mut it = Partition::with_objects(1);
+    let it = Partition::with_objects(1);
+    let publish = |author, byte| {
+        now(catalog::publish(
+            &it.bucket,
+            author,
+            catalog::Catalog(vec![byte]),
+            0,
+        ))
+    };
+    publish(AUTHOR, 0).expect("it is the owner");
     let before = it.bucket.clone();
+
     let stranger = Author {
         owner: [2; 16],
         ..AUTHOR
     };
+    let renewal = owner::Renewal {
+        owner: stranger.owner,
+        count: 1,
+        at_ms: 0,
+    };
     assert_eq!(
-        it.open(Author { epoch: 4, ..AUTHOR }),
+        publish(Author { epoch: 4, ..AUTHOR }, 1),
         Err(TierError::Fenced(5))
     );
-    assert_eq!(it.open(stranger), Err(TierError::OtherOwner));
+    assert_eq!(publish(stranger, 1), Err(TierError::OtherOwner));
+    assert_eq!(now(renewal.write(&it.bucket)), Err(TierError::OtherOwner));
     assert_eq!(
-        now(catalog::publish(
-            &it.bucket,
-            stranger,
-            catalog::Catalog(vec![1]),
-            0
-        )),
+        now(owner::hand_over(&it.bucket, stranger, None)),
         Err(TierError::OtherOwner)
     );
     assert_eq!(it.bucket, before);
@@ -252,7 +264,7 @@ fn an_earlier_epoch_or_another_cluster_changes_nothing() {
 fn a_sweep_spares_the_uploads_of_the_current_writer() {
     let mut it = Partition::with_objects(20);
     it.upload();
-    it.open(AUTHOR).expect("the same epoch");
+    it.take_over();
     let current = it.upload();
     let orphans = now(garbage::sweep(&it.bucket, PREFIX, &it.head.body)).expect("no fault");
     it.edit(Edit::Orphans(orphans)).expect("the only writer");
@@ -270,7 +282,10 @@ fn lost_heads_are_not_replaced_by_an_empty_one() {
         .0
         .get_mut()
         .retain(|key, _| !key.contains("/heads/"));
-    assert_eq!(it.open(AUTHOR), Err(TierError::Missing(PREFIX.heads())));
+    assert_eq!(
+        now(head::read(&it.bucket, PREFIX)),
+        Err(TierError::Missing(PREFIX.heads()))
+    );
 }
 
 #[test]

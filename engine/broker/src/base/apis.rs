@@ -140,7 +140,7 @@ macro_rules! with_apis {
             needs [Write TransactionalId, IdempotentWrite Cluster]
         }
         InspectBucket: inspect_bucket::handle {
-            reads [Topics] changes [] needs [Alter Cluster]
+            reads [Topics] changes [] needs [Describe Cluster]
             denied AtAdmission inspect_bucket::InspectBucketResponse
         }
         InspectRestore: inspect_restore::handle {

@@ -26,6 +26,10 @@ pub enum Leadership {
     Unconfirmed {
         begins_at: Offset,
     },
+    /// It does, but serves no client: the bucket may have offsets that the log lacks.
+    Held {
+        begins_at: Offset,
+    },
     #[default]
     Follows,
 }

@@ -1,13 +1,14 @@
 //! When the data directory gets the format that earlier releases reject: before its first compacted topic,
 //! transaction, group of KIP-848, user, ACL or quota. They would serve aborted records, drop the records of
 //! such groups, and ignore the ACLs. The first share group, Streams group, mirror, role or tiered topic
-//! raises it once more, and so does the first retention floor, which they would ignore.
+//! raises it once more, and so does the first retention floor, renewal of the bucket or attached topic.
 
 use highwater_base::CoreId;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_meta::config::topic::protects_records;
 use highwater_meta::image::Image;
+use highwater_meta::image::tiers::TierRecord;
 use highwater_meta::internal_topics;
 use highwater_meta::record::MetadataRecord;
 use highwater_port::Outbox;
@@ -21,6 +22,9 @@ use crate::core::Core;
 
 /// The format that a record of the metadata needs; 0 if any will do.
 pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
+    if matches!(record, MetadataRecord::Tier(it) if matches!(**it, TierRecord::Archive(_))) {
+        return FORMAT_VERSION_ARCHIVE;
+    }
     let needs_fourth = if let MetadataRecord::Topic { config, .. }
     | MetadataRecord::TopicConfig { config, .. } = record
     {
@@ -39,9 +43,10 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
 
 /// The same for all of the metadata.
 pub fn needed_in(image: &Image) -> u32 {
-    if image
-        .topics_by_name()
-        .any(|topic| is_protected(&topic.overrides))
+    if image.tiers.archive != Default::default()
+        || image
+            .topics_by_name()
+            .any(|topic| is_protected(&topic.overrides))
     {
         return FORMAT_VERSION_ARCHIVE;
     }

@@ -54,6 +54,9 @@ impl Replicas {
             let entry = cx.core.table.by_id(topic.id);
             let entry = entry.expect("the table has the topics of the image");
             let logs: Vec<(u32, LogId)> = entry.local_logs().collect();
+            for (_, log) in &logs {
+                cx.core.tiers.note_recovered(&cx.core.store, *log);
+            }
             self.open(cx, &topic, &logs);
             for (partition, _) in logs {
                 self.follow_assignment(cx, topic.partition(partition), cx.now.wall_ms);
@@ -74,6 +77,12 @@ impl Replicas {
             Effect::Reconfigure { topic } => {
                 reports::ineffective_settings(cx.core, &known_topic(cx, topic));
                 reconfigure(cx, &known_topic(cx, topic));
+            }
+            Effect::Resume { partition } => {
+                if let Some(Owner::Here(log)) = cx.core.owner_of(partition.0, partition.1.0) {
+                    tiering::follow(cx.core, log);
+                    cx.fetches.touch(log);
+                }
             }
             Effect::DeleteRecords { partition, before } => {
                 if let Some(Owner::Here(log)) = cx.core.owner_of(partition.0, partition.1.0) {
@@ -312,6 +321,7 @@ fn reconfigure(cx: &mut Context<'_>, topic: &Topic) {
             .compaction
             .configure(cx.core, log, &topic.config);
         tiering::follow(cx.core, log);
+        leadership::serve(cx, log);
         cx.replicate(|replicator, step| replicator.reconfigured(step, partition));
     }
 }

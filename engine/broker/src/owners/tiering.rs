@@ -4,22 +4,24 @@
 
 pub(crate) mod catalog;
 mod requests;
+mod resuming;
+pub(crate) mod settings;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{Now, Offset};
-use highwater_membership::version;
 use highwater_meta::config::NodeConfig;
-use highwater_meta::config::topic::keys;
-use highwater_meta::image::is_internal;
+use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC_ID};
 use highwater_ops::figures::tier::{CoreTier, PartitionTier};
-use highwater_store::LogId;
-use highwater_tiering::format::Prefix;
-use highwater_tiering::host::{Config, Done, Input, Output, Role, Settings, Tiering};
+use highwater_store::{LedgerImage, LogId, PartitionKey};
+use highwater_tiering::host::{Config, Done, Input, Output, Tiering};
 
-use crate::base::log_facts::Leadership;
 use crate::base::message::Message;
 use crate::base::shutdown::Stop;
 use crate::core::Core;
+use crate::owners::replicas::leadership;
 use crate::parts::context::Context;
+
+pub(crate) use self::settings::follow;
 
 const NO_BUCKET: &str = "this node has no tier_url; set it, and restart the node";
 /// A core logs one failure in this time.
@@ -35,56 +37,21 @@ pub(crate) fn of_core(node: &NodeConfig, seed: u64) -> Tiering {
     Tiering::new(config, !seed)
 }
 
-fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
-    let key = core.store.key(log)?;
-    let partition = (key.topic_id, key.partition);
-    let topic = core.image.topic(key.topic_id)?;
-    let tiers = &core.image.tiers;
-    Some(Settings {
-        prefix: Prefix {
-            topic: topic.id,
-            number: core.image.tier_number(topic)?,
-            partition: key.partition.0 as u32,
-        },
-        role: if is_internal(&topic.name) {
-            Role::Rewritten
-        } else if topic.config.compacts {
-            Role::Compacted
-        } else {
-            Role::History {
-                total: topic.config.total_retention(),
-                local: topic.config.local_retention(),
-            }
-        },
-        copies: !(topic.config.is_tiered && topic.config.get(keys::REMOTE_LOG_COPY_DISABLE)),
-        owner: tiers.writer(),
-        // A standalone node does not repeat deletions in its local log.
-        first_kept: core
-            .image
-            .first_kept(partition)
-            .min(core.store.log_start(log))
-            .max(core.logs[log].first_kept)
-            .0,
-        has_history: core.cluster_version() >= version::ARCHIVE,
-        unclean_epoch: core
-            .image
-            .cluster
-            .partition(partition)
-            .and_then(|it| Some(it.unclean_epoch?.as_leader_epoch())),
-    })
-}
-
-/// The leadership of a log has changed, or something that the metadata says of it.
-pub(crate) fn follow(core: &mut Core, log: LogId) {
-    let settings = settings_of(core, log);
-    if let Some(it) = settings {
-        core.logs[log].first_kept = Offset(it.first_kept);
+/// A snapshot of a running standalone node looks like a crash. So after a crash such a node waits until an
+/// original that still runs has renewed the bucket.
+pub(crate) fn defer_writes(core: &mut Core, now: Now, ledgers: &LedgerImage) {
+    let metadata = PartitionKey {
+        topic_id: METADATA_TOPIC_ID,
+        partition: METADATA_PARTITION,
+    };
+    let was_clean = ledgers
+        .get(&metadata)
+        .is_some_and(|marks| marks.clean.is_some());
+    if core.cluster.is_none() && core.image.tiers.writer().is_some() && !was_clean && !mutant("O28")
+    {
+        let config = core.tiers.config();
+        core.tiers.writes_from_ns = now.plus_ms(config.renewal_ms() * 3 / 2 + 3 * config.check_ms);
     }
-    core.tiers.configure(
-        log,
-        settings,
-        core.logs[log].leadership == Leadership::Leads,
-    );
 }
 
 /// The free space and the backlog at one moment.
@@ -99,6 +66,7 @@ struct Fill {
 #[derive(Debug, Default)]
 pub(crate) struct BucketHost {
     pub requests: requests::BucketRequests,
+    pub proposals: resuming::Proposals,
     /// A [`Message::Tier`] is on its way.
     is_woken: bool,
     errors: u64,
@@ -141,6 +109,7 @@ impl BucketHost {
         if cx.core.stop != Stop::Serving {
             return;
         }
+        cx.core.tiers.renewal = settings::renewal_of(&cx.core.image);
         let round_ns = cx.core.tiers.deadline_ns();
         cx.core
             .tiers
@@ -171,15 +140,38 @@ impl BucketHost {
                     Output::Expired(log, before) => {
                         cx.queries.record_deletion(cx.core, log, Offset(before))
                     }
+                    Output::Hold(log) => {
+                        let (topic, partition) = cx.core.name_of(log);
+                        let bucket_end = cx.core.tiers.span(log).map(|span| span.end);
+                        let log_end = cx.core.store.log_end(log).0;
+                        tracing::warn!(
+                            topic,
+                            partition,
+                            log_end,
+                            bucket_end,
+                            "the log lacks uploaded records; it continues at the end of the bucket"
+                        );
+                        leadership::hold(cx, log);
+                    }
+                    Output::Release(log) => leadership::serve(cx, log),
+                    Output::Resume(log, offset) => self.proposals.add(cx.core, log, offset),
+                    Output::Append(log, batches) => {
+                        if let Err(error) = resuming::append(cx, log, &batches) {
+                            self.note_failure(
+                                cx,
+                                log,
+                                &format!("cannot continue at the bucket's end: {error}"),
+                            );
+                        }
+                    }
                     Output::Cut(log, offsets) => {
                         let (topic, partition) = cx.core.name_of(log);
                         tracing::error!(
                             topic,
                             partition,
                             ?offsets,
-                            "the bucket's records differ after an unclean election, and are no \
-                             longer served; \
-                             `highwater cluster restore --until` copies them"
+                            "dropping uploaded records that differ from the log, as an operator has \
+                             accepted; `highwater cluster restore --until` copies them"
                         );
                     }
                     Output::Failed(log, error) => self.note_failure(cx, log, &error),

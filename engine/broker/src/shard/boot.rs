@@ -265,6 +265,7 @@ pub fn recover_shard(
         group_id_seed: facts.seeds[1],
         compaction_seed: facts.seeds[2] ^ u64::from(core.0),
     });
+    crate::owners::tiering::defer_writes(&mut shard.core, facts.now, facts.ledgers);
     let guards = &mut shard.policies.guards;
     restored_ends::recover(&shard.core, guards, boot, &metadata.restored).map(|()| shard)
 }

@@ -17,8 +17,8 @@ use crate::record::MetadataRecord;
 
 /// Leaves space for the offsets, ids and epochs that follow.
 pub(super) const COUNTER_MAX: i64 = 1 << 62;
-const EPOCH_MAX: u32 = 1 << 30;
 const MIN_INSYNC: &str = "min.insync.replicas";
+pub(super) const EPOCH_MAX: u32 = 1 << 30;
 
 fn with_id(topic_id: TopicId) -> Changed {
     Changed::Created {

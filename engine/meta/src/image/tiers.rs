@@ -9,6 +9,7 @@ use highwater_base::{Epoch, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::config::TopicConfig;
+use crate::image::archive::{Archival, ArchiveRecord};
 use crate::image::{Effect, Image, Topic, is_internal};
 use crate::internal_topics::OFFSETS;
 use crate::record::MetadataRecord;
@@ -83,6 +84,8 @@ pub enum TierRecord {
         number: u32,
     },
     Restored([u8; 16], Restored),
+    /// Since version 6. The box keeps the archived size of the other variants.
+    Archive(Box<ArchiveRecord>),
 }
 
 impl From<TierRecord> for MetadataRecord {
@@ -102,6 +105,7 @@ pub struct Tiers {
     pub live: BTreeMap<TopicId, u32>,
     pub retired: BTreeMap<(TopicId, u32), Retired>,
     pub restored: BTreeMap<TopicId, Restored>,
+    pub archive: Archival,
 }
 
 /// Whether a topic with these overrides is tiered. A default counts only when the topic is created.
@@ -122,7 +126,8 @@ impl Tiers {
     /// The id under which the cluster may write to its bucket now.
     #[must_use]
     pub fn writer(&self) -> Option<[u8; 16]> {
-        self.owner.filter(|_| self.phase != Phase::Unclaimed)
+        self.owner
+            .filter(|_| self.phase != Phase::Unclaimed && self.archive.standing.read_only.is_none())
     }
 
     /// A topic was created or configured.
@@ -147,6 +152,7 @@ impl Tiers {
 
     pub(super) fn retire(&mut self, topic: &Topic, is_deleted: bool) {
         if let Some(number) = self.live.remove(&topic.id) {
+            self.archive.forget(topic.id);
             self.retired.insert(
                 (topic.id, number),
                 Retired {
@@ -219,6 +225,7 @@ impl Image {
             TierRecord::Purged { topic_id, number } => {
                 _ = tiers.retired.remove(&(TopicId(topic_id), number))
             }
+            TierRecord::Archive(ref record) => return self.apply_to_archive(record),
             TierRecord::Restored(id, ref it) => {
                 tiers.restored.insert(TopicId(id), it.clone());
                 if let Some(topic) = self.topic(TopicId(id)) {
@@ -250,6 +257,7 @@ impl Image {
         retired
             .chain(counters)
             .chain(owner.map(|owner| TierRecord::Owner { owner, phase }))
+            .chain(self.tiers.archive.records(owner).map(TierRecord::from))
             .map(Into::into)
     }
 

@@ -11,7 +11,9 @@ use highwater_consensus::Partition;
 use highwater_sim_disk::SimDisk;
 use highwater_sim_machines::Place;
 use highwater_store::segment::HEADER_BLOCK_BYTES;
-use highwater_store::superblock::{FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES};
+use highwater_store::superblock::{
+    FORMAT_VERSION_ARCHIVE, FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES,
+};
 use highwater_store::{LogId, Superblock};
 use highwater_wire::compression::{Codec, decompress};
 use highwater_wire::records::RecordIterator;
@@ -197,11 +199,13 @@ impl World {
         let format = Superblock::open(&disk)
             .expect("it is intact")
             .format_version;
-        assert_eq!(
-            format,
-            self.shape
-                .tiered
-                .map_or(FORMAT_VERSION_COMPACTED, |_| FORMAT_VERSION_QUEUES),
+        // The first renewal of the bucket may come before or after the first generation.
+        let expected = match self.shape.tiered {
+            Some(_) => FORMAT_VERSION_QUEUES..=FORMAT_VERSION_ARCHIVE,
+            None => FORMAT_VERSION_COMPACTED..=FORMAT_VERSION_COMPACTED,
+        };
+        assert!(
+            expected.contains(&format),
             "an earlier release would open the disk"
         );
         let records = records_of(&disk, id, start);

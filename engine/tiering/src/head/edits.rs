@@ -62,6 +62,8 @@ pub enum Edit {
     Trim(Trim),
     /// The records from this offset on no longer count.
     Cut(i64, Reason),
+    /// Reverses the cut that a restore has made at the span's end.
+    Uncut,
     /// The records from the end up to this offset are in neither tier.
     Skip(i64),
     /// The drops that are due become garbage.
@@ -175,6 +177,7 @@ impl Editor<'_> {
             }
             Edit::Trim(trim) => self.trim(trim).await?,
             Edit::Cut(to, reason) => self.cut(to, reason).await?,
+            Edit::Uncut => self.uncut().await?,
             Edit::Skip(to) => {
                 head.span.end = head.span.end.max(to);
                 head.last = None;
@@ -382,6 +385,40 @@ impl Editor<'_> {
             },
             shared,
         );
+        Ok(())
+    }
+
+    async fn uncut(&mut self) -> Result<(), TierError> {
+        let end = self.head.span.end;
+        self.change_lineage(|lineage| lineage.undone.retain(|it| it.range.marker != end - 1));
+
+        let is_at_end = |it: &Dropped| it.reason == Reason::Restore && it.span.start == end;
+        let at = self.head.drops().iter().position(is_at_end);
+        let Some((history, at)) = self.head.history.as_mut().zip(at) else {
+            return Ok(());
+        };
+        let cut = history.drops.remove(at);
+
+        while self
+            .head
+            .span
+            .extents
+            .last()
+            .is_some_and(|it| it.level > FOOTER)
+        {
+            self.expand(self.head.span.extents.len() - 1).await?;
+        }
+        let span = &mut self.head.span;
+        // If retention has dropped the divided object meanwhile, its rest has expired too.
+        if let Some((last, shared)) = span.extents.last_mut().zip(cut.shared)
+            && last.name == shared.name
+        {
+            last.to = shared.to;
+        }
+        span.extents.extend(cut.span.extents);
+        span.end = cut.span.end;
+        let first = span.extents.first().map_or(span.end, |it| it.from);
+        span.start = span.start.max(cut.former_start).max(first);
         Ok(())
     }
 

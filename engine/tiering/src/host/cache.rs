@@ -228,13 +228,14 @@ impl Cache {
         }
     }
 
+    /// Returns the log that has asked for it last.
     pub fn loaded(
         &mut self,
         prefix: Prefix,
         extent: Extent,
         result: Result<Node, TierError>,
         out: &mut Vec<Output>,
-    ) {
+    ) -> LogId {
         self.loads -= 1;
         let entry = self
             .entries
@@ -257,8 +258,10 @@ impl Cache {
                 Miss::Pending
             }
         }));
-        out.push(Output::Changed(entry.log));
+        let log = entry.log;
+        out.push(Output::Changed(log));
         self.wake_starved(out);
+        log
     }
 
     fn wake_starved(&mut self, out: &mut Vec<Output>) {

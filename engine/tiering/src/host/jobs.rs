@@ -12,6 +12,7 @@ use crate::chain::Version;
 use crate::checkpoint::Checkpoint;
 use crate::format::{Extent, Name, Prefix};
 use crate::head::{Head, LastBatch};
+use crate::host::leader::Found;
 use crate::object::Node;
 
 /// Takeovers and commits of a core at once. Together with the next limits, and the controller's two jobs,
@@ -68,11 +69,13 @@ pub struct Session {
 
 /// The result of a job.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "it travels in a box")]
 pub enum Done {
+    Found {
+        session: Session,
+        result: Result<Found, TierError>,
+    },
     Head {
         session: Session,
-        seen: Option<Version<Head>>,
         result: Result<Version<Head>, TierError>,
     },
     Uploaded {
@@ -112,6 +115,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// The time between two renewals of the bucket's owner.
+    pub fn renewal_ms(&self) -> u64 {
+        (self.interval_ms / 10).clamp(500, 30_000)
+    }
+
     pub fn new(
         memory_bytes: usize,
         object_bytes: usize,
@@ -142,6 +150,14 @@ pub enum Output {
     /// Retention has passed the uploaded end. The metadata has to record that, because the head cannot.
     Expired(LogId, i64),
     Failed(LogId, String),
-    /// After an unclean election, these offsets are dropped from the head.
+    /// The log is short, so its leader has to stop serving clients.
+    Hold(LogId),
+    /// A hold of the log may have ended.
+    Release(LogId),
+    /// The metadata has to record that the log is compared with the bucket, and resumes at this offset.
+    Resume(LogId, i64),
+    /// Batches for the log. Each counts only if the log ends at its base offset.
+    Append(LogId, Vec<Vec<u8>>),
+    /// An operator has accepted that these offsets are dropped from the head.
     Cut(LogId, std::ops::Range<i64>),
 }

@@ -1,32 +1,37 @@
 //! What the leader of one partition does with the bucket.
 //!
 //! ```text
-//!  Closed ──takeover──▶ Comparing ──the log has the last uploaded batch──▶ Open
-//!    ▲                      └──────it has another one──▶ Diverged            │
-//!    └──────────────────────────── any write fails ──────────────────────────┘
+//!  Closed ──reads the head──▶ Comparing ──agrees, and may write──▶ Opening ──takes over──▶ Open
+//!    ▲                            │ otherwise                                               │
+//!    └────────────────────────────┴───────────────── any write fails ───────────────────────┘
 //! ```
 //!
 //! The local log never starts beyond `safe_end`, unless its records are deleted in both tiers.
+
+mod opening;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
 use highwater_base::prng::Prng;
-use highwater_base::record_batch::batches_in;
 use highwater_base::{Now, Offset};
 use highwater_store::{Retention, Store};
 
 use crate::bucket::TierError;
 use crate::chain::{Author, Owner, Version};
 use crate::format::{Extent, Name, Prefix, batch_bytes};
-use crate::head::{BACKUPS_MAX, Edit, GARBAGE_MAX, Head, LastBatch, Reason, Span, Trim, Writer};
+use crate::garbage;
+use crate::head::{BACKUPS_MAX, Edit, GARBAGE_MAX, Head, LastBatch, Span, Trim, Writer};
 use crate::host::draft::Draft;
 use crate::host::forecast::expiry;
+use crate::host::holds::Holds;
 use crate::host::jobs::{Config, Done, Job, Output, Session, job};
 use crate::lineage::Note;
 use crate::object::put_object;
-use crate::{garbage, head};
+use crate::owner::Renewal;
+
+pub use self::opening::Found;
 
 /// Objects of one partition that are uploaded and not committed.
 const UNCOMMITTED_MAX: usize = 32;
@@ -45,6 +50,15 @@ pub enum Role {
     Rewritten,
 }
 
+/// Whether the metadata lets the cluster write to its bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    Granted,
+    /// The controller is claiming the bucket, or has found that it is not this cluster's.
+    Suspended,
+    Recovered,
+}
+
 /// What the metadata says of a tiered log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -53,20 +67,30 @@ pub struct Settings {
     pub copies: bool,
     /// `None` until the cluster has claimed the bucket.
     pub owner: Option<Owner>,
+    pub permission: Permission,
     /// Records before this offset are deleted.
     pub first_kept: i64,
     pub unclean_epoch: Option<i32>,
     /// The cluster's version allows bucket format 2.
     pub has_history: bool,
+    /// No leader has compared the log with the bucket since its last unclean election.
+    pub is_unsettled: bool,
+    /// The log was found short, and takes no records until it has reached this offset.
+    pub resumes_at: i64,
+    /// The first local offset, if a restore has created the partition.
+    pub restored_start: Option<i64>,
+    /// The times of the last `tier accept-loss` and `tier purge`, or 0.
+    pub accepted_ms: i64,
+    pub purged_ms: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Closed,
     Comparing,
-    Truncating,
+    /// It writes a head after which uploads begin anew: a takeover, or the start of a backup.
+    Opening,
     Open,
-    Diverged,
 }
 
 /// What a leader borrows.
@@ -75,6 +99,10 @@ pub(super) struct Context<'a> {
     pub config: &'a Config,
     pub store: &'a mut Store,
     pub prng: &'a mut Prng,
+    pub holds: &'a mut Holds,
+    pub renewal: Renewal,
+    /// No leader takes a head over before this time.
+    pub writes_from_ns: u64,
     pub out: &'a mut Vec<Output>,
 }
 
@@ -90,6 +118,16 @@ pub(super) struct Leader {
     pub problem: Option<String>,
     /// Since when records wait for their upload, at most.
     pub behind_since_ns: Option<u64>,
+    /// The uploaded records that `tier accept-loss` would drop.
+    pub conflicting: u64,
+    /// What it serves instead of the head's span, and as of which moment.
+    pub view: Option<(Span, i64)>,
+    /// Where the log has to resume according to the last comparison; 0 if it lacks nothing.
+    pub resumes_at: Option<i64>,
+    /// While it compares.
+    comparison: Option<Box<opening::Comparison>>,
+    /// The edits of its takeover.
+    takeover: Vec<Edit>,
     /// The first offset that no draft has taken.
     drafted: i64,
     /// No draft has had records of transactions from this offset on.
@@ -124,6 +162,11 @@ impl Leader {
             safe_end: 0,
             problem: None,
             behind_since_ns: None,
+            conflicting: 0,
+            view: None,
+            resumes_at: None,
+            comparison: None,
+            takeover: Vec::new(),
             drafted: 0,
             transactional_end: 0,
             uploads: BTreeMap::new(),
@@ -143,7 +186,25 @@ impl Leader {
     }
 
     pub fn span(&self) -> Option<&Span> {
-        self.head.as_ref().map(|it| &it.body.span)
+        let view = self.view.as_ref().map(|(span, _)| span);
+        view.or(self.head.as_ref().map(|it| &it.body.span))
+    }
+
+    /// Follows the metadata. After a change in what it may do, it reads the head again at once.
+    pub fn reconfigure(&mut self, settings: Settings, prng: &mut Prng) {
+        let former = std::mem::replace(&mut self.settings, settings);
+        let has_new_order =
+            (former.owner, former.accepted_ms) != (settings.owner, settings.accepted_ms);
+        if has_new_order {
+            // The operator may have accepted a bucket that is older than the known head.
+            *self = Leader::new(self.session, settings);
+        }
+        if has_new_order
+            || (former.permission, former.has_history)
+                != (settings.permission, settings.has_history)
+        {
+            self.close(prng);
+        }
     }
 
     /// The first offset that waits for its upload, or the local start while the head is unknown.
@@ -175,19 +236,27 @@ impl Leader {
 
     /// A write has an unknown outcome. The next takeover settles it, and every other one under way.
     fn fail(&mut self, cx: &mut Context<'_>, error: &TierError) {
+        self.close(cx.prng);
+        self.report(cx, error.to_string());
+    }
+
+    /// Abandons all work under way. The known head still serves consumers.
+    fn close(&mut self, prng: &mut Prng) {
         let session = Session {
-            number: cx.prng.next_u64(),
+            number: prng.next_u64(),
             ..self.session
         };
         *self = Leader {
             head: self.head.take(),
+            view: self.view.take(),
+            resumes_at: self.resumes_at,
+            problem: self.problem.take(),
             safe_end: self.safe_end,
             behind_since_ns: self.behind_since_ns,
             failures: self.failures,
             sweep_ns: self.sweep_ns,
             ..Leader::new(session, self.settings)
         };
-        self.report(cx, error.to_string());
     }
 
     pub fn flush(&mut self, now: Now, config: &Config) {
@@ -299,13 +368,8 @@ impl Leader {
             return Vec::new();
         };
         match self.stage {
-            Stage::Closed | Stage::Comparing | Stage::Diverged => return Vec::new(),
-            Stage::Truncating => {
-                return vec![Edit::Cut(
-                    cx.store.log_start(self.session.log).0,
-                    Reason::Conflict,
-                )];
-            }
+            Stage::Closed | Stage::Comparing => return Vec::new(),
+            Stage::Opening => return self.takeover.clone(),
             Stage::Open => {}
         }
         let mut edits = Vec::from_iter(
@@ -335,6 +399,14 @@ impl Leader {
             if head.drops().iter().any(|it| it.due_ms <= cx.now.wall_ms) {
                 edits.push(Edit::Expire);
             }
+            let requested_ms = self.settings.purged_ms;
+            if head
+                .history
+                .as_ref()
+                .is_some_and(|it| it.purged_ms < requested_ms)
+            {
+                edits.push(Edit::Purge { requested_ms });
+            }
             if !self.orphans.is_empty() && head.garbage.len() < GARBAGE_MAX {
                 edits.push(Edit::Orphans(self.orphans.clone()));
             }
@@ -362,9 +434,14 @@ impl Leader {
             }
     }
 
-    /// The takeover or the commit that is due.
+    /// The read of the head, the takeover or the commit that is due.
     pub fn write(&mut self, cx: &mut Context<'_>) -> Option<Job> {
         let owner = self.settings.owner.filter(|_| self.wants_to_write(cx))?;
+        self.is_writing = true;
+        let Some(known) = self.head.clone().filter(|_| self.stage != Stage::Closed) else {
+            return Some(self.find(cx));
+        };
+
         let author = Author {
             owner,
             epoch: cx.store.epoch(self.session.log).0,
@@ -377,6 +454,7 @@ impl Leader {
                 | Edit::Append(..)
                 | Edit::Cut(..)
                 | Edit::Note(_)
+                | Edit::Uncut
                 | Edit::Skip(_)
                 | Edit::Purge { .. } => {}
                 Edit::Orphans(_) => self.orphans.clear(),
@@ -386,13 +464,12 @@ impl Leader {
                 // A draft that is under way must not follow.
                 Edit::Restart { .. } => {
                     (self.stage, self.session.number, self.is_cleaning) =
-                        (Stage::Truncating, cx.prng.next_u64(), false)
+                        (Stage::Opening, cx.prng.next_u64(), false)
                 }
             }
         }
-        self.is_writing = true;
+
         let session = self.session;
-        let known = self.head.clone().filter(|_| self.stage != Stage::Closed);
         let writer = Writer {
             prefix,
             author,
@@ -403,34 +480,18 @@ impl Leader {
             begins_history: self.settings.has_history,
         };
         Some(job(async move |bucket| {
-            let mut seen = None;
-            let result = match known {
-                Some(known) => writer.commit(bucket, &known, edits).await,
-                None => head::open(bucket, prefix, author, &mut seen).await,
-            };
-            Done::Head {
-                session,
-                seen,
-                result,
-            }
+            let result = writer.commit(bucket, &known, edits).await;
+            Done::Head { session, result }
         }))
     }
 
-    pub fn written(
-        &mut self,
-        cx: &mut Context<'_>,
-        seen: Option<Version<Head>>,
-        result: Result<Version<Head>, TierError>,
-    ) {
+    pub fn written(&mut self, cx: &mut Context<'_>, result: Result<Version<Head>, TierError>) {
         self.is_writing = false;
         cx.out.push(Output::Changed(self.session.log));
         let head = match result {
             Ok(head) => head,
             Err(_) if mutant("O08") && self.stage == Stage::Open => return,
-            Err(error) => {
-                self.head = seen.map(Arc::new).or(self.head.take());
-                return self.fail(cx, &error);
-            }
+            Err(error) => return self.fail(cx, &error),
         };
         let end = head.body.span.end;
         self.deleted
@@ -443,7 +504,7 @@ impl Leader {
                 self.behind_since_ns = None;
             }
         }
-        self.sweeps_twice |= self.stage == Stage::Closed && head.sequence > 1;
+        self.sweeps_twice |= head.sequence == head.body.takeover && head.sequence > 1;
         let intervals = if self.sweeps_twice {
             1
         } else {
@@ -453,62 +514,13 @@ impl Leader {
             .sweep_ns
             .min(cx.now.plus_ms(intervals * cx.config.interval_ms));
         self.head = Some(Arc::new(head));
-        match self.stage {
-            Stage::Closed => self.stage = Stage::Comparing,
-            Stage::Truncating => self.open(end),
-            Stage::Open => self.safe_end = end,
-            Stage::Comparing | Stage::Diverged => unreachable!("it writes nothing then"),
+        self.safe_end = end;
+        if self.stage == Stage::Opening {
+            self.stage = Stage::Open;
+            self.view = None;
+            self.drafted = end;
+            self.flush_ns = 0;
         }
-    }
-
-    fn open(&mut self, end: i64) {
-        (self.stage, self.safe_end, self.drafted, self.flush_ns) = (Stage::Open, end, end, 0);
-    }
-
-    /// Compares the head with the log. Returns the offset whose batch it needs, unless `bytes` has it.
-    pub fn compare(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Option<i64> {
-        let log = self.session.log;
-        let head = &self.head.as_ref()?.body;
-        let end = head.span.end;
-        let Some(last) = head.last.filter(|_| end > cx.store.log_start(log).0) else {
-            self.open(end);
-            return None;
-        };
-        let is_unclean = self.settings.unclean_epoch > Some(last.epoch);
-        let is_in_hole = cx
-            .store
-            .holes(log)
-            .iter()
-            .any(|it| (it.from..it.to).contains(&(end - 1)));
-        let agrees = if end > cx.store.committed_end(log).0 {
-            false
-        } else if last.crc.is_none() || end <= cx.store.live_start(log).0 || is_in_hole {
-            !is_unclean
-        } else if let Some((it, _)) = batches_in(bytes).find(|(it, _)| it.next_offset().0 >= end) {
-            (it.next_offset().0, it.partition_leader_epoch, Some(it.crc))
-                == (end, last.epoch, last.crc)
-        } else {
-            return Some(end - 1);
-        };
-        if agrees || mutant("O17") {
-            self.open(end);
-        } else if is_unclean {
-            self.stage = Stage::Truncating;
-            cx.out
-                .push(Output::Cut(log, cx.store.log_start(log).0..end));
-        } else {
-            self.stage = Stage::Diverged;
-            self.report(
-                cx,
-                format!(
-                    "the bucket has records up to offset {} that this log lacks, so \
-                     nothing is uploaded; \
-                     was the data directory restored from a copy? See docs/tiering.md",
-                    end - 1
-                ),
-            );
-        }
-        None
     }
 
     pub fn wants_to_read(&self, cx: &Context<'_>) -> bool {

@@ -141,10 +141,11 @@ impl Tiering {
         let Node::Chunk(chunk) = self.cache.get(&search, extent, out)? else {
             return Err(Miss::Lost);
         };
+        let moment_ms = leader.view.as_ref().map_or(Timestamp::MAX, |(_, ms)| *ms);
         let undone = leader
             .head
             .iter()
-            .flat_map(|head| head.body.aborted_as_of(Timestamp::MAX));
+            .flat_map(|head| head.body.aborted_as_of(moment_ms));
         let chunk = with_aborted(chunk, extent.from..extent.to, undone);
         let end = offsets.end.min(extent.to);
         let (bytes, next) = chunk.slice(offsets.start.max(extent.from)..end, bytes_max);

@@ -15,6 +15,12 @@ pub struct Status {
     pub lag_bytes: u64,
     pub lag_ms: u64,
     pub problem: Option<String>,
+    /// Offsets that are dropped, or about to be, and that `tier purge` would erase.
+    pub restorable: u64,
+    /// Uploaded offsets that `tier accept-loss` would drop.
+    pub conflicting: u64,
+    /// The partition serves no client, because it waits for the bucket.
+    pub is_held: bool,
 }
 
 /// The counters and the memory of one core.
@@ -38,7 +44,19 @@ impl Tiering {
     /// `None` unless the log is tiered and led here.
     pub fn status(&self, store: &Store, log: LogId) -> Option<Status> {
         let leader = self.work.logs.leader(log)?;
+        let drops = leader.head.iter().flat_map(|head| head.body.drops());
+        let dropped = drops.map(|it| it.span.end - it.span.start.max(it.former_start));
+        let deleted = leader
+            .span()
+            .map(|it| leader.settings.first_kept.min(it.end) - it.start);
+
         Some(Status {
+            restorable: dropped
+                .chain(deleted)
+                .map(|it| it.max(0) as u64)
+                .fold(0, u64::saturating_add),
+            conflicting: leader.conflicting,
+            is_held: self.is_held(store, log),
             local_start: store.log_start(log).0,
             uploaded_end: leader.span().map(|it| it.end),
             bucket_bytes: leader.span().map_or(0, |it| batch_bytes(&it.extents)),

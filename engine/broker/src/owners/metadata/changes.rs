@@ -43,6 +43,7 @@ enum Pending {
     /// This node's shared settings.
     Publication,
     Loads,
+    Resumptions,
     /// DeleteRecords requests for partitions of this core.
     Deletions(Vec<Deletion>),
 }
@@ -56,6 +57,8 @@ pub struct Changes {
     /// When the creation of the first user may be requested again; 0 before the first attempt.
     first_user_at_ns: u64,
     pub(crate) loads: LoadReports,
+    /// A [`Change::Resume`] is in flight.
+    is_resuming: bool,
 }
 
 fn respond(
@@ -223,6 +226,20 @@ impl Changes {
         }
     }
 
+    /// Sends the next [`Change::Resume`], unless one is in flight.
+    pub(crate) fn resume(
+        &mut self,
+        next: impl FnOnce() -> Option<Change>,
+        out: &mut Outbox<Message>,
+    ) {
+        if !self.is_resuming
+            && let Some(change) = next()
+        {
+            self.is_resuming = true;
+            self.send(Pending::Resumptions, change, out);
+        }
+    }
+
     /// Records this turn's deletions in the metadata, so that every later leader knows them.
     #[inline]
     pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
@@ -266,6 +283,7 @@ impl Changes {
                 }
             }
             Pending::Coordinator(topic) => cx.notify(Event::Changed(topic, outcome)),
+            Pending::Resumptions => self.is_resuming = false,
             Pending::Loads => self.loads.is_in_flight = false,
             Pending::Publication => {
                 if self.publication.complete(cx, outcome) {

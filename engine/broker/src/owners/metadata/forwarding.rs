@@ -186,6 +186,7 @@ fn is_idempotent(change: &Change) -> bool {
         | Change::ReportLoads { .. }
         | Change::Restore(_)
         | Change::Mirror(..)
+        | Change::Resume(_)
         | Change::CreateInternalTopic(_)
         | Change::DeleteRecords { .. }
         | Change::ElectPreferredLeaders { .. }
@@ -196,6 +197,7 @@ fn is_idempotent(change: &Change) -> bool {
         Change::CreateTopics { validate_only, .. }
         | Change::CreatePartitions { validate_only, .. }
         | Change::Configure { validate_only, .. }
+        | Change::Archive { validate_only, .. }
         | Change::Security { validate_only, .. } => *validate_only,
         Change::DeleteTopics { .. } => false,
     }

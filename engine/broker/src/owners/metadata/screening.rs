@@ -332,7 +332,12 @@ impl Screening {
             Change::Restore(step) => it.retain(
                 &mut vec![&*step],
                 |it| objects::restore(it),
-                |_| check_restore(access),
+                |_| check_operator(access, "the cluster by a restore"),
+            ),
+            Change::Archive { command, .. } => it.retain(
+                &mut vec![&*command],
+                |it| json!({"tier": it}),
+                |_| check_operator(access, "the use of a bucket"),
             ),
             Change::Mirror(name, step) => it.mirror(name, step),
             Change::Finalize { version, .. } => it.single(json!({"version": version})),
@@ -343,7 +348,10 @@ impl Screening {
                 |it| json!({"topic": it}),
                 |it| creation(it),
             ),
-            Change::ProducerIds | Change::DeleteRecords { .. } | Change::ReportLoads { .. } => {
+            Change::ProducerIds
+            | Change::Resume(_)
+            | Change::DeleteRecords { .. }
+            | Change::ReportLoads { .. } => {
                 unreachable!("only the node requests {change:?}")
             }
         }
@@ -385,10 +393,10 @@ impl Screening {
     }
 }
 
-/// A restore creates users and ACLs.
-pub(crate) fn check_restore(access: Access<'_>) -> Checked {
+/// A restore creates users and ACLs, and a bucket has records that no ACL of this cluster covers.
+pub(crate) fn check_operator(access: Access<'_>, what: &str) -> Checked {
     if access.mode() != Mode::Off || !access.core.node.config.super_users.is_empty() {
-        require_super_user(access, "the cluster by a restore")?;
+        require_super_user(access, what)?;
     }
     access
         .require(Operation::Alter, ResourceType::Cluster, CLUSTER)

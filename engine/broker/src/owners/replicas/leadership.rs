@@ -50,6 +50,9 @@ pub(super) fn begin(cx: &mut Context<'_>, log: LogId) {
     let begins_at = store.epochs(log).last().map_or(Offset::ZERO, |last| last.1);
     cx.core.logs[log].leadership = Leadership::Unconfirmed { begins_at };
     tiering::follow(cx.core, log);
+    if cx.core.tiers.is_held(&cx.core.store, log) {
+        cx.core.logs[log].leadership = Leadership::Held { begins_at };
+    }
     cx.fetches.touch(log);
     confirm(cx, log);
 }
@@ -57,13 +60,36 @@ pub(super) fn begin(cx: &mut Context<'_>, log: LogId) {
 /// Confirms a new leader once the start of its epoch is committed.
 #[inline]
 pub fn confirm(cx: &mut Context<'_>, log: LogId) {
-    if let Leadership::Unconfirmed { begins_at } = cx.core.logs[log].leadership
+    if let Leadership::Unconfirmed { begins_at } | Leadership::Held { begins_at } =
+        cx.core.logs[log].leadership
         && cx.core.store.committed_end(log) >= begins_at
     {
-        cx.core.logs[log].leadership = Leadership::Leads;
         tiering::follow(cx.core, log);
+        serve(cx, log);
+    }
+}
+
+/// Opens a log to clients, if its epoch is committed and the bucket does not hold it back.
+pub(crate) fn serve(cx: &mut Context<'_>, log: LogId) {
+    let begins_at = match cx.core.logs[log].leadership {
+        Leadership::Unconfirmed { begins_at } => begins_at,
+        Leadership::Held { begins_at } if !cx.core.tiers.is_held(&cx.core.store, log) => begins_at,
+        Leadership::Held { .. } | Leadership::Leads | Leadership::Follows => return,
+    };
+    if cx.core.store.committed_end(log) >= begins_at {
+        cx.core.logs[log].leadership = Leadership::Leads;
         cx.notify_coordinator(log, LogEvent::Leads);
         cx.fetches.touch(log);
+    }
+}
+
+/// Closes a log to clients, because it has turned out to be shorter than the bucket.
+pub(crate) fn hold(cx: &mut Context<'_>, log: LogId) {
+    if cx.core.logs[log].leadership == Leadership::Leads {
+        cx.core.logs[log].leadership = Leadership::Held {
+            begins_at: Offset::ZERO,
+        };
+        dismiss_clients(cx, log);
     }
 }
 
@@ -78,7 +104,7 @@ pub(super) fn resign(cx: &mut Context<'_>, log: LogId) {
 
 /// Rejects new records. Those already appended are still committed and acknowledged.
 fn pause(cx: &mut Context<'_>, log: LogId) {
-    if cx.core.check_leads(log).is_err() {
+    if cx.core.logs[log].leadership == Leadership::Follows {
         // The leader is suspended, or has paused.
         return;
     }
@@ -87,6 +113,10 @@ fn pause(cx: &mut Context<'_>, log: LogId) {
     store.set_decides_retention(log, false);
     cx.core.logs[log].leadership = Leadership::Follows;
     tiering::follow(cx.core, log);
+    dismiss_clients(cx, log);
+}
+
+fn dismiss_clients(cx: &mut Context<'_>, log: LogId) {
     cx.queries
         .refuse_all(cx.core, log, ErrorCode::NotLeaderOrFollower, cx.out);
     cx.notify_coordinator(log, LogEvent::Resigns);

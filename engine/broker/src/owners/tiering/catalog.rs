@@ -1,18 +1,25 @@
-//! The controller's work in the bucket: it claims it, publishes the catalog, and purges retired topics.
+//! The controller's work in the bucket: it claims and renews it, publishes the catalog, and purges
+//! retired topics.
 //!
 //! A topic is purged only after a catalog of this cluster has listed it as retired. So no restore can
 //! depend on its objects, and a cluster that a restore has fenced purges nothing.
 
+use std::mem::discriminant;
+
 use highwater_base::TopicId;
 use highwater_base::prng::Prng;
+use highwater_membership::version;
 use highwater_meta::catalog::Catalog;
+use highwater_meta::image::archive::{ArchiveRecord, ReadOnly, Standing};
 use highwater_meta::image::tiers::{Phase, Retired, TierRecord};
 use highwater_tiering::chain::Author;
 use highwater_tiering::format::{Prefix, seal};
 use highwater_tiering::host::{Done, job};
-use highwater_tiering::{TierError, catalog, garbage, owner};
+use highwater_tiering::owner::Renewal;
+use highwater_tiering::{Bucket, TierError, catalog, checkpoint, garbage, owner};
 
 use super::run;
+use super::settings::renewal_of;
 use crate::parts::context::Context;
 
 /// The tickets of its jobs.
@@ -20,10 +27,16 @@ const PUBLICATION: u64 = 0;
 const PURGE: u64 = 1;
 const RETIRED_PER_STEP: usize = 256;
 
+/// A job that claims the bucket or writes a renewal, and that may publish a catalog after that.
 #[derive(Debug)]
-enum Publication {
-    Claim([u8; 16]),
-    Catalog { version: u64, due: Vec<Retired> },
+struct Publication {
+    /// The metadata when the job began.
+    renewal: Renewal,
+    phase: Phase,
+    standing: Standing,
+    /// The version of the image in the catalog.
+    version: Option<u64>,
+    due: Vec<Retired>,
 }
 
 /// See the module.
@@ -34,10 +47,15 @@ pub(crate) struct Publisher {
     /// The error of the last publication.
     pub problem: Option<TierError>,
     publish_at_ns: u64,
+    renew_at_ns: u64,
+    /// The last renewal that this node has found in the bucket.
+    confirmed: Option<Renewal>,
     /// The version of the image that the bucket has.
     pub published: u64,
-    /// The count of topics and the last number, at the last attempt. A new topic is published at once.
-    topics: (usize, u32),
+    /// The same without the renewals, which change no catalog.
+    content: Option<u64>,
+    /// The owner, the count of topics and the last number, at the last attempt. A change is urgent.
+    topics: ([u8; 16], usize, u32),
     publishing: Option<Publication>,
     purging: Vec<Retired>,
 }
@@ -60,35 +78,68 @@ impl Publisher {
             .retired
             .values()
             .filter(|it| it.due_ms.is_none());
-        let records = Vec::from_iter(undated.take(RETIRED_PER_STEP).map(|it| {
+        let mut records = Vec::from_iter(undated.take(RETIRED_PER_STEP).map(|it| {
             TierRecord::Retired(Retired {
                 due_ms: Some(cx.now.wall_ms + config.quarantine_ms as i64),
                 ..*it
             })
         }));
-        let topics = (image.topic_count(), image.tiers.last_number);
-        if self.publishing.is_none()
-            && (std::mem::replace(&mut self.topics, topics) != topics
-                || cx.now.reached(self.publish_at_ns))
+
+        let from = image.tiers.archive.standing;
+        if from.read_only == Some(ReadOnly::Recovered) {
+            self.note_problem(Some(TierError::Recovered));
+            return records;
+        }
+        if self.publishing.is_some() || !cx.now.reached(cx.core.tiers.writes_from_ns) {
+            return records;
+        }
+
+        // Only a cluster that has found its last renewal in the bucket may log the next one.
+        let is_confirmed = self.confirmed == Some(renewal_of(image)) && from.read_only.is_none();
+        if is_confirmed
+            && cx.now.reached(self.renew_at_ns)
+            && cx.core.cluster_version() >= version::ARCHIVE
         {
-            self.publish_at_ns = cx.now.plus_ms(config.interval_ms / 10);
-            let epoch = image.cluster.controller().map_or(0, |(_, term)| term.0);
-            self.publish(
-                cx,
-                Author {
-                    owner,
-                    epoch,
-                    at_ms: cx.now.wall_ms,
-                },
-            );
+            self.renew_at_ns = cx.now.plus_ms(config.renewal_ms());
+            self.step_at_ns = Some(cx.now.plus_ms(1));
+            let to = Standing {
+                renewals: from.renewals + 1,
+                renewed_ms: cx.now.wall_ms,
+                ..from
+            };
+            records.push(ArchiveRecord::Standing { owner, from, to }.into());
+            return records;
+        }
+
+        let topics = (owner, image.topic_count(), image.tiers.last_number);
+        let is_urgent = std::mem::replace(&mut self.topics, topics) != topics
+            || !is_confirmed && self.problem.is_none();
+        if is_urgent || cx.now.reached(self.publish_at_ns) {
+            self.publish_at_ns = cx
+                .now
+                .plus_ms((config.interval_ms / 10).min(config.renewal_ms()));
+            self.publish(cx, is_confirmed);
         }
         records
     }
 
-    fn publish(&mut self, cx: &mut Context<'_>, author: Author) {
+    fn publish(&mut self, cx: &mut Context<'_>, is_confirmed: bool) {
         let image = &cx.core.image;
+        let (renewal, phase, standing) = (
+            renewal_of(image),
+            image.tiers.phase,
+            image.tiers.archive.standing,
+        );
+        let replaces = match (phase, standing.read_only) {
+            (Phase::Unclaimed, _) if !image.tiers.live.is_empty() => Some(None),
+            (Phase::Unclaimed | Phase::Restoring, _) => return,
+            (Phase::Active, Some(ReadOnly::Claiming { replaces })) => Some(replaces),
+            (Phase::Active, _) => None,
+        };
+
+        let may_write = image.tiers.writer().is_some();
         let is_due = |it: &&Retired| {
-            self.purging.is_empty() && it.due_ms.is_some_and(|ms| ms <= cx.now.wall_ms)
+            may_write && self.purging.is_empty() && it.due_ms.is_some_and(|ms| ms <= cx.now.wall_ms)
         };
         let due = Vec::from_iter(
             image
@@ -99,41 +150,56 @@ impl Publisher {
                 .take(RETIRED_PER_STEP)
                 .copied(),
         );
-        match image.tiers.phase {
-            Phase::Unclaimed if !image.tiers.live.is_empty() => {
-                self.publishing = Some(Publication::Claim(author.owner));
-                run(
-                    cx,
-                    job(async move |bucket| {
-                        Done::Other(PUBLICATION, owner::hand_over(bucket, author, None).await)
-                    }),
-                );
-            }
-            Phase::Active if self.published != image.version() || !due.is_empty() => {
-                self.publishing = Some(Publication::Catalog {
-                    version: image.version(),
-                    due,
-                });
-                let build = Catalog::of(image);
-                let keep_ms = cx.core.tiers.config().quarantine_ms as i64;
-                run(
-                    cx,
-                    job(async move |bucket| {
-                        Done::Other(
-                            PUBLICATION,
-                            catalog::publish(
-                                bucket,
-                                author,
-                                catalog::Catalog(seal(&build())),
-                                keep_ms,
-                            )
-                            .await,
-                        )
-                    }),
-                );
-            }
-            Phase::Unclaimed | Phase::Restoring | Phase::Active => {}
+        let is_published = self.content == Some(image.version().wrapping_sub(standing.renewals));
+        if is_published && may_write {
+            self.published = image.version();
         }
+        let version = (may_write && (!is_published || !due.is_empty())).then(|| image.version());
+        if is_confirmed && version.is_none() {
+            return;
+        }
+
+        let build = version.map(|_| Catalog::of(image));
+        let keep_ms = cx.core.tiers.config().quarantine_ms as i64;
+        let epoch = image.cluster.controller().map_or(0, |(_, term)| term.0);
+        let author = Author {
+            owner: renewal.owner,
+            epoch,
+            at_ms: cx.now.wall_ms,
+        };
+        let write = async move |bucket: &dyn Bucket| {
+            if let Some(replaces) = replaces {
+                owner::hand_over(bucket, author, replaces).await?;
+                return checkpoint::adopt(bucket, author).await;
+            }
+            renewal.write(bucket).await?;
+            match build {
+                Some(build) => {
+                    catalog::publish(bucket, author, catalog::Catalog(seal(&build())), keep_ms)
+                        .await
+                }
+                None => Ok(()),
+            }
+        };
+        self.publishing = Some(Publication {
+            renewal,
+            phase,
+            standing,
+            version,
+            due,
+        });
+        run(
+            cx,
+            job(async move |bucket| Done::Other(PUBLICATION, write(bucket).await)),
+        );
+    }
+
+    fn note_problem(&mut self, problem: Option<TierError>) {
+        let is_new = problem.as_ref().map(discriminant) != self.problem.as_ref().map(discriminant);
+        if let Some(error) = problem.as_ref().filter(|_| is_new) {
+            tracing::warn!(%error, "the controller cannot update the bucket; retrying");
+        }
+        self.problem = problem;
     }
 
     /// A job has ended. Returns records for the metadata log.
@@ -143,12 +209,10 @@ impl Publisher {
         ticket: u64,
         result: Result<(), TierError>,
     ) -> Vec<TierRecord> {
-        if let Err(error) = &result
-            && self.problem.is_none()
-        {
-            tracing::warn!(%error, "the controller cannot update the bucket; retrying");
-        }
         if ticket == PURGE {
+            if let Err(error) = &result {
+                tracing::warn!(%error, "cannot delete the objects of a retired topic; retrying");
+            }
             let purged = self.purging.drain(..).filter(|_| result.is_ok());
             return purged
                 .map(
@@ -158,24 +222,50 @@ impl Publisher {
                 )
                 .collect();
         }
-        self.problem = result.err();
-        match self.publishing.take().filter(|_| self.problem.is_none()) {
-            Some(Publication::Claim(owner)) => {
-                self.publish_at_ns = 0;
-                return vec![TierRecord::Owner {
-                    owner,
-                    phase: Phase::Active,
-                }];
-            }
-            Some(Publication::Catalog { version, due }) => {
-                self.published = version;
+
+        let Publication {
+            renewal,
+            phase,
+            standing: from,
+            version,
+            due,
+        } = self.publishing.take().expect("it has begun the job");
+        let owner = renewal.owner;
+        self.confirmed = result.is_ok().then_some(renewal);
+        self.note_problem(result.clone().err());
+
+        let read_only = match result {
+            Ok(()) => {
+                if let Some(version) = version {
+                    self.published = version;
+                    self.content = Some(version.wrapping_sub(from.renewals));
+                } else if from.read_only.is_some() {
+                    // Another cluster may have written the last catalog.
+                    self.content = None;
+                }
+                self.step_at_ns = self.step_at_ns.and(Some(cx.now.plus_ms(1)));
                 if !due.is_empty() {
                     self.purge(cx, due);
                 }
+                if phase == Phase::Unclaimed {
+                    self.publish_at_ns = 0;
+                    return vec![TierRecord::Owner {
+                        owner,
+                        phase: Phase::Active,
+                    }];
+                }
+                None
             }
-            None => {}
-        }
-        Vec::new()
+            // Leaders that are open do not read the owner, so they learn of this through the metadata.
+            Err(TierError::OtherOwner | TierError::StaleCluster | TierError::StaleBucket)
+                if phase == Phase::Active && cx.core.cluster_version() >= version::ARCHIVE =>
+            {
+                Some(ReadOnly::Mismatch)
+            }
+            Err(_) => from.read_only,
+        };
+        let to = Standing { read_only, ..from };
+        Vec::from_iter((to != from).then(|| ArchiveRecord::Standing { owner, from, to }.into()))
     }
 
     fn purge(&mut self, cx: &mut Context<'_>, due: Vec<Retired>) {

@@ -60,7 +60,7 @@ pub(super) fn source_of(
         return Source::Leader;
     };
     if core.check_leads(log).is_err() {
-        return match replicator.may_be_read(log) {
+        return match replicator.may_be_read(log) && !core.tiers.is_resuming(&core.store, log) {
             true => Source::Follower,
             false => Source::Leader,
         };

@@ -19,6 +19,7 @@ use highwater_consensus::{Partition, QuorumState, Vote, Voter, VoterSet};
 use highwater_membership::{Record, Registration, version};
 use highwater_meta::Image;
 use highwater_meta::config::broker::Layer;
+use highwater_meta::image::archive::{ArchiveRecord, ReadOnly, Standing};
 use highwater_meta::record::MetadataRecord;
 use highwater_security::authorizer::MODE_KEY;
 use highwater_store::spare::Spare;
@@ -156,8 +157,20 @@ fn takeover(
         .into_iter()
         .chain(keep_shared_settings(me, image))
         .chain(keep_mode(image))
+        .chain(only_read_bucket(image))
         .chain(records)
         .collect()
+}
+
+/// The survivor may be a backup whose original still runs, so only an operator lets it write to the bucket.
+fn only_read_bucket(image: &Image) -> Option<MetadataRecord> {
+    let owner = image.tiers.owner.filter(|_| !mutant("O27"))?;
+    let from = image.tiers.archive.standing;
+    let to = Standing {
+        read_only: Some(ReadOnly::Recovered),
+        ..from
+    };
+    Some(ArchiveRecord::Standing { owner, from, to }.into())
 }
 
 /// Makes the safer settings of the lost nodes run-time settings of the survivor. Otherwise a shorter

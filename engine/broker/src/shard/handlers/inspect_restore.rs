@@ -11,7 +11,7 @@ use highwater_wire::inspect_restore::{
 use super::{Context, Encoded, Handled, Owners, check_entries};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
-use crate::owners::metadata::screening::check_restore;
+use crate::owners::metadata::screening::check_operator;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let names = arrived.decode(InspectRestoreRequest::parse)?.topics;
@@ -31,7 +31,8 @@ fn encode<'a>(
     bytes: &mut Vec<u8>,
 ) -> Encoded {
     let image = &core.image;
-    if let Err(error) = check_restore(core.access(request)).and_then(|_| image.check_can_restore())
+    if let Err(error) = check_operator(core.access(request), "the cluster by a restore")
+        .and_then(|_| image.check_can_restore())
     {
         let response = InspectRestoreResponse {
             error_code: error.code.code(),

@@ -102,6 +102,8 @@ impl Shard {
                 .published(&mut cx, *ticket, result.clone());
         }
         owners.bucket.step(&mut cx, input);
+        let proposals = &mut owners.bucket.proposals;
+        owners.metadata.changes.resume(|| proposals.take(), cx.out);
     }
 
     fn note_format(&mut self, now: Now, version: Option<u32>, out: &mut Outbox<Message>) {

@@ -1,0 +1,131 @@
+//! Decides the commands of `highwater tier`, and where short logs resume.
+
+use highwater_base::{ErrorCode, PartitionIndex, TopicId};
+
+use super::restore::{COUNTER_MAX, EPOCH_MAX};
+use super::tiers::check_bucket;
+use super::{Controller, known_topic, refuse};
+use crate::change::{ArchiveCommand, ChangeError, Changed};
+use crate::config::topic::RETENTION_FLOOR;
+use crate::image::archive::{ArchiveRecord, Proposal};
+use crate::image::tiers::{Phase, TierRecord};
+use crate::image::{Image, Topic};
+use crate::record::MetadataRecord;
+
+impl Controller {
+    pub(super) fn archive(
+        &mut self,
+        command: &ArchiveCommand,
+        image: &Image,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<Changed, ChangeError> {
+        let record = match *command {
+            ArchiveCommand::Claim {
+                replaces,
+                last_number,
+                next_producer_id,
+            } => {
+                check_claim(image, last_number, next_producer_id)?;
+                records.push(MetadataRecord::ProducerIds {
+                    next: next_producer_id,
+                });
+                records.push(
+                    TierRecord::Counters {
+                        last_number: last_number.max(1),
+                        first_epoch: 0,
+                    }
+                    .into(),
+                );
+                ArchiveRecord::Claimed {
+                    owner: self.new_topic_id(image).0,
+                    replaces,
+                }
+            }
+            ArchiveCommand::AcceptLoss { ref topic, at_ms } => ArchiveRecord::LossAccepted {
+                topic_id: unprotected_topic(topic, image)?.id.0,
+                at_ms,
+            },
+            ArchiveCommand::Purge { ref topic, at_ms } => {
+                let topic = topic
+                    .as_ref()
+                    .map(|name| unprotected_topic(name, image))
+                    .transpose()?;
+                if image.tiers.writer().is_none() {
+                    let message =
+                        "this cluster does not write to a bucket; purge on the bucket's owner";
+                    return refuse(ErrorCode::PolicyViolation, message);
+                }
+                ArchiveRecord::Purged {
+                    topic_id: topic.map(|it| it.id.0),
+                    at_ms,
+                }
+            }
+        };
+        records.push(record.into());
+        Ok(Changed::Done)
+    }
+}
+
+fn check_claim(image: &Image, last_number: u32, next_producer_id: i64) -> Result<(), ChangeError> {
+    check_bucket(image)?;
+    if image.tiers.phase == Phase::Restoring {
+        let message =
+            "this cluster is being restored; run `highwater cluster restore` again to finish";
+        return refuse(ErrorCode::PolicyViolation, message);
+    }
+    if last_number > EPOCH_MAX || next_producer_id > COUNTER_MAX {
+        let message = format!(
+            "last_number is {last_number} and next_producer_id is {next_producer_id}; allowed are up to \
+             {EPOCH_MAX} and {COUNTER_MAX}"
+        );
+        return refuse(ErrorCode::InvalidRequest, message);
+    }
+    Ok(())
+}
+
+/// A topic that has objects in the bucket, and no floor that forbids giving them up.
+fn unprotected_topic<'a>(name: &str, image: &'a Image) -> Result<&'a Topic, ChangeError> {
+    let topic = known_topic(name, image)?;
+    let mut retired = image
+        .tiers
+        .retired
+        .range((topic.id, 0)..=(topic.id, u32::MAX));
+    if !topic.config.is_tiered && retired.next().is_none() {
+        return refuse(
+            ErrorCode::InvalidRequest,
+            format!("topic {name} is not tiered"),
+        );
+    }
+    if topic.config.floor_ms > 0 {
+        let message = format!(
+            "topic {name} has {RETENTION_FLOOR}={}; a super user has to remove that first",
+            topic.config.floor_ms
+        );
+        return refuse(ErrorCode::PolicyViolation, message);
+    }
+    Ok(topic)
+}
+
+/// Leaders repeat their proposals until they see them, so one that is outdated or known needs no result.
+pub(super) fn resume(
+    proposals: &[Proposal],
+    image: &Image,
+    records: &mut Vec<MetadataRecord>,
+) -> Changed {
+    let counts = |proposal: &&Proposal| {
+        let partition = (
+            TopicId(proposal.topic_id),
+            PartitionIndex(proposal.partition),
+        );
+        image.is_current(proposal)
+            && proposal.resumption.offset < COUNTER_MAX
+            && proposal.resumption != image.tiers.archive.resumption(partition)
+    };
+    records.extend(
+        proposals
+            .iter()
+            .filter(counts)
+            .map(|it| ArchiveRecord::Proposed(*it).into()),
+    );
+    Changed::Done
+}

@@ -1,0 +1,297 @@
+//! What the metadata has of the bucket since cluster version 6: whether this copy of the cluster may write
+//! there, where short logs resume, and what operators have ordered.
+
+use std::collections::BTreeMap;
+
+use highwater_base::mutants::mutant;
+use highwater_base::{PartitionIndex, TopicId};
+use highwater_consensus::Partition;
+use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::image::tiers::{Phase, TierRecord};
+use crate::image::{Effect, Image};
+use crate::record::MetadataRecord;
+
+/// Why a cluster only reads its bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub enum ReadOnly {
+    /// It comes from `cluster recover`. Only a claim ends this.
+    Recovered,
+    /// The controller has yet to take the bucket from this owner, or else to claim an unused one.
+    Claiming { replaces: Option<[u8; 16]> },
+    /// The controller has found another owner there, or another renewal than the metadata's.
+    Mismatch,
+}
+
+/// The cluster's relation to its bucket. `highwater_tiering::owner` explains renewals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct Standing {
+    pub renewals: u64,
+    pub renewed_ms: i64,
+    pub read_only: Option<ReadOnly>,
+}
+
+/// The times of an operator's last commands for a topic, or 0. They only grow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub struct Orders {
+    pub accepted_ms: i64,
+    pub purged_ms: i64,
+}
+
+/// What a leader has concluded from the bucket, for all later leaders of its partition.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Archive,
+    Serialize,
+    Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct Resumption {
+    /// Its leader epoch. The unclean elections up to this one are settled.
+    pub epoch: u32,
+    /// The bucket has the records before this offset, so the log accepts none until it has reached it.
+    pub offset: i64,
+}
+
+/// A leader's request to record a [`Resumption`].
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Archive,
+    Serialize,
+    Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct Proposal {
+    pub topic_id: [u8; 16],
+    pub partition: i32,
+    /// The topic's number in the bucket and its [`Orders::accepted_ms`], as the leader knew them.
+    pub number: u32,
+    pub accepted_ms: i64,
+    pub resumption: Resumption,
+}
+
+/// One change of [`Archival`].
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub enum ArchiveRecord {
+    /// It has no effect unless the owner and the former standing are still these.
+    Standing {
+        owner: [u8; 16],
+        from: Standing,
+        to: Standing,
+    },
+    /// `highwater tier claim` gives the cluster a new id, which none of its copies has.
+    Claimed {
+        owner: [u8; 16],
+        replaces: Option<[u8; 16]>,
+    },
+    Proposed(Proposal),
+    /// Only in a snapshot.
+    Resumed {
+        topic_id: [u8; 16],
+        partition: i32,
+        resumption: Resumption,
+    },
+    /// Only in a snapshot.
+    Ordered {
+        topic_id: [u8; 16],
+        orders: Orders,
+    },
+    LossAccepted {
+        topic_id: [u8; 16],
+        at_ms: i64,
+    },
+    /// The dropped records of one topic, or else the objects of all deleted topics.
+    Purged {
+        topic_id: Option<[u8; 16]>,
+        at_ms: i64,
+    },
+}
+
+impl From<ArchiveRecord> for MetadataRecord {
+    fn from(record: ArchiveRecord) -> MetadataRecord {
+        TierRecord::from(record).into()
+    }
+}
+
+impl From<ArchiveRecord> for TierRecord {
+    fn from(record: ArchiveRecord) -> TierRecord {
+        TierRecord::Archive(Box::new(record))
+    }
+}
+
+/// The state that [`ArchiveRecord`]s change. It has at most one entry for each tiered topic and partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Archival {
+    pub standing: Standing,
+    orders: BTreeMap<TopicId, Orders>,
+    resumptions: BTreeMap<Partition, Resumption>,
+}
+
+impl Archival {
+    #[must_use]
+    pub fn orders(&self, topic: TopicId) -> Orders {
+        self.orders.get(&topic).copied().unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn resumption(&self, partition: Partition) -> Resumption {
+        self.resumptions
+            .get(&partition)
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// A topic is deleted, or no longer tiered.
+    pub(super) fn forget(&mut self, topic: TopicId) {
+        let partitions = (topic, PartitionIndex(0))..=(topic, PartitionIndex(i32::MAX));
+        self.resumptions
+            .extract_if(partitions, |_, _| true)
+            .for_each(drop);
+        self.orders.remove(&topic);
+    }
+
+    /// The part of a snapshot that follows the topics and the owner.
+    pub(super) fn records(&self, owner: Option<[u8; 16]>) -> impl Iterator<Item = ArchiveRecord> {
+        let (from, to) = (Standing::default(), self.standing);
+        let standing = owner
+            .filter(|_| from != to)
+            .map(|owner| ArchiveRecord::Standing { owner, from, to });
+        let orders = self
+            .orders
+            .iter()
+            .map(|(id, &orders)| ArchiveRecord::Ordered {
+                topic_id: id.0,
+                orders,
+            });
+        let resumptions =
+            self.resumptions
+                .iter()
+                .map(|((id, index), &resumption)| ArchiveRecord::Resumed {
+                    topic_id: id.0,
+                    partition: index.0,
+                    resumption,
+                });
+        standing.into_iter().chain(orders).chain(resumptions)
+    }
+}
+
+impl Image {
+    pub(super) fn apply_to_archive(&mut self, record: &ArchiveRecord) -> Effect {
+        let tiers = &mut self.tiers;
+        match *record {
+            ArchiveRecord::Standing { owner, from, to } => {
+                if tiers.owner == Some(owner) && tiers.archive.standing == from {
+                    tiers.archive.standing = to;
+                    // The first renewal follows the upgrade, from which on leaders write format 2.
+                    self.settings_version +=
+                        u64::from(from.read_only != to.read_only || from.renewals == 0);
+                }
+                Effect::None
+            }
+            ArchiveRecord::Claimed { owner, replaces } => {
+                tiers.owner = Some(owner);
+                tiers.phase = Phase::Active;
+                tiers.archive.standing = Standing {
+                    read_only: Some(ReadOnly::Claiming { replaces }),
+                    ..Standing::default()
+                };
+                // The former owner may have brought a deleted topic back, so each one's time begins anew.
+                tiers
+                    .retired
+                    .values_mut()
+                    .for_each(|retired| retired.due_ms = None);
+                self.settings_version += 1;
+                Effect::None
+            }
+            ArchiveRecord::Proposed(proposal) => match self.is_current(&proposal) {
+                true => self.resume(proposal.topic_id, proposal.partition, proposal.resumption),
+                false => Effect::None,
+            },
+            ArchiveRecord::Resumed {
+                topic_id,
+                partition,
+                resumption,
+            } => self.resume(topic_id, partition, resumption),
+            ArchiveRecord::Ordered { topic_id, orders } => {
+                self.order(TopicId(topic_id), |it| *it = orders)
+            }
+            ArchiveRecord::LossAccepted { topic_id, at_ms } => {
+                self.accept_loss(TopicId(topic_id), at_ms)
+            }
+            ArchiveRecord::Purged { topic_id, at_ms } => {
+                for retired in tiers.retired.values_mut() {
+                    if topic_id.map_or(retired.is_deleted, |id| id == retired.topic_id) {
+                        retired.due_ms = Some(at_ms);
+                    }
+                }
+                topic_id.map_or(Effect::None, |id| {
+                    self.order(TopicId(id), |it| it.purged_ms = at_ms.max(it.purged_ms + 1))
+                })
+            }
+        }
+    }
+
+    /// Whether the log still waits for a proposal. Otherwise it may have taken records meanwhile, which the
+    /// proposal would hide.
+    pub(crate) fn is_current(&self, proposal: &Proposal) -> bool {
+        let topic = TopicId(proposal.topic_id);
+        let assignment = self
+            .cluster
+            .partition((topic, PartitionIndex(proposal.partition)));
+        let is_of_leader = assignment.is_none_or(|it| it.epoch.0 == proposal.resumption.epoch);
+        self.tiers.live.get(&topic) == Some(&proposal.number)
+            && (is_of_leader
+                && self.tiers.archive.orders(topic).accepted_ms == proposal.accepted_ms
+                || mutant("O24"))
+    }
+
+    fn resume(&mut self, topic_id: [u8; 16], partition: i32, resumption: Resumption) -> Effect {
+        let partition = (TopicId(topic_id), PartitionIndex(partition));
+        let known = self.tiers.archive.resumptions.entry(partition).or_default();
+        known.epoch = resumption.epoch;
+        known.offset = known.offset.max(resumption.offset);
+        Effect::Resume { partition }
+    }
+
+    fn order(&mut self, topic: TopicId, change: impl FnOnce(&mut Orders)) -> Effect {
+        if self.topic(topic).is_none() || !self.tiers.live.contains_key(&topic) {
+            return Effect::None;
+        }
+        change(self.tiers.archive.orders.entry(topic).or_default());
+        Effect::Reconfigure { topic }
+    }
+
+    /// No partition of the topic waits for the bucket any longer.
+    fn accept_loss(&mut self, id: TopicId, at_ms: i64) -> Effect {
+        let Some(topic) = self.topics.get(&id).filter(|it| it.config.is_tiered) else {
+            return Effect::None;
+        };
+
+        let resumptions = &mut self.tiers.archive.resumptions;
+        for partition in (0..topic.partitions).map(|index| topic.partition(index)) {
+            if let Some(epoch) = self
+                .cluster
+                .partition(partition)
+                .and_then(|it| it.unclean_epoch)
+            {
+                resumptions.entry(partition).or_default().epoch = epoch.0;
+            }
+            // Only a compacted log needs the bucket to reach its offset.
+            if topic.config.compacts {
+                resumptions.entry(partition).and_modify(|it| it.offset = 0);
+            }
+        }
+        self.order(id, |it| it.accepted_ms = at_ms.max(it.accepted_ms + 1))
+    }
+}

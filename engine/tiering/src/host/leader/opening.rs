@@ -1,0 +1,448 @@
+//! How a leader begins: it reads the head, compares it with its log, and only then takes it over.
+//!
+//! | the log | the leader |
+//! |---|---|
+//! | has the last uploaded batch | takes over, if the cluster is the bucket's current owner |
+//! | ends earlier, with a batch that the bucket has too | resumes it at the bucket's end (`holds`) |
+//! | has other records at uploaded offsets | uploads nothing until `tier accept-loss` |
+//! | starts beyond the bucket's end | the same |
+
+use std::sync::Arc;
+
+use highwater_base::BatchHeader;
+use highwater_base::mutants::mutant;
+use highwater_base::record_batch::batches_in;
+
+use super::{Context, Leader, Permission, Role, Stage};
+use crate::bucket::{Bucket, TierError};
+use crate::chain::Version;
+use crate::format::Prefix;
+use crate::head::{self, Dropped, Edit, Head, LastBatch, Reason, Span};
+use crate::host::jobs::{Done, Job, Output, job};
+use crate::host::resuming::is_from_bucket;
+use crate::lineage::Undone;
+use crate::object::Node;
+use crate::owner::{self, Renewal, Tenure};
+
+/// What a leader has read in the bucket.
+#[derive(Debug)]
+pub struct Found {
+    head: Version<Head>,
+    owner: Result<Version<Tenure>, TierError>,
+    /// The metadata's renewal and the end of the log when the read began.
+    renewal: Renewal,
+    log_end: i64,
+    /// If the bucket goes further: its batch with the log's last offset.
+    counterpart: Option<BatchHeader>,
+}
+
+/// What a leader keeps of [`Found`] while it reads its log.
+#[derive(Debug)]
+pub(super) struct Comparison {
+    may_write: Result<(), TierError>,
+    log_end: i64,
+    counterpart: Option<BatchHeader>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Agrees,
+    /// The log lacks the uploaded records from its end on, or has only superseded ones there.
+    Short,
+    /// The uploaded records from this offset on may differ from the log's.
+    Conflicts(i64),
+    /// The log starts beyond the bucket's end.
+    Gap,
+    /// The backup may not match the log, so it begins anew. The former one stays restorable.
+    Outdated,
+    /// The comparison needs the local batch with this offset.
+    Needs(i64),
+}
+
+/// The header of the uploaded batch with an offset. `None` if the span has no readable one.
+async fn batch_at(
+    bucket: &dyn Bucket,
+    prefix: Prefix,
+    span: &Span,
+    offset: i64,
+) -> Result<Option<BatchHeader>, TierError> {
+    let mut node = Node::List(span.extents[..].into());
+    while let Some(&extent) = node
+        .children()
+        .iter()
+        .find(|it| (it.from..it.to).contains(&offset))
+    {
+        node = match Node::load(bucket, prefix, extent).await {
+            Ok(Node::Chunk(chunk)) => return Ok(header_at(chunk.batches.bytes(), offset)),
+            Err(error) if error.is_loss() => break,
+            other => other?,
+        };
+    }
+    Ok(None)
+}
+
+fn header_at(bytes: &[u8], offset: i64) -> Option<BatchHeader> {
+    batches_in(bytes)
+        .map(|(header, _)| header)
+        .find(|header| header.next_offset().0 > offset)
+}
+
+impl Leader {
+    /// The job that reads the head and the owner.
+    pub(super) fn find(&self, cx: &Context<'_>) -> Job {
+        let (session, prefix, renewal) = (self.session, self.settings.prefix, cx.renewal);
+        let log_end = cx.store.log_end(session.log).0;
+        let read = async move |bucket: &dyn Bucket| {
+            let head = head::read(bucket, prefix).await?;
+            let spans = [&head.body.span, head.body.complete()];
+            let counterpart = match spans.into_iter().find(|span| span.end > log_end) {
+                Some(span) => batch_at(bucket, prefix, span, log_end - 1).await?,
+                None => None,
+            };
+
+            // The owner is read last. If that is this cluster, a head of another one is a former owner's.
+            let owner = owner::read(bucket).await;
+            Ok(Found {
+                head,
+                owner,
+                renewal,
+                log_end,
+                counterpart,
+            })
+        };
+        job(async move |bucket| Done::Found {
+            session,
+            result: read(bucket).await,
+        })
+    }
+
+    pub fn found(&mut self, cx: &mut Context<'_>, result: Result<Found, TierError>) {
+        self.is_writing = false;
+        cx.out.push(Output::Changed(self.session.log));
+        let found = match result {
+            Ok(found) => found,
+            Err(error) => return self.stay_closed(cx, &error),
+        };
+
+        let may_write = self.check_ownership(cx, &found);
+        cx.holds.note_ownership(&may_write);
+        match may_write {
+            Err(error @ (TierError::StaleBucket | TierError::NoOwner)) => {
+                // Such a head says nothing about later records, but serves those that it has.
+                if self.head.is_none() && !found.head.body.span.extents.is_empty() {
+                    self.head = Some(Arc::new(found.head));
+                }
+                return self.stay_closed(cx, &error);
+            }
+            // In the bucket of an unrelated cluster, the lack of a head says nothing about this partition.
+            Err(error) if found.head.sequence == 0 && error != TierError::StaleCluster => {
+                return self.stay_closed(cx, &error);
+            }
+            Ok(()) | Err(_) => {}
+        }
+
+        self.view = self.view_of(&found);
+        self.head = Some(Arc::new(found.head));
+        self.comparison = Some(Box::new(Comparison {
+            may_write,
+            log_end: found.log_end,
+            counterpart: found.counterpart,
+        }));
+        self.stage = Stage::Comparing;
+    }
+
+    fn check_ownership(&self, cx: &Context<'_>, found: &Found) -> Result<(), TierError> {
+        let owner = found.owner.clone()?;
+        // The controller may have renewed the bucket during the read.
+        found
+            .renewal
+            .check(&owner)
+            .or_else(|_| cx.renewal.check(&owner))?;
+
+        let author = found.head.author;
+        let is_of_later_leader =
+            author.owner == cx.renewal.owner && author.epoch > cx.store.epoch(self.session.log).0;
+        if self
+            .head
+            .as_ref()
+            .is_some_and(|known| known.sequence > found.head.sequence)
+            && !mutant("O22")
+        {
+            Err(TierError::StaleBucket)
+        } else if is_of_later_leader && !mutant("O29") {
+            Err(TierError::Fenced(author.epoch))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The cut with which another cluster was restored from this one's records.
+    fn foreign_cut<'a>(&self, head: &'a Head) -> Option<&'a Dropped> {
+        let is_foreign = |it: &&Dropped| {
+            it.reason == Reason::Restore
+                && Some(it.span.start) > self.settings.restored_start
+                && it.span.start >= self.settings.resumes_at
+        };
+        head.drops().iter().find(is_foreign)
+    }
+
+    /// The records that belong to this log, if those are not the head's span.
+    fn view_of(&self, found: &Found) -> Option<(Span, i64)> {
+        let head = &found.head.body;
+        match self.settings.role {
+            Role::History { .. } => {
+                let moment_ms = self.foreign_cut(head)?.at_ms.saturating_sub(1);
+                Some((head.as_of(moment_ms), moment_ms))
+            }
+            // A new backup is under way, so the previous one has more of the records that were lost.
+            Role::Compacted
+                if self.settings.is_unsettled || found.log_end < self.settings.resumes_at =>
+            {
+                let previous = head.previous.clone()?;
+                (previous.end > head.span.end.max(found.log_end)).then_some((previous, i64::MAX))
+            }
+            Role::Compacted | Role::Rewritten => None,
+        }
+    }
+
+    /// Compares the head with the log. Returns the offset whose batch it needs, unless `bytes` has it.
+    pub fn compare(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Option<i64> {
+        let verdict = match self.judge(cx, bytes)? {
+            Verdict::Needs(offset) => return Some(offset),
+            _ if mutant("O17") => Verdict::Agrees,
+            // The coordinator has loaded this log already, and its latest state is what counts.
+            Verdict::Short | Verdict::Conflicts(_) if self.settings.role == Role::Rewritten => {
+                Verdict::Outdated
+            }
+            other => other,
+        };
+        let (comparison, head) = (self.comparison.take()?, self.head.clone()?);
+        self.conclude(cx, &head.body, verdict, comparison.may_write);
+        None
+    }
+
+    fn judge(&self, cx: &Context<'_>, bytes: &[u8]) -> Option<Verdict> {
+        let (log, store) = (self.session.log, &*cx.store);
+        let (head, span, comparison) =
+            (self.head.as_ref()?, self.span()?, self.comparison.as_ref()?);
+        let start = store.log_start(log).0;
+        let is_history = matches!(self.settings.role, Role::History { .. });
+
+        if let Some(cut) = self
+            .foreign_cut(&head.body)
+            .filter(|it| it.span.start < head.body.span.end)
+        {
+            return Some(Verdict::Conflicts(cut.span.start));
+        }
+        if span.end <= start {
+            let has_gap =
+                is_history && span.end > 0 && span.end.max(self.settings.first_kept) < start;
+            return Some(if has_gap && !mutant("O25") {
+                Verdict::Gap
+            } else {
+                Verdict::Agrees
+            });
+        }
+        if comparison.log_end < self.settings.resumes_at {
+            return Some(Verdict::Short);
+        }
+
+        let is_short = comparison.log_end < span.end;
+        let if_equal = if is_short {
+            Verdict::Short
+        } else {
+            Verdict::Agrees
+        };
+        if is_short && store.log_end(log).0 > comparison.log_end {
+            return Some(Verdict::Conflicts(start));
+        }
+
+        // The last batch that both have decides.
+        let end = span.end.min(comparison.log_end);
+        let uploaded = match is_short {
+            true => comparison.counterpart.map(|it| LastBatch {
+                epoch: it.partition_leader_epoch,
+                crc: Some(it.crc),
+            }),
+            false => head.body.last,
+        };
+        if end <= start || uploaded.is_none() && !is_short {
+            return Some(if_equal);
+        }
+        if comparison
+            .counterpart
+            .is_some_and(|it| is_short && it.next_offset().0 != end)
+            && !is_history
+        {
+            return Some(Verdict::Conflicts(start));
+        }
+
+        let is_in_hole = store
+            .holes(log)
+            .iter()
+            .any(|it| (it.from..it.to).contains(&(end - 1)));
+        if uploaded.is_some_and(|it| it.crc.is_none())
+            || end <= store.live_start(log).0
+            || is_in_hole
+        {
+            let may_differ = Some(head.author.owner) != self.settings.owner
+                || self.settings.unclean_epoch > uploaded.map(|it| it.epoch);
+            return Some(if may_differ && !is_short && !is_history {
+                Verdict::Outdated
+            } else {
+                if_equal
+            });
+        }
+        let Some(local) = header_at(bytes, end - 1) else {
+            return Some(Verdict::Needs(end - 1));
+        };
+
+        // Where the bucket no longer has the batch, it must at least be older than what the bucket has.
+        let next_ms = span
+            .clipped(end..i64::MAX)
+            .next()
+            .map_or(head.author.at_ms, |it| it.youngest_ms);
+        let is_equal = uploaded.map_or(local.max_timestamp <= next_ms, |it| {
+            (local.next_offset().0, Some(local.crc)) == (end, it.crc)
+        });
+        // Uploaded records were committed. An uncleanly elected log may have an earlier leader's instead.
+        let is_superseded = is_history
+            && self.settings.is_unsettled
+            && uploaded.is_some_and(|it| local.partition_leader_epoch < it.epoch);
+        Some(match is_equal || is_from_bucket(&local) {
+            true => if_equal,
+            false if is_superseded => Verdict::Short,
+            false => Verdict::Conflicts(start),
+        })
+    }
+
+    fn conclude(
+        &mut self,
+        cx: &mut Context<'_>,
+        head: &Head,
+        verdict: Verdict,
+        may_write: Result<(), TierError>,
+    ) {
+        let (log, end) = (self.session.log, self.span().map_or(0, |span| span.end));
+        let accepted_ms = self.settings.accepted_ms;
+        let is_accepted = head.history.as_ref().map_or(0, |it| it.accepted_ms) < accepted_ms;
+        let start = cx.store.log_start(log).0;
+
+        // An operator's override also ends a copy from a backup, which may be corrupt.
+        let verdict = match verdict {
+            Verdict::Short if is_accepted && self.settings.role == Role::Compacted => {
+                Verdict::Outdated
+            }
+            other => other,
+        };
+        if verdict == Verdict::Short && self.settings.has_history {
+            self.close(cx.prng);
+            self.resumes_at = Some(end);
+            // `Tiering::resume` ends this wait.
+            self.retry_ns = cx.now.plus_ms(cx.config.interval_ms);
+            return cx.holds.begin(cx.store, log, cx.out);
+        }
+        self.resumes_at = matches!(verdict, Verdict::Agrees | Verdict::Outdated).then_some(0);
+        cx.holds.end(log, cx.out);
+
+        let mut edits = vec![Edit::TakeOver { accepted_ms }];
+        match verdict {
+            Verdict::Conflicts(from) if is_accepted => {
+                edits.push(Edit::Cut(from, Reason::Conflict))
+            }
+            Verdict::Outdated => edits.push(Edit::Restart {
+                complete_at: self.uploadable_end(cx.store),
+            }),
+            Verdict::Gap if is_accepted => {}
+            Verdict::Agrees => {}
+            _ => return self.report_mismatch(cx, head, verdict, may_write),
+        }
+        // A restore can abort transactions without a cut.
+        let is_foreign = |it: &Undone| Some(it.range.marker) >= self.settings.restored_start;
+        if self.foreign_cut(head).is_some() || head.lineage().undone.iter().any(is_foreign) {
+            edits.push(Edit::Uncut);
+        }
+        edits.extend((verdict == Verdict::Gap).then_some(Edit::Skip(start)));
+
+        match (may_write, self.settings.permission) {
+            (_, Permission::Recovered) => self.stay_closed(cx, &TierError::Recovered),
+            (Err(error), _) => self.stay_closed(cx, &error),
+            (Ok(()), Permission::Suspended) => self.wait_for_operator(
+                cx,
+                "the controller has suspended writes to the bucket; its log has the reason"
+                    .to_owned(),
+            ),
+            (Ok(()), Permission::Granted) if !cx.now.reached(cx.writes_from_ns) => {
+                self.close(cx.prng);
+                self.retry_ns = cx.writes_from_ns;
+            }
+            (Ok(()), Permission::Granted) => {
+                if let Verdict::Conflicts(from) = verdict {
+                    cx.out.push(Output::Cut(log, from..head.span.end));
+                }
+                self.takeover = edits;
+                self.stage = Stage::Opening;
+            }
+        }
+    }
+
+    fn report_mismatch(
+        &mut self,
+        cx: &mut Context<'_>,
+        head: &Head,
+        verdict: Verdict,
+        may_write: Result<(), TierError>,
+    ) {
+        let (start, end) = (cx.store.log_start(self.session.log).0, head.span.end);
+        let mut problem = match verdict {
+            Verdict::Gap => format!(
+                "the bucket ends at offset {end}, but this log starts at {start}, so nothing is written or \
+                 deleted there; bring the current bucket back, or run `highwater tier accept-loss`"
+            ),
+            _ => format!(
+                "the bucket has records up to offset {} that this log lacks, so nothing is uploaded; \
+                 `highwater tier accept-loss` drops them from the bucket",
+                end - 1
+            ),
+        };
+        if !self.settings.has_history {
+            problem += ", but run `highwater cluster upgrade` first";
+        }
+        if let Err(error) = may_write {
+            problem = format!("{error}. Also, {problem}");
+        }
+
+        self.wait_for_operator(cx, problem);
+        if let Verdict::Conflicts(from) = verdict {
+            self.conflicting = (end - from.max(head.span.start)).max(0) as u64;
+        }
+    }
+
+    fn stay_closed(&mut self, cx: &mut Context<'_>, error: &TierError) {
+        cx.holds.give_up(self.session.log, cx.out);
+        match error {
+            TierError::OtherOwner
+            | TierError::StaleCluster
+            | TierError::StaleBucket
+            | TierError::Recovered
+            | TierError::Fenced(_) => self.wait_for_operator(cx, error.to_string()),
+            _ => self.fail(cx, error),
+        }
+    }
+
+    /// The problem may last for months, so the pause grows until the head only just stays readable.
+    fn wait_for_operator(&mut self, cx: &mut Context<'_>, problem: String) {
+        let pause_ms = (cx.config.check_ms << self.failures.min(16)).min(cx.config.interval_ms);
+        self.close(cx.prng);
+        self.report(cx, problem);
+        self.retry_ns = self.retry_ns.max(cx.now.plus_ms(pause_ms));
+        // The bucket may lack what this leader has uploaded, so the local log keeps it.
+        self.safe_end = 0;
+    }
+
+    /// The log has reached the offset at which it resumes, so the comparison can succeed now.
+    pub fn compare_again(&mut self) {
+        self.resumes_at = None;
+        self.retry_ns = 0;
+    }
+}
