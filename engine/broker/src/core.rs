@@ -8,9 +8,9 @@ pub mod freshness;
 pub mod gather;
 pub mod hints;
 pub mod leaders;
+pub mod reader;
 
 use std::collections::VecDeque;
-use std::ops::Range;
 
 use highwater_base::mutants::mutant;
 use highwater_base::partitioning::partition_of_key;
@@ -171,15 +171,6 @@ impl Core {
             .start(log, self.store.log_start(log))
             .unwrap_or_default()
             .max(self.logs[log].first_kept)
-    }
-
-    /// The offsets from `from` on that only the bucket has, if there are any.
-    #[inline]
-    pub fn in_bucket(&self, log: LogId, from: Offset) -> Option<Range<i64>> {
-        self.tiers
-            .serves(log)
-            .then(|| from.0..self.store.log_start(log).0)
-            .filter(|it| !it.is_empty())
     }
 
     /// Clients have deleted the records before `first_kept`, here or under a previous leader.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Offset, SharedSlice, Timestamp};
-use highwater_store::LogId;
+use highwater_store::{LogId, Store};
 
 use crate::head::Span;
 use crate::host::cache::{Miss, Search};
@@ -33,6 +33,17 @@ impl Tiering {
     pub fn serves(&self, log: LogId) -> bool {
         self.settings(log)
             .is_some_and(|it| matches!(it.role, Role::History { .. }))
+    }
+
+    /// The first offset that is read from the local log. `None` if all are.
+    #[inline]
+    pub fn local_start(&self, store: &Store, log: LogId) -> Option<Offset> {
+        let settings = self.settings(log)?;
+        match settings.role {
+            // Before it resumes, the local log has only empty batches in place of the uploaded ones.
+            Role::History { .. } => Some(store.log_start(log).max(Offset(settings.resumes_at))),
+            Role::Compacted | Role::Rewritten => None,
+        }
     }
 
     /// `None` unless the log is tiered.

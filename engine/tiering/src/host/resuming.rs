@@ -72,7 +72,7 @@ fn copies(records: &Records, is_open: impl Fn(i64) -> bool) -> Vec<Vec<u8>> {
 
 impl Tiering {
     /// Whether the local log has not yet reached the offset at which it resumes. Nobody may read it then.
-    pub fn is_resuming(&self, store: &Store, log: LogId) -> bool {
+    pub(super) fn is_resuming(&self, store: &Store, log: LogId) -> bool {
         self.settings(log)
             .is_some_and(|settings| match settings.role {
                 Role::History { .. } => store.log_start(log).0 < settings.resumes_at,

@@ -65,7 +65,7 @@ impl Packing<'_> {
         parcel
             .pieces
             .extend(self.reader.found.drain(..).map(|piece| lend(core, piece)));
-        if let Some(it) = self.reader.from_bucket.take() {
+        if let Some(it) = self.reader.shared.take() {
             parcel.pieces.push(ForeignPiece::Memory(it.bytes));
         }
         let counted = Volume::of(interest.position, &read).beyond(unsent);

@@ -17,7 +17,7 @@ use crate::base::fetch::consumer::PlacedConsumer;
 use crate::base::fetch::pending::PartitionRead;
 use crate::base::fetch::session::FetchTarget;
 use crate::base::request::Request;
-use crate::core::Core;
+use crate::core::{Core, reader};
 
 /// Where a consumer reads a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,13 +60,13 @@ pub(super) fn source_of(
         return Source::Leader;
     };
     if core.check_leads(log).is_err() {
-        return match replicator.may_be_read(log) && !core.tiers.is_resuming(&core.store, log) {
+        return match replicator.may_be_read(log) {
             true => Source::Follower,
             false => Source::Leader,
         };
     }
     if stays
-        || core.in_bucket(log, Offset(offset)).is_some()
+        || !reader::is_local(core, log, Offset(offset))
         || replica_selector(core) == ReplicaSelector::Leader
     {
         return Source::Leader;

@@ -1,6 +1,5 @@
 //! The read of one partition of this core.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
@@ -8,7 +7,6 @@ use highwater_base::transaction::Isolation;
 use highwater_base::{Epoch, ErrorCode, Offset};
 use highwater_port::SendPiece;
 use highwater_store::{LogId, ReadError, ReadPiece};
-use highwater_tiering::host::{Miss, Records};
 use highwater_wire::fetch::AbortedTransaction;
 
 use super::bounds::ReadBounds;
@@ -18,6 +16,7 @@ use crate::base::fetch::mail::{Interest, Subscriber};
 use crate::base::fetch::pending::{Ends, PartitionRead};
 use crate::base::fetch::session::Position;
 use crate::core::Core;
+use crate::core::reader::{self, Batches, Read, Seek};
 use crate::parts::fetch::nearest::check_serves;
 
 /// The largest epoch both sides have, if the consumer's position contradicts this log (KIP-595).
@@ -74,8 +73,8 @@ pub(super) struct Reader {
     pub watches: Watches,
     /// The pieces of the last read, which its caller takes.
     pub found: Vec<ReadPiece>,
-    /// Its records instead, if they are from the bucket.
-    pub from_bucket: Option<Records>,
+    /// Its records instead, if they are not in the store.
+    pub shared: Option<Batches>,
 }
 
 impl Reader {
@@ -96,18 +95,14 @@ impl Reader {
         };
         let mut read = self.read_from(core, log, source, position, subscriber.isolation, *bounds);
         bounds.spend(read.bytes);
-        if subscriber.isolation == Isolation::ReadCommitted {
-            let start = aborted.len() as u32;
-            if let Some(it) = &self.from_bucket {
-                aborted.extend(it.chunk.aborted_in(position.offset..it.next).map(|it| {
-                    AbortedTransaction {
-                        producer_id: it.producer_id,
-                        first_offset: it.first,
-                    }
-                }));
-                read.aborted = (start, aborted.len() as u32);
-            } else {
-                list_aborted(core, log, position.offset, &mut read, aborted);
+        if subscriber.isolation == Isolation::ReadCommitted && read.bytes > 0 {
+            let start = aborted.len();
+            let offsets = Offset(position.offset)..Offset(read.next_offset);
+            reader::visit_aborted(core, log, self.shared.as_ref(), offsets, |it| {
+                aborted.push(it)
+            });
+            if aborted.len() > start {
+                read.aborted = (start as u32, aborted.len() as u32);
             }
         }
         if !read.is_urgent() {
@@ -131,20 +126,31 @@ impl Reader {
             let end = read.ends.for_reader(isolation);
             let budget = bounds.bytes_max.min(position.bytes_max());
             let offset = Offset(position.offset);
-            if source != Source::Follower
-                && let Some(offsets) = core.in_bucket(log, offset)
-            {
-                return self.read_bucket(
-                    core,
-                    log,
-                    offsets,
-                    ReadBounds {
-                        bytes_max: budget,
-                        ..bounds
-                    },
-                    read,
-                );
+            // A response that is full causes no request to the bucket.
+            let is_full = budget == 0 && !bounds.at_least_one;
+            let seek = if is_full {
+                Seek::Local
+            } else {
+                Seek::Bytes(budget)
+            };
+            match reader::read(core, log, offset, seek) {
+                Ok(Read::Local(_)) => {}
+                _ if source == Source::Follower => {
+                    return PartitionRead::failed(ErrorCode::OffsetNotAvailable);
+                }
+                other => {
+                    return self.take_shared(
+                        other,
+                        offset,
+                        ReadBounds {
+                            bytes_max: budget,
+                            ..bounds
+                        },
+                        read,
+                    );
+                }
             }
+
             let outcome = if end < read.ends.high_watermark {
                 core.store
                     .read_stable(log, offset, budget, bounds.at_least_one, &mut self.found)
@@ -174,27 +180,29 @@ impl Reader {
     }
 
     #[cold]
-    fn read_bucket(
+    fn take_shared(
         &mut self,
-        core: &mut Core,
-        log: LogId,
-        offsets: Range<i64>,
+        result: Result<Read, ErrorCode>,
+        offset: Offset,
         bounds: ReadBounds,
         mut read: PartitionRead,
     ) -> PartitionRead {
-        read.next_offset = offsets.start;
-        if bounds.bytes_max == 0 && !bounds.at_least_one {
-            return read;
-        }
-        match core.tiers.read(log, offsets, bounds.bytes_max) {
-            Ok(it) if bounds.at_least_one || it.bytes.len() <= bounds.bytes_max => {
-                (read.bytes, read.pieces_count, read.next_offset, read.more) =
-                    (it.bytes.len(), 1, it.next, true);
-                self.from_bucket = Some(it);
+        read.next_offset = offset.0;
+        let fits = |bytes| bounds.at_least_one || bytes <= bounds.bytes_max;
+        match result {
+            Ok(Read::Ready(batches, next)) if fits(batches.bytes.len()) => {
+                read.bytes = batches.bytes.len();
+                read.pieces_count = 1;
+                read.next_offset = next.0;
+                read.more = true;
+                self.shared = Some(batches);
+            }
+            Ok(Read::Pending) if fits(1) => {
+                read.locating = true;
+                read.in_bucket = true;
             }
             Ok(_) => {}
-            Err(Miss::Pending) => (read.locating, read.in_bucket) = (true, true),
-            Err(Miss::Lost) => read.error = ErrorCode::KafkaStorageError,
+            Err(code) => read.error = code,
         }
         read
     }
@@ -217,28 +225,6 @@ fn note_error(core: &Core, log: LogId, offset: Offset, error: ReadError, read: &
             tracing::error!(%error, "fetch could not read its segment");
             read.error = ErrorCode::KafkaStorageError;
         }
-    }
-}
-
-/// Lists the aborted transactions among the records of a read that began at `from`.
-fn list_aborted(
-    core: &Core,
-    log: LogId,
-    from: i64,
-    read: &mut PartitionRead,
-    list: &mut Vec<AbortedTransaction>,
-) {
-    if read.bytes > 0 && core.store.aborted_count(log) > 0 {
-        let (start, ranges) = (
-            list.len(),
-            core.store
-                .aborted_in(log, Offset(from), Offset(read.next_offset)),
-        );
-        list.extend(ranges.map(|it| AbortedTransaction {
-            producer_id: it.producer_id,
-            first_offset: it.first_offset,
-        }));
-        read.aborted = (start as u32, list.len() as u32);
     }
 }
 

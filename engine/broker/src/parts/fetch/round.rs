@@ -121,7 +121,7 @@ impl Fetches {
             );
             read.pieces_start = fetch.pieces.len();
             fetch.pieces.extend(self.reader.found.drain(..).map(sent));
-            if let Some(it) = self.reader.from_bucket.take() {
+            if let Some(it) = self.reader.shared.take() {
                 fetch.pieces.push(SendPiece::Shared(it.bytes));
             }
             bytes_left = bytes_left.saturating_sub(read.bytes);

@@ -1,13 +1,10 @@
-//! The part of a lookup by time that searches the bucket.
+//! The lookups by time that wait for the bucket.
 
-use std::ops::Range;
-
-use highwater_base::{ErrorCode, Now, Offset};
+use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
 use highwater_store::LogId;
-use highwater_tiering::host::Miss;
 
-use super::look_up::{Visited, look_up, visit};
+use super::look_up::look_up;
 use super::timestamps::OPERATIONS_THREAD;
 use crate::base::message::{Message, QueryResult, ReplyTo};
 use crate::base::reads::PendingLookup;
@@ -19,42 +16,32 @@ use crate::parts::query::Queries;
 const WAIT_NS: u64 = 5_000_000_000;
 const WAITING_MAX: usize = 4096;
 
-/// Advances a search through `offsets`, or queues it until the bucket has responded.
-pub(super) fn search_bucket(
+/// A scrape of the metrics neither waits for the bucket nor causes requests to it.
+pub(super) fn may_wait(core: &Core, reply_to: ReplyTo) -> bool {
+    reply_to.core != OPERATIONS_THREAD && core.bucket_lookups.len() < WAITING_MAX
+}
+
+/// Queues a search until the bucket has responded. Returns the reply if it cannot wait.
+pub(super) fn wait(
     core: &mut Core,
     reply_to: ReplyTo,
     log: LogId,
-    search: &mut TimeSearch,
-    offsets: Range<i64>,
-) -> Result<Visited, ErrorCode> {
-    // A scrape of the metrics neither waits for the bucket nor causes requests to it.
-    if reply_to.core == OPERATIONS_THREAD || core.bucket_lookups.len() >= WAITING_MAX {
-        return Err(ErrorCode::OffsetNotAvailable);
+    mut search: TimeSearch,
+) -> Option<QueryResult> {
+    if !may_wait(core, reply_to) {
+        return Some(QueryResult::Error(ErrorCode::OffsetNotAvailable));
     }
-    core.check_leads(log)?;
-    match core
-        .tiers
-        .find_timestamp(log, offsets.clone(), search.timestamp())
-    {
-        Ok(Some(records)) => visit(core, reply_to, log, search, records.bytes.bytes()),
-        Ok(None) => {
-            search.from = Offset(offsets.end);
-            Ok(Visited::All)
-        }
-        Err(Miss::Lost) => Err(ErrorCode::KafkaStorageError),
-        Err(Miss::Pending) => {
-            search
-                .deadline_ns
-                .get_or_insert(core.meters.now_ns + WAIT_NS);
-            core.bucket_lookups.push(PendingLookup {
-                reply_to,
-                log,
-                key: core.store.key(log),
-                search: *search,
-            });
-            Ok(Visited::GoesOnLater)
-        }
-    }
+
+    search
+        .deadline_ns
+        .get_or_insert(core.meters.now_ns + WAIT_NS);
+    core.bucket_lookups.push(PendingLookup {
+        reply_to,
+        log,
+        key: core.store.key(log),
+        search,
+    });
+    None
 }
 
 impl Queries {

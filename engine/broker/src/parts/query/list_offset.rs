@@ -11,7 +11,7 @@ use super::{
 };
 use crate::base::message::{Message, QueryResult, ReplyTo};
 use crate::base::timestamp_lookup::{TimeSearch, Wanted};
-use crate::core::Core;
+use crate::core::{Core, reader};
 
 pub(super) fn list_offset(
     core: &mut Core,
@@ -26,33 +26,17 @@ pub(super) fn list_offset(
         timestamp: -1,
         leader_epoch,
     };
-    let span = core.tiers.span(log);
     let wanted = match timestamp {
         LATEST if isolation == Isolation::ReadCommitted => {
             return Some(at(core.store.stable_end(log)));
         }
         LATEST => return Some(at(core.store.committed_end(log))),
         EARLIEST | EARLIEST_LOCAL => return Some(earliest(core, log, timestamp == EARLIEST_LOCAL)),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD if span.is_none() && core.tiers.serves(log) => {
-            return Some(HEAD_UNKNOWN);
-        }
-        LATEST_TIERED => return Some(without_epoch(span.map_or(-1, |it| it.end - 1))),
+        LATEST_TIERED => return Some(of_upload(core, log, |end| end.0 - 1)),
         EARLIEST_PENDING_UPLOAD => {
-            return Some(without_epoch(
-                span.map_or(-1, |it| it.end.max(core.log_start(log).0)),
-            ));
+            return Some(of_upload(core, log, |end| end.max(core.log_start(log)).0));
         }
-        MAX_TIMESTAMP => {
-            let uploaded = span
-                .iter()
-                .filter(|_| core.tiers.serves(log))
-                .flat_map(|it| &it.extents);
-            Wanted::Largest(
-                uploaded
-                    .map(|it| it.max_timestamp)
-                    .fold(core.store.largest_timestamp(log).max(0), i64::max),
-            )
-        }
+        MAX_TIMESTAMP => Wanted::Largest(reader::largest_timestamp(core, log)),
         timestamp if timestamp >= 0 => Wanted::AtOrAfter(timestamp),
         _ => return Some(QueryResult::Error(ErrorCode::UnsupportedVersion)),
     };
@@ -64,11 +48,8 @@ pub(super) fn list_offset(
 /// The first offset in either tier, or the first local one.
 fn earliest(core: &Core, log: LogId, is_local: bool) -> QueryResult {
     let start = core.log_start(log);
-    if !is_local && core.in_bucket(log, start).is_some() {
-        return core
-            .tiers
-            .span(log)
-            .map_or(HEAD_UNKNOWN, |_| without_epoch(start.0));
+    if !is_local && !reader::is_local(core, log, start) {
+        return of_upload(core, log, |_| start.0);
     }
     let start = start.max(core.store.log_start(log));
     let epochs = core.store.epochs(log);
@@ -85,13 +66,14 @@ fn earliest(core: &Core, log: LogId, is_local: bool) -> QueryResult {
     }
 }
 
-/// Clients retry.
-const HEAD_UNKNOWN: QueryResult = QueryResult::Error(ErrorCode::OffsetNotAvailable);
-
-fn without_epoch(offset: i64) -> QueryResult {
-    QueryResult::Offset {
-        offset,
-        timestamp: -1,
-        leader_epoch: -1,
+/// An offset that is known only with the uploaded end.
+fn of_upload(core: &Core, log: LogId, offset_of: impl FnOnce(Offset) -> i64) -> QueryResult {
+    match reader::uploaded_end(core, log) {
+        Ok(end) => QueryResult::Offset {
+            offset: end.map_or(-1, offset_of),
+            timestamp: -1,
+            leader_epoch: -1,
+        },
+        Err(code) => QueryResult::Error(code),
     }
 }

@@ -6,12 +6,13 @@ use highwater_base::transaction::Isolation;
 use highwater_port::Outbox;
 use highwater_store::{LogId, Lookup};
 
-use super::in_bucket::search_bucket;
+use super::in_bucket::{may_wait, wait};
 use crate::base::message::{Message, QueryResult, ReplyTo};
 use crate::base::reads::{PendingLookup, PendingRead};
 use crate::base::timestamp_lookup::{SearchError, TimeSearch};
 use crate::base::unpacking::{Waiting, WaitingSearch};
 use crate::core::Core;
+use crate::core::reader::{self, Read, Seek};
 
 /// Searches on until the record is found, there is none, or the disk has to be waited for.
 pub(super) fn look_up(
@@ -22,13 +23,25 @@ pub(super) fn look_up(
     out: &mut Outbox<Message>,
 ) -> Option<QueryResult> {
     while !search.is_found() {
-        if let Some(offsets) = core.in_bucket(log, search.from.max(core.log_start(log))) {
-            match search_bucket(core, reply_to, log, &mut search, offsets) {
-                Ok(Visited::All) => continue,
-                Ok(Visited::GoesOnLater) => return None,
-                Err(code) => return Some(QueryResult::Error(code)),
+        let from = search.from.max(core.log_start(log));
+        let seek = match may_wait(core, reply_to) {
+            true => Seek::Time(search.timestamp()),
+            false => Seek::Local,
+        };
+        match reader::read(core, log, from, seek) {
+            Ok(Read::Local(start)) if start > from => search.from = start,
+            Ok(Read::Local(_)) => {}
+            Ok(Read::Ready(batches, _)) => {
+                match visit(core, reply_to, log, &mut search, batches.bytes.bytes()) {
+                    Ok(Visited::All) => continue,
+                    Ok(Visited::GoesOnLater) => return None,
+                    Err(code) => return Some(QueryResult::Error(code)),
+                }
             }
+            Ok(Read::Pending) => return wait(core, reply_to, log, search),
+            Err(code) => return Some(QueryResult::Error(code)),
         }
+
         match read_on(core, reply_to, log, search, out) {
             Lookup::Pending => return None,
             // Retriable: too many look-ups are under way, or the tail cache is exhausted.
@@ -87,7 +100,7 @@ fn read_on(
 /// How far a search has gone through what was read.
 pub(super) enum Visited {
     All,
-    /// It waits for a decompressor, or for the bucket.
+    /// It waits for a decompressor.
     GoesOnLater,
 }
 

@@ -3,18 +3,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::batches_in;
-use highwater_base::{BufferSlice, Epoch, ErrorCode, Now, Offset, SharedSlice};
+use highwater_base::{BufferSlice, Epoch, ErrorCode, Now, Offset};
 use highwater_store::{LogId, Lookup};
-use highwater_tiering::host::Miss;
 use highwater_transactions::call::Address;
 
 use crate::base::reads::PendingRead;
 use crate::core::Core;
+use crate::core::reader::{self, Batches, Read, Seek};
 use crate::parts::queues::mail::QueueContext;
 
 const READS_MAX: usize = 8;
@@ -22,14 +21,7 @@ const CHUNKS_MAX: usize = 64;
 const KEPT_MS: u64 = 500;
 /// Chunks are buffers of the tail cache, and hold about this share of it at most.
 const CACHE_SHARES: usize = 16;
-const BUCKET_READ_BYTES: usize = 128 << 10;
-
-/// Whole batches.
-pub struct Batches {
-    pub bytes: SharedSlice,
-    /// Their chunk, which knows the aborted ones in place of the local log.
-    pub in_bucket: Option<Arc<highwater_tiering::object::Chunk>>,
-}
+const READ_BYTES: usize = 128 << 10;
 
 /// A queue never passes records that are lost; an operator has to.
 pub fn check_whole(core: &Core, log: LogId, offsets: Range<i64>) -> Result<(), ErrorCode> {
@@ -76,21 +68,13 @@ impl Chunks {
         (log, partition): (LogId, Address),
         offset: i64,
     ) -> Result<Option<Batches>, ErrorCode> {
-        let Some(offsets) = cx.core.in_bucket(log, Offset(offset)) else {
-            return Ok(self
-                .read_local(cx, queue, (log, partition), offset)?
-                .map(|it| Batches {
-                    bytes: it.lend(),
-                    in_bucket: None,
-                }));
-        };
-        match cx.core.tiers.read(log, offsets, BUCKET_READ_BYTES) {
-            Ok(it) => Ok(Some(Batches {
-                bytes: it.bytes,
-                in_bucket: Some(it.chunk),
-            })),
-            Err(Miss::Pending) => Ok(None),
-            Err(Miss::Lost) => Err(ErrorCode::KafkaStorageError),
+        match reader::read(cx.core, log, Offset(offset), Seek::Bytes(READ_BYTES))? {
+            Read::Local(_) => {
+                let bytes = self.read_local(cx, queue, (log, partition), offset)?;
+                Ok(bytes.map(|it| Batches::local(it.lend())))
+            }
+            Read::Ready(batches, _) => Ok(Some(batches)),
+            Read::Pending => Ok(None),
         }
     }
 

@@ -10,7 +10,8 @@ use highwater_base::{BatchHeader, ErrorCode};
 use highwater_groups::Lock;
 
 use crate::core::Core;
-use crate::parts::queues::chunks::{Batches, check_whole};
+use crate::core::reader::Batches;
+use crate::parts::queues::chunks::check_whole;
 use crate::parts::queues::mail::{Delivery, Demand, QueueContext};
 use crate::parts::queues::queue::{Queue, Readers};
 use crate::parts::queues::scan::{Goal, Scan};
@@ -45,17 +46,9 @@ impl Queue {
     }
 
     fn is_withheld(&self, core: &Core, chunk: &Batches, header: &BatchHeader) -> bool {
-        let is_aborted = || {
-            if let Some(it) = &chunk.in_bucket {
-                return it.is_aborted(header);
-            }
-            core.store
-                .aborted_in(self.log, header.last_offset(), header.next_offset())
-                .any(|it| it.producer_id == header.producer_id)
-        };
         header.is_control()
             || header.record_count == 0
-            || self.hides_aborted && header.is_transactional() && is_aborted() && !mutant("Q10")
+            || self.hides_aborted && chunk.is_aborted(core, self.log, header) && !mutant("Q10")
     }
 
     pub(super) fn deliver(

@@ -1,0 +1,164 @@
+//! Reads a log over both tiers. Fetches, queues and look-ups ask here, and know nothing of the bucket.
+//!
+//! For local records the result is only the offset, because each caller needs the store's bytes in another
+//! form: file ranges, a buffer that it keeps, or a search by the index.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use highwater_base::{BatchHeader, ErrorCode, Offset, SharedSlice, Timestamp};
+use highwater_store::LogId;
+use highwater_tiering::host::{Miss, Records};
+use highwater_tiering::object::Chunk;
+use highwater_wire::fetch::AbortedTransaction;
+
+use crate::core::Core;
+
+/// Which batches a read wants, from its offset on.
+#[derive(Clone, Copy, Debug)]
+pub enum Seek {
+    /// The first batch, and more up to this many bytes.
+    Bytes(usize),
+    /// The first ones that may have this timestamp or a later one.
+    Time(Timestamp),
+    /// Only those that need no request to the bucket. Others are [`Read::Pending`], and nothing follows.
+    Local,
+}
+
+/// The result of [`read`].
+#[derive(Debug)]
+pub enum Read {
+    /// The store has the records, from this offset on.
+    Local(Offset),
+    /// Batches and the offset after them.
+    Ready(Batches, Offset),
+    /// The log is touched when another attempt may succeed.
+    Pending,
+}
+
+/// Whole batches of either tier.
+#[derive(Debug)]
+pub struct Batches {
+    pub bytes: SharedSlice,
+    /// Their chunk, which knows the aborted ones in place of the local log.
+    chunk: Option<Arc<Chunk>>,
+}
+
+impl Batches {
+    pub fn local(bytes: SharedSlice) -> Batches {
+        Batches { bytes, chunk: None }
+    }
+
+    /// Whether one of these batches belongs to an aborted transaction.
+    pub fn is_aborted(&self, core: &Core, log: LogId, header: &BatchHeader) -> bool {
+        let mut is_aborted = false;
+        if header.is_transactional() {
+            let offsets = header.last_offset()..header.next_offset();
+            visit_aborted(core, log, Some(self), offsets, |it| {
+                is_aborted |= it.producer_id == header.producer_id
+            });
+        }
+        is_aborted
+    }
+}
+
+/// Reads the tier that has `from`.
+///
+/// # Errors
+/// KAFKA_STORAGE_ERROR if the records are missing or corrupt in the bucket.
+#[inline]
+pub fn read(core: &mut Core, log: LogId, from: Offset, seek: Seek) -> Result<Read, ErrorCode> {
+    match only_in_bucket(core, log, from) {
+        None => Ok(Read::Local(from)),
+        Some(offsets) => read_bucket(core, log, offsets, seek),
+    }
+}
+
+#[cold]
+fn read_bucket(
+    core: &mut Core,
+    log: LogId,
+    offsets: Range<i64>,
+    seek: Seek,
+) -> Result<Read, ErrorCode> {
+    core.check_leads(log)?;
+    let local_start = Offset(offsets.end);
+    let found = match seek {
+        Seek::Bytes(bytes_max) => core.tiers.read(log, offsets, bytes_max).map(Some),
+        Seek::Time(timestamp) => core.tiers.find_timestamp(log, offsets, timestamp),
+        Seek::Local => Err(Miss::Pending),
+    };
+
+    match found {
+        Ok(Some(Records { bytes, next, chunk })) => Ok(Read::Ready(
+            Batches {
+                bytes,
+                chunk: Some(chunk),
+            },
+            Offset(next),
+        )),
+        Ok(None) => Ok(Read::Local(local_start)),
+        Err(Miss::Pending) => Ok(Read::Pending),
+        Err(Miss::Lost) => Err(ErrorCode::KafkaStorageError),
+    }
+}
+
+/// The offsets from `from` on that only the bucket has, if there are any.
+#[inline]
+fn only_in_bucket(core: &Core, log: LogId, from: Offset) -> Option<Range<i64>> {
+    let local_start = core.tiers.local_start(&core.store, log)?;
+    (from < local_start).then_some(from.0..local_start.0)
+}
+
+/// Whether the local log has an offset. Followers serve only those.
+#[inline]
+pub fn is_local(core: &Core, log: LogId, offset: Offset) -> bool {
+    only_in_bucket(core, log, offset).is_none()
+}
+
+/// Visits the aborted transactions within `offsets`: those of `batches`, or else of the local log.
+#[inline]
+pub fn visit_aborted(
+    core: &Core,
+    log: LogId,
+    batches: Option<&Batches>,
+    offsets: Range<Offset>,
+    mut visit: impl FnMut(AbortedTransaction),
+) {
+    let mut visit = |producer_id, first_offset| {
+        visit(AbortedTransaction {
+            producer_id,
+            first_offset,
+        })
+    };
+    if let Some(chunk) = batches.and_then(|it| it.chunk.as_ref()) {
+        for range in chunk.aborted_in(offsets.start.0..offsets.end.0) {
+            visit(range.producer_id, range.first);
+        }
+    } else if core.store.aborted_count(log) > 0 {
+        for range in core.store.aborted_in(log, offsets.start, offsets.end) {
+            visit(range.producer_id, range.first_offset);
+        }
+    }
+}
+
+/// The first offset that is not uploaded. `None` for a log that has nothing in a bucket.
+///
+/// # Errors
+/// OFFSET_NOT_AVAILABLE, which clients retry, until the leader has read the head.
+pub fn uploaded_end(core: &Core, log: LogId) -> Result<Option<Offset>, ErrorCode> {
+    match core.tiers.span(log) {
+        None if core.tiers.serves(log) => Err(ErrorCode::OffsetNotAvailable),
+        span => Ok(span.map(|it| Offset(it.end))),
+    }
+}
+
+/// The largest timestamp that either tier is known to have, and at least 0.
+pub fn largest_timestamp(core: &Core, log: LogId) -> Timestamp {
+    let span = core.tiers.span(log).filter(|_| core.tiers.serves(log));
+    let uploaded = span
+        .into_iter()
+        .flat_map(|it| &it.extents)
+        .map(|it| it.max_timestamp);
+    uploaded.fold(core.store.largest_timestamp(log).max(0), i64::max)
+}
