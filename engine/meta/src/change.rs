@@ -241,6 +241,12 @@ pub enum ArchiveCommand {
         topic: String,
         at_ms: i64,
     },
+    Attach {
+        topic: String,
+        partitions: i32,
+        replication_factor: i32,
+        attachment: crate::image::archive::Attachment,
+    },
     /// No topic stands for all deleted ones.
     Purge {
         topic: Option<String>,

@@ -416,7 +416,9 @@ impl Image {
                 tracing::warn!(%error, "topic configuration override ignored");
             }
         }
-        if self.tiers.restored.get(&id).is_some_and(|it| it.imports) {
+        if self.tiers.attached.contains_key(&id) {
+            config.attach();
+        } else if self.tiers.restored.get(&id).is_some_and(|it| it.imports) {
             config.begin_import(None);
         } else if let Some(link) = self.mirrors.active(topic) {
             config.begin_import(Some(&link.mirror));

@@ -410,7 +410,7 @@ pub(crate) fn reactor_config(
         peer_greeting_bytes_max: highwater_peer::GREETING_BYTES_MAX,
         reserve_bytes_max: RESERVE_BYTES_MAX,
         open_files_max: config.open_files_max,
-        other_descriptors: if config.tier_url.is_empty() {
+        other_descriptors: if !config.has_buckets() {
             0
         } else {
             highwater_objects::Threads::descriptors(cpus.cores)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_broker::message::Message;
 use highwater_meta::config::NodeConfig;
-use highwater_objects::{Deliver, Location, Objects, Threads};
+use highwater_objects::{Buckets, Deliver, Location, Objects, Threads};
 use highwater_tiering::TierError;
 use highwater_tiering::host::Runner;
 use highwater_tls::pem::Pem;
@@ -17,22 +17,43 @@ use crate::ops::Shards;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) fn open(config: &NodeConfig) -> Result<Objects, String> {
-    let trusted = Some(&config.tier_ca_file)
-        .filter(|it| !it.is_empty())
-        .map(Pem::read)
-        .transpose()?;
-    let tls = if config.tier_endpoint.is_empty() {
-        Default::default()
-    } else {
-        highwater_cli::http::tls_config(trusted.as_ref())?
-    };
-    Location {
+    let location = Location {
         url: config.tier_url.clone(),
         endpoint: config.tier_endpoint.clone(),
         region: config.tier_region.clone(),
         credentials: config.tier_credentials.clone(),
-    }
-    .open(tls)
+    };
+    open_at(location, &config.tier_ca_file)
+}
+
+/// A `[bucket.NAME]` inherits only the region, so the node's own keys never go to another store.
+fn open_named(config: &NodeConfig, name: &str) -> Result<Objects, BootError> {
+    let table = &config.bucket[name];
+    let get = |key: &str| table.get(key).cloned().unwrap_or_default();
+    let location = Location {
+        url: get("tier_url"),
+        endpoint: get("tier_endpoint"),
+        region: table
+            .get("tier_region")
+            .unwrap_or(&config.tier_region)
+            .clone(),
+        credentials: get("tier_credentials"),
+    };
+    open_at(location, &get("tier_ca_file"))
+        .map_err(|why| BootError(format!("[bucket.{name}]: {why}")))
+}
+
+fn open_at(location: Location, ca_file: &str) -> Result<Objects, String> {
+    let trusted = Some(ca_file)
+        .filter(|it| !it.is_empty())
+        .map(Pem::read)
+        .transpose()?;
+    let tls = if location.endpoint.is_empty() {
+        Default::default()
+    } else {
+        highwater_cli::http::tls_config(trusted.as_ref())?
+    };
+    location.open(tls)
 }
 
 /// Runs requests to the bucket on this thread, and abandons them after `timeout`.
@@ -53,15 +74,7 @@ pub(crate) fn within<T>(
     })
 }
 
-/// `None` without a `tier_url`. `shards` is set once the cores run.
-pub(crate) fn start(
-    config: &NodeConfig,
-    cores: usize,
-    shards: Arc<OnceLock<Shards>>,
-) -> Result<Option<Arc<dyn Runner>>, BootError> {
-    if config.tier_url.is_empty() {
-        return Ok(None);
-    }
+fn open_probed(config: &NodeConfig) -> Result<Objects, BootError> {
     let objects = open(config).map_err(BootError)?;
     match within(PROBE_TIMEOUT, objects.probe()) {
         Err(error @ TierError::Unconditional) => return Err(BootError::of(error)),
@@ -70,6 +83,29 @@ pub(crate) fn start(
         }
         Ok(()) => {}
     }
+    Ok(objects)
+}
+
+/// `None` without any bucket. `shards` is set once the cores run.
+pub(crate) fn start(
+    config: &NodeConfig,
+    cores: usize,
+    shards: Arc<OnceLock<Shards>>,
+) -> Result<Option<Arc<dyn Runner>>, BootError> {
+    if !config.has_buckets() {
+        return Ok(None);
+    }
+    let buckets = Buckets {
+        own: (!config.tier_url.is_empty())
+            .then(|| open_probed(config))
+            .transpose()?,
+        others: config
+            .bucket
+            .keys()
+            .map(|name| open_named(config, name))
+            .collect::<Result<_, _>>()?,
+    };
+
     let deliver: Deliver = Arc::new(move |core, done| {
         match shards
             .wait()
@@ -82,7 +118,7 @@ pub(crate) fn start(
             _ => unreachable!("a full mailbox returns the message"),
         }
     });
-    let threads = Threads::start(objects, cores, highwater_reactor::lower_priority, &deliver)
+    let threads = Threads::start(buckets, cores, highwater_reactor::lower_priority, &deliver)
         .map_err(BootError::of)?;
     Ok(Some(Arc::new(threads)))
 }

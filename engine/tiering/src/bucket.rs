@@ -105,9 +105,34 @@ pub trait Bucket {
         key: String,
         operation: Operation,
     ) -> LocalBoxFuture<'_, Result<Reply, TierError>>;
+
+    /// Another bucket of the node, by its position among those that the node's file names.
+    fn other(&self, _index: usize) -> Option<&dyn Bucket> {
+        None
+    }
+}
+
+/// One of a node's buckets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BucketId {
+    Own,
+    Other(usize),
+    /// The metadata has a name that this node's file lacks.
+    Unknown,
 }
 
 impl dyn Bucket + '_ {
+    pub fn select(&self, id: BucketId) -> Result<&dyn Bucket, TierError> {
+        let found = match id {
+            BucketId::Own => Some(self),
+            BucketId::Other(index) => self.other(index),
+            BucketId::Unknown => None,
+        };
+        let why =
+            "this node's file has no [bucket.NAME] with that name; add it, and restart the node";
+        found.ok_or_else(|| TierError::Unavailable(why.to_owned()))
+    }
+
     /// Reads an object or a range, again if `decode` rejects it.
     pub async fn read<T>(
         &self,

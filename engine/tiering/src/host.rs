@@ -282,6 +282,13 @@ impl Work {
                 }
                 session
             }
+            Done::Viewed { session, result } => {
+                self.writes.running -= 1;
+                if let Some(it) = self.logs.of(session) {
+                    it.viewed(cx, result);
+                }
+                session
+            }
             Done::Head { session, result } => {
                 self.writes.running -= 1;
                 if let Some(it) = self.logs.of(session) {
@@ -313,12 +320,12 @@ impl Work {
                 }
                 session
             }
-            Done::Loaded(prefix, extent, result) => {
+            Done::Loaded(source, extent, result) => {
                 self.totals.downloaded_bytes += result.as_ref().map_or(0, |_| extent.len.into());
                 // A log that is copied back from the bucket may wait for it.
                 return self
                     .checks
-                    .push(cache.loaded(prefix, extent, result, cx.out));
+                    .push(cache.loaded(source, extent, result, cx.out));
             }
             Done::Checkpoint(..) | Done::Other(..) | Done::Response(..) => {
                 unreachable!("the owner keeps its own results")

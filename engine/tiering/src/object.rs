@@ -17,6 +17,8 @@ use crate::format::{CHUNK, Extent, FOOTER, Flaw, Name, Prefix, require, seal, un
 
 /// A decoded chunk remembers the position of a batch every so many bytes.
 const INDEX_INTERVAL_BYTES: usize = 16 << 10;
+/// In a batch. Its checksum does not cover them.
+const LEADER_EPOCH_BYTES: Range<usize> = 12..16;
 
 /// The batches of one producer from `first` to the offset of their marker are aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -161,6 +163,19 @@ impl Node {
                 |bytes| Node::decode(&extent, bytes),
             )
             .await
+    }
+
+    /// Removes the leader epochs from a chunk's batches. Clients would compare those of another cluster with
+    /// this one's, and then ignore its metadata or report a truncation.
+    pub fn without_epochs(mut self) -> Node {
+        if let Node::Chunk(chunk) = &mut self {
+            let mut bytes = chunk.batches.bytes().to_vec();
+            for (_, place) in batches_in(chunk.batches.bytes()) {
+                bytes[place][LEADER_EPOCH_BYTES].copy_from_slice(&(-1i32).to_be_bytes());
+            }
+            Arc::make_mut(chunk).batches = bytes.into();
+        }
+        self
     }
 
     pub fn children(&self) -> &[Extent] {

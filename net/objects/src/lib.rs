@@ -2,6 +2,7 @@
 //! threads that run jobs on it.
 #![forbid(unsafe_code)]
 
+mod buckets;
 mod credentials;
 mod http;
 mod location;
@@ -10,6 +11,7 @@ mod store;
 mod tests;
 mod threads;
 
+pub use buckets::Buckets;
 pub use credentials::parse_keys;
 pub use location::Location;
 pub use store::Objects;

@@ -12,7 +12,7 @@ use highwater_tiering::host::{Done, Job, Requests, Runner};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::LocalSet;
 
-use crate::store::Objects;
+use crate::buckets::Buckets;
 
 const CORES_PER_THREAD: usize = 4;
 /// Requests that one thread has under way, each with a connection or a file.
@@ -26,7 +26,7 @@ pub type Deliver = Arc<dyn Fn(CoreId, Box<Done>) -> Option<Box<Done>> + Send + S
 #[derive(Debug)]
 pub struct Threads {
     queues: Vec<UnboundedSender<(CoreId, Job)>>,
-    objects: Objects,
+    buckets: Buckets,
 }
 
 impl Threads {
@@ -40,7 +40,7 @@ impl Threads {
     /// # Errors
     /// A thread cannot be started.
     pub fn start(
-        objects: Objects,
+        buckets: Buckets,
         cores: usize,
         prepare: fn(),
         deliver: &Deliver,
@@ -54,7 +54,7 @@ impl Threads {
                 .max_blocking_threads(REQUESTS_MAX)
                 .thread_name("bucket-io")
                 .build()?;
-            let (objects, deliver) = (objects.clone(), Arc::clone(deliver));
+            let (buckets, deliver) = (buckets.clone(), Arc::clone(deliver));
             std::thread::Builder::new()
                 .name("bucket".into())
                 .spawn(move || {
@@ -64,19 +64,19 @@ impl Threads {
                             tokio::task::spawn_local(run(
                                 core,
                                 job,
-                                objects.clone(),
+                                buckets.clone(),
                                 Arc::clone(&deliver),
                             ));
                         }
                     });
                 })?;
         }
-        Ok(Threads { queues, objects })
+        Ok(Threads { queues, buckets })
     }
 }
 
-async fn run(core: CoreId, job: Job, objects: Objects, deliver: Deliver) {
-    let mut done = Box::new(job(Rc::new(objects)).await);
+async fn run(core: CoreId, job: Job, buckets: Buckets, deliver: Deliver) {
+    let mut done = Box::new(job(Rc::new(buckets)).await);
     while let Some(returned) = deliver(core, done) {
         done = returned;
         tokio::time::sleep(FULL_MAILBOX_PAUSE).await;
@@ -92,6 +92,6 @@ impl Runner for Threads {
     }
 
     fn requests(&self) -> Requests {
-        self.objects.requests()
+        self.buckets.requests()
     }
 }

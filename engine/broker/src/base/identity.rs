@@ -26,7 +26,7 @@ pub struct NodeIdentity {
     /// Size of the volume that the data directory is on.
     pub volume: VolumeGauge,
     pub security: Arc<NodeSecurity>,
-    /// `None` without a `tier_url`.
+    /// `None` without any bucket.
     pub bucket: Option<Arc<dyn highwater_tiering::host::Runner>>,
     /// How much state of clients all cores hold.
     pub client_state: crate::base::client_state::Totals,

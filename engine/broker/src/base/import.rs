@@ -14,6 +14,12 @@ use super::batch_check::Refusal;
 
 /// The error for an ordinary producer. Clients retry it only during a restore.
 pub fn read_only(config: &TopicConfig) -> Refusal {
+    if config.is_attached {
+        return Refusal::new(
+            ErrorCode::PolicyViolation,
+            "the topic is attached to a bucket, and so read-only; write to the bucket's owner",
+        );
+    }
     if let Some(mirror) = &config.mirror {
         return Refusal::new(
             ErrorCode::PolicyViolation,
@@ -32,7 +38,7 @@ pub fn read_only(config: &TopicConfig) -> Refusal {
 /// A topic accepts either imported batches or those of producers.
 pub fn check_writer(header: &BatchHeader, config: &TopicConfig) -> Result<(), Refusal> {
     match (config.imports, header.is_imported()) {
-        (true, false) => Err(read_only(config)),
+        (true, is_imported) if !is_imported || config.is_attached => Err(read_only(config)),
         (false, true) if !mutant("X06") => Err(Refusal::new(
             ErrorCode::InvalidRecord,
             "the topic is no longer being restored or mirrored",

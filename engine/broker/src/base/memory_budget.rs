@@ -134,7 +134,7 @@ impl MemoryBudget {
             } else {
                 DECODER_BYTES
             },
-            tier_bytes: if config.tier_url.is_empty() {
+            tier_bytes: if !config.has_buckets() {
                 0
             } else {
                 (config.tier_memory_mb << 20) * cores
@@ -262,7 +262,7 @@ fn reduce(config: &NodeConfig, permille: usize, state_permille: usize) -> NodeCo
         two_frames_mb,
     );
     reduce("connections_max", &mut new.connections_max, CONNECTIONS_MIN);
-    if !config.tier_url.is_empty() {
+    if config.has_buckets() {
         reduce(
             "tier_memory_mb",
             &mut new.tier_memory_mb,

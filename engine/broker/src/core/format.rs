@@ -44,6 +44,7 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
 /// The same for all of the metadata.
 pub fn needed_in(image: &Image) -> u32 {
     if image.tiers.archive != Default::default()
+        || !image.tiers.attached.is_empty()
         || image
             .topics_by_name()
             .any(|topic| is_protected(&topic.overrides))

@@ -113,6 +113,8 @@ pub struct NodeConfig {
     pub scrub_interval_hours: usize,
     pub compaction_map_bytes: usize,
     pub log_cleaner_backoff_ms: usize,
+    #[serde(default)]
+    pub bucket: BTreeMap<String, BTreeMap<String, String>>,
     pub tier_url: String,
     pub tier_endpoint: String,
     pub tier_region: String,

@@ -1,6 +1,6 @@
 //! The keys of tables with names, which are `KIND.NAME.FIELD`.
 
-use super::{issuers, listeners};
+use super::{issuers, listeners, tier};
 
 const NAME_BYTES_MAX: usize = 32;
 
@@ -9,6 +9,7 @@ pub(super) fn kind_of(written: &str, separator: char) -> Option<(&str, &'static 
     match written.split_once(separator)?.0 {
         kind @ "listener" => Some((kind, &listeners::FIELDS)),
         kind @ "issuer" => Some((kind, &issuers::FIELDS)),
+        kind @ "bucket" => Some((kind, &tier::BUCKET_FIELDS)),
         _ => None,
     }
 }

@@ -3,7 +3,23 @@
 use super::node::wrong;
 use crate::config::node::{ConfigError, NodeConfig};
 
+const BUCKETS_MAX: usize = 8;
+/// The keys of a `[bucket.NAME]`.
+pub(super) const BUCKET_FIELDS: [&str; 5] = [
+    "tier_url",
+    "tier_endpoint",
+    "tier_region",
+    "tier_credentials",
+    "tier_ca_file",
+];
+
 impl NodeConfig {
+    /// Whether the node has a bucket of its own, or one to attach topics from.
+    #[must_use]
+    pub fn has_buckets(&self) -> bool {
+        !self.tier_url.is_empty() || !self.bucket.is_empty()
+    }
+
     pub(super) fn check_tier(&self) -> Result<(), ConfigError> {
         for (key, value, low, high) in [
             (
@@ -23,6 +39,22 @@ impl NodeConfig {
         ] {
             if !(low..=high).contains(&value) {
                 return wrong(key, value, &format!("{low} to {high}"));
+            }
+        }
+        if self.bucket.len() > BUCKETS_MAX {
+            return wrong(
+                "the number of buckets",
+                self.bucket.len(),
+                &format!("up to {BUCKETS_MAX}"),
+            );
+        }
+        for (name, table) in &self.bucket {
+            if table.get("tier_url").is_none_or(String::is_empty) {
+                return wrong(
+                    &format!("bucket.{name}.tier_url"),
+                    "",
+                    "s3://BUCKET[/PREFIX] or file:///DIRECTORY",
+                );
             }
         }
         if self.tier_url.is_empty()

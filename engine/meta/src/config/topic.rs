@@ -121,6 +121,8 @@ pub struct TopicConfig {
     pub imports: bool,
     /// The name of that mirror.
     pub mirror: Option<Box<str>>,
+    /// The topic serves the records of a bucket, and accepts none.
+    pub is_attached: bool,
     values: BTreeMap<String, String>,
 }
 
@@ -145,6 +147,7 @@ impl Default for TopicConfig {
             is_tiered: false,
             imports: false,
             mirror: None,
+            is_attached: false,
             values: BTreeMap::new(),
         };
         KEYS.iter().for_each(|key| (key.set_fields)(&mut config));

@@ -4,13 +4,21 @@ use highwater_base::{ErrorCode, PartitionIndex, TopicId};
 
 use super::restore::{COUNTER_MAX, EPOCH_MAX};
 use super::tiers::check_bucket;
-use super::{Controller, known_topic, refuse};
-use crate::change::{ArchiveCommand, ChangeError, Changed};
+use super::{Controller, check_not_internal, known_topic, refuse};
+use crate::change::{ArchiveCommand, ChangeError, Changed, NewTopic};
 use crate::config::topic::RETENTION_FLOOR;
-use crate::image::archive::{ArchiveRecord, Proposal};
-use crate::image::tiers::{Phase, TierRecord};
+use crate::image::archive::{ArchiveRecord, Attachment, Proposal};
+use crate::image::tiers::{CLEANUP_POLICY, ENABLE, Phase, TierRecord};
 use crate::image::{Image, Topic};
 use crate::record::MetadataRecord;
+
+/// They show that this cluster's defaults do not apply to an attached topic.
+const ATTACHED_SETTINGS: [(&str, &str); 4] = [
+    (CLEANUP_POLICY, "delete"),
+    (ENABLE, "false"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "-1"),
+];
 
 impl Controller {
     pub(super) fn archive(
@@ -41,6 +49,23 @@ impl Controller {
                     replaces,
                 }
             }
+            ArchiveCommand::Attach {
+                ref topic,
+                partitions,
+                replication_factor,
+                ref attachment,
+            } => {
+                let settings =
+                    ATTACHED_SETTINGS.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
+                let topic = NewTopic {
+                    name: topic.clone(),
+                    partitions,
+                    replication_factor,
+                    assignments: Vec::new(),
+                    configs: settings.into(),
+                };
+                return self.attach(topic, attachment.clone(), image, records);
+            }
             ArchiveCommand::AcceptLoss { ref topic, at_ms } => ArchiveRecord::LossAccepted {
                 topic_id: unprotected_topic(topic, image)?.id.0,
                 at_ms,
@@ -64,6 +89,58 @@ impl Controller {
         records.push(record.into());
         Ok(Changed::Done)
     }
+
+    fn attach(
+        &mut self,
+        topic: NewTopic,
+        attachment: Attachment,
+        image: &Image,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<Changed, ChangeError> {
+        check_not_internal(&topic.name)?;
+        // A command that was interrupted can be repeated.
+        let known = image
+            .topic_by_name(&topic.name)
+            .filter(|it| image.tiers.attached.get(&it.id) == Some(&attachment));
+        if let Some(known) = known {
+            if i64::from(topic.partitions) <= i64::from(known.partitions) {
+                return Ok(Changed::Done);
+            }
+            return self
+                .create_partitions(
+                    &[(topic.name, topic.partitions, None)],
+                    true,
+                    image,
+                    records,
+                )
+                .remove(0);
+        }
+
+        let id = self.new_topic_id(image);
+        let created = self
+            .create_topics(&[topic], Some(id), image, records)
+            .remove(0)?;
+        records.insert(
+            0,
+            ArchiveRecord::Attached {
+                topic_id: id.0,
+                attachment,
+            }
+            .into(),
+        );
+        Ok(created)
+    }
+}
+
+pub(super) fn check_unattached(topic: &Topic) -> Result<(), ChangeError> {
+    if topic.config.is_attached {
+        let message = format!(
+            "topic {} is attached to a bucket, and so read-only; change it at the bucket's owner",
+            topic.name
+        );
+        return refuse(ErrorCode::PolicyViolation, message);
+    }
+    Ok(())
 }
 
 fn check_claim(image: &Image, last_number: u32, next_producer_id: i64) -> Result<(), ChangeError> {

@@ -28,6 +28,7 @@ fn check_running(mirror: &Definition) -> Result<(), ChangeError> {
 }
 
 pub(super) fn check_unmirrored(topic: &Topic) -> Result<(), ChangeError> {
+    super::archive::check_unattached(topic)?;
     topic.config.mirror.as_ref().map_or(Ok(()), |mirror| {
         refuse(
             ErrorCode::PolicyViolation,

@@ -47,6 +47,7 @@ pub(super) fn check_overrides(
         is_enabled(&overrides),
     ) {
         (None, true) => {
+            former.map_or(Ok(()), super::archive::check_unattached)?;
             check_bucket(image)?;
             if image.defaults().compacts && compacts(&overrides).is_none() {
                 overrides.insert(

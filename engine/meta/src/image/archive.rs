@@ -81,6 +81,28 @@ pub struct Proposal {
     pub resumption: Resumption,
 }
 
+/// Where an attached topic has its records.
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Archive,
+    Serialize,
+    Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct Attachment {
+    /// The name of a `[bucket.NAME]` in the nodes' files, or empty for the cluster's own bucket.
+    pub bucket: String,
+    /// The topic's id and number there.
+    pub source_id: [u8; 16],
+    pub number: u32,
+    /// `None` follows the uploads of the bucket's owner.
+    pub until_ms: Option<i64>,
+}
+
 /// One change of [`Archival`].
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum ArchiveRecord {
@@ -106,6 +128,11 @@ pub enum ArchiveRecord {
     Ordered {
         topic_id: [u8; 16],
         orders: Orders,
+    },
+    /// It precedes the topic.
+    Attached {
+        topic_id: [u8; 16],
+        attachment: Attachment,
     },
     LossAccepted {
         topic_id: [u8; 16],
@@ -190,6 +217,13 @@ impl Image {
     pub(super) fn apply_to_archive(&mut self, record: &ArchiveRecord) -> Effect {
         let tiers = &mut self.tiers;
         match *record {
+            ArchiveRecord::Attached {
+                topic_id,
+                ref attachment,
+            } => {
+                tiers.attached.insert(TopicId(topic_id), attachment.clone());
+                Effect::None
+            }
             ArchiveRecord::Standing { owner, from, to } => {
                 if tiers.owner == Some(owner) && tiers.archive.standing == from {
                     tiers.archive.standing = to;

@@ -9,7 +9,7 @@ use highwater_base::{Epoch, TopicId};
 use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::config::TopicConfig;
-use crate::image::archive::{Archival, ArchiveRecord};
+use crate::image::archive::{Archival, ArchiveRecord, Attachment};
 use crate::image::{Effect, Image, Topic, is_internal};
 use crate::internal_topics::OFFSETS;
 use crate::record::MetadataRecord;
@@ -105,6 +105,7 @@ pub struct Tiers {
     pub live: BTreeMap<TopicId, u32>,
     pub retired: BTreeMap<(TopicId, u32), Retired>,
     pub restored: BTreeMap<TopicId, Restored>,
+    pub attached: BTreeMap<TopicId, Attachment>,
     pub archive: Archival,
 }
 
@@ -166,6 +167,7 @@ impl Tiers {
         }
         if is_deleted {
             self.restored.remove(&topic.id);
+            self.attached.remove(&topic.id);
         }
     }
 
@@ -179,7 +181,17 @@ impl Tiers {
             .restored
             .get(&id)
             .map(|it| TierRecord::Restored(id.0, it.clone()));
-        live.into_iter().chain(restored).map(Into::into)
+        let attached = self.attached.get(&id).cloned().map(|attachment| {
+            ArchiveRecord::Attached {
+                topic_id: id.0,
+                attachment,
+            }
+            .into()
+        });
+        live.into_iter()
+            .chain(restored)
+            .chain(attached)
+            .map(Into::into)
     }
 
     /// Completes a topic's configuration before its overrides are applied.

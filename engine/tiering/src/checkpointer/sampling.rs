@@ -48,7 +48,7 @@ pub fn progress(role: Role, head: Option<&Head>, local: Local, sampled: Sampled)
     // A record after the sample may have replaced one within it, which the backup then lacks. Compaction
     // also removes the producer ids by which a restore finds the open transactions.
     let is_rewritten = match role {
-        Role::History { .. } => false,
+        Role::History { .. } | Role::Attached { .. } => false,
         Role::Compacted => local.start < sampled.end && sampled.stable_end < local.live_start,
         Role::Rewritten => sampled.start < head.span.start,
     };

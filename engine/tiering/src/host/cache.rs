@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_base::{Now, Timestamp};
 use highwater_store::LogId;
 
-use crate::bucket::TierError;
+use crate::bucket::{Bucket, BucketId, TierError};
 use crate::format::{CHUNK, Extent, Name, Prefix};
 use crate::host::jobs::{Done, LOADS_MAX, Output, job};
 use crate::object::Node;
@@ -22,10 +22,30 @@ const ENTRIES_MAX: usize = 512;
 /// Footers and pages get the cache divided by this.
 const LIST_SHARES: usize = 16;
 
-type Key = (Prefix, Name, u32);
+/// Where the extents of a log are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Source {
+    pub bucket: BucketId,
+    pub prefix: Prefix,
+    /// Another cluster, or another copy of this one, may have written the batches.
+    pub is_foreign: bool,
+}
 
-fn key_of(prefix: Prefix, extent: &Extent) -> Key {
-    (prefix, extent.name, extent.position)
+impl Source {
+    async fn load(self, bucket: &dyn Bucket, extent: Extent) -> Result<Node, TierError> {
+        let node = Node::load(bucket.select(self.bucket)?, self.prefix, extent).await?;
+        Ok(if self.is_foreign {
+            node.without_epochs()
+        } else {
+            node
+        })
+    }
+}
+
+type Key = (Source, Name, u32);
+
+fn key_of(source: Source, extent: &Extent) -> Key {
+    (source, extent.name, extent.position)
 }
 
 /// Why a read has no records.
@@ -41,7 +61,7 @@ pub enum Miss {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Search<'a> {
     pub log: LogId,
-    pub prefix: Prefix,
+    pub source: Source,
     pub extents: &'a [Extent],
     pub from: i64,
     pub timestamp: Timestamp,
@@ -113,8 +133,12 @@ impl Cache {
         extent: Extent,
         out: &mut Vec<Output>,
     ) -> Result<Node, Miss> {
-        let Search { log, prefix, .. } = *search;
-        if let Some(entry) = self.entries.get_mut(&key_of(prefix, &extent)) {
+        let Search { log, source, .. } = *search;
+        if let Some(entry) = self.entries.get_mut(&key_of(source, &extent)) {
+            // Two attached topics may read the same objects, and both have to learn of a load.
+            if entry.log != log && !matches!(entry.content, Some(Ok(_))) {
+                self.starved.insert(entry.log);
+            }
             entry.log = log;
             let node = entry.content.clone().unwrap_or(Err(Miss::Pending))?;
             entry.used_ns = self.now.monotonic_ns;
@@ -132,7 +156,7 @@ impl Cache {
             self.loads += 1;
             self.bytes += bytes;
             self.entries.insert(
-                key_of(prefix, &extent),
+                key_of(source, &extent),
                 Entry {
                     log,
                     content: None,
@@ -144,7 +168,7 @@ impl Cache {
                 },
             );
             out.push(Output::Run(job(async move |bucket| {
-                Done::Loaded(prefix, extent, Node::load(bucket, prefix, extent).await)
+                Done::Loaded(source, extent, source.load(bucket, extent).await)
             })));
         } else {
             self.starved.insert(log);
@@ -188,7 +212,7 @@ impl Cache {
         end: i64,
         out: &mut Vec<Output>,
     ) {
-        let Some(entry) = self.entries.get_mut(&key_of(search.prefix, &finished)) else {
+        let Some(entry) = self.entries.get_mut(&key_of(search.source, &finished)) else {
             return;
         };
         let ahead = (2 * entry.ahead).clamp(2, AHEAD_MAX);
@@ -209,7 +233,7 @@ impl Cache {
             let Ok(Some(next)) = self.locate(search, out) else {
                 return;
             };
-            let key = key_of(search.prefix, &next);
+            let key = key_of(search.source, &next);
             if !self.entries.contains_key(&key) {
                 needed += next.len as usize;
                 // The rest is for readers that wait.
@@ -231,7 +255,7 @@ impl Cache {
     /// Returns the log that has asked for it last.
     pub fn loaded(
         &mut self,
-        prefix: Prefix,
+        source: Source,
         extent: Extent,
         result: Result<Node, TierError>,
         out: &mut Vec<Output>,
@@ -239,7 +263,7 @@ impl Cache {
         self.loads -= 1;
         let entry = self
             .entries
-            .get_mut(&key_of(prefix, &extent))
+            .get_mut(&key_of(source, &extent))
             .expect("an entry stays while it is loaded");
         entry.used_ns = self.now.monotonic_ns;
         entry.is_needed &= result.is_ok();

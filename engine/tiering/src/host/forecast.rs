@@ -38,7 +38,7 @@ impl Tiering {
         let mut trim = expiry(store, log, span, total, now);
         let search = Search {
             log,
-            prefix: leader.settings.prefix,
+            source: leader.settings.source(span.start),
             extents: &span.extents,
             from: span.start,
             timestamp: Timestamp::MIN,

@@ -3,7 +3,7 @@
 //! | the log | is held until |
 //! |---|---|
 //! | was elected uncleanly | its head is compared, or an operator overrides that |
-//! | was found short | it has resumed at the bucket's end |
+//! | is attached, or was found short | it has resumed at the bucket's end |
 //! | has not grown since the node started | its head is compared, the bucket fails, or [`STARTUP_MS`] pass |
 //!
 //! A node cannot tell a restart from a start on a backup, and a restart must not need the bucket. Once the
@@ -101,6 +101,9 @@ impl Tiering {
         let Some(settings) = self.settings(log) else {
             return false;
         };
+        if settings.is_attached() {
+            return self.is_resuming(store, log);
+        }
         if !settings.has_history || settings.owner.is_none() || settings.role == Role::Rewritten {
             return false;
         }

@@ -10,8 +10,9 @@ use highwater_store::LogId;
 use crate::bucket::{Bucket, Operation, Reply, TierError};
 use crate::chain::Version;
 use crate::checkpoint::Checkpoint;
-use crate::format::{Extent, Name, Prefix};
-use crate::head::{Head, LastBatch};
+use crate::format::{Extent, Name};
+use crate::head::{Head, LastBatch, Span};
+use crate::host::cache::Source;
 use crate::host::leader::Found;
 use crate::object::Node;
 
@@ -34,6 +35,10 @@ pub fn fail(job: Job, why: &'static str) -> Done {
     impl Bucket for Absent {
         fn request(&self, _: String, _: Operation) -> LocalBoxFuture<'_, Result<Reply, TierError>> {
             Box::pin(async { Err(TierError::Unavailable(self.0.to_owned())) })
+        }
+
+        fn other(&self, _: usize) -> Option<&dyn Bucket> {
+            Some(self)
         }
     }
     job(Rc::new(Absent(why)))
@@ -89,7 +94,12 @@ pub enum Done {
         page: Option<Name>,
         result: Result<Vec<Name>, TierError>,
     },
-    Loaded(Prefix, Extent, Result<Node, TierError>),
+    /// The head of an attached log, and the records of it that count.
+    Viewed {
+        session: Session,
+        result: Result<(Version<Head>, Span), TierError>,
+    },
+    Loaded(Source, Extent, Result<Node, TierError>),
     /// Of a job of the checkpointer, with its ticket and the checkpoint that it has read.
     Checkpoint(u64, Result<Option<Checkpoint>, TierError>),
     /// Of a job that the core's owner has made, with its ticket.

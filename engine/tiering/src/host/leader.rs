@@ -8,6 +8,7 @@
 //!
 //! The local log never starts beyond `safe_end`, unless its records are deleted in both tiers.
 
+mod attached;
 mod opening;
 
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use highwater_base::prng::Prng;
 use highwater_base::{Now, Offset};
 use highwater_store::{Retention, Store};
 
-use crate::bucket::TierError;
+use crate::bucket::{BucketId, TierError};
 use crate::chain::{Author, Owner, Version};
 use crate::format::{Extent, Name, Prefix, batch_bytes};
 use crate::garbage;
@@ -48,6 +49,11 @@ pub enum Role {
     Compacted,
     /// A backup of a log whose owner repeats the live records and then deletes the earlier ones.
     Rewritten,
+    /// It has all records, as of a moment or of now, and this log never writes there.
+    Attached {
+        bucket: BucketId,
+        until_ms: Option<i64>,
+    },
 }
 
 /// Whether the metadata lets the cluster write to its bucket.
@@ -82,6 +88,36 @@ pub struct Settings {
     /// The times of the last `tier accept-loss` and `tier purge`, or 0.
     pub accepted_ms: i64,
     pub purged_ms: i64,
+}
+
+impl Settings {
+    /// Those of an attached log.
+    pub fn attached(
+        prefix: Prefix,
+        bucket: BucketId,
+        until_ms: Option<i64>,
+        first_kept: i64,
+    ) -> Settings {
+        Settings {
+            prefix,
+            role: Role::Attached { bucket, until_ms },
+            copies: false,
+            owner: None,
+            permission: Permission::Suspended,
+            first_kept,
+            unclean_epoch: None,
+            has_history: true,
+            is_unsettled: false,
+            resumes_at: 0,
+            restored_start: None,
+            accepted_ms: 0,
+            purged_ms: 0,
+        }
+    }
+
+    pub fn is_attached(&self) -> bool {
+        matches!(self.role, Role::Attached { .. })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -339,7 +375,7 @@ impl Leader {
                 before: cx.store.log_start(log).0,
                 ..Trim::NOTHING
             },
-            Role::Rewritten => Trim::NOTHING,
+            Role::Rewritten | Role::Attached { .. } => Trim::NOTHING,
         }
     }
 
@@ -357,7 +393,7 @@ impl Leader {
                 > 2 * cx.store.size_bytes(log) + cx.config.object_bytes as u64
         };
         match self.settings.role {
-            Role::History { .. } => false,
+            Role::History { .. } | Role::Attached { .. } => false,
             Role::Compacted => has_room && is_large(),
             Role::Rewritten => is_large() || self.drafted < cx.store.log_start(log).0,
         }
@@ -426,7 +462,7 @@ impl Leader {
 
     pub fn wants_to_write(&self, cx: &Context<'_>) -> bool {
         !self.is_writing
-            && self.settings.owner.is_some()
+            && (self.settings.owner.is_some() || self.settings.is_attached())
             && if self.stage == Stage::Closed {
                 cx.now.reached(self.retry_ns)
             } else {
@@ -436,8 +472,14 @@ impl Leader {
 
     /// The read of the head, the takeover or the commit that is due.
     pub fn write(&mut self, cx: &mut Context<'_>) -> Option<Job> {
-        let owner = self.settings.owner.filter(|_| self.wants_to_write(cx))?;
+        if !self.wants_to_write(cx) {
+            return None;
+        }
         self.is_writing = true;
+        if let Role::Attached { bucket, until_ms } = self.settings.role {
+            return Some(self.look(bucket, until_ms));
+        }
+        let owner = self.settings.owner?;
         let Some(known) = self.head.clone().filter(|_| self.stage != Stage::Closed) else {
             return Some(self.find(cx));
         };

@@ -7,8 +7,9 @@ use highwater_base::mutants::mutant;
 use highwater_base::{Offset, SharedSlice, Timestamp};
 use highwater_store::{LogId, Store};
 
+use crate::bucket::BucketId;
 use crate::head::Span;
-use crate::host::cache::{Miss, Search};
+use crate::host::cache::{Miss, Search, Source};
 use crate::host::jobs::Output;
 use crate::host::leader::{Role, Settings, Stage};
 use crate::host::{Tiered, Tiering};
@@ -27,12 +28,27 @@ pub struct Records {
     pub chunk: Arc<Chunk>,
 }
 
+impl Settings {
+    /// Where the log's records are read from an offset on.
+    pub(super) fn source(&self, from: i64) -> Source {
+        let (bucket, is_foreign) = match self.role {
+            Role::Attached { bucket, .. } => (bucket, true),
+            _ => (BucketId::Own, from < self.resumes_at),
+        };
+        Source {
+            bucket,
+            prefix: self.prefix,
+            is_foreign,
+        }
+    }
+}
+
 impl Tiering {
     /// Whether the bucket may have records of the log before its local start.
     #[inline]
     pub fn serves(&self, log: LogId) -> bool {
         self.settings(log)
-            .is_some_and(|it| matches!(it.role, Role::History { .. }))
+            .is_some_and(|it| matches!(it.role, Role::History { .. } | Role::Attached { .. }))
     }
 
     /// The first offset that is read from the local log. `None` if all are.
@@ -42,6 +58,7 @@ impl Tiering {
         match settings.role {
             // Before it resumes, the local log has only empty batches in place of the uploaded ones.
             Role::History { .. } => Some(store.log_start(log).max(Offset(settings.resumes_at))),
+            Role::Attached { .. } => Some(store.committed_end(log)),
             Role::Compacted | Role::Rewritten => None,
         }
     }
@@ -122,7 +139,7 @@ impl Tiering {
         let leader = self.work.logs.leader(log).ok_or(Miss::Pending)?;
         let search = Search {
             log,
-            prefix: leader.settings.prefix,
+            source: leader.settings.source(offsets.start),
             extents: &leader.span().ok_or(Miss::Pending)?.extents,
             from: offsets.start,
             timestamp: timestamp.unwrap_or(Timestamp::MIN),

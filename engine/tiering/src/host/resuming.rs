@@ -77,6 +77,9 @@ impl Tiering {
             .is_some_and(|settings| match settings.role {
                 Role::History { .. } => store.log_start(log).0 < settings.resumes_at,
                 Role::Compacted => store.committed_end(log).0 < settings.resumes_at,
+                Role::Attached { .. } => self
+                    .span(log)
+                    .is_none_or(|span| store.log_start(log).0 < span.end),
                 Role::Rewritten => false,
             })
     }
@@ -88,6 +91,13 @@ impl Tiering {
             return;
         };
         let settings = leader.settings;
+        if settings.is_attached() {
+            return match leader.span().map(|span| span.end).filter(|_| is_resuming) {
+                Some(end) => self.skip_to(store, log, end),
+                None => self.outputs.push(Output::Release(log)),
+            };
+        }
+
         match leader.resumes_at {
             Some(offset) if offset > settings.resumes_at || settings.is_unsettled => {
                 self.outputs
@@ -110,7 +120,7 @@ impl Tiering {
     }
 
     /// One step towards a local log that starts at `offset`.
-    pub(super) fn skip_to(&mut self, store: &mut Store, log: LogId, offset: i64) {
+    fn skip_to(&mut self, store: &mut Store, log: LogId, offset: i64) {
         let end = store.log_end(log).0;
         if end < offset {
             self.outputs

@@ -69,7 +69,7 @@ impl Tiering {
                 self.cache.now.monotonic_ns.saturating_sub(it) / 1_000_000
             }),
             problem: leader.problem.clone().or_else(|| {
-                leader.settings.owner.is_none().then(|| {
+                (leader.settings.owner.is_none() && !leader.settings.is_attached()).then(|| {
                     "the controller has not claimed the bucket yet; its log has the reason"
                         .to_owned()
                 })

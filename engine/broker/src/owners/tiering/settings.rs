@@ -1,6 +1,6 @@
 //! What the metadata says to the tiered storage of a core.
 
-use highwater_base::Offset;
+use highwater_base::{Offset, TopicId};
 use highwater_membership::version;
 use highwater_meta::config::topic::keys;
 use highwater_meta::image::archive::ReadOnly;
@@ -8,6 +8,7 @@ use highwater_meta::image::is_internal;
 use highwater_meta::image::tiers::Phase;
 use highwater_meta::{Image, Topic};
 use highwater_store::LogId;
+use highwater_tiering::bucket::BucketId;
 use highwater_tiering::format::Prefix;
 use highwater_tiering::host::{Permission, Role, Settings};
 use highwater_tiering::owner::Renewal;
@@ -22,6 +23,21 @@ pub(crate) fn renewal_of(image: &Image) -> Renewal {
         owner: image.tiers.owner.unwrap_or_default(),
         count: standing.renewals,
         at_ms: standing.renewed_ms,
+    }
+}
+
+/// The `[bucket.NAME]` of this node's file, or its own bucket for an empty name.
+pub(crate) fn bucket_named(core: &Core, name: &str) -> BucketId {
+    match core
+        .node
+        .config
+        .bucket
+        .keys()
+        .position(|known| known == name)
+    {
+        Some(index) => BucketId::Other(index),
+        None if name.is_empty() => BucketId::Own,
+        None => BucketId::Unknown,
     }
 }
 
@@ -43,6 +59,26 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
     let (partition, index) = ((key.topic_id, key.partition), key.partition.0 as u32);
     let topic = core.image.topic(key.topic_id)?;
     let tiers = &core.image.tiers;
+    // A standalone node does not repeat deletions in its local log.
+    let first_kept = core
+        .image
+        .first_kept(partition)
+        .min(core.store.log_start(log));
+    let first_kept = first_kept.max(core.logs[log].first_kept).0;
+
+    if let Some(source) = tiers.attached.get(&topic.id) {
+        let prefix = Prefix {
+            topic: TopicId(source.source_id),
+            number: source.number,
+            partition: index,
+        };
+        return Some(Settings::attached(
+            prefix,
+            bucket_named(core, &source.bucket),
+            source.until_ms,
+            first_kept,
+        ));
+    }
     let prefix = Prefix {
         topic: topic.id,
         number: core.image.tier_number(topic)?,
@@ -60,11 +96,6 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
         tiers.archive.orders(topic.id),
         tiers.archive.resumption(partition),
     );
-    // A standalone node does not repeat deletions in its local log.
-    let first_kept = core
-        .image
-        .first_kept(partition)
-        .min(core.store.log_start(log));
 
     Some(Settings {
         prefix,
@@ -76,7 +107,7 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
             Some(ReadOnly::Recovered) => Permission::Recovered,
             Some(ReadOnly::Claiming { .. } | ReadOnly::Mismatch) => Permission::Suspended,
         },
-        first_kept: first_kept.max(core.logs[log].first_kept).0,
+        first_kept,
         unclean_epoch: unclean_epoch.map(|it| it.as_leader_epoch()),
         has_history,
         is_unsettled: has_history

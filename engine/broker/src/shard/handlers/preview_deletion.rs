@@ -89,7 +89,11 @@ impl Plan {
                 self.rejection = floor::check_deletion(topic)
                     .err()
                     .map(|error| error.message);
-                Ok(vec![(topic, Proposal::DeleteTopic)])
+                // An attached topic has no records of its own.
+                let has_records = !topic.config.is_attached;
+                Ok(Vec::from_iter(
+                    has_records.then_some((topic, Proposal::DeleteTopic)),
+                ))
             }
             DELETE_RECORDS => Ok(vec![(topic()?, Proposal::DeleteRecords { before: -1 })]),
             action => Err(ChangeError::new(

@@ -67,6 +67,10 @@ impl TopicConfig {
     /// How `new` keeps less than this configuration. `None` if it deletes nothing that this one keeps.
     #[must_use]
     pub fn tightening(&self, new: &TopicConfig) -> Option<Tightening> {
+        if self.is_attached {
+            return None;
+        }
+
         let mut retention = new.total_retention();
         if !is_stricter(new.lifetime_ms(), self.lifetime_ms()) {
             retention.ms = -1;

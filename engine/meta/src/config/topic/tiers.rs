@@ -68,6 +68,12 @@ impl TopicConfig {
         self.imports && self.mirror.is_none()
     }
 
+    /// The bucket decides the offsets of an attached topic, and its owner decides the retention.
+    pub(crate) fn attach(&mut self) {
+        self.begin_import(None);
+        self.is_attached = true;
+    }
+
     /// Suspends whatever would change or reject the records of a mirror, or else of a restore.
     pub(crate) fn begin_import(&mut self, mirror: Option<&str>) {
         self.imports = true;

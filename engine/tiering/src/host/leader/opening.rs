@@ -201,7 +201,7 @@ impl Leader {
                 let previous = head.previous.clone()?;
                 (previous.end > head.span.end.max(found.log_end)).then_some((previous, i64::MAX))
             }
-            Role::Compacted | Role::Rewritten => None,
+            Role::Compacted | Role::Rewritten | Role::Attached { .. } => None,
         }
     }
 

@@ -1,0 +1,136 @@
+//! The leader of an attached log: it only reads heads, and its local log follows their end (`resuming`).
+
+use std::sync::Arc;
+
+use highwater_base::Timestamp;
+use highwater_base::record_batch::batches_in;
+
+use super::{Context, Leader, Role};
+use crate::bucket::{Bucket, BucketId, TierError};
+use crate::chain::Version;
+use crate::format::{Extent, Prefix};
+use crate::head::{self, Head, Span};
+use crate::host::jobs::{Done, Job, Output, job};
+use crate::object::Node;
+use crate::owner;
+
+/// The offset after the last batch that begins by a moment, if there is one.
+///
+/// An extent has only its largest timestamp, which one wrong clock can raise. So the search goes on until
+/// an extent has no such batch.
+async fn end_by(
+    bucket: &dyn Bucket,
+    prefix: Prefix,
+    extents: &[Extent],
+    until_ms: Timestamp,
+) -> Result<Option<i64>, TierError> {
+    let last_whole = extents
+        .iter()
+        .rposition(|extent| extent.youngest_ms <= until_ms);
+    let mut end = last_whole.map(|at| extents[at].to);
+
+    for extent in &extents[last_whole.map_or(0, |at| at + 1)..] {
+        let within = match Node::load(bucket, prefix, *extent).await {
+            Ok(Node::List(children)) => {
+                Box::pin(end_by(bucket, prefix, &children, until_ms)).await?
+            }
+            Ok(Node::Chunk(chunk)) => batches_in(chunk.batches.bytes())
+                .filter(|(header, _)| {
+                    (0..=until_ms).contains(&header.base_timestamp.min(header.max_timestamp))
+                })
+                .last()
+                .map(|(header, _)| header.next_offset().0),
+            // The lost records may belong to the moment, so consumers get their error.
+            Err(error) if error.is_loss() => Some(extent.to),
+            Err(error) => return Err(error),
+        };
+        match within {
+            Some(offset) => end = Some(offset.clamp(extent.from, extent.to)),
+            None => break,
+        }
+    }
+    Ok(end)
+}
+
+impl Leader {
+    /// The job that reads the head, and finds the records that count.
+    pub(super) fn look(&self, id: BucketId, until_ms: Option<Timestamp>) -> Job {
+        let (session, prefix) = (self.session, self.settings.prefix);
+        let moment_ms = until_ms.unwrap_or(Timestamp::MAX);
+        // Once a later record is uploaded, the end of the moment no longer changes.
+        let uploaded_end = self.head.as_ref().map(|head| head.body.complete().end);
+        let final_end = self
+            .span()
+            .map(|span| span.end)
+            .filter(|end| Some(*end) < uploaded_end);
+
+        let read = async move |bucket: &dyn Bucket| {
+            let bucket = bucket.select(id)?;
+            let head = head::read(bucket, prefix).await?;
+            if head.sequence == 0 {
+                // An unmounted directory must not look like an empty partition.
+                owner::read(bucket).await?;
+            }
+
+            let span = head.body.as_of(moment_ms);
+            let end = match (until_ms, final_end) {
+                (None, _) => span.end,
+                (Some(_), Some(end)) => end,
+                (Some(ms), None) => end_by(bucket, prefix, &span.extents, ms)
+                    .await?
+                    .unwrap_or(0)
+                    .max(span.start),
+            };
+            Ok((
+                head,
+                Span {
+                    start: span.start.min(end),
+                    end,
+                    extents: span.clipped(0..end).collect(),
+                },
+            ))
+        };
+        job(async move |bucket| Done::Viewed {
+            session,
+            result: read(bucket).await,
+        })
+    }
+
+    pub fn viewed(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Result<(Version<Head>, Span), TierError>,
+    ) {
+        self.is_writing = false;
+        let Role::Attached { until_ms, .. } = self.settings.role else {
+            return;
+        };
+        let (head, span) = match result {
+            Ok(found) => found,
+            Err(error) => return self.report(cx, error.to_string()),
+        };
+
+        let moment_ms = until_ms.unwrap_or(Timestamp::MAX);
+        let log_end = cx.store.log_end(self.session.log).0;
+        let problem = if span.end < log_end {
+            Some(
+                "the bucket's owner has deleted the topic or cut its end; delete this one, and attach it again",
+            )
+        } else if until_ms.is_some() && !head.body.is_whole_as_of(moment_ms) {
+            Some(
+                "the bucket may no longer have all records of that moment; it keeps dropped ones for \
+                 delete_retention_hours",
+            )
+        } else {
+            None
+        };
+        self.problem = problem.map(str::to_owned);
+        self.failures = 0;
+        self.view = Some((span, moment_ms));
+        self.head = Some(Arc::new(head));
+
+        // A moment needs new heads too, because the owner deletes the pages that it has replaced.
+        self.retry_ns = cx.now.plus_ms(cx.config.interval_ms / 10);
+        cx.out.push(Output::Changed(self.session.log));
+    }
+}
