@@ -25,6 +25,7 @@ mod paths;
 mod quota;
 mod role;
 mod scrub;
+pub mod tier;
 mod top;
 mod topic;
 mod transaction;

@@ -70,7 +70,7 @@ enum Command {
     /// Inspect the files of a stopped node, or check them for corruption.
     #[command(subcommand, after_help = log_tool::HELP)]
     Log(log_tool::LogCommand),
-    /// Check the bucket of tiered storage.
+    /// Attach, claim, purge and verify the bucket of tiered storage.
     #[command(subcommand, after_help = tier_tool::HELP)]
     Tier(tier_tool::TierCommand),
     /// Copy topics from Kafka or another Highwater cluster, with the same offsets.

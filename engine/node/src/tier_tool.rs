@@ -61,8 +61,13 @@ pub enum TierCommand {
     /// Check that every record in a bucket can be read and restored. Needs no running node.
     #[command(after_help = HELP)]
     Verify(VerifyArgs),
+    #[command(flatten)]
+    OfCluster(Box<highwater_cli::tier::Command>),
 }
 
-pub fn run(TierCommand::Verify(args): &TierCommand) -> ExitCode {
-    highwater_cli::end(block_on(verify(args)))
+pub fn run(command: &TierCommand) -> ExitCode {
+    highwater_cli::end(match command {
+        TierCommand::Verify(args) => block_on(verify(args)),
+        TierCommand::OfCluster(command) => block_on(command.run()),
+    })
 }

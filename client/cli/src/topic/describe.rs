@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use clap::Args;
 use highwater_client::ClientError;
 use highwater_client::calls::{
-    CompactionState, ConfigResource, ConfigSource, DescribeConfigs, DescribeLogDirs, DescribeTiers,
-    OffsetSpec, PartitionOnDisk, Target, TierState,
+    CompactionState, ConfigResource, ConfigSource, DescribeConfigs, DescribeLogDirs, OffsetSpec,
+    PartitionOnDisk, Target, TierState,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{PartitionMetadata, TopicMetadata};
@@ -146,9 +146,8 @@ async fn describe(
         topic: name.to_string(),
     })?;
     let on_disk = on_disk(client, &topic).await;
-    let uploads = compaction::of_leaders(client, name, DescribeTiers).await;
-    let reads_start = uploads.values().all(|it| it.problem.is_none());
-    let partitions = partitions_of(client, &topic, &on_disk, filter, reads_start).await?;
+    let uploads = tiers::states(client, name).await;
+    let partitions = partitions_of(client, &topic, &on_disk, filter, &uploads).await?;
     if partitions.is_empty() {
         return Ok(None);
     }
@@ -201,9 +200,9 @@ async fn partitions_of<'a>(
     topic: &'a TopicMetadata,
     on_disk: &'a BTreeMap<i32, PartitionOnDisk>,
     filter: HealthFilter,
-    reads_start: bool,
+    uploads: &BTreeMap<i32, TierState>,
 ) -> Result<Vec<Described<'a>>, ClientError> {
-    let starts = if reads_start {
+    let starts = if uploads.values().all(|it| it.problem.is_none()) {
         client
             .list_offsets(&topic.name, OffsetSpec::Beginning)
             .await?
@@ -211,7 +210,15 @@ async fn partitions_of<'a>(
         // The start may be in a bucket that does not respond.
         BTreeMap::new()
     };
-    let ends = client.list_offsets(&topic.name, OffsetSpec::End).await?;
+    let ends = if uploads
+        .values()
+        .any(|it| it.is_held && it.problem.is_some())
+    {
+        // The request would be repeated until its timeout.
+        BTreeMap::new()
+    } else {
+        client.list_offsets(&topic.name, OffsetSpec::End).await?
+    };
     let mut partitions = Vec::new();
     for metadata in &topic.partitions {
         let (index, disk) = (metadata.index, on_disk.get(&metadata.index));

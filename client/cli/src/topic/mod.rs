@@ -4,7 +4,7 @@ mod compaction;
 mod deletion;
 mod describe;
 mod health;
-mod tiers;
+pub(crate) mod tiers;
 
 use clap::{Args, Subcommand};
 use highwater_base::ErrorCode;

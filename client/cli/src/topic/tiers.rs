@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use highwater_client::calls::TierState;
+use highwater_client::calls::{DescribeTiers, TierState};
+use highwater_client::driver::on_tokio::Client;
 use serde_json::{Value, json};
 
 use crate::output::{Lean, Table, line, or_dash, size};
@@ -14,6 +15,10 @@ pub(super) fn document(state: &TierState) -> Value {
         "bucket_bytes": state.bucket_bytes,
         "lag_bytes": state.lag_bytes,
         "problem": state.problem,
+        "restorable_records": state.restorable_records,
+        "conflicting_records": state.conflicting_records,
+        "held": state.is_held,
+        "attached": state.is_attached,
     })
 }
 
@@ -29,6 +34,7 @@ pub(super) fn text(states: &BTreeMap<i32, TierState>) -> String {
             "UPLOADED END",
             "IN BUCKET",
             "NOT UPLOADED",
+            "RESTORABLE",
         ]
         .map(|it| (it, Lean::Right)),
     );
@@ -40,12 +46,33 @@ pub(super) fn text(states: &BTreeMap<i32, TierState>) -> String {
             or_dash(it.uploaded_end),
             size(it.bucket_bytes),
             size(it.lag_bytes),
+            or_dash(it.restorable_records),
         ]);
-        problems.extend(
-            it.problem
-                .iter()
-                .map(|it| line(&format!("Partition {partition} is not uploaded: {it}"))),
-        );
+        let state = match (it.is_held, it.is_attached) {
+            (true, true) => "waits for the bucket",
+            (true, false) => {
+                "serves no client until it matches the bucket, or `highwater tier accept-loss`"
+            }
+            (false, true) => "may be incomplete",
+            (false, false) => "is not uploaded",
+        };
+        match &it.problem {
+            Some(problem) => {
+                problems += &line(&format!("Partition {partition} {state}: {problem}"))
+            }
+            None if it.is_held => problems += &line(&format!("Partition {partition} {state}.")),
+            None => {}
+        }
     }
-    format!("\nTiered storage:\n{}{problems}", table.render())
+
+    let title = match states.values().any(|it| it.is_attached) {
+        true => "Attached to a bucket, read-only",
+        false => "Tiered storage",
+    };
+    format!("\n{title}:\n{}{problems}", table.render())
+}
+
+/// The states of the partitions whose leaders respond.
+pub(crate) async fn states(client: &Client, topic: &str) -> BTreeMap<i32, TierState> {
+    super::compaction::of_leaders(client, topic, DescribeTiers).await
 }

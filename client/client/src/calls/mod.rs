@@ -40,7 +40,10 @@ pub use acls::{CreateAcls, DeleteAcls, DescribeAcls};
 pub use attempts::{AfterFailure, Attempts};
 pub use batch_reader::{BatchReader, FetchIsolated, ReadBatch};
 pub use batches::{FetchBatches, ProduceBatch};
-pub use bucket::{BucketState, InspectBucket};
+pub use bucket::{
+    AcceptBucketLoss, ArchivedTopic, ArchivedTopics, AttachTopic, BucketState, ClaimBucket,
+    InspectBucket, ListArchivedTopics, PurgeBucket,
+};
 pub use cluster::{
     ClusterDescription, DescribeBalancer, DescribeCluster, DescribeVoters, DescribedBroker,
     ElectionInDoubt, ListElectionsInDoubt, UnregisterBroker,

@@ -24,6 +24,14 @@ pub struct TierState {
     pub lag_bytes: u64,
     /// Why uploads fail.
     pub problem: Option<String>,
+    /// Offsets that are dropped and can still be restored. `None` if that is unknown.
+    pub restorable_records: Option<u64>,
+    /// Uploaded offsets that may have other records than the log. `None` if that is unknown.
+    pub conflicting_records: Option<u64>,
+    /// The partition serves no client, because it waits for the bucket.
+    pub is_held: bool,
+    /// The partition only reads the bucket.
+    pub is_attached: bool,
 }
 
 impl Call for DescribeTiers {
@@ -46,6 +54,10 @@ impl Call for DescribeTiers {
                     bucket_bytes: it.bucket_bytes.max(0) as u64,
                     lag_bytes: it.lag_bytes.max(0) as u64,
                     problem: it.problem.map(str::to_owned),
+                    restorable_records: it.restorable_records.try_into().ok(),
+                    conflicting_records: it.conflicting_records.try_into().ok(),
+                    is_held: it.is_held,
+                    is_attached: it.is_attached,
                 },
             ))
         });

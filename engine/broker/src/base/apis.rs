@@ -12,6 +12,9 @@ use crate::base::request_order::State;
 #[rustfmt::skip]
 macro_rules! with_apis {
     ($user:ident) => { $user! {
+        AcceptBucketLoss: archive::accept_bucket_loss {
+            reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
+        }
         AddOffsetsToTxn: add_offsets_to_txn::handle {
             reads [Topics, Transactions] changes [Transactions]
             needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS
@@ -42,6 +45,12 @@ macro_rules! with_apis {
         }
         ApiVersions: api_versions::handle {
             reads [] changes [] needs []
+        }
+        AttachTopic: archive::attach_topic {
+            reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
+        }
+        ClaimBucket: archive::claim_bucket {
+            reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
         }
         ConsumerGroupDescribe: consumer_group_describe::handle {
             reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since TRANSACTIONS
@@ -153,6 +162,9 @@ macro_rules! with_apis {
         LeaveGroup: leave_group::handle {
             reads [] changes [Groups] needs [Read Group]
         }
+        ListArchivedTopics: list_archived_topics::handle {
+            reads [Topics] changes [] needs [Alter Cluster] since ARCHIVE
+        }
         ListConfigResources: list_config_resources::handle {
             reads [Topics] changes [] needs [DescribeConfigs Cluster]
             denied AtAdmission list_config_resources::ListConfigResourcesResponse
@@ -190,6 +202,9 @@ macro_rules! with_apis {
         }
         Produce: produce::handle {
             reads [Topics] changes [Records] needs [Write TransactionalId, Write Topic]
+        }
+        PurgeBucket: archive::purge_bucket {
+            reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
         }
         SaslAuthenticate: sasl::handle_authenticate {
             reads [] changes [] needs []

@@ -21,6 +21,7 @@ pub struct Status {
     pub conflicting: u64,
     /// The partition serves no client, because it waits for the bucket.
     pub is_held: bool,
+    pub is_attached: bool,
 }
 
 /// The counters and the memory of one core.
@@ -55,6 +56,7 @@ impl Tiering {
                 .chain(deleted)
                 .map(|it| it.max(0) as u64)
                 .fold(0, u64::saturating_add),
+            is_attached: leader.settings.is_attached(),
             conflicting: leader.conflicting,
             is_held: self.is_held(store, log),
             local_start: store.log_start(log).0,

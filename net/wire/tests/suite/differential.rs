@@ -29,7 +29,9 @@ const UNKNOWN: [(&str, i16); 8] = [
 ];
 
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
-const OURS: [&str; 23] = [
+const OURS: [&str; 25] = [
+    "restorable_records",
+    "conflicting_records",
     "expected_offset",
     "queue_us",
     "disk_us",

@@ -203,6 +203,11 @@ pub fn samples(count: u64, seed: u64) -> Vec<Sample> {
 macro_rules! for_each_api {
     ($call:ident) => {
         for_each_api! { $call, public and
+            list_archived_topics ListArchivedTopicsRequest ListArchivedTopicsResponse,
+            claim_bucket ClaimBucketRequest ClaimBucketResponse,
+            purge_bucket PurgeBucketRequest PurgeBucketResponse,
+            accept_bucket_loss AcceptBucketLossRequest AcceptBucketLossResponse,
+            attach_topic AttachTopicRequest AttachTopicResponse,
             inspect_bucket InspectBucketRequest InspectBucketResponse,
             inspect_restore InspectRestoreRequest InspectRestoreResponse,
             preview_deletion PreviewDeletionRequest PreviewDeletionResponse,

@@ -236,6 +236,10 @@ fn tier_of(result: &QueryResult) -> Option<DescribeLogDirsTier<'_>> {
         bucket_bytes: it.bucket_bytes as i64,
         lag_bytes: it.lag_bytes as i64,
         problem: it.problem.as_deref(),
+        restorable_records: it.uploaded_end.map_or(-1, |_| it.restorable as i64),
+        conflicting_records: it.uploaded_end.map_or(-1, |_| it.conflicting as i64),
+        is_held: it.is_held,
+        is_attached: it.is_attached,
     })
 }
 
