@@ -1,5 +1,8 @@
 //! Heads, pages and objects in a bucket in memory.
 
+#[path = "formats/archive.rs"]
+mod archive;
+
 use futures_util::FutureExt;
 use highwater_base::prng::Prng;
 use highwater_base::record_batch::patch_offset_and_epoch;
@@ -50,6 +53,8 @@ fn chunk(offset: i64) -> Chunk {
 struct Partition {
     bucket: MemoryBucket,
     head: Version<Head>,
+    now_ms: i64,
+    keep_ms: i64,
 }
 
 impl Partition {
@@ -57,6 +62,8 @@ impl Partition {
         let mut it = Partition {
             bucket: MemoryBucket::default(),
             head: Version::default(),
+            now_ms: 0,
+            keep_ms: 0,
         };
         now(owner::hand_over(&it.bucket, AUTHOR, None)).expect("it is unused");
         it.take_over();
@@ -72,11 +79,14 @@ impl Partition {
     fn edit(&mut self, edit: Edit) -> Result<(), TierError> {
         let writer = Writer {
             prefix: PREFIX,
-            author: AUTHOR,
+            author: Author {
+                at_ms: self.now_ms,
+                ..AUTHOR
+            },
             nonces: Prng::new(self.head.sequence),
             page_extents: PAGE_EXTENTS,
             grace_ms: 0,
-            keep_ms: 0,
+            keep_ms: self.keep_ms,
             begins_history: true,
         };
         now(writer.commit(&self.bucket, &self.head, vec![edit])).map(|it| self.head = it)
@@ -117,7 +127,7 @@ impl Partition {
             all.extend(
                 below
                     .into_iter()
-                    .filter(|it| *it < extent.to)
+                    .filter(|it| (extent.from..extent.to).contains(it))
                     .chain((extent.level == CHUNK).then_some(extent.from)),
             );
         }

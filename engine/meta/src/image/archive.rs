@@ -329,3 +329,72 @@ impl Image {
         self.order(id, |it| it.accepted_ms = at_ms.max(it.accepted_ms + 1))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::TopicConfig;
+    use crate::image::tiers::ENABLE;
+
+    const TOPIC: [u8; 16] = [7; 16];
+    const PARTITION: Partition = (TopicId(TOPIC), PartitionIndex(0));
+    const PROPOSAL: Proposal = Proposal {
+        topic_id: TOPIC,
+        partition: 0,
+        number: 1,
+        accepted_ms: 0,
+        resumption: Resumption {
+            epoch: 0,
+            offset: 300,
+        },
+    };
+
+    fn image_of(records: impl IntoIterator<Item = MetadataRecord>) -> Image {
+        let mut image = Image::new(1, TopicConfig::default());
+        for record in records {
+            image.apply(&record);
+        }
+        image
+    }
+
+    fn with_topic<const N: usize>(records: [ArchiveRecord; N]) -> Image {
+        let topic = MetadataRecord::Topic {
+            topic_id: TOPIC,
+            name: "trades".into(),
+            partitions: 1,
+            core_slot_base: 0,
+            config: vec![(ENABLE.into(), "true".into())],
+        };
+        image_of([topic].into_iter().chain(records.map(Into::into)))
+    }
+
+    #[test]
+    fn a_proposal_is_void_once_the_log_has_taken_records_again() {
+        let accepted = ArchiveRecord::LossAccepted {
+            topic_id: TOPIC,
+            at_ms: 5,
+        };
+        let image = with_topic([accepted, ArchiveRecord::Proposed(PROPOSAL)]);
+        assert_eq!(image.tiers.archive.resumption(PARTITION).offset, 0);
+    }
+
+    #[test]
+    fn a_snapshot_keeps_the_standing_the_orders_and_the_resumptions() {
+        let image = with_topic([
+            ArchiveRecord::Claimed {
+                owner: [1; 16],
+                replaces: Some([2; 16]),
+            },
+            ArchiveRecord::Proposed(PROPOSAL),
+            ArchiveRecord::Purged {
+                topic_id: Some(TOPIC),
+                at_ms: 9,
+            },
+        ]);
+        assert_eq!(
+            image.tiers.archive.resumption(PARTITION),
+            PROPOSAL.resumption
+        );
+        assert_eq!(image_of(image.snapshot()).tiers, image.tiers);
+    }
+}
