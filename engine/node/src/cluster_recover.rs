@@ -66,6 +66,8 @@ struct PartitionReport {
     /// The log reaches at least this offset.
     end_offset: i64,
     may_lose: Loss,
+    /// It also keeps what the bucket has, and continues after that.
+    tiered: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -119,6 +121,7 @@ fn inspect(disk: &OsBootDisk, superblock: &Superblock, address: String) -> Resul
                 partition,
                 end_offset: ledgers.map_or(0, |ledgers| marked_end(ledgers, key).0),
                 may_lose,
+                tiered: topic.config.is_tiered,
             });
         }
     }
@@ -265,9 +268,11 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
         partition,
         end_offset,
         may_lose,
+        tiered,
     } in &report.partitions
     {
         let loss = match may_lose {
+            _ if *tiered => "later records that were not uploaded",
             Loss::Newest => "later records",
             Loss::NotCopied => "later records; this replica was still being copied",
             Loss::All => "ALL records: no replica here; it starts empty",
@@ -284,6 +289,9 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
          The data directories of nodes {:?} can never join again.\n",
         report.removed_nodes
     );
+    if report.partitions.iter().any(|it| it.tiered) {
+        text += "The recovered cluster only reads its bucket until `highwater tier claim`.\n\n";
+    }
     text += &describe_access(report);
     let _ = match report.executed {
         false => writeln!(
