@@ -8,6 +8,7 @@ mod jobs;
 mod leader;
 mod reads;
 mod resuming;
+mod settings;
 mod status;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -28,8 +29,8 @@ use crate::owner::Renewal;
 
 pub use self::cache::Miss;
 pub use self::jobs::{Config, Done, Job, Output, Requests, Runner, fail, job};
-pub use self::leader::{Permission, Role, Settings};
 pub use self::reads::Records;
+pub use self::settings::{Permission, Role, Settings};
 pub use self::status::{Status, Totals};
 
 /// The tickets of its reads of local logs: those that give way to producers, and those of a large backlog.

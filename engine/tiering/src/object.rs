@@ -165,8 +165,8 @@ impl Node {
             .await
     }
 
-    /// Removes the leader epochs from a chunk's batches. Clients would compare those of another cluster with
-    /// this one's, and then ignore its metadata or report a truncation.
+    /// Removes the leader epochs from a chunk's batches. Clients would compare those of another cluster
+    /// with this one's, and then ignore its metadata or report a truncation.
     pub fn without_epochs(mut self) -> Node {
         if let Node::Chunk(chunk) = &mut self {
             let mut bytes = chunk.batches.bytes().to_vec();

@@ -55,26 +55,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), CommandError> {
     change(&client, &claim).await?;
 
     let (missing, conflicting) = compare(&client, &catalog.topics).await;
-    if !missing.is_empty() {
-        let text = format!(
-            "the bucket has topics or partitions that this cluster lacks: {}. Later restores would leave \
-             them out. `highwater cluster restore` into an empty cluster brings back all of them",
-            some_of(&missing)
-        );
-        if !arguments.accept_loss {
-            return Err(CommandError::Failed(format!(
-                "{text}; or attach them here, and pass --accept-loss"
-            )));
-        }
-        warn(&text);
-    }
-    if !conflicting.is_empty() {
-        warn(&format!(
-            "these partitions have other records than the bucket, and upload nothing until `highwater tier \
-             accept-loss`: {}",
-            some_of(&conflicting)
-        ));
-    }
+    check_differences(&missing, &conflicting, arguments.accept_loss)?;
 
     let url = &bucket.url;
     let action = match bucket.written_ms {
@@ -161,6 +142,34 @@ async fn compare(client: &Client, listed: &[ArchivedTopic]) -> (Vec<String>, Vec
         conflicting.extend(differing.map(|(partition, _)| format!("{}-{partition}", topic.name)));
     }
     (missing, conflicting)
+}
+
+fn check_differences(
+    missing: &[String],
+    conflicting: &[String],
+    accepts_loss: bool,
+) -> Result<(), CommandError> {
+    if !missing.is_empty() {
+        let text = format!(
+            "the bucket has topics or partitions that this cluster lacks: {}. Later restores would leave \
+             them out. `highwater cluster restore` into an empty cluster brings back all of them",
+            some_of(missing)
+        );
+        if !accepts_loss {
+            return Err(CommandError::Failed(format!(
+                "{text}; or attach them here, and pass --accept-loss"
+            )));
+        }
+        warn(&text);
+    }
+    if !conflicting.is_empty() {
+        warn(&format!(
+            "these partitions have other records than the bucket, and upload nothing until `highwater tier \
+             accept-loss`: {}",
+            some_of(conflicting)
+        ));
+    }
+    Ok(())
 }
 
 async fn await_ownership(client: &Client, before: &BucketState) -> Result<(), CommandError> {

@@ -265,9 +265,8 @@ pub fn recover_shard(
         group_id_seed: facts.seeds[1],
         compaction_seed: facts.seeds[2] ^ u64::from(core.0),
     });
-    crate::owners::tiering::defer_writes(&mut shard.core, facts.now, facts.ledgers);
-    let guards = &mut shard.policies.guards;
-    restored_ends::recover(&shard.core, guards, boot, &metadata.restored).map(|()| shard)
+    facts.note_last_run(&mut shard, boot, &metadata.restored)?;
+    Ok(shard)
 }
 
 /// The records of the metadata log. In a cluster, those after its committed end may be truncated later.
@@ -286,6 +285,17 @@ fn logged_metadata(store: &Store, log: LogId, records: Vec<MetadataRecord>) -> L
 }
 
 impl BootFacts<'_> {
+    /// Tells a new shard what it cannot trust after the last run, or in the `restored` topics.
+    fn note_last_run(
+        &self,
+        shard: &mut Shard,
+        boot: &mut dyn BootDisk,
+        restored: &[TopicId],
+    ) -> Result<(), String> {
+        crate::owners::tiering::defer_writes(&mut shard.core, self.now, self.ledgers);
+        restored_ends::recover(&shard.core, &mut shard.policies.guards, boot, restored)
+    }
+
     /// Core 0's part: the metadata log, folded into the image, and what follows from it for data that no
     /// topic has.
     fn recover_metadata(

@@ -1,4 +1,5 @@
-//! What every restore has to give: each transaction is whole or absent, and no group is ahead of its output.
+//! What every restore has to give: each transaction is whole or absent, and no group is ahead of its
+//! output.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | was elected uncleanly | its head is compared, or an operator overrides that |
 //! | is attached, or was found short | it has resumed at the bucket's end |
-//! | has not grown since the node started | its head is compared, the bucket fails, or [`STARTUP_MS`] pass |
+//! | has not grown since startup | its head is compared, the bucket fails, or [`STARTUP_MS`] pass |
 //!
 //! A node cannot tell a restart from a start on a backup, and a restart must not need the bucket. Once the
 //! bucket has shown that the node is an old copy, only the comparison ends the last kind of hold.

@@ -9,6 +9,7 @@
 //! The local log never starts beyond `safe_end`, unless its records are deleted in both tiers.
 
 mod attached;
+mod cleaning;
 mod opening;
 
 use std::collections::BTreeMap;
@@ -17,17 +18,17 @@ use std::sync::Arc;
 use highwater_base::mutants::mutant;
 use highwater_base::prng::Prng;
 use highwater_base::{Now, Offset};
-use highwater_store::{Retention, Store};
+use highwater_store::Store;
 
-use crate::bucket::{BucketId, TierError};
-use crate::chain::{Author, Owner, Version};
-use crate::format::{Extent, Name, Prefix, batch_bytes};
-use crate::garbage;
+use crate::bucket::TierError;
+use crate::chain::{Author, Version};
+use crate::format::{Extent, Name, batch_bytes};
 use crate::head::{BACKUPS_MAX, Edit, GARBAGE_MAX, Head, LastBatch, Span, Trim, Writer};
 use crate::host::draft::Draft;
 use crate::host::forecast::expiry;
 use crate::host::holds::Holds;
 use crate::host::jobs::{Config, Done, Job, Output, Session, job};
+use crate::host::settings::{Permission, Role, Settings};
 use crate::lineage::Note;
 use crate::object::put_object;
 use crate::owner::Renewal;
@@ -39,86 +40,6 @@ const UNCOMMITTED_MAX: usize = 32;
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
 /// An active partition is swept every so many intervals, for writes of former leaders that landed late.
 const SWEEP_INTERVALS: u64 = 144;
-
-/// What the bucket is for a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// It serves the records that the local log no longer has.
-    History { total: Retention, local: Retention },
-    /// A backup of a compacted topic.
-    Compacted,
-    /// A backup of a log whose owner repeats the live records and then deletes the earlier ones.
-    Rewritten,
-    /// It has all records, as of a moment or of now, and this log never writes there.
-    Attached {
-        bucket: BucketId,
-        until_ms: Option<i64>,
-    },
-}
-
-/// Whether the metadata lets the cluster write to its bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Permission {
-    Granted,
-    /// The controller is claiming the bucket, or has found that it is not this cluster's.
-    Suspended,
-    Recovered,
-}
-
-/// What the metadata says of a tiered log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
-    pub prefix: Prefix,
-    pub role: Role,
-    pub copies: bool,
-    /// `None` until the cluster has claimed the bucket.
-    pub owner: Option<Owner>,
-    pub permission: Permission,
-    /// Records before this offset are deleted.
-    pub first_kept: i64,
-    pub unclean_epoch: Option<i32>,
-    /// The cluster's version allows bucket format 2.
-    pub has_history: bool,
-    /// No leader has compared the log with the bucket since its last unclean election.
-    pub is_unsettled: bool,
-    /// The log was found short, and takes no records until it has reached this offset.
-    pub resumes_at: i64,
-    /// The first local offset, if a restore has created the partition.
-    pub restored_start: Option<i64>,
-    /// The times of the last `tier accept-loss` and `tier purge`, or 0.
-    pub accepted_ms: i64,
-    pub purged_ms: i64,
-}
-
-impl Settings {
-    /// Those of an attached log.
-    pub fn attached(
-        prefix: Prefix,
-        bucket: BucketId,
-        until_ms: Option<i64>,
-        first_kept: i64,
-    ) -> Settings {
-        Settings {
-            prefix,
-            role: Role::Attached { bucket, until_ms },
-            copies: false,
-            owner: None,
-            permission: Permission::Suspended,
-            first_kept,
-            unclean_epoch: None,
-            has_history: true,
-            is_unsettled: false,
-            resumes_at: 0,
-            restored_start: None,
-            accepted_ms: 0,
-            purged_ms: 0,
-        }
-    }
-
-    pub fn is_attached(&self) -> bool {
-        matches!(self.role, Role::Attached { .. })
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -298,7 +219,8 @@ impl Leader {
     pub fn flush(&mut self, now: Now, config: &Config) {
         // The next check lowers this to the stable end.
         self.flush_to = i64::MAX;
-        // The timer gives way to a caller that flushes once per interval, or each would make its own objects.
+        // The timer gives way to a caller that flushes once per interval, or each would make its own
+        // objects.
         self.flush_ns = now.plus_ms(config.interval_ms + config.interval_ms / 10 + config.check_ms);
     }
 
@@ -624,66 +546,6 @@ impl Leader {
         match result {
             Ok((extent, last)) => _ = self.uploads.insert(extent.from, Some((extent, last))),
             Err(error) => self.fail(cx, &error),
-        }
-    }
-
-    fn due_garbage(&self, now: Now) -> Option<Extent> {
-        let mut all = self.head.iter().flat_map(|it| &it.body.garbage);
-        all.find(|it| it.due_ms <= now.wall_ms && !self.deleted.contains(&it.page.name))
-            .map(|it| it.page)
-    }
-
-    pub fn wants_to_clean(&self, now: Now) -> bool {
-        self.stage == Stage::Open
-            && !self.is_cleaning
-            && now.reached(self.clean_ns)
-            && (now.reached(self.sweep_ns) || self.due_garbage(now).is_some())
-    }
-
-    /// The deletion or the sweep that is due.
-    pub fn clean(&mut self, cx: &mut Context<'_>) -> Option<Job> {
-        let head = self.head.clone().filter(|_| self.wants_to_clean(cx.now))?;
-        let (session, prefix, page) =
-            (self.session, self.settings.prefix, self.due_garbage(cx.now));
-        self.is_cleaning = true;
-        Some(job(async move |bucket| {
-            let result = match page {
-                Some(page) => garbage::delete_page(bucket, prefix, page)
-                    .await
-                    .and(Ok(Vec::new())),
-                None => garbage::sweep(bucket, prefix, &head.body).await,
-            };
-            Done::Cleaned {
-                session,
-                page: page.map(|it| it.name),
-                result,
-            }
-        }))
-    }
-
-    pub fn cleaned(
-        &mut self,
-        cx: &mut Context<'_>,
-        page: Option<Name>,
-        result: Result<Vec<Name>, TierError>,
-    ) {
-        self.is_cleaning = false;
-        match (result, page) {
-            (Ok(_), Some(page)) => self.deleted.push(page),
-            (Ok(orphans), None) => {
-                self.orphans = orphans;
-                self.sweep_ns = match std::mem::take(&mut self.sweeps_twice) {
-                    true => cx.now.plus_ms(SWEEP_INTERVALS * cx.config.interval_ms),
-                    false => u64::MAX,
-                };
-            }
-            (Err(error), _) => {
-                self.clean_ns = cx.now.plus_ms(cx.config.interval_ms);
-                cx.out.push(Output::Failed(
-                    self.session.log,
-                    format!("cannot delete expired objects: {error}"),
-                ));
-            }
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Brings a short log to the end of the bucket.
 //!
-//! The leader first has the offset recorded in the metadata, so that its successors finish the work. It then
-//! appends batches like any others, so replication needs to know nothing of this. A log that the bucket
-//! serves gets empty batches, and then starts after them. A compacted log gets its records back.
+//! The leader first has the offset recorded in the metadata, so that its successors finish the work. It
+//! then appends batches like any others, so replication needs to know nothing of this. A log that the
+//! bucket serves gets empty batches, and then starts after them. A compacted log gets its records back.
 
 use std::ops::Range;
 

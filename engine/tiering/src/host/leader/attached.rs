@@ -114,7 +114,7 @@ impl Leader {
         let log_end = cx.store.log_end(self.session.log).0;
         let problem = if span.end < log_end {
             Some(
-                "the bucket's owner has deleted the topic or cut its end; delete this one, and attach it again",
+                "the bucket's owner has deleted or cut the topic; delete this one, and attach it again",
             )
         } else if until_ms.is_some() && !head.body.is_whole_as_of(moment_ms) {
             Some(

@@ -246,18 +246,26 @@ impl Leader {
         if comparison.log_end < self.settings.resumes_at {
             return Some(Verdict::Short);
         }
-
-        let is_short = comparison.log_end < span.end;
-        let if_equal = if is_short {
-            Verdict::Short
-        } else {
-            Verdict::Agrees
-        };
-        if is_short && store.log_end(log).0 > comparison.log_end {
+        // The log has accepted records since the read, at offsets that the bucket has.
+        if comparison.log_end < span.end.min(store.log_end(log).0) {
             return Some(Verdict::Conflicts(start));
         }
+        self.judge_last_batch(cx, bytes)
+    }
 
-        // The last batch that both have decides.
+    /// Where the log and the bucket overlap, the last batch that both have decides.
+    fn judge_last_batch(&self, cx: &Context<'_>, bytes: &[u8]) -> Option<Verdict> {
+        let (log, store) = (self.session.log, &*cx.store);
+        let (head, span, comparison) =
+            (self.head.as_ref()?, self.span()?, self.comparison.as_ref()?);
+        let start = store.log_start(log).0;
+        let is_history = matches!(self.settings.role, Role::History { .. });
+        let is_short = comparison.log_end < span.end;
+        let if_equal = match is_short {
+            true => Verdict::Short,
+            false => Verdict::Agrees,
+        };
+
         let end = span.end.min(comparison.log_end);
         let uploaded = match is_short {
             true => comparison.counterpart.map(|it| LastBatch {
@@ -269,22 +277,16 @@ impl Leader {
         if end <= start || uploaded.is_none() && !is_short {
             return Some(if_equal);
         }
-        if comparison
-            .counterpart
-            .is_some_and(|it| is_short && it.next_offset().0 != end)
-            && !is_history
-        {
+        // A copy from the backup cannot begin within a batch.
+        let is_divided = |it: BatchHeader| it.next_offset().0 != end;
+        if is_short && !is_history && comparison.counterpart.is_some_and(is_divided) {
             return Some(Verdict::Conflicts(start));
         }
 
-        let is_in_hole = store
-            .holes(log)
-            .iter()
-            .any(|it| (it.from..it.to).contains(&(end - 1)));
-        if uploaded.is_some_and(|it| it.crc.is_none())
-            || end <= store.live_start(log).0
-            || is_in_hole
-        {
+        let is_compacted =
+            uploaded.is_some_and(|it| it.crc.is_none()) || end <= store.live_start(log).0;
+        let mut holes = store.holes(log).iter();
+        if is_compacted || holes.any(|it| (it.from..it.to).contains(&(end - 1))) {
             let may_differ = Some(head.author.owner) != self.settings.owner
                 || self.settings.unclean_epoch > uploaded.map(|it| it.epoch);
             return Some(if may_differ && !is_short && !is_history {

@@ -1,0 +1,71 @@
+//! A leader deletes the garbage that is due, and sweeps for objects that no head names.
+
+use highwater_base::Now;
+
+use super::{Context, Leader, SWEEP_INTERVALS, Stage};
+use crate::bucket::TierError;
+use crate::format::{Extent, Name};
+use crate::garbage;
+use crate::host::jobs::{Done, Job, Output, job};
+
+impl Leader {
+    fn due_garbage(&self, now: Now) -> Option<Extent> {
+        let mut all = self.head.iter().flat_map(|it| &it.body.garbage);
+        all.find(|it| it.due_ms <= now.wall_ms && !self.deleted.contains(&it.page.name))
+            .map(|it| it.page)
+    }
+
+    pub fn wants_to_clean(&self, now: Now) -> bool {
+        self.stage == Stage::Open
+            && !self.is_cleaning
+            && now.reached(self.clean_ns)
+            && (now.reached(self.sweep_ns) || self.due_garbage(now).is_some())
+    }
+
+    /// The deletion or the sweep that is due.
+    pub fn clean(&mut self, cx: &mut Context<'_>) -> Option<Job> {
+        let head = self.head.clone().filter(|_| self.wants_to_clean(cx.now))?;
+        let (session, prefix, page) =
+            (self.session, self.settings.prefix, self.due_garbage(cx.now));
+        self.is_cleaning = true;
+        Some(job(async move |bucket| {
+            let result = match page {
+                Some(page) => garbage::delete_page(bucket, prefix, page)
+                    .await
+                    .and(Ok(Vec::new())),
+                None => garbage::sweep(bucket, prefix, &head.body).await,
+            };
+            Done::Cleaned {
+                session,
+                page: page.map(|it| it.name),
+                result,
+            }
+        }))
+    }
+
+    pub fn cleaned(
+        &mut self,
+        cx: &mut Context<'_>,
+        page: Option<Name>,
+        result: Result<Vec<Name>, TierError>,
+    ) {
+        self.is_cleaning = false;
+        match (result, page) {
+            (Ok(_), Some(page)) => self.deleted.push(page),
+            (Ok(orphans), None) => {
+                self.orphans = orphans;
+                self.sweep_ns = match std::mem::take(&mut self.sweeps_twice) {
+                    true => cx.now.plus_ms(SWEEP_INTERVALS * cx.config.interval_ms),
+                    false => u64::MAX,
+                };
+            }
+            (Err(error), _) => {
+                self.clean_ns = cx.now.plus_ms(cx.config.interval_ms);
+                cx.out.push(Output::Failed(
+                    self.session.log,
+                    format!("cannot delete expired objects: {error}"),
+                ));
+            }
+        }
+    }
+}
