@@ -22,7 +22,7 @@ DEFAULT_TIER = (
     "readme",
 )
 
-LAST_RELEASE = "9cabcc31"
+LAST_RELEASE = "9ba6fd54"
 OPENSSL = Package("openssl", "openssl")
 PACKAGING = (
     Package("runc", "runc"), Package("umoci", "umoci"), Package("dpkg-shlibdeps", "dpkg-dev"),
@@ -182,6 +182,10 @@ def of_clusters(is_full: bool) -> list[Step]:
               _chaos("exactly_once"), *needs.CONFLUENT, *needs.JAVA, needs.GO),
         Step("queues", "share groups: error codes, limits, rights and commands", _chaos("queues")),
         Step("tiering", "tiered storage in a directory, and restores", _chaos("tiering")),
+        Step("archive", "old copies, claims, purges and attached topics", _chaos("archive")),
+        Step("restores", "the checks, the cut and the losses of a restore", _chaos("restores")),
+        Step("retention", "the retention floor, and previews of deletions", _chaos("retention")),
+        Step("second-site", "switches between sites keep an archive", _chaos("second_site")),
         Step("mirrors", "conditional append, mirrors and the way back", _chaos("mirrors")),
         _full("mirror-kills", "a failover and the way back through 100 kills",
               _chaos("mirror_kills"), *needs.CONFLUENT),
@@ -190,6 +194,8 @@ def of_clusters(is_full: bool) -> list[Step]:
         _full("tiering-s3", "tiered storage on SeaweedFS through faults and a disaster",
               _chaos("tiering_s3", "--rounds 5 --java"), needs.ROOT_USER, needs.SEAWEEDFS,
               Package("curl", "curl"), *needs.CONFLUENT, *needs.JAVA),
+        _full("attach-s3", "the requests of attaching a topic on SeaweedFS", _chaos("attach_s3"),
+              needs.ROOT_USER, needs.SEAWEEDFS, Package("curl", "curl")),
         _full("queue-kills", "three clients work off a queue through 200 kills",
               _chaos("queue_kills"), *needs.CONFLUENT, *needs.JAVA, needs.GO),
         _full("soak", "two minutes of client churn on small nodes",
