@@ -86,6 +86,15 @@ pub(super) fn set_phase(
     }
     records.push(MirrorRecord::Linked(changed).into());
 
+    // A failover may come before the copier next compares the settings, so `--config` applies at once.
+    if (link.phase, phase) == (Phase::Rewinding, Phase::Copying)
+        && let Some(mirror) = image.mirrors.definition_of(&link.topic)
+        && let Some(topic) = image.topic(TopicId(link.id))
+    {
+        // A rejected setting does not hold the copy up. The copier retries it, and reports the reason.
+        _ = follow_settings(mirror, topic, &Settings::new(), image, records);
+    }
+
     if phase == Phase::Released {
         records.extend(
             image
@@ -93,6 +102,32 @@ pub(super) fn set_phase(
                 .and_then(local_settings::clear),
         );
     }
+}
+
+/// Gives a copy the mirror's settings, and those of the `source` that it follows.
+fn follow_settings(
+    mirror: &Definition,
+    topic: &Topic,
+    source: &Settings,
+    image: &Image,
+    records: &mut Vec<MetadataRecord>,
+) -> Result<(), ChangeError> {
+    let changes = mirror.changes(&effective(&topic.config), source);
+    if changes.is_empty() {
+        return Ok(());
+    }
+
+    let change = ConfigChange {
+        target: ConfigTarget::Topic(topic.name.to_string()),
+        operations: changes
+            .into_iter()
+            .map(|(key, value)| (key, ConfigOperation::Set, Some(value)))
+            .collect(),
+        replace: false,
+    };
+    configure_all(&[change], image, &[], records)
+        .remove(0)
+        .map(drop)
 }
 
 /// The first copy of a topic of the source.
@@ -232,29 +267,8 @@ impl Controller {
         }
 
         // The copier may not have seen an operator's latest change, so the controller decides again.
-        let changes = mirror.changes(
-            &effective(&topic.config),
-            &source.settings.iter().cloned().collect(),
-        );
-        let operations = Vec::from_iter(
-            changes
-                .into_iter()
-                .map(|(key, value)| (key, ConfigOperation::Set, Some(value))),
-        );
-        if !operations.is_empty() {
-            configure_all(
-                &[ConfigChange {
-                    target: ConfigTarget::Topic(source.name.clone()),
-                    operations,
-                    replace: false,
-                }],
-                image,
-                &[],
-                records,
-            )
-            .remove(0)?;
-        }
-        Ok(())
+        let settings = source.settings.iter().cloned().collect();
+        follow_settings(mirror, topic, &settings, image, records)
     }
 
     /// The deletion and the creation are one change, so no producer can create the topic between them.
