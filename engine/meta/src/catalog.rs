@@ -8,6 +8,7 @@ use crate::config::broker::Layer;
 use crate::config::shared::PUBLISHED;
 use crate::config::topic;
 use crate::image::Image;
+use crate::image::archive::ArchiveRecord;
 use crate::image::nodes::REMOVED_DISKS;
 use crate::image::tiers::TierRecord;
 use crate::record::{MetadataRecord, encode_batch};
@@ -76,6 +77,14 @@ fn archive_records(image: &Image) -> Vec<MetadataRecord> {
         checkpoint.current_ms -= checkpoint.current_ms % MIRROR_PROGRESS_MS;
     }
     records.extend(mirrors.records());
+
+    for (id, attachment) in &image.tiers.attached {
+        let attached = ArchiveRecord::Attached {
+            topic_id: id.0,
+            attachment: attachment.clone(),
+        };
+        records.push(TierRecord::from(attached).into());
+    }
 
     for (layer, config) in image.dynamic().layers() {
         let mut config = config.to_vec();

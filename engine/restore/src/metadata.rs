@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::BatchHeader;
 use highwater_meta::catalog::Catalog;
+use highwater_meta::image::archive::ArchiveRecord;
 use highwater_meta::image::mirrors::MirrorRecord;
 use highwater_meta::image::tiers::{Retired, TierRecord};
 use highwater_meta::mirror::{Checkpoint, Phase, State};
@@ -42,6 +43,14 @@ impl Metadata {
     }
 
     fn add(&mut self, record: MetadataRecord) {
+        if let MetadataRecord::Tier(tier) = &record
+            && let TierRecord::Archive(archive) = &**tier
+            && let ArchiveRecord::Attached { topic_id, .. } = **archive
+        {
+            self.attached.insert(topic_id);
+            return;
+        }
+
         match record {
             MetadataRecord::VersionFinalized { .. } => self.is_complete = true,
             MetadataRecord::Mirror(record) => self.mirrors.push(*record),
