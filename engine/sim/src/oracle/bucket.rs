@@ -6,13 +6,15 @@ use highwater_tiering::TierError;
 use highwater_tiering::bucket::{MemoryBucket, Operation, Reply};
 use highwater_tiering::chain::Version;
 use highwater_tiering::format::{Extent, FOOTER, Name, unseal};
-use highwater_tiering::head::Head;
+use highwater_tiering::head::{Head, Reason};
 
 /// The newest head of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct Newest {
     pub head: Version<Head>,
     named: BTreeSet<Name>,
+    /// The backup that is being replaced was uploaded by a former owner.
+    has_foreign_backup: bool,
 }
 
 /// See the module.
@@ -64,8 +66,21 @@ impl WatchedBucket {
             before.epoch <= after.epoch || before.owner != after.owner,
             "the epoch of {prefix} falls"
         );
+
+        // A restore ends a partition at its checkpoint: with a cut, or by replacing its backup.
+        let newest_drop = head.body.drops().last();
+        let is_restored = match newest_drop
+            .filter(|it| !known.head.body.drops().contains(it))
+            .map(|it| it.reason)
+        {
+            Some(Reason::Restore) => true,
+            Some(Reason::Replaced) => known.has_foreign_backup,
+            _ => false,
+        };
+        let has_foreign_backup = head.body.previous.is_some()
+            && (known.has_foreign_backup || before.owner != after.owner);
         assert!(
-            known.head.body.complete().end <= head.body.complete().end,
+            is_restored || known.head.body.complete().end <= head.body.complete().end,
             "the end of {prefix} falls"
         );
         let objects = self.objects.0.borrow();
@@ -89,7 +104,11 @@ impl WatchedBucket {
                 }
             }
         }
-        *known = Newest { head, named };
+        *known = Newest {
+            head,
+            named,
+            has_foreign_backup,
+        };
     }
 
     /// The objects that hold no record of a topic that exists.
