@@ -16,8 +16,12 @@ use highwater_tiering::host::{Job, Runner};
 use highwater_tiering::{Bucket, TierError};
 
 use crate::lan::Lan;
-use crate::scene::Shared;
+use crate::oracle::archive::Caller;
+use crate::scene::{Scene, Shared};
 use crate::shape::{Shape, pick};
+
+/// The longest delay of a slow or late request.
+pub const DELAY_MS_MAX: u64 = 800;
 
 /// Objects are so small that heads have pages, and the cache so small that it evicts.
 pub fn configure(config: NodeConfig, shape: &Shape) -> NodeConfig {
@@ -35,12 +39,21 @@ pub fn configure(config: NodeConfig, shape: &Shape) -> NodeConfig {
 }
 
 /// The jobs that the cores of one process have submitted.
-#[derive(Default)]
-pub struct Jobs(Mutex<Vec<(CoreId, Job)>>);
+pub struct Jobs {
+    machine: usize,
+    submitted: Mutex<Vec<(CoreId, Job)>>,
+}
 
 impl Jobs {
+    pub fn on(machine: usize) -> Jobs {
+        Jobs {
+            machine,
+            submitted: Mutex::default(),
+        }
+    }
+
     pub fn take(&self) -> Vec<(CoreId, Job)> {
-        std::mem::take(&mut self.0.lock().expect("one thread"))
+        std::mem::take(&mut self.submitted.lock().expect("one thread"))
     }
 }
 
@@ -52,7 +65,7 @@ impl std::fmt::Debug for Jobs {
 
 impl Runner for Jobs {
     fn run(&self, core: CoreId, job: Job) {
-        self.0.lock().expect("one thread").push((core, job));
+        self.submitted.lock().expect("one thread").push((core, job));
     }
 }
 
@@ -61,6 +74,7 @@ pub struct Link {
     scene: Shared,
     /// It makes no further request when this process has ended.
     process: Option<Weak<Jobs>>,
+    caller: Caller,
     prng: RefCell<Prng>,
     /// Further reads are intact, because repeated corruption is a lost object.
     has_corrupted: Cell<bool>,
@@ -70,6 +84,13 @@ impl Link {
     pub fn new(scene: &Shared, process: Option<Weak<Jobs>>, seed: u64) -> Link {
         Link {
             scene: Rc::clone(scene),
+            caller: Caller {
+                machine: process
+                    .as_ref()
+                    .and_then(Weak::upgrade)
+                    .map(|jobs| jobs.machine),
+                started_ns: scene.borrow().now.monotonic_ns,
+            },
             process,
             prng: RefCell::new(Prng::new(seed)),
             has_corrupted: Cell::new(false),
@@ -119,24 +140,24 @@ impl Link {
         }
         Lan::sleep(Duration::from_micros(self.below(2_000))).await;
         let fault = self.draw_fault();
-        let delay = Duration::from_millis(self.below(800) >> self.below(6));
+        let delay = Duration::from_millis(self.below(DELAY_MS_MAX) >> self.below(6));
         match fault {
             Some(Fault::LostRequest) => return failure,
             Some(Fault::Late) => {
-                let scene = Rc::clone(&self.scene);
+                let (scene, caller) = (Rc::clone(&self.scene), self.caller);
                 Lan::spawn(async move {
                     Lan::sleep(delay).await;
                     let mut scene = scene.borrow_mut();
                     scene.counts.late_writes +=
                         u64::from(matches!(operation, Operation::Create(_)));
-                    let _ = scene.bucket.perform(key, operation);
+                    let _ = perform(&mut scene, caller, key, operation);
                 });
                 return failure;
             }
             Some(Fault::Slow) => Lan::sleep(delay).await,
             Some(Fault::LostResponse | Fault::Corrupt) | None => {}
         }
-        let mut result = self.scene.borrow_mut().bucket.perform(key, operation);
+        let mut result = perform(&mut self.scene.borrow_mut(), self.caller, key, operation);
         if let (Ok(Reply { bytes, .. }), Some(Fault::Corrupt)) = (&mut result, fault)
             && !bytes.is_empty()
             && !self.has_corrupted.replace(true)
@@ -154,6 +175,22 @@ impl Link {
         } else {
             result
         }
+    }
+}
+
+/// A request reaches the bucket, and the oracle of the run's profile.
+fn perform(
+    scene: &mut Scene,
+    caller: Caller,
+    key: String,
+    operation: Operation,
+) -> Result<Reply, TierError> {
+    if matches!(operation, Operation::Create(_)) {
+        scene.note(|| format!("{caller:?} creates {key}"));
+    }
+    match &mut scene.archive {
+        Some(archive) => archive.perform(scene.now, caller, &key, operation),
+        None => scene.bucket.perform(key, operation),
     }
 }
 

@@ -37,8 +37,11 @@ const VOLUME_MIB: [u64; 3] = [48, 64, 256];
 pub const CLIENT_MEMORY_BYTES: usize = 20 << 10;
 
 /// See the module.
+#[derive(Clone)]
 pub struct Node {
     machine: usize,
+    /// The machine that it runs on. That is another one only for a copy, or a node of a second site.
+    pub host: usize,
     config: NodeConfig,
     device: (Barrier, Device),
     /// The most cores that its next process has.
@@ -173,6 +176,7 @@ impl Node {
         let founders = (0..shape.founders).filter(|_| !shape.is_standalone());
         Node {
             machine,
+            host: machine,
             config: config(machine, shape),
             device: pick(prng, &devices),
             cores_max: shape.cores_max(),
@@ -291,8 +295,8 @@ impl Node {
         let has_served = superblock.served_run > 0;
         let run = superblock.mark_running(disk, ledgers.newest_run())?;
         ledgers.begin_run(run);
-        let address = Network::address(self.machine);
-        let jobs = Arc::default();
+        let address = Network::address(self.host);
+        let jobs = Arc::new(Jobs::on(self.host));
         self.jobs = Arc::downgrade(&jobs);
         let facts = BootFacts {
             identity: NodeIdentity {
@@ -344,7 +348,12 @@ impl Node {
         }
         let founder = |machine: &usize| Voter {
             node_id: id_of(*machine).0,
-            address: Network::address(*machine).to_string(),
+            address: Network::address(if *machine == self.machine {
+                self.host
+            } else {
+                *machine
+            })
+            .to_string(),
             disk: None,
         };
         let founders = self.admission.as_ref().map_or_else(
@@ -352,7 +361,7 @@ impl Node {
             |it| it.voters.clone(),
         );
         Ok(Some(ClusterStart {
-            address: Network::address(self.machine),
+            address: Network::address(self.host),
             rack: Some(rack_of(self.machine)),
             disk: superblock.disk_id,
             starts: superblock.sequence,

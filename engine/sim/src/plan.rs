@@ -33,6 +33,9 @@ pub enum Profile {
     /// Two clusters with a mirror, which ends in a promotion, a failover and the way back, or a recreated
     /// source.
     Mirrors,
+    /// An operator drops uploaded records by mistake, starts old copies of nodes and of the bucket, and
+    /// restores beside a living owner.
+    Archive,
 }
 
 /// Faults, situations and clients that a run can do without.

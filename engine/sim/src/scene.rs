@@ -37,6 +37,8 @@ pub struct Scene {
     pub dismissed_below: usize,
     pub oracle: Oracle,
     pub bucket: crate::oracle::bucket::WatchedBucket,
+    /// In the profile `archive`, it has the objects in place of `bucket`.
+    pub archive: Option<crate::oracle::archive::Archive>,
     pub counts: Counts,
     pub prints: bool,
     clients: usize,
@@ -62,6 +64,7 @@ impl Scene {
             oracle,
             counts: Counts::default(),
             bucket: Default::default(),
+            archive: None,
             prints,
             clients: 0,
             producers: 0,

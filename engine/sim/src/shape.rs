@@ -176,6 +176,8 @@ impl Endurance {
 #[derive(Clone, Debug)]
 pub struct Shape {
     pub nodes: usize,
+    /// Machines after those of the nodes. They have no random faults, and only an operator starts them.
+    pub spares: usize,
     /// The first nodes, with which the cluster is formatted. The others join it.
     pub founders: usize,
     pub partitions: i32,
@@ -252,6 +254,9 @@ impl Shape {
                 ..shape
             };
         }
+        if plan.profile == Profile::Archive {
+            return shape.for_archive(prng);
+        }
         let mut profile = plan.profile;
         if profile == Profile::Tiering {
             shape.tiered = Some(Tiered {
@@ -291,11 +296,37 @@ impl Shape {
         shape
     }
 
+    fn for_archive(self, prng: &mut Prng) -> Shape {
+        Shape {
+            spares: 1,
+            partitions: 4,
+            offsets_partitions: 1,
+            retention_ms: None,
+            short_default: None,
+            scrubs: false,
+            clients: Vec::new(),
+            gap_ms: self.gap_ms.max(160),
+            disk_fate: DiskFate::Intact,
+            transactions: Some(Transactional {
+                cycle: 1000,
+                disturbs_calls: false,
+                is_compacted: false,
+            }),
+            tiered: Some(Tiered {
+                local_bytes: pick(prng, &[0, 0, -2]),
+                interval_ms: pick(prng, &[100, 200]),
+                failing_percent: pick(prng, &[0, 2, 10]),
+            }),
+            ..self
+        }
+    }
+
     fn draw_common(plan: &Plan, prng: &mut Prng) -> Shape {
         let profile = plan.profile;
         let nodes = match profile {
             Profile::Reconfiguration => pick(prng, &[3, 3, 3, 3, 3, 5]),
             Profile::Endurance => pick(prng, &[1, 1, 3, 3, 4]),
+            Profile::Archive => pick(prng, &[1, 1, 3]),
             Profile::Formation => pick(prng, &[3, 3, 4, 4, 5]),
             _ => pick(prng, &[1, 1, 3, 3, 3, 3, 3, 3, 3, 5]),
         };
@@ -331,6 +362,7 @@ impl Shape {
         let (arrive, lost, garbled) = (Datagrams::Arrive, Datagrams::Lost, Datagrams::Garbled);
         Shape {
             nodes,
+            spares: 0,
             founders: pick(prng, &[3, 5]).min(nodes),
             partitions: if has_many { many } else { few },
             replication_factor,
@@ -433,7 +465,9 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 CorruptLeader,
             ],
         ),
-        Profile::Formation | Profile::Endurance | Profile::Mirrors => return None,
+        Profile::Formation | Profile::Endurance | Profile::Mirrors | Profile::Archive => {
+            return None;
+        }
         Profile::Reconfiguration | Profile::Clocks => (15, &[PausedFollowers, ResetReplica]),
     };
     Some(pick(prng, situations)).filter(|_| prng.chance(percent, 100))

@@ -15,8 +15,10 @@
 //! | `tiering` | the jobs of the bucket, its checks, and a restore from it |
 //! | `checkpoints` | the last checkpoint, and the cut of a restore |
 //! | `mirrors` | two clusters with a mirror between them |
+//! | `archive` | an operator's mistakes with a bucket, with their own clients and checks |
 //! | `ending` | the final checks |
 
+mod archive;
 mod backups;
 mod cast;
 mod checkpoints;
@@ -50,7 +52,7 @@ use crate::counts::Counts;
 use crate::lan::{Tasks, Wanted};
 use crate::node::{Node, machine_of, mark_clean};
 use crate::oracle::records::Totals;
-use crate::plan::{Kind, Plan};
+use crate::plan::{Kind, Plan, Profile};
 use crate::scene::{Scene, Shared};
 use crate::shape::{DiskFate, Shape};
 
@@ -136,10 +138,11 @@ struct World {
 pub fn run(plan: &Plan) -> Report {
     let mut prng = plan.prng();
     let shape = Shape::draw(plan, &mut prng);
-    if plan.profile == crate::plan::Profile::Mirrors {
-        return mirrors::run(plan, shape, prng);
+    match plan.profile {
+        Profile::Mirrors => mirrors::run(plan, shape, prng),
+        Profile::Archive => archive::run(plan, shape, prng),
+        _ => run_shaped(plan, shape, prng),
     }
-    run_shaped(plan, shape, prng)
 }
 
 fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
@@ -182,7 +185,8 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
 
 impl World {
     fn new(plan: &Plan, shape: Shape, prng: &mut Prng) -> World {
-        let mut machines = Machines::with_guests(shape.nodes, 1, WAY_NS, prng.next_u64());
+        let mut machines =
+            Machines::with_guests(shape.nodes + shape.spares, 1, WAY_NS, prng.next_u64());
         machines.network.datagrams = shape.datagrams;
         machines.allows_closing = !shape.is_standalone();
         let mut nodes = Vec::new();
@@ -231,7 +235,7 @@ impl World {
 
     /// The machine that all clients share.
     fn guest(&self) -> usize {
-        self.shape.nodes
+        self.shape.nodes + self.shape.spares
     }
 
     fn counts(&self) -> RefMut<'_, Counts> {

@@ -149,3 +149,15 @@ fn guarantees_hold_with_mirrors() {
     let counts = counts_of(&Vec::from_iter((1..17).map(plan)));
     assert!(counts.mirrored_records > 0 && counts.rewinds > 0 && counts.recreated_sources > 0);
 }
+
+#[test]
+fn guarantees_hold_with_an_erring_operator() {
+    let plan = |seed| Plan {
+        profile: Profile::Archive,
+        ..Plan::of(seed)
+    };
+    let counts = counts_of(&Vec::from_iter((1..31).map(plan)));
+    assert!(counts.dropped_records > 0 && counts.undone_mistakes > 0);
+    assert!(counts.old_copies > 0 && counts.old_buckets > 0 && counts.claims > 0);
+    assert!(counts.recoveries > 0 && counts.unclean_elections > 0 && counts.accepted_losses > 0);
+}

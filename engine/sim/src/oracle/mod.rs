@@ -1,5 +1,6 @@
 //! What must hold, whatever happens to the nodes. Clients report what they send and what they are told.
 
+pub mod archive;
 pub mod bucket;
 pub mod cut;
 pub mod endurance;

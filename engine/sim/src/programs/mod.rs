@@ -1,5 +1,6 @@
 //! Clients written as applications are, on the driver of the client library.
 
+pub mod archive;
 pub mod compactor;
 pub mod cuts;
 pub mod deleter;

@@ -184,7 +184,7 @@ impl World {
     }
 
     /// Repeats a command or a look at a disk until it succeeds, which has to happen in time.
-    fn repeat(&mut self, what: &str, mut is_done: impl FnMut(&mut World) -> bool) {
+    pub(super) fn repeat(&mut self, what: &str, mut is_done: impl FnMut(&mut World) -> bool) {
         let deadline_ns = self.now_ns() + SETTLE_MS * MS;
         while !is_done(self) {
             assert!(

@@ -59,6 +59,7 @@ impl World {
             | Profile::Reconfiguration
             | Profile::Transactions
             | Profile::Mirrors
+            | Profile::Archive
             | Profile::Formation => 0,
             Profile::Disks | Profile::Endurance => 1,
             Profile::Clocks => 2,
@@ -189,7 +190,7 @@ impl World {
             }
             return;
         }
-        let other = detail.below(self.shape.nodes as u64 + 1) as usize;
+        let other = detail.below(self.guest() as u64 + 1) as usize;
         if other != node && detail.chance(3, 4) {
             let (from, to, ms) = (node + 1, other + 1, ns / MS);
             self.note(|| format!("nothing gets from machine {from} to {to} for {ms} ms"));

@@ -56,6 +56,10 @@ impl World {
                     .push((Place { core, ..place }, process, done));
             });
         }
+        // An operator's mistakes may leave a log that starts beyond the bucket's end.
+        if self.scene.borrow().archive.is_some() {
+            return;
+        }
         let Some(shard) = self.machines.service(place) else {
             return;
         };
