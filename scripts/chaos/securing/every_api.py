@@ -11,6 +11,9 @@ from kit.messages import SCHEMAS, call, errors, values
 from .requests import BEFORE_LOGIN, filled, populate, probe
 from .setup import DENIALS, audited, new_site, serving
 
+# Private APIs are listed only for Highwater's own tools, but anyone can send them.
+FIRST_PRIVATE_KEY = 10_000
+
 
 def state(admin: Connection) -> object:
     """The end of the metadata log, and the size of every other log."""
@@ -26,7 +29,8 @@ def every_api_changes_and_tells_nothing(args: Namespace, path: Path) -> None:
         populate(site, "hidden")
         populate(site, "exists")
         site.create_user("nobody")
-        assert set(kafka.api_versions(admin)) == {it.key for it in SCHEMAS.values()}
+        public = {it.key for it in SCHEMAS.values() if it.key < FIRST_PRIVATE_KEY}
+        assert set(kafka.api_versions(admin)) == public
         (topic_id,) = values(call(admin, "Metadata", 12, topics=[{"name": "hidden"}]), "topic_id")
         before, nobody = state(admin), site.log_in("nobody")
         for api in (it for it in SCHEMAS.values() if it.name not in BEFORE_LOGIN):

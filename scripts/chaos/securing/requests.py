@@ -48,6 +48,9 @@ def probe(nobody: Connection, api: Schema, version: int, topic_id: bytes) -> Non
     def send(request: Message) -> bytes:
         response: bytes = nobody.call(api.key, version, api.body(version, request))
         assert b"hidden" not in response, f"{api.name} {version} leaks: {response!r}"
+        # The node's clock differs between any two responses.
+        if now_ms := api.parse(version, response).get("now_ms"):
+            return response.replace(now_ms.to_bytes(8, "big"), bytes(8))
         return response
 
     send({"acks": 1})

@@ -23,7 +23,7 @@ from side import Side
 PARTITIONS, LINES = 6, 3000
 EVERYONE = list(range(1, NODES + 1))
 SLOWLY, QUICKLY = "--execute --throttle 1", "--execute --additional --throttle 100000000"
-FEATURE, OLDEST, NEWEST = "cluster.version", 2, 5
+FEATURE, OLDEST, NEWEST = "cluster.version", 2, 6
 
 
 def check_described(tools, there):
