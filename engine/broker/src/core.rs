@@ -146,9 +146,22 @@ impl Core {
     /// NOT_LEADER_OR_FOLLOWER.
     pub fn check_leads(&self, log: LogId) -> Result<(), ErrorCode> {
         match self.logs[log].leadership {
-            Leadership::Leads | Leadership::Unconfirmed { .. } => Ok(()),
+            Leadership::Leads | Leadership::Frozen | Leadership::Unconfirmed { .. } => Ok(()),
             Leadership::Follows if mutant("B15") => Ok(()),
             Leadership::Follows | Leadership::Held { .. } => Err(ErrorCode::NotLeaderOrFollower),
+        }
+    }
+
+    /// Whether a log takes records here.
+    ///
+    /// # Errors
+    /// NOT_LEADER_OR_FOLLOWER, or NOT_ENOUGH_REPLICAS for a frozen log. Producers retry both.
+    #[inline]
+    pub fn check_writable(&self, log: LogId) -> Result<(), ErrorCode> {
+        match self.logs[log].leadership {
+            Leadership::Leads => Ok(()),
+            Leadership::Frozen => Err(ErrorCode::NotEnoughReplicas),
+            _ => self.check_leads(log),
         }
     }
 
@@ -158,7 +171,7 @@ impl Core {
     /// OFFSET_NOT_AVAILABLE, or NOT_LEADER_OR_FOLLOWER.
     pub fn check_knows_end(&self, log: LogId) -> Result<(), ErrorCode> {
         match self.logs[log].leadership {
-            Leadership::Leads => Ok(()),
+            Leadership::Leads | Leadership::Frozen => Ok(()),
             Leadership::Unconfirmed { .. } => Err(ErrorCode::OffsetNotAvailable),
             Leadership::Follows | Leadership::Held { .. } => Err(ErrorCode::NotLeaderOrFollower),
         }

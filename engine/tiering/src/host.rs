@@ -454,7 +454,8 @@ impl Work {
             leader.report(
                 cx,
                 format!(
-                    "the local log is corrupt at offset {}, so uploads have stopped there",
+                    "the local log is corrupt at offset {}, so uploads have stopped there; `highwater tier \
+                     accept-loss` skips the corrupt records, and keeps the history",
                     draft.from
                 ),
             );

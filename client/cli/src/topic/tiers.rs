@@ -51,7 +51,7 @@ pub(super) fn text(states: &BTreeMap<i32, TierState>) -> String {
         let state = match (it.is_held, it.is_attached) {
             (true, true) => "waits for the bucket",
             (true, false) => {
-                "serves no client until it matches the bucket, or `highwater tier accept-loss`"
+                "takes no records until it matches the bucket, or `highwater tier accept-loss`"
             }
             (false, true) => "may be incomplete",
             (false, false) => "is not uploaded",

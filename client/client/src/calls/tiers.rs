@@ -28,7 +28,7 @@ pub struct TierState {
     pub restorable_records: Option<u64>,
     /// Uploaded offsets that may have other records than the log. `None` if that is unknown.
     pub conflicting_records: Option<u64>,
-    /// The partition serves no client, because it waits for the bucket.
+    /// The partition takes no records, because it waits for the bucket.
     pub is_held: bool,
     /// The partition only reads the bucket.
     pub is_attached: bool,

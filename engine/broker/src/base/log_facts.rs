@@ -30,6 +30,8 @@ pub enum Leadership {
     Held {
         begins_at: Offset,
     },
+    /// It does, but takes no records: the bucket has other ones at the next offsets.
+    Frozen,
     #[default]
     Follows,
 }

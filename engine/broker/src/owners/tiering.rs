@@ -153,6 +153,7 @@ impl BucketHost {
                         );
                         leadership::hold(cx, log);
                     }
+                    Output::Freeze(log) => leadership::freeze(cx, log),
                     Output::Release(log) => leadership::serve(cx, log),
                     Output::Resume(log, offset) => self.proposals.add(cx.core, log, offset),
                     Output::Append(log, batches) => {

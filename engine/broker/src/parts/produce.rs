@@ -236,7 +236,7 @@ impl Produces {
         records: &[u8],
     ) -> bool {
         let append_time = place.config.log_append_time.then_some(now.wall_ms);
-        let mut takes = core.check_leads(place.log);
+        let mut takes = core.check_writable(place.log);
         if let Err(too_few) = core.check_replicas(place.log) {
             let pending = self.pending.get_mut(place.key);
             if pending.is_some_and(|pending| pending.acks == Acks::All) {

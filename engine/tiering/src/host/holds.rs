@@ -45,7 +45,7 @@ impl Holds {
     }
 
     /// The log is short.
-    pub fn begin(&mut self, store: &Store, log: LogId, out: &mut Vec<Output>) {
+    pub fn begin(&mut self, store: &Store, log: LogId) {
         self.by_log.insert(
             log,
             Hold {
@@ -54,7 +54,6 @@ impl Holds {
                 until_ns: None,
             },
         );
-        out.push(Output::Hold(log));
     }
 
     pub fn end(&mut self, log: LogId, out: &mut Vec<Output>) {

@@ -162,6 +162,8 @@ pub enum Output {
     Failed(LogId, String),
     /// The log is short, so its leader has to stop serving clients.
     Hold(LogId),
+    /// The log is short and cannot resume, so its leader only serves consumers.
+    Freeze(LogId),
     /// A hold of the log may have ended.
     Release(LogId),
     /// The metadata has to record that the log is compared with the bucket, and resumes at this offset.

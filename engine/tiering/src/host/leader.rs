@@ -10,6 +10,7 @@
 
 mod attached;
 mod cleaning;
+mod comparing;
 mod opening;
 
 use std::collections::BTreeMap;
@@ -82,7 +83,7 @@ pub(super) struct Leader {
     /// Where the log has to resume according to the last comparison; 0 if it lacks nothing.
     pub resumes_at: Option<i64>,
     /// While it compares.
-    comparison: Option<Box<opening::Comparison>>,
+    comparison: Option<Box<comparing::Comparison>>,
     /// The edits of its takeover.
     takeover: Vec<Edit>,
     /// The first offset that no draft has taken.
@@ -152,6 +153,12 @@ impl Leader {
         let former = std::mem::replace(&mut self.settings, settings);
         let has_new_order =
             (former.owner, former.accepted_ms) != (settings.owner, settings.accepted_ms);
+        if self.stage == Stage::Closed
+            && (former.first_kept, former.role) != (settings.first_kept, settings.role)
+        {
+            // A stranded log may be able to resume now.
+            self.retry_ns = 0;
+        }
         if has_new_order {
             // The operator may have accepted a bucket that is older than the known head.
             *self = Leader::new(self.session, settings);

@@ -19,7 +19,7 @@ pub struct Status {
     pub restorable: u64,
     /// Uploaded offsets that `tier accept-loss` would drop.
     pub conflicting: u64,
-    /// The partition serves no client, because it waits for the bucket.
+    /// The partition takes no records, because it waits for the bucket.
     pub is_held: bool,
     pub is_attached: bool,
 }

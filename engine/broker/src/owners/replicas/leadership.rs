@@ -74,7 +74,10 @@ pub(crate) fn serve(cx: &mut Context<'_>, log: LogId) {
     let begins_at = match cx.core.logs[log].leadership {
         Leadership::Unconfirmed { begins_at } => begins_at,
         Leadership::Held { begins_at } if !cx.core.tiers.is_held(&cx.core.store, log) => begins_at,
-        Leadership::Held { .. } | Leadership::Leads | Leadership::Follows => return,
+        Leadership::Frozen if !cx.core.tiers.is_held(&cx.core.store, log) => Offset::ZERO,
+        Leadership::Held { .. } | Leadership::Frozen | Leadership::Leads | Leadership::Follows => {
+            return;
+        }
     };
     if cx.core.store.committed_end(log) >= begins_at {
         cx.core.logs[log].leadership = Leadership::Leads;
@@ -85,11 +88,19 @@ pub(crate) fn serve(cx: &mut Context<'_>, log: LogId) {
 
 /// Closes a log to clients, because it has turned out to be shorter than the bucket.
 pub(crate) fn hold(cx: &mut Context<'_>, log: LogId) {
-    if cx.core.logs[log].leadership == Leadership::Leads {
+    if let Leadership::Leads | Leadership::Frozen = cx.core.logs[log].leadership {
         cx.core.logs[log].leadership = Leadership::Held {
             begins_at: Offset::ZERO,
         };
         dismiss_clients(cx, log);
+    }
+}
+
+/// Opens a short log to consumers only, so that an operator can copy what the bucket lacks.
+pub(crate) fn freeze(cx: &mut Context<'_>, log: LogId) {
+    if let Leadership::Leads | Leadership::Held { .. } = cx.core.logs[log].leadership {
+        cx.core.logs[log].leadership = Leadership::Frozen;
+        cx.fetches.touch(log);
     }
 }
 

@@ -131,7 +131,7 @@ pub(crate) fn follow(core: &mut Core, log: LogId) {
     }
 
     let is_confirmed = match core.logs[log].leadership {
-        Leadership::Leads => true,
+        Leadership::Leads | Leadership::Frozen => true,
         Leadership::Unconfirmed { begins_at } | Leadership::Held { begins_at } => {
             core.store.committed_end(log) >= begins_at
         }

@@ -122,7 +122,7 @@ fn append(
     decided_ms: Option<Timestamp>,
     sender: Sender,
 ) {
-    if cx.core.check_leads(log).is_err() || !cx.core.may_append(log) {
+    if cx.core.check_writable(log).is_err() || !cx.core.may_append(log) {
         return reply(cx, sender, Err(ErrorCode::NotLeaderOrFollower));
     }
     if cx.core.imports(log)

@@ -99,6 +99,7 @@ fn append(cx: &mut Context<'_>, caller: Caller, log: LogId, batch: &[u8]) -> Res
     if !cx.core.may_append(log) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
+    cx.core.check_writable(log)?;
     if cx.core.imports(log) {
         return Err(ErrorCode::NotEnoughReplicas);
     }

@@ -60,7 +60,7 @@ impl Produces {
         };
         let may_write = !now.reached(core.connections.get(connection)?.caller.valid_until_ns)
             && !entry.is_internal
-            && core.check_leads(log).is_ok()
+            && core.check_writable(log).is_ok()
             && access.allows(Operation::Write, ResourceType::Topic, &entry.name);
         let is_bounded =
             len.checked_sub(bulk.end)? <= TRAILER_BYTES_MAX && header.record_count <= RECORDS_MAX;

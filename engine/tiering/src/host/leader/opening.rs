@@ -1,25 +1,17 @@
 //! How a leader begins: it reads the head, compares it with its log, and only then takes it over.
-//!
-//! | the log | the leader |
-//! |---|---|
-//! | has the last uploaded batch | takes over, if the cluster is the bucket's current owner |
-//! | ends earlier, with a batch that the bucket has too | resumes it at the bucket's end (`holds`) |
-//! | has other records at uploaded offsets | uploads nothing until `tier accept-loss` |
-//! | starts beyond the bucket's end | the same |
 
 use std::sync::Arc;
 
 use highwater_base::BatchHeader;
 use highwater_base::mutants::mutant;
-use highwater_base::record_batch::batches_in;
 
+use super::comparing::{Comparison, Verdict, header_at};
 use super::{Context, Leader, Permission, Role, Stage};
 use crate::bucket::{Bucket, TierError};
 use crate::chain::Version;
 use crate::format::Prefix;
-use crate::head::{self, Dropped, Edit, Head, LastBatch, Reason, Span};
+use crate::head::{self, Dropped, Edit, Head, Reason, Span};
 use crate::host::jobs::{Done, Job, Output, job};
-use crate::host::resuming::is_from_bucket;
 use crate::lineage::Undone;
 use crate::object::Node;
 use crate::owner::{self, Renewal, Tenure};
@@ -34,29 +26,6 @@ pub struct Found {
     log_end: i64,
     /// If the bucket goes further: its batch with the log's last offset.
     counterpart: Option<BatchHeader>,
-}
-
-/// What a leader keeps of [`Found`] while it reads its log.
-#[derive(Debug)]
-pub(super) struct Comparison {
-    may_write: Result<(), TierError>,
-    log_end: i64,
-    counterpart: Option<BatchHeader>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Agrees,
-    /// The log lacks the uploaded records from its end on, or has only superseded ones there.
-    Short,
-    /// The uploaded records from this offset on may differ from the log's.
-    Conflicts(i64),
-    /// The log starts beyond the bucket's end.
-    Gap,
-    /// The backup may not match the log, so it begins anew. The former one stays restorable.
-    Outdated,
-    /// The comparison needs the local batch with this offset.
-    Needs(i64),
 }
 
 /// The header of the uploaded batch with an offset. `None` if the span has no readable one.
@@ -81,12 +50,6 @@ async fn batch_at(
     Ok(None)
 }
 
-fn header_at(bytes: &[u8], offset: i64) -> Option<BatchHeader> {
-    batches_in(bytes)
-        .map(|(header, _)| header)
-        .find(|header| header.next_offset().0 > offset)
-}
-
 impl Leader {
     /// The job that reads the head and the owner.
     pub(super) fn find(&self, cx: &Context<'_>) -> Job {
@@ -96,6 +59,10 @@ impl Leader {
             let head = head::read(bucket, prefix).await?;
             let spans = [&head.body.span, head.body.complete()];
             let counterpart = match spans.into_iter().find(|span| span.end > log_end) {
+                Some(span) if span.start >= log_end => {
+                    let dropped = head.body.as_of(i64::MIN);
+                    batch_at(bucket, prefix, &dropped, log_end - 1).await?
+                }
                 Some(span) => batch_at(bucket, prefix, span, log_end - 1).await?,
                 None => None,
             };
@@ -145,6 +112,7 @@ impl Leader {
         self.head = Some(Arc::new(found.head));
         self.comparison = Some(Box::new(Comparison {
             may_write,
+            keeps_hidden: None,
             log_end: found.log_end,
             counterpart: found.counterpart,
         }));
@@ -166,7 +134,6 @@ impl Leader {
             .head
             .as_ref()
             .is_some_and(|known| known.sequence > found.head.sequence)
-            && !mutant("O22")
         {
             Err(TierError::StaleBucket)
         } else if is_of_later_leader && !mutant("O29") {
@@ -177,7 +144,7 @@ impl Leader {
     }
 
     /// The cut with which another cluster was restored from this one's records.
-    fn foreign_cut<'a>(&self, head: &'a Head) -> Option<&'a Dropped> {
+    pub(super) fn foreign_cut<'a>(&self, head: &'a Head) -> Option<&'a Dropped> {
         let is_foreign = |it: &&Dropped| {
             it.reason == Reason::Restore
                 && Some(it.span.start) > self.settings.restored_start
@@ -205,120 +172,7 @@ impl Leader {
         }
     }
 
-    /// Compares the head with the log. Returns the offset whose batch it needs, unless `bytes` has it.
-    pub fn compare(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Option<i64> {
-        let verdict = match self.judge(cx, bytes)? {
-            Verdict::Needs(offset) => return Some(offset),
-            _ if mutant("O17") => Verdict::Agrees,
-            // The coordinator has loaded this log already, and its latest state is what counts.
-            Verdict::Short | Verdict::Conflicts(_) if self.settings.role == Role::Rewritten => {
-                Verdict::Outdated
-            }
-            other => other,
-        };
-        let (comparison, head) = (self.comparison.take()?, self.head.clone()?);
-        self.conclude(cx, &head.body, verdict, comparison.may_write);
-        None
-    }
-
-    fn judge(&self, cx: &Context<'_>, bytes: &[u8]) -> Option<Verdict> {
-        let (log, store) = (self.session.log, &*cx.store);
-        let (head, span, comparison) =
-            (self.head.as_ref()?, self.span()?, self.comparison.as_ref()?);
-        let start = store.log_start(log).0;
-        let is_history = matches!(self.settings.role, Role::History { .. });
-
-        if let Some(cut) = self
-            .foreign_cut(&head.body)
-            .filter(|it| it.span.start < head.body.span.end)
-        {
-            return Some(Verdict::Conflicts(cut.span.start));
-        }
-        if span.end <= start {
-            let has_gap =
-                is_history && span.end > 0 && span.end.max(self.settings.first_kept) < start;
-            return Some(if has_gap && !mutant("O25") {
-                Verdict::Gap
-            } else {
-                Verdict::Agrees
-            });
-        }
-        if comparison.log_end < self.settings.resumes_at {
-            return Some(Verdict::Short);
-        }
-        // The log has accepted records since the read, at offsets that the bucket has.
-        if comparison.log_end < span.end.min(store.log_end(log).0) {
-            return Some(Verdict::Conflicts(start));
-        }
-        self.judge_last_batch(cx, bytes)
-    }
-
-    /// Where the log and the bucket overlap, the last batch that both have decides.
-    fn judge_last_batch(&self, cx: &Context<'_>, bytes: &[u8]) -> Option<Verdict> {
-        let (log, store) = (self.session.log, &*cx.store);
-        let (head, span, comparison) =
-            (self.head.as_ref()?, self.span()?, self.comparison.as_ref()?);
-        let start = store.log_start(log).0;
-        let is_history = matches!(self.settings.role, Role::History { .. });
-        let is_short = comparison.log_end < span.end;
-        let if_equal = match is_short {
-            true => Verdict::Short,
-            false => Verdict::Agrees,
-        };
-
-        let end = span.end.min(comparison.log_end);
-        let uploaded = match is_short {
-            true => comparison.counterpart.map(|it| LastBatch {
-                epoch: it.partition_leader_epoch,
-                crc: Some(it.crc),
-            }),
-            false => head.body.last,
-        };
-        if end <= start || uploaded.is_none() && !is_short {
-            return Some(if_equal);
-        }
-        // A copy from the backup cannot begin within a batch.
-        let is_divided = |it: BatchHeader| it.next_offset().0 != end;
-        if is_short && !is_history && comparison.counterpart.is_some_and(is_divided) {
-            return Some(Verdict::Conflicts(start));
-        }
-
-        let is_compacted =
-            uploaded.is_some_and(|it| it.crc.is_none()) || end <= store.live_start(log).0;
-        let mut holes = store.holes(log).iter();
-        if is_compacted || holes.any(|it| (it.from..it.to).contains(&(end - 1))) {
-            let may_differ = Some(head.author.owner) != self.settings.owner
-                || self.settings.unclean_epoch > uploaded.map(|it| it.epoch);
-            return Some(if may_differ && !is_short && !is_history {
-                Verdict::Outdated
-            } else {
-                if_equal
-            });
-        }
-        let Some(local) = header_at(bytes, end - 1) else {
-            return Some(Verdict::Needs(end - 1));
-        };
-
-        // Where the bucket no longer has the batch, it must at least be older than what the bucket has.
-        let next_ms = span
-            .clipped(end..i64::MAX)
-            .next()
-            .map_or(head.author.at_ms, |it| it.youngest_ms);
-        let is_equal = uploaded.map_or(local.max_timestamp <= next_ms, |it| {
-            (local.next_offset().0, Some(local.crc)) == (end, it.crc)
-        });
-        // Uploaded records were committed. An uncleanly elected log may have an earlier leader's instead.
-        let is_superseded = is_history
-            && self.settings.is_unsettled
-            && uploaded.is_some_and(|it| local.partition_leader_epoch < it.epoch);
-        Some(match is_equal || is_from_bucket(&local) {
-            true => if_equal,
-            false if is_superseded => Verdict::Short,
-            false => Verdict::Conflicts(start),
-        })
-    }
-
-    fn conclude(
+    pub(super) fn conclude(
         &mut self,
         cx: &mut Context<'_>,
         head: &Head,
@@ -335,6 +189,7 @@ impl Leader {
             Verdict::Short if is_accepted && self.settings.role == Role::Compacted => {
                 Verdict::Outdated
             }
+            Verdict::Stranded if is_accepted => Verdict::Conflicts(start),
             other => other,
         };
         if verdict == Verdict::Short && self.settings.has_history {
@@ -342,10 +197,16 @@ impl Leader {
             self.resumes_at = Some(end);
             // `Tiering::resume` ends this wait.
             self.retry_ns = cx.now.plus_ms(cx.config.interval_ms);
-            return cx.holds.begin(cx.store, log, cx.out);
+            cx.out.push(Output::Hold(log));
+            return cx.holds.begin(cx.store, log);
         }
         self.resumes_at = matches!(verdict, Verdict::Agrees | Verdict::Outdated).then_some(0);
-        cx.holds.end(log, cx.out);
+        if verdict == Verdict::Stranded && self.settings.has_history {
+            cx.out.push(Output::Freeze(log));
+            cx.holds.begin(cx.store, log);
+        } else {
+            cx.holds.end(log, cx.out);
+        }
 
         let mut edits = vec![Edit::TakeOver { accepted_ms }];
         match verdict {
@@ -356,6 +217,19 @@ impl Leader {
                 complete_at: self.uploadable_end(cx.store),
             }),
             Verdict::Gap if is_accepted => {}
+            // Uploads have stopped at corrupt records that no replica repairs.
+            Verdict::Agrees
+                if is_accepted
+                    && cx.store.intact_end(log).0 <= end.max(start)
+                    && !cx.store.awaits_repair(log) =>
+            {
+                let hole = cx
+                    .store
+                    .holes(log)
+                    .first()
+                    .filter(|_| self.settings.role != Role::Compacted);
+                edits.extend(hole.map(|it| Edit::Skip(it.to)));
+            }
             Verdict::Agrees => {}
             _ => return self.report_mismatch(cx, head, verdict, may_write),
         }
@@ -365,7 +239,15 @@ impl Leader {
             edits.push(Edit::Uncut);
         }
         edits.extend((verdict == Verdict::Gap).then_some(Edit::Skip(start)));
+        self.take_over(cx, edits, may_write);
+    }
 
+    fn take_over(
+        &mut self,
+        cx: &mut Context<'_>,
+        edits: Vec<Edit>,
+        may_write: Result<(), TierError>,
+    ) {
         match (may_write, self.settings.permission) {
             (_, Permission::Recovered) => self.stay_closed(cx, &TierError::Recovered),
             (Err(error), _) => self.stay_closed(cx, &error),
@@ -379,8 +261,9 @@ impl Leader {
                 self.retry_ns = cx.writes_from_ns;
             }
             (Ok(()), Permission::Granted) => {
-                if let Verdict::Conflicts(from) = verdict {
-                    cx.out.push(Output::Cut(log, from..head.span.end));
+                if let (Some(&Edit::Cut(from, _)), Some(head)) = (edits.get(1), &self.head) {
+                    cx.out
+                        .push(Output::Cut(self.session.log, from..head.body.span.end));
                 }
                 self.takeover = edits;
                 self.stage = Stage::Opening;
@@ -396,10 +279,26 @@ impl Leader {
         may_write: Result<(), TierError>,
     ) {
         let (start, end) = (cx.store.log_start(self.session.log).0, head.span.end);
+        let log_end = cx.store.log_end(self.session.log).0;
         let mut problem = match verdict {
             Verdict::Gap => format!(
                 "the bucket ends at offset {end}, but this log starts at {start}, so nothing is written or \
                  deleted there; bring the current bucket back, or run `highwater tier accept-loss`"
+            ),
+            Verdict::Stranded if self.settings.role == Role::Compacted => format!(
+                "the backup goes on to offset {end}, but does not continue this log, which takes no \
+                 records; copy the backup with `highwater cluster restore --until`, or drop it with \
+                 `highwater tier accept-loss`"
+            ),
+            Verdict::Stranded => format!(
+                "the bucket goes on to offset {end}, but lacks records of this log, which takes no \
+                 records; copy those, and run `highwater topic delete-records --before {}` to continue \
+                 at the bucket's end",
+                if head.span.start > start {
+                    head.span.start.min(log_end)
+                } else {
+                    log_end
+                }
             ),
             _ => format!(
                 "the bucket has records up to offset {} that this log lacks, so nothing is uploaded; \
@@ -415,9 +314,11 @@ impl Leader {
         }
 
         self.wait_for_operator(cx, problem);
-        if let Verdict::Conflicts(from) = verdict {
-            self.conflicting = (end - from.max(head.span.start)).max(0) as u64;
-        }
+        let from = match verdict {
+            Verdict::Conflicts(from) => from,
+            _ => start,
+        };
+        self.conflicting = (end - from.max(head.span.start)).max(0) as u64;
     }
 
     fn stay_closed(&mut self, cx: &mut Context<'_>, error: &TierError) {
