@@ -7,6 +7,7 @@ mod discard;
 use std::time::Duration;
 
 use clap::Subcommand;
+use highwater_base::ErrorCode;
 use highwater_client::ClientError;
 use highwater_client::calls::{Call, DescribeCluster, Target};
 use highwater_client::driver::on_tokio::Client;
@@ -51,6 +52,17 @@ fn explain(error: &ClientError) -> String {
         ClientError::NoCommonVersion { .. } => {
             format!("{error}; update all nodes, and run `highwater cluster upgrade`")
         }
+        // The usual advice for these two codes is about disks, and about `topic create`.
+        ClientError::Broker {
+            code: ErrorCode::KafkaStorageError,
+            detail: Some(detail),
+            ..
+        } => detail.clone(),
+        ClientError::Broker {
+            code: ErrorCode::TopicAlreadyExists,
+            subject,
+            ..
+        } => format!("{subject} exists; choose another name with --prefix"),
         _ => error.to_string(),
     }
 }

@@ -54,6 +54,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), CommandError> {
     };
     change(&client, &claim).await?;
 
+    check_retention(&catalog.topics)?;
     let (missing, conflicting) = compare(&client, &catalog.topics).await;
     check_differences(&missing, &conflicting, arguments.accept_loss)?;
 
@@ -126,22 +127,37 @@ async fn inspect(client: &Client, is_new: bool) -> Result<BucketState, CommandEr
 async fn compare(client: &Client, listed: &[ArchivedTopic]) -> (Vec<String>, Vec<String>) {
     let (mut missing, mut conflicting) = (Vec::new(), Vec::new());
     for topic in listed {
-        let is_known = client.with_metadata(|known| {
-            known.topic(&topic.name).is_some_and(|it| {
-                it.id == topic.id && it.partitions.len() >= topic.partitions as usize
-            })
-        });
-        let states = tiers::states(client, &topic.name).await;
-        if !is_known || states.is_empty() {
+        if !topic.is_continued {
             missing.push(topic.name.clone());
         }
 
+        let states = tiers::states(client, &topic.name).await;
         let differing = states
             .iter()
             .filter(|(_, state)| state.conflicting_records > Some(0));
         conflicting.extend(differing.map(|(partition, _)| format!("{}-{partition}", topic.name)));
     }
     (missing, conflicting)
+}
+
+/// This cluster's retention applies after the claim, and must not delete what the owner would keep.
+fn check_retention(listed: &[ArchivedTopic]) -> Result<(), CommandError> {
+    let stricter = listed
+        .iter()
+        .filter(|topic| !topic.stricter_settings.is_empty());
+    let commands = Vec::from_iter(stricter.map(|topic| {
+        format!(
+            "`highwater config set {} {}`",
+            topic.name, topic.stricter_settings
+        )
+    }));
+    if commands.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::Failed(format!(
+        "this cluster would delete records that the bucket's owner keeps; first run {}",
+        some_of(&commands)
+    )))
 }
 
 fn check_differences(
@@ -151,8 +167,8 @@ fn check_differences(
 ) -> Result<(), CommandError> {
     if !missing.is_empty() {
         let text = format!(
-            "the bucket has topics or partitions that this cluster lacks: {}. Later restores would leave \
-             them out. `highwater cluster restore` into an empty cluster brings back all of them",
+            "the bucket has topics or partitions that this cluster would not continue: {}. Later restores \
+             would leave them out. `highwater cluster restore` into an empty cluster brings all back",
             some_of(missing)
         );
         if !accepts_loss {

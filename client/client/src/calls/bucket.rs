@@ -85,6 +85,10 @@ pub struct ArchivedTopic {
     /// Differs each time that the topic has become tiered.
     pub number: i32,
     pub partitions: i32,
+    /// The node's cluster has all of these partitions, and would upload them to the same place.
+    pub is_continued: bool,
+    /// The settings by which the bucket's owner keeps more records than that cluster, as `KEY=VALUE` words.
+    pub stricter_settings: String,
 }
 
 /// The response to [`ListArchivedTopics`].
@@ -120,6 +124,8 @@ impl Call for ListArchivedTopics {
             id: topic.topic_id,
             number: topic.number,
             partitions: topic.partitions,
+            is_continued: topic.is_continued,
+            stricter_settings: topic.stricter_settings.to_owned(),
         });
         Ok(ArchivedTopics {
             topics: topics.collect(),

@@ -134,6 +134,7 @@ pub(super) fn delete_records(
     let Some(topic) = image.topic(deletion.topic_id) else {
         return refuse(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
     };
+    super::archive::check_unattached(topic)?;
     super::floor::check_records(topic, deletion)?;
     records.push(MetadataRecord::RecordsDeleted {
         topic_id: deletion.topic_id.0,

@@ -1,8 +1,12 @@
 //! ListArchivedTopics (private): the tiered topics in the catalog of one of this node's buckets.
 
+use std::collections::BTreeMap;
+
 use highwater_base::{ErrorCode, Timestamp, TopicId};
 use highwater_meta::catalog::{Catalog, CatalogTopic};
+use highwater_meta::config::TopicConfig;
 use highwater_meta::image::is_internal;
+use highwater_store::Retention;
 use highwater_tiering::bucket::BucketId;
 use highwater_tiering::catalog_choice::{Listing, choose};
 use highwater_tiering::format::unseal;
@@ -16,6 +20,9 @@ use super::{Context, Encoded, Handled, Owners, check_entries};
 use crate::base::request::Arrived;
 use crate::owners::metadata::screening::check_operator;
 use crate::owners::tiering::settings::bucket_named;
+
+/// The partitions and the retention of this cluster's tiered topics, by id and number.
+type OwnTopics = BTreeMap<([u8; 16], u32), (u32, Retention)>;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let request = arrived.decode(ListArchivedTopicsRequest::parse)?;
@@ -31,20 +38,20 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     let id = bucket_named(cx.core, request.bucket);
     let names = Vec::from_iter(request.topics.iter().map(str::to_owned));
     let until_ms = Some(request.until_ms).filter(|ms| *ms >= 0);
-    let requests = &mut owners.bucket.requests;
-    requests.start(cx, arrived.request, async move |bucket, bytes| match read(
-        bucket, id, &names, until_ms,
-    )
-    .await
-    {
-        Ok(catalog) => encode(&catalog, version, bytes),
-        Err(error) => encode_error(
-            ErrorCode::KafkaStorageError,
-            &error.to_string(),
-            version,
-            bytes,
-        ),
-    });
+    let image = &cx.core.image;
+    let own = OwnTopics::from_iter(image.topics_by_name().filter_map(|topic| {
+        let key = (topic.id.0, image.tier_number(topic)?);
+        Some((key, (topic.partitions, topic.config.total_retention())))
+    }));
+
+    let respond = async move |bucket: &dyn Bucket, bytes: &mut Vec<u8>| {
+        let code = ErrorCode::KafkaStorageError;
+        match read(bucket, id, &names, until_ms).await {
+            Ok(catalog) => encode(&catalog, &own, version, bytes),
+            Err(error) => encode_error(code, &error.to_string(), version, bytes),
+        }
+    };
+    owners.bucket.requests.start(cx, arrived.request, respond);
     Ok(())
 }
 
@@ -79,17 +86,43 @@ async fn read(
     })
 }
 
-fn encode(catalog: &Catalog, version: i16, bytes: &mut Vec<u8>) -> Encoded {
+/// The settings by which the catalog keeps more of a topic than `own` does, as `KEY=VALUE` words.
+fn stricter_settings(catalog: &Catalog, topic: &CatalogTopic, own: Retention) -> String {
+    let mut config = TopicConfig::default();
+    for (key, value) in catalog.topic_defaults.iter().chain(&topic.overrides) {
+        // A node ignores an override that it does not know, too.
+        let _ = config.set(key, value);
+    }
+
+    let listed = config.total_retention();
+    let limits = [
+        ("retention.ms", listed.ms, own.ms),
+        ("retention.bytes", listed.bytes, own.bytes),
+        ("retention.floor.ms", listed.floor_ms, own.floor_ms),
+    ];
+    let keeps_more = |listed: i64, own: i64| own >= 0 && !(0..=own).contains(&listed);
+    let stricter = limits
+        .into_iter()
+        .filter(|(_, listed, own)| keeps_more(*listed, *own));
+    Vec::from_iter(stricter.map(|(key, value, _)| format!("{key}={value}"))).join(" ")
+}
+
+fn encode(catalog: &Catalog, own: &OwnTopics, version: i16, bytes: &mut Vec<u8>) -> Encoded {
+    let arena = bumpalo::Bump::new();
     let of_clients = catalog
         .topics
         .iter()
         .filter(|topic| !is_internal(&topic.name));
     let topics = Vec::from_iter(of_clients.filter_map(|topic| {
+        let here = own.get(&(topic.id, topic.number?));
+        let stricter = here.map(|(_, retention)| stricter_settings(catalog, topic, *retention));
         Some(ArchivedTopic {
             name: &topic.name,
             topic_id: TopicId(topic.id),
             number: topic.number? as i32,
             partitions: topic.partitions as i32,
+            is_continued: here.is_some_and(|(partitions, _)| *partitions >= topic.partitions),
+            stricter_settings: arena.alloc_str(&stricter.unwrap_or_default()),
         })
     }));
     let response = ListArchivedTopicsResponse {
