@@ -8,7 +8,7 @@
 //! | any other | the source's |
 //!
 //! A copy with a retention limit of its own may hold the only copy of a record. The source then neither
-//! moves its log start nor shortens its other limit.
+//! moves its log start nor changes a setting so that it keeps less.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,8 +76,13 @@ pub fn floor_ms(settings: &Settings) -> Option<i64> {
     settings.get(FLOOR)?.parse().ok().filter(|ms| *ms > 0)
 }
 
-/// Whether the retention limit `wanted` keeps less than `current`. A negative one keeps everything.
-fn is_shorter(wanted: &str, current: &str) -> bool {
+/// Whether the value `wanted` of a retention key keeps less than `current`. A negative limit keeps all.
+fn keeps_less(key: &str, wanted: &str, current: &str) -> bool {
+    if key == "cleanup.policy" {
+        return wanted
+            .split(',')
+            .any(|policy| !current.contains(policy.trim()));
+    }
     let limit = |text: &str| text.parse().unwrap_or(u64::MAX);
     limit(wanted) < limit(current)
 }
@@ -118,13 +123,13 @@ impl Definition {
     pub fn changes(&self, copy: &Settings, source: &Settings) -> Settings {
         let (local, has_own_limit) = (local_keys(copy), self.has_own_limit(copy));
         let shortens =
-            |key: &str, value: &str| copy.get(key).is_some_and(|it| is_shorter(value, it));
+            |key: &str, value: &str| copy.get(key).is_some_and(|it| keeps_less(key, value, it));
 
         let mut wanted = source.clone();
         wanted.retain(|key, value| {
             let key = &key[..];
             let stays = local.contains(key)
-                || has_own_limit && RETENTION_LIMITS.contains(&key) && shortens(key, value);
+                || has_own_limit && RETENTION_KEYS.contains(&key) && shortens(key, value);
             is_copied(key) && (!stays || mutant("X21"))
         });
         wanted.extend(self.settings.iter().cloned());

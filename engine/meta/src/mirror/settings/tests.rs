@@ -76,3 +76,11 @@ fn a_replaced_mirror_keeps_the_retention_that_is_not_named() {
     new.keep_retention_of(&mirror("retention.bytes=2 retention.ms=-1 segment.ms=3"));
     assert_eq!(new, mirror("retention.bytes=1 retention.ms=-1"));
 }
+
+#[test]
+fn the_source_does_not_compact_an_archive() {
+    let copy = "retention.ms=-1 cleanup.policy=delete min.compaction.lag.ms=9";
+    let source = "cleanup.policy=compact min.compaction.lag.ms=0";
+    assert_changes("retention.ms=-1", copy, source, "");
+    assert_changes("", copy, source, source);
+}
