@@ -1,10 +1,11 @@
 //! `highwater tier attach`.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use clap::Args;
 use highwater_cli_base::moment::Moment;
-use highwater_client::calls::{AttachTopic, ListArchivedTopics, OffsetSpec};
+use highwater_client::calls::{AttachTopic, ListArchivedTopics, OffsetSpec, TierState};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
@@ -12,7 +13,7 @@ use super::{POLL, WAIT, agreed, ask_nodes, change};
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::Preview;
-use crate::output::{Lean, Table, counted, line, or_dash, print_either};
+use crate::output::{Lean, Table, counted, line, or_dash, print_either, warn};
 use crate::topic::tiers;
 
 pub const HELP: &str = "\
@@ -180,6 +181,10 @@ async fn await_records(
         ));
         return None;
     }
+    if let Some(until_ms) = call.until_ms {
+        problems.extend(check_uploaded(client, call, until_ms, &states).await);
+    }
+
     let starts = client
         .list_offsets(name, OffsetSpec::Beginning)
         .await
@@ -188,4 +193,32 @@ async fn await_records(
         .into_iter()
         .map(|(partition, start)| Some(states.get(&partition)?.local_start - start.ok()??))
         .sum()
+}
+
+/// The problem, if records of the moment still wait for their upload. Only the original topic knows that.
+async fn check_uploaded(
+    client: &Client,
+    call: &AttachTopic,
+    until_ms: i64,
+    attached: &BTreeMap<i32, TierState>,
+) -> Option<String> {
+    let (name, source) = (&call.name, &call.source.name);
+    if !call.source.is_continued {
+        warn(&format!(
+            "{name} has only the records that were uploaded, which cannot be checked here"
+        ));
+        return None;
+    }
+
+    let original = tiers::states(client, source).await;
+    let after = OffsetSpec::Timestamp(until_ms.saturating_add(1));
+    let first_later = client.list_offsets(source, after).await.unwrap_or_default();
+    let is_whole = |(partition, state): (&i32, &TierState)| {
+        let is_uploaded =
+            |it: &TierState| it.lag_bytes == 0 || it.uploaded_end > state.uploaded_end;
+        original.get(partition).is_some_and(is_uploaded)
+            || matches!(first_later.get(partition), Some(Ok(Some(offset))) if *offset <= state.local_start)
+    };
+    (!attached.iter().all(is_whole))
+        .then(|| format!("{name} may lack records of that moment until {source} has uploaded them"))
 }

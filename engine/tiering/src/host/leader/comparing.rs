@@ -152,6 +152,13 @@ impl Leader {
         if comparison.log_end < span.end.min(store.log_end(log).0) {
             return Some(Verdict::Conflicts(start));
         }
+        // Another cluster has restored this log's records in new batches, and has added none.
+        if span.end <= comparison.log_end
+            && comparison.counterpart.is_some_and(|it| it.is_imported())
+            && !is_history
+        {
+            return Some(Verdict::Outdated);
+        }
         self.judge_last_batch(cx, bytes)
     }
 

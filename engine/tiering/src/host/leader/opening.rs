@@ -24,7 +24,7 @@ pub struct Found {
     /// The metadata's renewal and the end of the log when the read began.
     renewal: Renewal,
     log_end: i64,
-    /// If the bucket goes further: its batch with the log's last offset.
+    /// The bucket's batch with the last offset that both have, where the head alone does not decide.
     counterpart: Option<BatchHeader>,
 }
 
@@ -55,6 +55,7 @@ impl Leader {
     pub(super) fn find(&self, cx: &Context<'_>) -> Job {
         let (session, prefix, renewal) = (self.session, self.settings.prefix, cx.renewal);
         let log_end = cx.store.log_end(session.log).0;
+        let is_compacted = self.settings.role == Role::Compacted;
         let read = async move |bucket: &dyn Bucket| {
             let head = head::read(bucket, prefix).await?;
             let spans = [&head.body.span, head.body.complete()];
@@ -64,6 +65,9 @@ impl Leader {
                     batch_at(bucket, prefix, &dropped, log_end - 1).await?
                 }
                 Some(span) => batch_at(bucket, prefix, span, log_end - 1).await?,
+                None if is_compacted && head.author.owner != renewal.owner => {
+                    batch_at(bucket, prefix, &head.body.span, head.body.span.end - 1).await?
+                }
                 None => None,
             };
 
