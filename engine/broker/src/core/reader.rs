@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use highwater_base::{BatchHeader, ErrorCode, Offset, SharedSlice, Timestamp};
+use highwater_base::{BatchHeader, Epoch, ErrorCode, Offset, SharedSlice, Timestamp};
 use highwater_store::LogId;
 use highwater_tiering::host::{Miss, Records};
 use highwater_tiering::object::Chunk;
@@ -161,4 +161,21 @@ pub fn largest_timestamp(core: &Core, log: LogId) -> Timestamp {
         .flat_map(|it| &it.extents)
         .map(|it| it.max_timestamp);
     uploaded.fold(core.store.largest_timestamp(log).max(0), i64::max)
+}
+
+/// Whether followers have, or will get, the records from an offset on.
+pub fn is_replicated(core: &Core, log: LogId, offset: Offset) -> bool {
+    is_local(core, log, offset) && !core.tiers.settings(log).is_some_and(|it| it.is_attached())
+}
+
+/// The largest epoch up to `epoch` that the log has, and where it ends.
+pub fn epoch_end(core: &Core, log: LogId, epoch: Epoch) -> Option<(Epoch, Offset)> {
+    let (found, end) = core.store.epoch_end(log, epoch)?;
+    // The local log does not know the epochs of the records that it has skipped, but none of them is lost.
+    let resumed_at = Offset(core.tiers.settings(log).map_or(0, |it| it.resumes_at));
+    Some(if end < resumed_at {
+        (epoch, resumed_at)
+    } else {
+        (found, end)
+    })
 }

@@ -501,8 +501,7 @@ fn epoch_end(core: &Core, log: LogId, epoch: i32) -> QueryResult {
             .max(*start)
     });
     match known.and_then(|wanted| {
-        core.store
-            .epoch_end(log, wanted)
+        crate::core::reader::epoch_end(core, log, wanted)
             .or(Some((wanted, oldest?)).filter(|_| !mutant("K18")))
     }) {
         Some((found, end)) => QueryResult::EpochEnd {

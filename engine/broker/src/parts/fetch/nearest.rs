@@ -66,7 +66,7 @@ pub(super) fn source_of(
         };
     }
     if stays
-        || !reader::is_local(core, log, Offset(offset))
+        || !reader::is_replicated(core, log, Offset(offset))
         || replica_selector(core) == ReplicaSelector::Leader
     {
         return Source::Leader;

@@ -22,7 +22,7 @@ use crate::parts::fetch::nearest::check_serves;
 /// The largest epoch both sides have, if the consumer's position contradicts this log (KIP-595).
 fn divergence(core: &Core, log: LogId, position: Position) -> Option<(i32, i64)> {
     let epoch = u32::try_from(position.last_fetched_epoch).ok()?;
-    let (common, end) = core.store.epoch_end(log, Epoch(epoch))?;
+    let (common, end) = reader::epoch_end(core, log, Epoch(epoch))?;
     let diverges = common.0 < epoch || end.0 < position.offset;
     diverges.then(|| (common.as_leader_epoch(), end.0))
 }

@@ -11,6 +11,7 @@ use highwater_wire::purge_bucket::{PurgeBucketRequest, PurgeBucketResponse};
 
 use super::{Context, Handled, Owners, Respond, as_answer};
 use crate::base::request::Arrived;
+use crate::owners::metadata::screening::check_operator;
 use crate::owners::tiering::settings::bucket_named;
 
 /// The encoder of a response that has only a result.
@@ -89,7 +90,11 @@ pub(super) fn attach_topic(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let request = arrived.decode(AttachTopicRequest::parse)?;
-    if bucket_named(cx.core, request.bucket) == BucketId::Unknown || cx.core.node.bucket.is_none() {
+    let is_unknown =
+        bucket_named(cx.core, request.bucket) == BucketId::Unknown || cx.core.node.bucket.is_none();
+    // Other users get their denial below, and do not learn which buckets there are.
+    if is_unknown && check_operator(cx.core.access(&arrived.request), "the use of a bucket").is_ok()
+    {
         let response = AttachTopicResponse {
             error_code: ErrorCode::InvalidConfig.code(),
             error_message: Some("this node's file does not name that bucket; see docs/attach.md"),
