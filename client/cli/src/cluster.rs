@@ -2,6 +2,7 @@
 
 mod addresses;
 pub(crate) mod balancer;
+mod bucket;
 mod disks;
 mod log_dirs;
 pub(crate) mod maintenance;

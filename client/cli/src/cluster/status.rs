@@ -6,8 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use highwater_balancer::{INTERNAL_REPLICAS, NodeState};
 use highwater_client::calls::{
     ClusterDescription, ConfigResource, DescribeCluster, DescribeConfigs, ElectionInDoubt,
-    FetchMetadata, InspectBucket, ListElectionsInDoubt, ListReassignments, OngoingReassignment,
-    Target,
+    FetchMetadata, ListElectionsInDoubt, ListReassignments, OngoingReassignment, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{MetadataAnswer, PartitionMetadata};
@@ -264,19 +263,6 @@ async fn mode_conflict(client: &Client) -> Option<String> {
     settings.find(|it| it.name == MODE_CONFLICT_KEY)?.value
 }
 
-/// Why the cluster may not write to its bucket. Other brokers, and clusters without one, give an error.
-async fn bucket_finding(client: &Client) -> Option<String> {
-    let call = client.call(Target::Any, &InspectBucket { probes: false });
-    let state = tokio::time::timeout(CONTROLLER_TIMEOUT, call)
-        .await
-        .ok()?
-        .ok()?;
-    Some(format!(
-        "Nothing is uploaded to {}: {}.",
-        state.url, state.read_only_reason?
-    ))
-}
-
 pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
     let cluster = client.call(Target::Any, &DescribeCluster).await?;
     let metadata = client
@@ -295,7 +281,7 @@ pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
             .flat_map(|it| absences(&cluster, &metadata, it)),
     );
     findings.extend(super::disks::findings(client, &cluster, balancer.as_ref()).await);
-    findings.extend(bucket_finding(client).await);
+    findings.extend(super::bucket::findings(client, &cluster).await);
     let conflict = mode_conflict(client).await;
     let notes = String::from_iter(
         conflict

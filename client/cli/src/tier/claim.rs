@@ -58,6 +58,10 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let (missing, conflicting) = compare(&client, &catalog.topics).await;
     check_differences(&missing, &conflicting, arguments.accept_loss)?;
 
+    if let Some(reason) = bucket.read_only_reason.as_ref().filter(|_| !arguments.new) {
+        warn(&format!("the claim overrides this finding: {reason}"));
+    }
+
     let url = &bucket.url;
     let action = match bucket.written_ms {
         Some(ms) => format!(
