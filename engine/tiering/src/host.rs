@@ -341,7 +341,10 @@ impl Work {
                 continue;
             };
             leader.check(cx);
-            cx.holds.check(cx.now, log, cx.out);
+            // Once the controller has doubts about the bucket, a slow read is worth waiting for.
+            if leader.settings.permission == Permission::Granted {
+                cx.holds.check(cx.now, log, cx.out);
+            }
             self.checked.push(log);
             if leader.wants_to_write(cx) {
                 self.writes.push(log);

@@ -62,8 +62,8 @@ pub enum Edit {
     Trim(Trim),
     /// The records from this offset on no longer count.
     Cut(i64, Reason),
-    /// Reverses the cut that a restore has made at the span's end.
-    Uncut,
+    /// Reverses the oldest cut with this reason at the span's end.
+    Uncut(Reason),
     /// The records from the end up to this offset are in neither tier.
     Skip(i64),
     /// The drops that are due become garbage.
@@ -177,9 +177,12 @@ impl Editor<'_> {
             }
             Edit::Trim(trim) => self.trim(trim).await?,
             Edit::Cut(to, reason) => self.cut(to, reason).await?,
-            Edit::Uncut => self.uncut().await?,
+            Edit::Uncut(reason) => self.uncut(reason).await?,
             Edit::Skip(to) => {
                 head.span.end = head.span.end.max(to);
+                if head.span.extents.is_empty() {
+                    head.span.start = head.span.end;
+                }
                 head.last = None;
             }
             Edit::Expire => {
@@ -388,11 +391,11 @@ impl Editor<'_> {
         Ok(())
     }
 
-    async fn uncut(&mut self) -> Result<(), TierError> {
+    async fn uncut(&mut self, reason: Reason) -> Result<(), TierError> {
         let end = self.head.span.end;
         self.change_lineage(|lineage| lineage.undone.retain(|it| it.range.marker != end - 1));
 
-        let is_at_end = |it: &Dropped| it.reason == Reason::Restore && it.span.start == end;
+        let is_at_end = |it: &Dropped| it.reason == reason && it.span.start == end;
         let at = self.head.drops().iter().position(is_at_end);
         let Some((history, at)) = self.head.history.as_mut().zip(at) else {
             return Ok(());

@@ -18,7 +18,7 @@ use highwater_store::{LogId, Store};
 use crate::bucket::TierError;
 use crate::host::{Output, Role, Tiering};
 
-const STARTUP_MS: u64 = 2000;
+const STARTUP_MS: u64 = 5000;
 
 /// It outlasts a pause in the leadership, and is void once the log has another end.
 #[derive(Clone, Copy, Debug)]

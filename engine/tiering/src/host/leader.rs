@@ -24,7 +24,7 @@ use highwater_store::Store;
 use crate::bucket::TierError;
 use crate::chain::{Author, Version};
 use crate::format::{Extent, Name, batch_bytes};
-use crate::head::{BACKUPS_MAX, Edit, GARBAGE_MAX, Head, LastBatch, Span, Trim, Writer};
+use crate::head::{BACKUPS_MAX, Edit, GARBAGE_MAX, Head, LastBatch, Reason, Span, Trim, Writer};
 use crate::host::draft::Draft;
 use crate::host::forecast::expiry;
 use crate::host::holds::Holds;
@@ -82,6 +82,8 @@ pub(super) struct Leader {
     pub view: Option<(Span, i64)>,
     /// Where the log has to resume according to the last comparison; 0 if it lacks nothing.
     pub resumes_at: Option<i64>,
+    /// The offset and the reason of a cut by which another cluster has dropped records of this log.
+    foreign_cut: Option<(i64, Reason)>,
     /// While it compares.
     comparison: Option<Box<comparing::Comparison>>,
     /// The edits of its takeover.
@@ -123,6 +125,7 @@ impl Leader {
             conflicting: 0,
             view: None,
             resumes_at: None,
+            foreign_cut: None,
             comparison: None,
             takeover: Vec::new(),
             drafted: 0,
@@ -425,7 +428,7 @@ impl Leader {
                 | Edit::Append(..)
                 | Edit::Cut(..)
                 | Edit::Note(_)
-                | Edit::Uncut
+                | Edit::Uncut(_)
                 | Edit::Skip(_)
                 | Edit::Purge { .. } => {}
                 Edit::Orphans(_) => self.orphans.clear(),

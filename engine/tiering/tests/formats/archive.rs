@@ -119,7 +119,7 @@ fn the_cut_of_a_restore_can_be_reversed() {
         it.must(Edit::Cut(cut_at, Reason::Restore));
         (0..appended).for_each(|_| it.append());
         it.must(Edit::Cut(cut_at, Reason::Conflict));
-        it.must(Edit::Uncut);
+        it.must(Edit::Uncut(Reason::Restore));
 
         it.now_ms = 1;
         it.collect_garbage();

@@ -125,8 +125,8 @@ impl Operator {
         self.world.counts().old_copies += 1;
         self.heal();
 
-        // A node cannot tell this from a restart, which must work without the bucket. So during an outage it
-        // may take records at uploaded offsets.
+        // A node cannot tell this from a restart, which must work without the bucket. So during an outage
+        // it may take records at uploaded offsets.
         let is_blind = self.prng.chance(1, 4);
         if is_blind {
             self.world.scene.borrow_mut().bucket.down_until_ns = u64::MAX;

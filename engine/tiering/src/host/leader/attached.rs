@@ -116,7 +116,8 @@ impl Leader {
             Some(
                 "the bucket's owner has deleted or cut the topic; delete this one, and attach it again",
             )
-        } else if until_ms.is_some() && !head.body.is_whole_as_of(moment_ms) {
+        } else if until_ms.is_some() && (head.sequence == 0 || !head.body.is_whole_as_of(moment_ms))
+        {
             Some(
                 "the bucket may no longer have all records of that moment; it keeps dropped ones for \
                  delete_retention_hours",

@@ -130,15 +130,15 @@ impl Leader {
         let start = store.log_start(log).0;
         let is_history = matches!(self.settings.role, Role::History { .. });
 
-        if let Some(cut) = self
-            .foreign_cut(&head.body)
-            .filter(|it| it.span.start < head.body.span.end)
+        if let Some((from, _)) = self
+            .foreign_cut
+            .filter(|(from, _)| *from < head.body.span.end)
         {
-            return Some(Verdict::Conflicts(cut.span.start));
+            return Some(Verdict::Conflicts(from));
         }
         if span.end <= start {
-            let has_gap =
-                is_history && span.end > 0 && span.end.max(self.settings.first_kept) < start;
+            let has_begun = span.end > 0 || head.body.history.is_some();
+            let has_gap = is_history && has_begun && span.end.max(self.settings.first_kept) < start;
             return Some(if has_gap && !mutant("O25") {
                 Verdict::Gap
             } else {

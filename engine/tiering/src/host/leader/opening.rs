@@ -50,6 +50,10 @@ async fn batch_at(
     Ok(None)
 }
 
+fn offsets_from(span: &Span, from: i64) -> u64 {
+    (span.end - from.max(span.start)).max(0) as u64
+}
+
 impl Leader {
     /// The job that reads the head and the owner.
     pub(super) fn find(&self, cx: &Context<'_>) -> Job {
@@ -112,6 +116,9 @@ impl Leader {
             Ok(()) | Err(_) => {}
         }
 
+        self.foreign_cut = self
+            .find_foreign_cut(&found)
+            .map(|it| (it.span.start, it.reason));
         self.view = self.view_of(&found);
         self.head = Some(Arc::new(found.head));
         self.comparison = Some(Box::new(Comparison {
@@ -147,14 +154,27 @@ impl Leader {
         }
     }
 
-    /// The cut with which another cluster was restored from this one's records.
-    pub(super) fn foreign_cut<'a>(&self, head: &'a Head) -> Option<&'a Dropped> {
-        let is_foreign = |it: &&Dropped| {
-            it.reason == Reason::Restore
-                && Some(it.span.start) > self.settings.restored_start
-                && it.span.start >= self.settings.resumes_at
+    /// The cut by which another cluster has dropped records of this log, in a restore or after a claim.
+    fn find_foreign_cut<'a>(&self, found: &'a Found) -> Option<&'a Dropped> {
+        let settings = &self.settings;
+        let history = found
+            .head
+            .body
+            .history
+            .as_ref()
+            .filter(|_| matches!(settings.role, Role::History { .. }))?;
+        let is_within_log = |cut: &&Dropped| {
+            Some(cut.span.start) > settings.restored_start
+                && (settings.resumes_at..found.log_end).contains(&cut.span.start)
         };
-        head.drops().iter().find(is_foreign)
+        let cuts = |reason| history.drops.iter().filter(move |it| it.reason == reason);
+
+        let has_other_accepted = history.accepted_ms > settings.accepted_ms
+            && Some(found.head.author.owner) != settings.owner;
+        let conflict = cuts(Reason::Conflict)
+            .next_back()
+            .filter(|it| has_other_accepted && it.at_ms >= history.accepted_ms);
+        cuts(Reason::Restore).chain(conflict).find(is_within_log)
     }
 
     /// The records that belong to this log, if those are not the head's span.
@@ -162,7 +182,7 @@ impl Leader {
         let head = &found.head.body;
         match self.settings.role {
             Role::History { .. } => {
-                let moment_ms = self.foreign_cut(head)?.at_ms.saturating_sub(1);
+                let moment_ms = self.find_foreign_cut(found)?.at_ms.saturating_sub(1);
                 Some((head.as_of(moment_ms), moment_ms))
             }
             // A new backup is under way, so the previous one has more of the records that were lost.
@@ -184,8 +204,7 @@ impl Leader {
         may_write: Result<(), TierError>,
     ) {
         let (log, end) = (self.session.log, self.span().map_or(0, |span| span.end));
-        let accepted_ms = self.settings.accepted_ms;
-        let is_accepted = head.history.as_ref().map_or(0, |it| it.accepted_ms) < accepted_ms;
+        let is_accepted = self.is_loss_accepted();
         let start = cx.store.log_start(log).0;
 
         // An operator's override also ends a copy from a backup, which may be corrupt.
@@ -212,6 +231,23 @@ impl Leader {
             cx.holds.end(log, cx.out);
         }
 
+        match self.takeover_edits(cx, head, verdict) {
+            Some(edits) => self.take_over(cx, edits, may_write),
+            None => self.report_mismatch(cx, head, verdict, may_write),
+        }
+        self.conflicting = match (verdict, self.stage) {
+            (Verdict::Conflicts(from), Stage::Closed) => offsets_from(&head.span, from),
+            (Verdict::Stranded | Verdict::Short, _) => offsets_from(&head.span, start),
+            _ => 0,
+        };
+    }
+
+    /// `None` if the verdict needs an operator.
+    fn takeover_edits(&self, cx: &Context<'_>, head: &Head, verdict: Verdict) -> Option<Vec<Edit>> {
+        let log = self.session.log;
+        let (start, end) = (cx.store.log_start(log).0, self.span()?.end);
+        let (accepted_ms, is_accepted) = (self.settings.accepted_ms, self.is_loss_accepted());
+
         let mut edits = vec![Edit::TakeOver { accepted_ms }];
         match verdict {
             Verdict::Conflicts(from) if is_accepted => {
@@ -235,15 +271,39 @@ impl Leader {
                 edits.extend(hole.map(|it| Edit::Skip(it.to)));
             }
             Verdict::Agrees => {}
-            _ => return self.report_mismatch(cx, head, verdict, may_write),
+            _ => return None,
         }
+
         // A restore can abort transactions without a cut.
         let is_foreign = |it: &Undone| Some(it.range.marker) >= self.settings.restored_start;
-        if self.foreign_cut(head).is_some() || head.lineage().undone.iter().any(is_foreign) {
-            edits.push(Edit::Uncut);
-        }
-        edits.extend((verdict == Verdict::Gap).then_some(Edit::Skip(start)));
-        self.take_over(cx, edits, may_write);
+        let has_undone = head
+            .lineage()
+            .undone
+            .iter()
+            .any(|it| is_foreign(it) && it.range.marker + 1 < cx.store.log_end(log).0);
+        let reason = self.foreign_cut.map(|(_, reason)| reason);
+        edits.extend(
+            reason
+                .or(has_undone.then_some(Reason::Restore))
+                .map(Edit::Uncut),
+        );
+
+        // The first head records where uploads begin, so that an old copy of it shows a gap.
+        let is_first = end == 0 && start > 0 && matches!(self.settings.role, Role::History { .. });
+        edits.extend((verdict == Verdict::Gap || is_first).then_some(Edit::Skip(start)));
+        Some(edits)
+    }
+
+    /// Whether an operator has accepted a loss that no takeover has used up. That does not cover what
+    /// another owner has written since.
+    fn is_loss_accepted(&self) -> bool {
+        let accepted_ms = self.settings.accepted_ms;
+        self.head.as_ref().is_some_and(|head| {
+            let is_covered = Some(head.author.owner) == self.settings.owner
+                || head.author.at_ms <= accepted_ms
+                || mutant("O31");
+            is_covered && head.body.history.as_ref().map_or(0, |it| it.accepted_ms) < accepted_ms
+        })
     }
 
     fn take_over(
@@ -318,11 +378,6 @@ impl Leader {
         }
 
         self.wait_for_operator(cx, problem);
-        let from = match verdict {
-            Verdict::Conflicts(from) => from,
-            _ => start,
-        };
-        self.conflicting = (end - from.max(head.span.start)).max(0) as u64;
     }
 
     fn stay_closed(&mut self, cx: &mut Context<'_>, error: &TierError) {
