@@ -1,0 +1,4 @@
+//! Checkpoints: how they are taken, and what a restore keeps by them.
+
+mod heads;
+mod rounds;
