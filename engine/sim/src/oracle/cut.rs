@@ -1,4 +1,4 @@
-//! What every restore has to give: each transaction is whole or absent, and no group is ahead of its
+//! After a restore each transaction is whole or absent, and no group is ahead of its
 //! output.
 
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ impl Cut {
 
         assert!(
             self.committed_output_end <= self.output_end,
-            "{what} has a group that is ahead of its output: it has written {} records, of which {} are kept",
+            "{what} has a group ahead of its output: it has written {} records, and {} are kept",
             self.committed_output_end,
             self.output_end
         );

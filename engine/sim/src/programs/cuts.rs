@@ -7,7 +7,7 @@ use highwater_base::TopicId;
 use highwater_base::prng::Prng;
 use highwater_base::record_batch::{HEADER_BYTES, batches_in};
 use highwater_client::RecordToSend;
-use highwater_client::calls::{CommittedOffset, OffsetCommit};
+use highwater_client::calls::{CommittedOffset, OffsetCommit, OffsetFetch, OffsetSpec};
 use highwater_client::driver::any_runtime::ProducerHandle;
 use highwater_client::group::TopicPartition;
 use highwater_groups::{LogKey, OFFSETS_TOPIC, StoredOffset, decode_log_key};
@@ -22,8 +22,10 @@ use highwater_tiering::object::Node;
 use highwater_tiering::{Bucket, TierError, head};
 use highwater_wire::records::{Record, RecordIterator};
 
-use super::transactional::{GROUP, PAYMENTS, RECEIPTS, connect_with_topics, payment_of_key};
-use super::{is_busy, make_topic, patiently, pause, producer_settings};
+use super::transactional::{
+    GROUP, PAYMENTS, RECEIPTS, connect_with_topics, payment_of, payment_of_key, reader,
+};
+use super::{connect, is_busy, make_topic, patiently, pause, producer_settings};
 use crate::client::new_topic;
 use crate::oracle::cut::Cut;
 use crate::scene::Shared;
@@ -74,6 +76,57 @@ fn note_commit(cut: &mut Cut, group: &str, partition: i32, offset: i64, metadata
     } else if group == REMINDERS {
         cut.committed_output_end = metadata.parse().expect("the job has written a number");
     }
+}
+
+/// Reads a restored cluster as its applications would.
+pub async fn read_restored(scene: Shared) -> Cut {
+    let client = connect(&scene).await;
+    patiently("listing topics", async || client.refresh(None).await).await;
+    let exists = |topic: &&str| client.with_metadata(|known| known.topic(topic).is_some());
+
+    let mut cut = Cut::default();
+    for topic in [PAYMENTS, RECEIPTS].into_iter().filter(exists) {
+        let consumer = reader(&client, topic, None).await;
+        while let Some(fetched) = consumer.next_before_end().await.expect("all can be read") {
+            for record in &fetched.records {
+                match topic {
+                    PAYMENTS => {
+                        cut.payments
+                            .push((fetched.partition, record.offset, payment_of(record)))
+                    }
+                    _ => cut.receipts.push(payment_of(record)),
+                }
+            }
+        }
+    }
+    if exists(&REMINDERS) {
+        let end = async || client.list_offsets(REMINDERS, OffsetSpec::End).await?[&0].clone();
+        cut.output_end = patiently("reading an end", end)
+            .await
+            .expect("a log has an end");
+    }
+
+    for group in [GROUP, REMINDERS] {
+        let fetch = OffsetFetch {
+            group: group.to_owned(),
+            partitions: None,
+            require_stable: true,
+        };
+        for (at, committed) in patiently("fetching offsets", async || {
+            client.call_coordinator(group, &fetch).await
+        })
+        .await
+        {
+            note_commit(
+                &mut cut,
+                group,
+                at.partition,
+                committed.offset,
+                &committed.metadata.unwrap_or_default(),
+            );
+        }
+    }
+    cut
 }
 
 /// A run has one restore, but a disaster may come at any moment. So this checks many of them.

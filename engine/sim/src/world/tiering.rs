@@ -215,6 +215,7 @@ impl World {
         let mut plan = self.plan.clone();
         // Nothing expires in the second world, whose clocks begin where those of the first one did.
         plan.without.insert(Kind::ClockJumps);
+        let transactions = std::mem::take(&mut self.scene.borrow_mut().oracle.transactions);
         drop(self);
         let mut world = World::new(&plan, shape, prng);
         world.machines.wall_ms_max = world.machines.now().wall_ms;
@@ -231,6 +232,7 @@ impl World {
             )
             .map_or(0, |report| {
                 let restored = world.run_to_end("the restored cluster is read", Contents::read, 0);
+                world.check_cut(&report, &transactions);
                 world.run_to_end(
                     "the restored cluster accepts records",
                     restorer::continue_topic,
