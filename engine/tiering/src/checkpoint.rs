@@ -6,7 +6,7 @@
 //! | has no transaction that is open at its end, or uploaded after it | all that is uploaded |
 //! | has one, or belongs to `__consumer_offsets` | the records before its end, without open transactions |
 //! | was created later | the same, with the end 0 |
-//! | was left out, was tiered later, or has lost the sampled records | all that is uploaded, with a warning |
+//! | was left out, was tiered later, or has lost the sampled records | all uploads, with a warning |
 //!
 //! docs/internals/checkpoints.md has the design.
 

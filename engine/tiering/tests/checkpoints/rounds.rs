@@ -378,7 +378,8 @@ fn ten_thousand_partitions_are_sampled_in_pages() {
 
     assert_eq!(cluster.published[0].left_out_count(), 0);
     assert_eq!(cluster.published_end(key(3, 9_999)), Some(10));
-    let is_large = |request: &Request| matches!(request, Request::Sample(page) if page.len() > PAGE_PARTITIONS);
+    let is_large =
+        |it: &Request| matches!(it, Request::Sample(page) if page.len() > PAGE_PARTITIONS);
     assert!(!cluster.requests().any(is_large));
 }
 

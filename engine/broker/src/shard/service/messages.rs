@@ -1,8 +1,9 @@
 //! Routes one message from a core.
 
-use highwater_base::{CoreId, Now};
+use highwater_base::{CoreId, NodeId, Now};
 use highwater_meta::change::Origin;
 use highwater_port::Outbox;
+use highwater_tiering::checkpointer::messages::Envelope;
 use highwater_tiering::host::{Done, Input};
 
 use crate::base::message::Message;
@@ -75,15 +76,23 @@ impl Shard {
             Message::Charges(report) => policies.quotas.learn_charges(now, &report),
             Message::Compact => policies.compaction.step(core, now, out),
             Message::Tier => self.step_tiers(now, Input::Tick, out),
-            Message::Checkpoint(node, envelope) => {
-                let (owners, mut cx) = self.split(now, out);
-                owners.checkpoints.receive(&mut cx, node, *envelope);
-            }
+            Message::Checkpoint(node, envelope) => self.step_checkpoint(now, node, *envelope, out),
             Message::Bucket(done) => self.step_tiers(now, Input::Done(done), out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
                 unreachable!("it comes from the operations thread, or with a connection")
             }
         }
+    }
+
+    fn step_checkpoint(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        envelope: Envelope,
+        out: &mut Outbox<Message>,
+    ) {
+        let (owners, mut cx) = self.split(now, out);
+        owners.checkpoints.receive(&mut cx, from, envelope);
     }
 
     fn step_tiers(&mut self, now: Now, input: Input, out: &mut Outbox<Message>) {
