@@ -8,12 +8,14 @@ mod history;
 
 use std::ops::Range;
 
-use highwater_base::Timestamp;
+use highwater_base::record_batch::batches_in;
+use highwater_base::{BatchHeader, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::{Bucket, TierError};
 use crate::chain::{Body, Version};
 use crate::format::{Extent, FOOTER, Prefix};
+use crate::object::Node;
 
 pub use self::edits::{Edit, Trim, Writer};
 pub use self::history::{BACKUPS_MAX, DROPS_MAX, Dropped, History, Reason};
@@ -41,6 +43,31 @@ impl Span {
             ..*extent
         });
         limited.filter(|extent| extent.from < extent.to)
+    }
+
+    /// The header of the uploaded batch with an offset. `None` if the span has no readable one.
+    pub(crate) async fn batch_at(
+        &self,
+        bucket: &dyn Bucket,
+        prefix: Prefix,
+        offset: i64,
+    ) -> Result<Option<BatchHeader>, TierError> {
+        let mut node = Node::List(self.extents[..].into());
+        while let Some(&extent) = node
+            .children()
+            .iter()
+            .find(|it| (it.from..it.to).contains(&offset))
+        {
+            node = match Node::load(bucket, prefix, extent).await {
+                Ok(Node::Chunk(chunk)) => {
+                    let mut headers = batches_in(chunk.batches.bytes()).map(|(header, _)| header);
+                    return Ok(headers.find(|header| header.next_offset().0 > offset));
+                }
+                Err(error) if error.is_loss() => break,
+                other => other?,
+            };
+        }
+        Ok(None)
     }
 
     fn is_valid(&self) -> bool {

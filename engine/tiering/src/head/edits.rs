@@ -176,6 +176,7 @@ impl Editor<'_> {
                 self.change_lineage(|lineage| lineage.note(note, now_ms));
             }
             Edit::Trim(trim) => self.trim(trim).await?,
+            Edit::Cut(to, Reason::Conflict) => self.cut_conflict(to).await?,
             Edit::Cut(to, reason) => self.cut(to, reason).await?,
             Edit::Uncut(reason) => self.uncut(reason).await?,
             Edit::Skip(to) => {
@@ -349,6 +350,19 @@ impl Editor<'_> {
                 None,
             );
         }
+        Ok(())
+    }
+
+    /// The log's offset may lie within a batch of the other history. Consumers get whole batches, so all of
+    /// that one is dropped, and its earlier offsets become a gap.
+    async fn cut_conflict(&mut self, to: i64) -> Result<(), TierError> {
+        let span = &self.head.span;
+        let end = span.end.min(to);
+        let divided = span.batch_at(self.bucket, self.writer.prefix, to).await?;
+
+        self.cut(divided.map_or(to, |it| it.base_offset), Reason::Conflict)
+            .await?;
+        self.head.span.end = end;
         Ok(())
     }
 
