@@ -86,6 +86,12 @@ impl Partition {
             );
         }
 
+        // A claim can reverse a restore's cut. Those records are readable again, until their next drop.
+        self.drops.retain_mut(|(_, earlier)| {
+            earlier.retain(|offset, record| self.records.get(offset) != Some(record));
+            !earlier.is_empty()
+        });
+
         let count = dropped.len() as u64;
         self.drops
             .extend((count > 0).then_some((self.head.author.at_ms, dropped)));
