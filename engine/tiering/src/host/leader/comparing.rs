@@ -45,7 +45,7 @@ pub(super) enum Verdict {
     Needs(i64),
 }
 
-pub(super) fn header_at(bytes: &[u8], offset: i64) -> Option<BatchHeader> {
+fn header_at(bytes: &[u8], offset: i64) -> Option<BatchHeader> {
     batches_in(bytes)
         .map(|(header, _)| header)
         .find(|header| header.next_offset().0 > offset)
@@ -202,6 +202,7 @@ impl Leader {
                 (false, false) if may_differ => Verdict::Outdated,
                 // A backup that has begun anew lacks the tombstones for keys that this log still has.
                 (false, true) if head.body.lineage().number > 0 => Verdict::Stranded,
+                (false, true) if is_compacted => self.judge_compacted_end(comparison, bytes),
                 _ => if_equal,
             });
         }
@@ -223,5 +224,23 @@ impl Leader {
             false if is_short && !is_history => Verdict::Stranded,
             false => Verdict::Conflicts(start),
         })
+    }
+
+    /// Compaction has rewritten the last batch of a short log, so only its timestamp can be compared. A copy
+    /// of the cluster may have taken records of its own, which the backup must not be appended to.
+    fn judge_compacted_end(&self, comparison: &Comparison, bytes: &[u8]) -> Verdict {
+        // Such a log has been held since its election, or has taken nothing since it resumed.
+        if self.settings.is_unsettled || comparison.log_end == self.settings.resumes_at {
+            return Verdict::Short;
+        }
+
+        let last = comparison.log_end - 1;
+        match (header_at(bytes, last), comparison.counterpart) {
+            (None, Some(_)) => Verdict::Needs(last),
+            (Some(local), Some(uploaded)) if local.max_timestamp != uploaded.max_timestamp => {
+                Verdict::Stranded
+            }
+            _ => Verdict::Short,
+        }
     }
 }

@@ -5,15 +5,13 @@ use std::sync::Arc;
 use highwater_base::BatchHeader;
 use highwater_base::mutants::mutant;
 
-use super::comparing::{Comparison, Verdict, header_at};
+use super::comparing::{Comparison, Verdict};
 use super::{Context, Leader, Permission, Role, Stage};
 use crate::bucket::{Bucket, TierError};
 use crate::chain::Version;
-use crate::format::Prefix;
 use crate::head::{self, Dropped, Edit, Head, Reason, Span};
 use crate::host::jobs::{Done, Job, Output, job};
 use crate::lineage::Undone;
-use crate::object::Node;
 use crate::owner::{self, Renewal, Tenure};
 
 /// What a leader has read in the bucket.
@@ -26,28 +24,6 @@ pub struct Found {
     log_end: i64,
     /// The bucket's batch with the last offset that both have, where the head alone does not decide.
     counterpart: Option<BatchHeader>,
-}
-
-/// The header of the uploaded batch with an offset. `None` if the span has no readable one.
-async fn batch_at(
-    bucket: &dyn Bucket,
-    prefix: Prefix,
-    span: &Span,
-    offset: i64,
-) -> Result<Option<BatchHeader>, TierError> {
-    let mut node = Node::List(span.extents[..].into());
-    while let Some(&extent) = node
-        .children()
-        .iter()
-        .find(|it| (it.from..it.to).contains(&offset))
-    {
-        node = match Node::load(bucket, prefix, extent).await {
-            Ok(Node::Chunk(chunk)) => return Ok(header_at(chunk.batches.bytes(), offset)),
-            Err(error) if error.is_loss() => break,
-            other => other?,
-        };
-    }
-    Ok(None)
 }
 
 fn offsets_from(span: &Span, from: i64) -> u64 {
@@ -66,11 +42,14 @@ impl Leader {
             let counterpart = match spans.into_iter().find(|span| span.end > log_end) {
                 Some(span) if span.start >= log_end => {
                     let dropped = head.body.as_of(i64::MIN);
-                    batch_at(bucket, prefix, &dropped, log_end - 1).await?
+                    dropped.batch_at(bucket, prefix, log_end - 1).await?
                 }
-                Some(span) => batch_at(bucket, prefix, span, log_end - 1).await?,
+                Some(span) => span.batch_at(bucket, prefix, log_end - 1).await?,
                 None if is_compacted && head.author.owner != renewal.owner => {
-                    batch_at(bucket, prefix, &head.body.span, head.body.span.end - 1).await?
+                    head.body
+                        .span
+                        .batch_at(bucket, prefix, head.body.span.end - 1)
+                        .await?
                 }
                 None => None,
             };
