@@ -88,10 +88,8 @@ impl Dropped {
             Reason::Conflict | Reason::Restore => {
                 let common = later.clipped(0..own.start).chain(self.shared);
                 let extents = common.chain(own.clipped(own.start..own.end));
-                (
-                    extents.filter(|it| it.to > self.former_start).collect(),
-                    own.end,
-                )
+                // An extent that ends at the former start stays, because an earlier trim needs it.
+                (extents.collect(), own.end)
             }
         };
 
