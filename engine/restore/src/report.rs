@@ -30,6 +30,8 @@ pub struct RestoredPartition {
     pub cut: i64,
     /// The transactions that were open at the checkpoint.
     pub aborted_transactions: usize,
+    /// The first offset of a transaction that this restore or an earlier one aborts.
+    pub first_aborted: Option<i64>,
 }
 
 /// What a restore has done, or would do.
@@ -240,6 +242,7 @@ fn figures_of(partition: &Partition, options: &Options) -> RestoredPartition {
         end: partition.offsets().end,
         last_timestamp: last_timestamp.filter(|it| *it >= 0),
         cut: options.until.map_or(partition.cut_offsets(), |_| 0),
+        first_aborted: kept.aborted.iter().map(|range| range.first).min(),
         aborted_transactions: kept
             .aborted
             .len()

@@ -137,7 +137,11 @@ impl Contents {
             let end = if is_complete {
                 i64::MAX
             } else {
-                row.end.max(whole.start)
+                // Beyond that, `check_cut` decides which transactions have to be there.
+                row.first_aborted
+                    .unwrap_or(row.end)
+                    .min(row.end)
+                    .max(whole.start)
             };
             let is_compacted = original.compacted.contains(topic);
             let table = whole.table(whole.start);
