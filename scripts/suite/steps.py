@@ -197,6 +197,8 @@ def of_clusters(is_full: bool) -> list[Step]:
         _full("tiering-disasters", "an exactly-once job through 20 disasters and restores",
               _chaos("tiering_disasters"), needs.ROOT_USER, needs.SEAWEEDFS,
               Package("curl", "curl"), *needs.CONFLUENT),
+        _full("archive-procedures", "repairs and backups keep tiered records",
+              _chaos("archive_procedures")),
         _full("attach-s3", "the requests of attaching a topic on SeaweedFS", _chaos("attach_s3"),
               needs.ROOT_USER, needs.SEAWEEDFS, Package("curl", "curl")),
         _full("queue-kills", "three clients work off a queue through 200 kills",

@@ -15,7 +15,7 @@ use highwater_client::driver::on_tokio::Client;
 use crate::CommandError;
 
 /// How long a command waits for the nodes to make progress, and how often it looks.
-const WAIT: Duration = Duration::from_secs(30);
+const WAIT_MS: u64 = 30_000;
 const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Subcommand)]

@@ -161,7 +161,9 @@ impl Core {
         match self.logs[log].leadership {
             Leadership::Leads => Ok(()),
             Leadership::Frozen => Err(ErrorCode::NotEnoughReplicas),
-            _ => self.check_leads(log),
+            Leadership::Unconfirmed { .. } | Leadership::Held { .. } | Leadership::Follows => {
+                self.check_leads(log)
+            }
         }
     }
 

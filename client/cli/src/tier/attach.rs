@@ -1,7 +1,6 @@
 //! `highwater tier attach`.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use clap::Args;
 use highwater_cli_base::moment::Moment;
@@ -9,7 +8,7 @@ use highwater_client::calls::{AttachTopic, ListArchivedTopics, OffsetSpec, TierS
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
-use super::{POLL, WAIT, agreed, ask_nodes, change};
+use super::{POLL, WAIT_MS, agreed, ask_nodes, change};
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::Preview;
@@ -151,7 +150,7 @@ async fn await_records(
     problems: &mut Vec<String>,
 ) -> Option<i64> {
     let (name, partitions) = (&call.name, call.source.partitions as usize);
-    let (mut served, mut deadline) = (0, Instant::now() + WAIT);
+    let (mut served, mut deadline) = (0, client.now().plus_ms(WAIT_MS));
     let states = loop {
         // A failure shows as partitions that are not served.
         let _ = client.refresh(Some(vec![name.clone()])).await;
@@ -159,9 +158,9 @@ async fn await_records(
         let count = states.values().filter(|state| !state.is_held).count();
         if count > served {
             served = count;
-            deadline = Instant::now() + WAIT;
+            deadline = client.now().plus_ms(WAIT_MS);
         }
-        if served >= partitions || Instant::now() > deadline {
+        if served >= partitions || client.now().reached(deadline) {
             break states;
         }
         tokio::time::sleep(POLL).await;

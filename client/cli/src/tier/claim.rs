@@ -1,7 +1,5 @@
 //! `highwater tier claim`.
 
-use std::time::Instant;
-
 use clap::Args;
 use highwater_client::calls::{
     ArchivedTopic, BucketState, ClaimBucket, InspectBucket, ListArchivedTopics, Target,
@@ -9,7 +7,7 @@ use highwater_client::calls::{
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
-use super::{POLL, WAIT, agreed, ask_nodes, change};
+use super::{POLL, WAIT_MS, agreed, ask_nodes, change};
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, some_of};
@@ -193,7 +191,7 @@ fn check_differences(
 }
 
 async fn await_ownership(client: &Client, before: &BucketState) -> Result<(), CommandError> {
-    let deadline = Instant::now() + WAIT;
+    let deadline = client.now().plus_ms(WAIT_MS);
     loop {
         let reason = match client
             .call(Target::Controller, &InspectBucket { probes: false })
@@ -207,7 +205,7 @@ async fn await_ownership(client: &Client, before: &BucketState) -> Result<(), Co
             Ok(_) => "the bucket still has its former owner".to_owned(),
             Err(error) => error.to_string(),
         };
-        if Instant::now() > deadline {
+        if client.now().reached(deadline) {
             return Err(CommandError::Failed(format!(
                 "the claim is recorded, but not complete: {reason}"
             )));

@@ -164,7 +164,10 @@ impl Leader {
         }
         if has_new_order {
             // The operator may have accepted a bucket that is older than the known head.
-            *self = Leader::new(self.session, settings);
+            *self = Leader {
+                foreign_cut: self.foreign_cut,
+                ..Leader::new(self.session, settings)
+            };
         }
         if has_new_order
             || (former.permission, former.has_history)
@@ -216,6 +219,7 @@ impl Leader {
         *self = Leader {
             head: self.head.take(),
             view: self.view.take(),
+            foreign_cut: self.foreign_cut,
             resumes_at: self.resumes_at,
             problem: self.problem.take(),
             safe_end: self.safe_end,
@@ -492,6 +496,7 @@ impl Leader {
         if self.stage == Stage::Opening {
             self.stage = Stage::Open;
             self.view = None;
+            self.foreign_cut = None;
             self.drafted = end;
             self.flush_ns = 0;
         }

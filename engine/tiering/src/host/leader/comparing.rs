@@ -226,8 +226,8 @@ impl Leader {
         })
     }
 
-    /// Compaction has rewritten the last batch of a short log, so only its timestamp can be compared. A copy
-    /// of the cluster may have taken records of its own, which the backup must not be appended to.
+    /// Compaction has rewritten the last batch of a short log, so only its timestamp can be compared. A
+    /// copy of the cluster may have taken records of its own, which the backup must not be appended to.
     fn judge_compacted_end(&self, comparison: &Comparison, bytes: &[u8]) -> Verdict {
         // Such a log has been held since its election, or has taken nothing since it resumed.
         if self.settings.is_unsettled || comparison.log_end == self.settings.resumes_at {

@@ -148,11 +148,16 @@ impl Leader {
         };
         let cuts = |reason| history.drops.iter().filter(move |it| it.reason == reason);
 
+        // This cluster's own acceptance of the conflict is the later one, and changes nothing about the
+        // cut.
         let has_other_accepted = history.accepted_ms > settings.accepted_ms
-            && Some(found.head.author.owner) != settings.owner;
+            || self
+                .foreign_cut
+                .is_some_and(|(_, reason)| reason == Reason::Conflict);
+        let is_of_other = has_other_accepted && Some(found.head.author.owner) != settings.owner;
         let conflict = cuts(Reason::Conflict)
             .next_back()
-            .filter(|it| has_other_accepted && it.at_ms >= history.accepted_ms);
+            .filter(|it| is_of_other && it.at_ms >= history.accepted_ms);
         cuts(Reason::Restore).chain(conflict).find(is_within_log)
     }
 
