@@ -6,7 +6,9 @@
 
 use std::ops::Range;
 
-use highwater_base::record_batch::{ATTRIBUTE_TRANSACTIONAL, HEADER_BYTES, batches_in};
+use highwater_base::record_batch::{
+    ATTRIBUTE_TRANSACTIONAL, HEADER_BYTES, IMPORTED_EPOCH, batches_in,
+};
 use highwater_base::{BatchHeader, Offset};
 use highwater_store::{LogId, Store};
 
@@ -36,7 +38,7 @@ fn empty_batch(offsets: Range<i64>) -> Vec<u8> {
         base_timestamp: -1,
         max_timestamp: -1,
         producer_id: -1,
-        producer_epoch: -1,
+        producer_epoch: IMPORTED_EPOCH,
         base_sequence: FROM_BUCKET,
         record_count: 0,
     };
@@ -60,7 +62,7 @@ fn copies(records: &Records, is_open: impl Fn(i64) -> bool) -> Vec<Vec<u8>> {
         let plain = BatchHeader {
             attributes: header.attributes & !ATTRIBUTE_TRANSACTIONAL,
             producer_id: -1,
-            producer_epoch: -1,
+            producer_epoch: IMPORTED_EPOCH,
             base_sequence: FROM_BUCKET,
             ..header
         };

@@ -154,7 +154,9 @@ impl Leader {
         }
         // Another cluster has restored this log's records in new batches, and has added none.
         if span.end <= comparison.log_end
-            && comparison.counterpart.is_some_and(|it| it.is_imported())
+            && comparison
+                .counterpart
+                .is_some_and(|it| it.is_imported() && !is_from_bucket(&it))
             && !is_history
         {
             return Some(Verdict::Outdated);
