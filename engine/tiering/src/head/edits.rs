@@ -222,6 +222,10 @@ impl Editor<'_> {
                     None => head.previous = Some(former),
                 }
                 self.change_lineage(|lineage| lineage.advance(becomes_previous));
+                // No upload would complete the backup of an empty log.
+                if complete_at == 0 && self.head.history.is_some() {
+                    self.drop_previous();
+                }
             }
         }
         Ok(())
@@ -302,8 +306,14 @@ impl Editor<'_> {
         head.span.end = extent.to;
         head.last = Some(last);
 
-        let is_complete = extent.to >= head.complete_at || mutant("O16");
-        if let Some(replaced) = head.previous.take_if(|_| is_complete) {
+        if extent.to >= head.complete_at || mutant("O16") {
+            self.drop_previous();
+        }
+    }
+
+    /// The new backup is complete.
+    fn drop_previous(&mut self) {
+        if let Some(replaced) = self.head.previous.take() {
             self.drop_records(Reason::Replaced, replaced.start, replaced, None);
         }
     }

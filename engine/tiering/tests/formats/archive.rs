@@ -193,3 +193,12 @@ fn a_catalog_stays_as_long_as_dropped_records() {
         "catalog {oldest} is the oldest"
     );
 }
+
+#[test]
+fn the_backup_of_an_empty_log_is_complete_at_once() {
+    let mut it = Partition::with_objects(1);
+    it.now_ms = 5;
+    it.must(Edit::Restart { complete_at: 0 });
+    assert!(it.records(it.head.body.complete()).is_empty());
+    assert_eq!(it.records(&it.head.body.as_of(4)), [0, 1]);
+}
