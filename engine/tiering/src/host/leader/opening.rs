@@ -14,6 +14,9 @@ use crate::host::jobs::{Done, Job, Output, job};
 use crate::lineage::Undone;
 use crate::owner::{self, Renewal, Tenure};
 
+/// Without a head, nothing records that `tier accept-loss` is used up. So it counts only for this long.
+const HEADLESS_ACCEPTANCE_MS: i64 = 60_000;
+
 /// What a leader has read in the bucket.
 #[derive(Debug)]
 pub struct Found {
@@ -36,8 +39,17 @@ impl Leader {
         let (session, prefix, renewal) = (self.session, self.settings.prefix, cx.renewal);
         let log_end = cx.store.log_end(session.log).0;
         let is_compacted = self.settings.role == Role::Compacted;
+        let accepts_lost_head = self.settings.accepted_ms > 0
+            && cx.now.wall_ms
+                < self
+                    .settings
+                    .accepted_ms
+                    .saturating_add(HEADLESS_ACCEPTANCE_MS);
         let read = async move |bucket: &dyn Bucket| {
-            let head = head::read(bucket, prefix).await?;
+            let head = match head::read(bucket, prefix).await {
+                Err(TierError::Missing(_)) if accepts_lost_head => Version::default(),
+                other => other?,
+            };
             let spans = [&head.body.span, head.body.complete()];
             let counterpart = match spans.into_iter().find(|span| span.end > log_end) {
                 Some(span) if span.start >= log_end => {
@@ -372,6 +384,14 @@ impl Leader {
             | TierError::StaleBucket
             | TierError::Recovered
             | TierError::Fenced(_) => self.wait_for_operator(cx, error.to_string()),
+            TierError::Missing(key) if *key == self.settings.prefix.heads() => self
+                .wait_for_operator(
+                    cx,
+                    format!(
+                        "{error}; bring it back, or give up the partition's uploaded records with \
+                         `highwater tier accept-loss`"
+                    ),
+                ),
             _ => self.fail(cx, error),
         }
     }
