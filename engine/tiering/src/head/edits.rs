@@ -9,7 +9,7 @@ use crate::bucket::{Bucket, TierError};
 use crate::chain::{Author, Version};
 use crate::format::{Extent, FOOTER, Name, Prefix, seal};
 use crate::lineage::{Lineage, Note};
-use crate::object::Node;
+use crate::object::{Chunk, Node, put_object};
 
 /// A drop with more extents has some of them folded into a page.
 const DROPPED_EXTENTS_MAX: usize = 16;
@@ -435,18 +435,55 @@ impl Editor<'_> {
         {
             self.expand(self.head.span.extents.len() - 1).await?;
         }
-        let span = &mut self.head.span;
-        // If retention has dropped the divided object meanwhile, its rest has expired too.
-        if let Some((last, shared)) = span.extents.last_mut().zip(cut.shared)
-            && last.name == shared.name
-        {
-            last.to = shared.to;
+        match (self.head.span.extents.last_mut(), cut.shared) {
+            (Some(last), Some(shared)) if last.name == shared.name => last.to = shared.to,
+            // A trim has taken the divided object meanwhile, and deletes it when that drop expires.
+            (_, Some(shared)) => match self.copy_object(shared).await {
+                // A lost object costs only its own records.
+                Err(error) if error.is_loss() => {}
+                copy => self.head.span.extents.push(copy?),
+            },
+            (_, None) => {}
         }
+
+        let span = &mut self.head.span;
         span.extents.extend(cut.span.extents);
         span.end = cut.span.end;
         let first = span.extents.first().map_or(span.end, |it| it.from);
         span.start = span.start.max(cut.former_start).max(first);
         Ok(())
+    }
+
+    /// Writes the part of an object that counts as a new object.
+    async fn copy_object(&mut self, part: Extent) -> Result<Extent, TierError> {
+        let (bucket, prefix) = (self.bucket, self.writer.prefix);
+        let mut chunks = Vec::new();
+        for extent in Node::load(bucket, prefix, part).await?.children() {
+            if extent.to > part.from
+                && let Node::Chunk(chunk) = Node::load(bucket, prefix, *extent).await?
+            {
+                chunks.push(Chunk::clone(&chunk));
+            }
+        }
+        if chunks.is_empty() {
+            return Err(TierError::Corrupt {
+                key: prefix.key(part.name),
+                why: "it has other offsets",
+            });
+        }
+
+        let copy = put_object(
+            bucket,
+            (prefix, self.new_name()),
+            part.from,
+            chunks,
+            part.youngest_ms,
+        )
+        .await?;
+        Ok(Extent {
+            to: part.to,
+            ..copy
+        })
     }
 
     /// Replaces a page by its extents.
@@ -506,11 +543,15 @@ impl Editor<'_> {
         Ok(())
     }
 
-    async fn put_page(&mut self, extents: Vec<Extent>) -> Result<Extent, TierError> {
-        let name = Name {
+    fn new_name(&mut self) -> Name {
+        Name {
             takeover: self.head.takeover,
             nonce: self.writer.nonces.next_u64(),
-        };
+        }
+    }
+
+    async fn put_page(&mut self, extents: Vec<Extent>) -> Result<Extent, TierError> {
+        let name = self.new_name();
         let bytes = seal(&extents);
         let page = Extent::above(&extents, name, 0, &bytes);
         self.bucket

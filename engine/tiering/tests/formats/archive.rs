@@ -202,3 +202,15 @@ fn the_backup_of_an_empty_log_is_complete_at_once() {
     assert!(it.records(it.head.body.complete()).is_empty());
     assert_eq!(it.records(&it.head.body.as_of(4)), [0, 1]);
 }
+
+#[test]
+fn a_reversed_cut_keeps_its_part_of_an_object_that_was_trimmed() {
+    let mut it = Partition::with_objects(3);
+    it.must(Edit::Cut(3, Reason::Restore));
+    it.delete_before(3);
+    it.must(Edit::Uncut(Reason::Restore));
+
+    it.collect_garbage();
+    assert_eq!(it.records(&it.head.body.span), [3, 4, 5]);
+    assert_eq!(it.unreferenced(), []);
+}
