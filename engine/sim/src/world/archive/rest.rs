@@ -52,7 +52,7 @@ impl World {
 
                 let is_open = tiers
                     .written_head(log)
-                    .is_some_and(|head| head.author.owner == owner && head.body.previous.is_none());
+                    .is_some_and(|head| head.author.owner == owner);
                 if !is_open || status.lag_bytes > 0 || status.is_held || status.problem.is_some() {
                     return Some(format!("{status:?}"));
                 }

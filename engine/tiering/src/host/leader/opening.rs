@@ -183,7 +183,8 @@ impl Leader {
             }
             // A new backup is under way, so the previous one has more of the records that were lost.
             Role::Compacted
-                if self.settings.is_unsettled || found.log_end < self.settings.resumes_at =>
+                if self.settings.is_unsettled
+                    || found.log_end < self.settings.resumes_at.max(head.complete_at) =>
             {
                 let previous = head.previous.clone()?;
                 (previous.end > head.span.end.max(found.log_end)).then_some((previous, i64::MAX))
