@@ -84,6 +84,9 @@ pub(super) struct Leader {
     pub resumes_at: Option<i64>,
     /// The offset and the reason of a cut by which another cluster has dropped records of this log.
     foreign_cut: Option<(i64, Reason)>,
+    /// The log's end at the first read of the head. No other leader can have uploaded the records that
+    /// clients have sent since. It is `i64::MAX` once this one may have.
+    inherited_end: Option<i64>,
     /// While it compares.
     comparison: Option<Box<comparing::Comparison>>,
     /// The edits of its takeover.
@@ -126,6 +129,7 @@ impl Leader {
             view: None,
             resumes_at: None,
             foreign_cut: None,
+            inherited_end: None,
             comparison: None,
             takeover: Vec::new(),
             drafted: 0,
@@ -166,6 +170,7 @@ impl Leader {
             // The operator may have accepted a bucket that is older than the known head.
             *self = Leader {
                 foreign_cut: self.foreign_cut,
+                inherited_end: self.inherited_end,
                 ..Leader::new(self.session, settings)
             };
         }
@@ -220,6 +225,7 @@ impl Leader {
             head: self.head.take(),
             view: self.view.take(),
             foreign_cut: self.foreign_cut,
+            inherited_end: self.inherited_end,
             resumes_at: self.resumes_at,
             problem: self.problem.take(),
             safe_end: self.safe_end,
@@ -417,6 +423,8 @@ impl Leader {
         }
         let owner = self.settings.owner?;
         let Some(known) = self.head.clone().filter(|_| self.stage != Stage::Closed) else {
+            self.inherited_end
+                .get_or_insert(cx.store.log_end(self.session.log).0);
             return Some(self.find(cx));
         };
 
@@ -497,6 +505,7 @@ impl Leader {
             self.stage = Stage::Open;
             self.view = None;
             self.foreign_cut = None;
+            self.inherited_end = Some(i64::MAX);
             self.drafted = end;
             self.flush_ns = 0;
         }

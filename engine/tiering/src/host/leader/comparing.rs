@@ -152,6 +152,11 @@ impl Leader {
         if comparison.log_end < span.end.min(store.log_end(log).0) {
             return Some(Verdict::Conflicts(start));
         }
+        // The same before the read. Compaction may have rewritten the batches that would show it.
+        let own_from = self.inherited_end?.max(self.settings.resumes_at);
+        if self.settings.role == Role::Compacted && own_from < span.end.min(comparison.log_end) {
+            return Some(Verdict::Conflicts(start));
+        }
         // Another cluster has restored this log's records in new batches, and has added none.
         if span.end <= comparison.log_end
             && comparison
