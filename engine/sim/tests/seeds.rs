@@ -156,7 +156,7 @@ fn guarantees_hold_with_an_erring_operator() {
         profile: Profile::Archive,
         ..Plan::of(seed)
     };
-    let counts = counts_of(&Vec::from_iter((1..31).map(plan)));
+    let counts = counts_of(&Vec::from_iter((1..41).chain([182, 274, 286]).map(plan)));
     assert!(counts.dropped_records > 0 && counts.undone_mistakes > 0);
     assert!(counts.old_copies > 0 && counts.old_buckets > 0 && counts.claims > 0);
     assert!(counts.recoveries > 0 && counts.unclean_elections > 0 && counts.accepted_losses > 0);

@@ -20,7 +20,8 @@ use crate::plan::{Kind, Plan};
 use crate::programs::archive::{Mistake, Site};
 use crate::shape::{Shape, pick};
 
-const EPISODES: usize = 3;
+/// Seeds take turns in their number of episodes. Most runs are short, so that a sweep is cheap.
+const EPISODES: [usize; 4] = [1, 2, 3, 1];
 
 struct Operator {
     world: World,
@@ -59,7 +60,7 @@ pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
         production,
     };
     operator.begin();
-    for left in (0..EPISODES).rev() {
+    for left in (0..EPISODES[plan.seed as usize % EPISODES.len()]).rev() {
         operator.play_episode(left == 0);
         // Just before and just after the end of `delete_retention_hours`.
         let minutes = pick(&mut operator.prng, &[0, 0, 70, 119, 121]);
