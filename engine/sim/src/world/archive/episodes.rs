@@ -3,6 +3,7 @@
 use highwater_base::PartitionIndex;
 use highwater_client::Isolation;
 use highwater_client::calls::{ElectUncleanLeaders, ReassignPartitions, Reassignment};
+use highwater_consensus::Partition;
 use highwater_restore::{Options, RestoreError};
 use highwater_sim_disk::SimDisk;
 
@@ -246,6 +247,46 @@ impl Operator {
         let mut site = self.production.clone();
         let topic = pick(&mut self.prng, &[LEDGER, EVENTS, STATE]);
         let partition = (site.oracle().bucket.listed[topic].topic, PartitionIndex(0));
+        let (lost, stale) = self.lose_newer_replica(topic, partition);
+
+        site.informed_ns = self.world.now_ns();
+        let has_outage = self.prng.chance(1, 2);
+        if has_outage {
+            self.world.scene.borrow_mut().bucket.down_until_ns = u64::MAX;
+        }
+        self.world.repeat("the stale replica leads", |world| {
+            let (site, call) = (
+                site.clone(),
+                ElectUncleanLeaders {
+                    topic: topic.to_owned(),
+                    partitions: vec![0],
+                },
+            );
+            world.run_to_end(
+                "the command ends",
+                |_| async move { site.command(&call, &[]).await },
+                0,
+            );
+            world
+                .leader_of(partition)
+                .is_some_and(|(machine, _)| machine == stale)
+        });
+        self.world.counts().unclean_elections += 1;
+
+        self.production = site.clone();
+        self.work(&[&site]);
+        if has_outage && self.prng.chance(1, 3) {
+            self.accept_loss(topic);
+            self.work(&[&site]);
+        }
+        self.world.start(lost);
+        self.work_under_faults();
+        self.rest();
+    }
+
+    /// Leaves a partition with only a stale replica. Returns the machines of the lost and the stale one.
+    fn lose_newer_replica(&mut self, topic: &str, partition: Partition) -> (usize, usize) {
+        let site = self.production.clone();
         let has_voters = |world: &World, machines: &[usize]| {
             world.machines.services().all(|(_, shard)| {
                 let voters = shard
@@ -285,39 +326,7 @@ impl Operator {
         self.world.settle("the stale node is ready", |world| {
             world.machines.is_ready(stale)
         });
-        site.informed_ns = self.world.now_ns();
-        let has_outage = self.prng.chance(1, 2);
-        if has_outage {
-            self.world.scene.borrow_mut().bucket.down_until_ns = u64::MAX;
-        }
-        self.world.repeat("the stale replica leads", |world| {
-            let (site, call) = (
-                site.clone(),
-                ElectUncleanLeaders {
-                    topic: topic.to_owned(),
-                    partitions: vec![0],
-                },
-            );
-            world.run_to_end(
-                "the command ends",
-                |_| async move { site.command(&call, &[]).await },
-                0,
-            );
-            world
-                .leader_of(partition)
-                .is_some_and(|(machine, _)| machine == stale)
-        });
-        self.world.counts().unclean_elections += 1;
-
-        self.production = site.clone();
-        self.work(&[&site]);
-        if has_outage && self.prng.chance(1, 3) {
-            self.accept_loss(topic);
-            self.work(&[&site]);
-        }
-        self.world.start(lost);
-        self.work_under_faults();
-        self.rest();
+        (lost, stale)
     }
 
     /// Production is lost. The spare machine takes over, from a snapshot or from the bucket alone.
