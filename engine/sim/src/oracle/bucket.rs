@@ -74,7 +74,8 @@ impl WatchedBucket {
             .map(|it| it.reason)
         {
             Some(Reason::Restore) => true,
-            Some(Reason::Replaced) => known.has_foreign_backup,
+            // If the checkpoint has no record of it, the restore itself completes the empty backup.
+            Some(Reason::Replaced) => known.has_foreign_backup || before.owner != after.owner,
             _ => false,
         };
         let has_foreign_backup = head.body.previous.is_some()
