@@ -62,7 +62,7 @@ pub enum Edit {
     Trim(Trim),
     /// The records from this offset on no longer count.
     Cut(i64, Reason),
-    /// Reverses the oldest cut with this reason at the span's end.
+    /// Reverses a cut at the span's end: the first restore's, or the last conflict's before this commit.
     Uncut(Reason),
     /// The records from the end up to this offset are in neither tier.
     Skip(i64),
@@ -101,7 +101,8 @@ struct Editor<'a> {
     bucket: &'a dyn Bucket,
     writer: Writer,
     head: Head,
-    sequence: u64,
+    /// The head before this commit.
+    known: &'a Version<Head>,
     garbage: Vec<Extent>,
 }
 
@@ -137,7 +138,7 @@ impl Writer {
             bucket,
             writer: self,
             head,
-            sequence: known.sequence + 1,
+            known,
             garbage: Vec::new(),
         };
         for edit in edits {
@@ -165,7 +166,7 @@ impl Editor<'_> {
         let head = &mut self.head;
         match edit {
             Edit::TakeOver { accepted_ms } => {
-                head.takeover = self.sequence;
+                head.takeover = self.known.sequence + 1;
                 if let Some(history) = &mut head.history {
                     history.accepted_ms = history.accepted_ms.max(accepted_ms);
                 }
@@ -420,7 +421,13 @@ impl Editor<'_> {
         self.change_lineage(|lineage| lineage.undone.retain(|it| it.range.marker != end - 1));
 
         let is_at_end = |it: &Dropped| it.reason == reason && it.span.start == end;
-        let at = self.head.drops().iter().position(is_at_end);
+        let mut drops = self.head.drops().iter();
+        let at = match reason {
+            Reason::Conflict => {
+                drops.rposition(|it| is_at_end(it) && self.known.body.drops().contains(it))
+            }
+            _ => drops.position(is_at_end),
+        };
         let Some((history, at)) = self.head.history.as_mut().zip(at) else {
             return Ok(());
         };

@@ -214,3 +214,15 @@ fn a_reversed_cut_keeps_its_part_of_an_object_that_was_trimmed() {
     assert_eq!(it.records(&it.head.body.span), [3, 4, 5]);
     assert_eq!(it.unreferenced(), []);
 }
+
+#[test]
+fn only_the_last_conflict_at_an_offset_is_reversed() {
+    let mut it = Partition::with_objects(1);
+    it.must(Edit::Cut(0, Reason::Conflict));
+    (0..2).for_each(|_| it.append());
+    let latest = it.head.body.span.clone();
+
+    it.must(Edit::Cut(0, Reason::Conflict));
+    it.must(Edit::Uncut(Reason::Conflict));
+    assert_eq!(it.head.body.span, latest);
+}
