@@ -2,6 +2,7 @@
 
 import contextlib
 import ctypes
+import fcntl
 import json
 import os
 import random
@@ -134,9 +135,12 @@ class Store:
 def seaweedfs(directory: Path) -> Iterator[Store]:
     """Start every node after this, in the same thread."""
     isolate()
-    store = Store(directory / "store")
-    try:
-        yield store
-    finally:
-        store.proxy.shutdown()
-        store.server.kill()
+    with PROGRAM.open("rb") as lock:
+        # Its parts talk through sockets with fixed names in /tmp, so two stores would swap objects.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        store = Store(directory / "store")
+        try:
+            yield store
+        finally:
+            store.proxy.shutdown()
+            store.server.kill()
