@@ -20,8 +20,8 @@ use crate::parts::coordinators::transactions::Notice;
 use crate::parts::host::Input;
 
 const DRAIN_POLL_MS: u64 = 1;
-/// Compaction waits for the upload of a sample for at most so many checks of the log.
-const DEFERRAL_CHECKS: u64 = 10;
+/// Compaction waits for the upload of a sample for at most so long.
+const DEFERRAL_MS: u64 = 10_000;
 
 /// A request for a hold, whose response waits for the commits under way.
 #[derive(Clone, Copy, Debug)]
@@ -195,14 +195,13 @@ fn sample(cx: &mut Context<'_>, led: &Led) -> Option<Sample> {
 
     // A pass that began now could remove sampled records before their upload. After a deferral that has
     // run out, compaction gets as much time, so failing uploads cannot stop it.
-    let deferral_ms = DEFERRAL_CHECKS * core.tiers.config().check_ms;
     let is_compacted = core.tiers.settings(log)?.role == Role::Compacted;
     let until_ns = &mut core.logs[log].compaction_deferred_ns;
-    if is_compacted
-        && !sample.is_uploaded
-        && until_ns.is_none_or(|ns| cx.now.reached(ns + deferral_ms * 1_000_000))
+    if sample.is_uploaded {
+        *until_ns = None;
+    } else if is_compacted && until_ns.is_none_or(|ns| cx.now.reached(ns + DEFERRAL_MS * 1_000_000))
     {
-        *until_ns = Some(cx.now.plus_ms(deferral_ms));
+        *until_ns = Some(cx.now.plus_ms(DEFERRAL_MS));
     }
     Some(sample)
 }
