@@ -7,7 +7,7 @@ from suite import needs
 from suite.needs import Downloads, Need, Package
 
 EPOLL = "scripts/without-io-uring"
-PROFILES = ("mixed", "reconfiguration", "disks", "clocks", "endurance", "mirrors")
+PROFILES = ("mixed", "reconfiguration", "disks", "clocks", "endurance", "mirrors", "archive")
 # The simulator adds no feature to a dependency, so both sets of packages share one build.
 WITHOUT_SIMULATOR = "--workspace --exclude highwater-sim"
 NEXTEST = f"cargo nextest run {WITHOUT_SIMULATOR}"

@@ -8,7 +8,7 @@ use highwater_base::{PartitionIndex, TopicId};
 use highwater_consensus::Partition;
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::image::tiers::{Phase, TierRecord};
+use crate::image::tiers::{Phase, TierRecord, Tiers};
 use crate::image::{Effect, Image};
 use crate::record::MetadataRecord;
 
@@ -143,6 +143,13 @@ pub enum ArchiveRecord {
         topic_id: Option<[u8; 16]>,
         at_ms: i64,
     },
+    /// A catalog of this owner lists so many partitions of the topic, so their uploads may begin.
+    Listed {
+        owner: [u8; 16],
+        topic_id: [u8; 16],
+        number: u32,
+        partitions: u32,
+    },
 }
 
 impl From<ArchiveRecord> for MetadataRecord {
@@ -163,6 +170,8 @@ pub struct Archival {
     pub standing: Standing,
     orders: BTreeMap<TopicId, Orders>,
     resumptions: BTreeMap<Partition, Resumption>,
+    /// The partition counts that the bucket's catalog is known to have.
+    listed: BTreeMap<TopicId, u32>,
 }
 
 impl Archival {
@@ -179,6 +188,12 @@ impl Archival {
             .unwrap_or_default()
     }
 
+    /// How many partitions of a topic a restore would find.
+    #[must_use]
+    pub fn listed_partitions(&self, topic: TopicId) -> u32 {
+        self.listed.get(&topic).copied().unwrap_or(0)
+    }
+
     /// A topic is deleted, or no longer tiered.
     pub(super) fn forget(&mut self, topic: TopicId) {
         let partitions = (topic, PartitionIndex(0))..=(topic, PartitionIndex(i32::MAX));
@@ -186,12 +201,14 @@ impl Archival {
             .extract_if(partitions, |_, _| true)
             .for_each(drop);
         self.orders.remove(&topic);
+        self.listed.remove(&topic);
     }
 
     /// The part of a snapshot that follows the topics and the owner.
-    pub(super) fn records(&self, owner: Option<[u8; 16]>) -> impl Iterator<Item = ArchiveRecord> {
+    pub(super) fn records(&self, tiers: &Tiers) -> impl Iterator<Item = ArchiveRecord> {
         let (from, to) = (Standing::default(), self.standing);
-        let standing = owner
+        let standing = tiers
+            .owner
             .filter(|_| from != to)
             .map(|owner| ArchiveRecord::Standing { owner, from, to });
         let orders = self
@@ -209,11 +226,55 @@ impl Archival {
                     partition: index.0,
                     resumption,
                 });
-        standing.into_iter().chain(orders).chain(resumptions)
+        let listed = self
+            .listed
+            .iter()
+            .filter_map(|(id, &partitions)| tiers.listing(*id, partitions));
+        standing
+            .into_iter()
+            .chain(orders)
+            .chain(resumptions)
+            .chain(listed)
+    }
+}
+
+impl Tiers {
+    fn listing(&self, topic: TopicId, partitions: u32) -> Option<ArchiveRecord> {
+        Some(ArchiveRecord::Listed {
+            owner: self.owner?,
+            topic_id: topic.0,
+            number: *self.live.get(&topic)?,
+            partitions,
+        })
+    }
+
+    fn claim(&mut self, owner: [u8; 16], replaces: Option<[u8; 16]>) {
+        self.owner = Some(owner);
+        self.phase = Phase::Active;
+        self.archive.standing = Standing {
+            read_only: Some(ReadOnly::Claiming { replaces }),
+            ..Standing::default()
+        };
+
+        // The bucket may be a new one, or have another cluster's catalog.
+        self.archive.listed.clear();
+        // The former owner may have brought a deleted topic back, so each one's time begins anew.
+        for retired in self.retired.values_mut() {
+            retired.due_ms = None;
+        }
     }
 }
 
 impl Image {
+    /// The records that may be logged once the catalog of this image is in the bucket.
+    pub fn pending_listings(&self) -> impl Iterator<Item = ArchiveRecord> {
+        let topics = self.tiers.live.keys().filter_map(|id| self.topic(*id));
+        topics
+            .filter(|topic| self.tiers.archive.listed_partitions(topic.id) < topic.partitions)
+            .filter(|topic| self.tier_number(topic).is_some())
+            .filter_map(|topic| self.tiers.listing(topic.id, topic.partitions))
+    }
+
     pub(super) fn apply_to_archive(&mut self, record: &ArchiveRecord) -> Effect {
         let tiers = &mut self.tiers;
         match *record {
@@ -234,20 +295,15 @@ impl Image {
                 Effect::None
             }
             ArchiveRecord::Claimed { owner, replaces } => {
-                tiers.owner = Some(owner);
-                tiers.phase = Phase::Active;
-                tiers.archive.standing = Standing {
-                    read_only: Some(ReadOnly::Claiming { replaces }),
-                    ..Standing::default()
-                };
-                // The former owner may have brought a deleted topic back, so each one's time begins anew.
-                tiers
-                    .retired
-                    .values_mut()
-                    .for_each(|retired| retired.due_ms = None);
+                tiers.claim(owner, replaces);
                 self.settings_version += 1;
                 Effect::None
             }
+            ArchiveRecord::Listed {
+                topic_id,
+                partitions,
+                ..
+            } => self.note_listed(record, TopicId(topic_id), partitions),
             ArchiveRecord::Proposed(proposal) => match self.is_current(&proposal) {
                 true => self.resume(proposal.topic_id, proposal.partition, proposal.resumption),
                 false => Effect::None,
@@ -288,6 +344,15 @@ impl Image {
             && (is_of_leader
                 && self.tiers.archive.orders(topic).accepted_ms == proposal.accepted_ms
                 || mutant("O24"))
+    }
+
+    fn note_listed(&mut self, record: &ArchiveRecord, topic: TopicId, partitions: u32) -> Effect {
+        // The cluster or the topic may have begun anew in the bucket while the catalog was written.
+        if self.tiers.listing(topic, partitions).as_ref() != Some(record) {
+            return Effect::None;
+        }
+        self.tiers.archive.listed.insert(topic, partitions);
+        Effect::Reconfigure { topic }
     }
 
     fn resume(&mut self, topic_id: [u8; 16], partition: i32, resumption: Resumption) -> Effect {
@@ -376,6 +441,22 @@ mod tests {
         };
         let image = with_topic([accepted, ArchiveRecord::Proposed(PROPOSAL)]);
         assert_eq!(image.tiers.archive.resumption(PARTITION).offset, 0);
+    }
+
+    #[test]
+    fn a_listing_counts_only_for_the_owner_that_has_published_it() {
+        let claim = |id| ArchiveRecord::Claimed {
+            owner: [id; 16],
+            replaces: None,
+        };
+        let listing = with_topic([claim(1)]).pending_listings().next().unwrap();
+
+        let image = with_topic([claim(1), listing.clone()]);
+        assert_eq!(image.pending_listings().count(), 0);
+        assert_eq!(image_of(image.snapshot()).tiers, image.tiers);
+
+        let image = with_topic([claim(1), listing.clone(), claim(2), listing]);
+        assert_eq!(image.tiers.archive.listed_partitions(TopicId(TOPIC)), 0);
     }
 
     #[test]

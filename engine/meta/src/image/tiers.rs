@@ -269,7 +269,12 @@ impl Image {
         retired
             .chain(counters)
             .chain(owner.map(|owner| TierRecord::Owner { owner, phase }))
-            .chain(self.tiers.archive.records(owner).map(TierRecord::from))
+            .chain(
+                self.tiers
+                    .archive
+                    .records(&self.tiers)
+                    .map(TierRecord::from),
+            )
             .map(Into::into)
     }
 

@@ -135,6 +135,10 @@ impl Archive {
                         .then_some(self.floor_lifted_ms.max(now.wall_ms - FLOOR_MS)),
                 };
                 self.dropped_records += partition.note_head(now, version(&bytes, name), rules);
+                assert!(
+                    partition.records.is_empty() || !partition.catalogs.is_empty(),
+                    "{prefix} gets records before a catalog lists it"
+                );
             }
             None if directory == catalog::CATALOG => bucket.note_catalog(&version(&bytes, name)),
             None if directory == OWNER && sequence(name) > bucket.owner.sequence => {

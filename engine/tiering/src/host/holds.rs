@@ -16,6 +16,7 @@ use highwater_base::{Now, Offset};
 use highwater_store::{LogId, Store};
 
 use crate::bucket::TierError;
+use crate::host::leader::Coverage;
 use crate::host::{Output, Role, Tiering};
 
 const STARTUP_MS: u64 = 5000;
@@ -111,7 +112,7 @@ impl Tiering {
             .work
             .logs
             .leader(log)
-            .is_some_and(|leader| leader.resumes_at == Some(0));
+            .is_some_and(|leader| leader.coverage == Coverage::Complete);
         let hold = self
             .holds
             .by_log

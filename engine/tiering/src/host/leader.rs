@@ -51,6 +51,17 @@ pub(super) enum Stage {
     Open,
 }
 
+/// Whether a log has reached the end of its uploaded records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Coverage {
+    /// The two have not been compared, or they conflict.
+    Unknown,
+    Complete,
+    Short {
+        bucket_end: i64,
+    },
+}
+
 /// What a leader borrows.
 pub(super) struct Context<'a> {
     pub now: Now,
@@ -80,8 +91,8 @@ pub(super) struct Leader {
     pub conflicting: u64,
     /// What it serves instead of the head's span, and as of which moment.
     pub view: Option<(Span, i64)>,
-    /// Where the log has to resume according to the last comparison; 0 if it lacks nothing.
-    pub resumes_at: Option<i64>,
+    /// The result of the last comparison.
+    pub coverage: Coverage,
     /// The offset and the reason of a cut by which another cluster has dropped records of this log.
     foreign_cut: Option<(i64, Reason)>,
     /// The log's end at the first read of the head. No other leader can have uploaded the records that
@@ -127,7 +138,7 @@ impl Leader {
             behind_since_ns: None,
             conflicting: 0,
             view: None,
-            resumes_at: None,
+            coverage: Coverage::Unknown,
             foreign_cut: None,
             inherited_end: None,
             comparison: None,
@@ -160,10 +171,9 @@ impl Leader {
         let former = std::mem::replace(&mut self.settings, settings);
         let has_new_order =
             (former.owner, former.accepted_ms) != (settings.owner, settings.accepted_ms);
-        if self.stage == Stage::Closed
-            && (former.first_kept, former.role) != (settings.first_kept, settings.role)
-        {
-            // A stranded log may be able to resume now.
+        let obstacles = |it: Settings| (it.first_kept, it.role, it.awaits_catalog);
+        if self.stage == Stage::Closed && obstacles(former) != obstacles(settings) {
+            // A stranded log may be able to resume now, or a new one to begin.
             self.retry_ns = 0;
         }
         if has_new_order {
@@ -226,7 +236,7 @@ impl Leader {
             view: self.view.take(),
             foreign_cut: self.foreign_cut,
             inherited_end: self.inherited_end,
-            resumes_at: self.resumes_at,
+            coverage: self.coverage,
             problem: self.problem.take(),
             safe_end: self.safe_end,
             behind_since_ns: self.behind_since_ns,

@@ -12,6 +12,7 @@ use highwater_base::record_batch::{
 use highwater_base::{BatchHeader, Offset};
 use highwater_store::{LogId, Store};
 
+use crate::host::leader::Coverage;
 use crate::host::{Output, Records, Role, Tiering};
 
 /// The base sequence of these batches. They have no producer, so nothing else reads that field.
@@ -100,16 +101,19 @@ impl Tiering {
             };
         }
 
-        match leader.resumes_at {
-            Some(offset) if offset > settings.resumes_at || settings.is_unsettled => {
-                self.outputs
-                    .push(Output::Resume(log, offset.max(settings.resumes_at)));
+        match leader.coverage {
+            Coverage::Short { bucket_end } if bucket_end > settings.resumes_at => {
+                self.outputs.push(Output::Resume(log, bucket_end))
             }
-            Some(1..) if !is_resuming => {
+            // The record settles the unclean election.
+            Coverage::Short { .. } | Coverage::Complete if settings.is_unsettled => {
+                self.outputs.push(Output::Resume(log, settings.resumes_at))
+            }
+            Coverage::Short { .. } if !is_resuming => {
                 leader.compare_again();
                 self.holds.end(log, &mut self.outputs);
             }
-            Some(_) | None => {}
+            Coverage::Short { .. } | Coverage::Complete | Coverage::Unknown => {}
         }
 
         if is_resuming && settings.role == Role::Compacted {

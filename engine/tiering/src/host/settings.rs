@@ -45,6 +45,8 @@ pub struct Settings {
     pub unclean_epoch: Option<i32>,
     /// The cluster's version allows bucket format 2.
     pub has_history: bool,
+    /// No catalog is known to list the partition, so a restore would not find its uploads.
+    pub awaits_catalog: bool,
     /// No leader has compared the log with the bucket since its last unclean election.
     pub is_unsettled: bool,
     /// The log was found short, and takes no records until it has reached this offset.
@@ -73,6 +75,7 @@ impl Settings {
             first_kept,
             unclean_epoch: None,
             has_history: true,
+            awaits_catalog: false,
             is_unsettled: false,
             resumes_at: 0,
             restored_start: None,

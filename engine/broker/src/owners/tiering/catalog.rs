@@ -20,12 +20,14 @@ use highwater_tiering::{Bucket, TierError, catalog, checkpoint, garbage, owner};
 
 use super::run;
 use super::settings::renewal_of;
+use crate::core::Core;
 use crate::parts::context::Context;
 
 /// The tickets of its jobs.
 const PUBLICATION: u64 = 0;
 const PURGE: u64 = 1;
 const RETIRED_PER_STEP: usize = 256;
+const LISTED_PER_STEP: usize = 1024;
 
 /// A job that claims the bucket or writes a renewal, and that may publish a catalog after that.
 #[derive(Debug)]
@@ -37,6 +39,25 @@ struct Publication {
     /// The version of the image in the catalog.
     version: Option<u64>,
     due: Vec<Retired>,
+    listings: Vec<ArchiveRecord>,
+}
+
+/// The topics whose first uploads wait for the next catalog.
+fn pending_listings(core: &Core) -> Vec<ArchiveRecord> {
+    if core.cluster_version() < version::ARCHIVE || core.image.tiers.writer().is_none() {
+        return Vec::new();
+    }
+    core.image
+        .pending_listings()
+        .take(LISTED_PER_STEP)
+        .collect()
+}
+
+/// Retired topics whose objects may be deleted now.
+fn due_for_purge(cx: &Context<'_>) -> Vec<Retired> {
+    let retired = cx.core.image.tiers.retired.values();
+    let due = retired.filter(|topic| topic.due_ms.is_some_and(|ms| ms <= cx.now.wall_ms));
+    due.take(RETIRED_PER_STEP).copied().collect()
 }
 
 /// See the module.
@@ -112,8 +133,9 @@ impl Publisher {
         }
 
         let topics = (owner, image.topic_count(), image.tiers.last_number);
+        let is_awaited = self.published != image.version() && !pending_listings(cx.core).is_empty();
         let is_urgent = std::mem::replace(&mut self.topics, topics) != topics
-            || !is_confirmed && self.problem.is_none();
+            || (is_awaited || !is_confirmed) && self.problem.is_none();
         if is_urgent || cx.now.reached(self.publish_at_ns) {
             self.publish_at_ns = cx
                 .now
@@ -138,23 +160,18 @@ impl Publisher {
         };
 
         let may_write = image.tiers.writer().is_some();
-        let is_due = |it: &&Retired| {
-            may_write && self.purging.is_empty() && it.due_ms.is_some_and(|ms| ms <= cx.now.wall_ms)
+        let due = if may_write && self.purging.is_empty() {
+            due_for_purge(cx)
+        } else {
+            Vec::new()
         };
-        let due = Vec::from_iter(
-            image
-                .tiers
-                .retired
-                .values()
-                .filter(is_due)
-                .take(RETIRED_PER_STEP)
-                .copied(),
-        );
+        let listings = pending_listings(cx.core);
         let is_published = self.content == Some(image.version().wrapping_sub(standing.renewals));
         if is_published && may_write {
             self.published = image.version();
         }
-        let version = (may_write && (!is_published || !due.is_empty())).then(|| image.version());
+        let is_needed = !is_published || !due.is_empty() || !listings.is_empty();
+        let version = (may_write && is_needed).then(|| image.version());
         if is_confirmed && version.is_none() {
             return;
         }
@@ -187,6 +204,7 @@ impl Publisher {
             standing,
             version,
             due,
+            listings,
         });
         run(
             cx,
@@ -210,17 +228,7 @@ impl Publisher {
         result: Result<(), TierError>,
     ) -> Vec<TierRecord> {
         if ticket == PURGE {
-            if let Err(error) = &result {
-                tracing::warn!(%error, "cannot delete the objects of a retired topic; retrying");
-            }
-            let purged = self.purging.drain(..).filter(|_| result.is_ok());
-            return purged
-                .map(
-                    |Retired {
-                         topic_id, number, ..
-                     }| TierRecord::Purged { topic_id, number },
-                )
-                .collect();
+            return self.purged(&result);
         }
 
         let Publication {
@@ -229,6 +237,7 @@ impl Publisher {
             standing: from,
             version,
             due,
+            listings,
         } = self.publishing.take().expect("it has begun the job");
         let owner = renewal.owner;
         self.confirmed = result.is_ok().then_some(renewal);
@@ -265,7 +274,22 @@ impl Publisher {
             Err(_) => from.read_only,
         };
         let to = Standing { read_only, ..from };
-        Vec::from_iter((to != from).then(|| ArchiveRecord::Standing { owner, from, to }.into()))
+        let standing = (to != from).then_some(ArchiveRecord::Standing { owner, from, to });
+        let listings = listings.into_iter().filter(|_| self.problem.is_none());
+        listings.chain(standing).map(Into::into).collect()
+    }
+
+    fn purged(&mut self, result: &Result<(), TierError>) -> Vec<TierRecord> {
+        let topics = std::mem::take(&mut self.purging);
+        if let Err(error) = result {
+            tracing::warn!(%error, "cannot delete the objects of a retired topic; retrying");
+            return Vec::new();
+        }
+        let record = |topic: &Retired| TierRecord::Purged {
+            topic_id: topic.topic_id,
+            number: topic.number,
+        };
+        topics.iter().map(record).collect()
     }
 
     fn purge(&mut self, cx: &mut Context<'_>, due: Vec<Retired>) {

@@ -110,6 +110,9 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
         first_kept,
         unclean_epoch: unclean_epoch.map(|it| it.as_leader_epoch()),
         has_history,
+        awaits_catalog: has_history
+            && topic.config.is_tiered
+            && index >= tiers.archive.listed_partitions(topic.id),
         is_unsettled: has_history
             && topic.config.is_tiered
             && unclean_epoch.is_some_and(|it| it.0 > resumption.epoch),

@@ -98,6 +98,10 @@ impl Operator {
             );
 
             for (topic, reason) in reasons {
+                // The former owner writes until it notices the claim.
+                if reason.contains("The last acceptance is void") {
+                    accepted.remove(topic);
+                }
                 let may_accept = topics.contains(&topic) || reason.contains("takes no records");
                 if reason.contains("tier accept-loss") && may_accept && accepted.insert(topic) {
                     self.world.note(|| format!("{topic} has {reason}"));

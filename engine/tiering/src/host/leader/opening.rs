@@ -6,7 +6,7 @@ use highwater_base::BatchHeader;
 use highwater_base::mutants::mutant;
 
 use super::comparing::{Comparison, Verdict};
-use super::{Context, Leader, Permission, Role, Stage};
+use super::{Context, Coverage, Leader, Permission, Role, Stage};
 use crate::bucket::{Bucket, TierError};
 use crate::chain::Version;
 use crate::head::{self, Dropped, Edit, Head, Reason, Span};
@@ -16,6 +16,8 @@ use crate::owner::{self, Renewal, Tenure};
 
 /// Without a head, nothing records that `tier accept-loss` is used up. So it counts only for this long.
 const HEADLESS_ACCEPTANCE_MS: i64 = 60_000;
+/// Records that wait for a catalog for longer are reported as a failed upload.
+const CATALOG_WAIT_MS: u64 = 10_000;
 
 /// What a leader has read in the bucket.
 #[derive(Debug)]
@@ -214,13 +216,16 @@ impl Leader {
         };
         if verdict == Verdict::Short && self.settings.has_history {
             self.close(cx.prng);
-            self.resumes_at = Some(end);
+            self.coverage = Coverage::Short { bucket_end: end };
             // `Tiering::resume` ends this wait.
             self.retry_ns = cx.now.plus_ms(cx.config.interval_ms);
             cx.out.push(Output::Hold(log));
             return cx.holds.begin(cx.store, log);
         }
-        self.resumes_at = matches!(verdict, Verdict::Agrees | Verdict::Outdated).then_some(0);
+        self.coverage = match verdict {
+            Verdict::Agrees | Verdict::Outdated => Coverage::Complete,
+            _ => Coverage::Unknown,
+        };
         if verdict == Verdict::Stranded && self.settings.has_history {
             cx.out.push(Output::Freeze(log));
             cx.holds.begin(cx.store, log);
@@ -291,15 +296,23 @@ impl Leader {
         Some(edits)
     }
 
-    /// Whether an operator has accepted a loss that no takeover has used up. That does not cover what
-    /// another owner has written since.
+    /// Whether an operator has accepted a loss that no takeover has used up.
     fn is_loss_accepted(&self) -> bool {
-        let accepted_ms = self.settings.accepted_ms;
+        self.has_unused_acceptance() && !self.is_acceptance_outdated()
+    }
+
+    fn has_unused_acceptance(&self) -> bool {
         self.head.as_ref().is_some_and(|head| {
-            let is_covered = Some(head.author.owner) == self.settings.owner
-                || head.author.at_ms <= accepted_ms
-                || mutant("O31");
-            is_covered && head.body.history.as_ref().map_or(0, |it| it.accepted_ms) < accepted_ms
+            head.body.history.as_ref().map_or(0, |it| it.accepted_ms) < self.settings.accepted_ms
+        })
+    }
+
+    /// An acceptance does not cover what another owner has written since.
+    fn is_acceptance_outdated(&self) -> bool {
+        self.head.as_ref().is_some_and(|head| {
+            Some(head.author.owner) != self.settings.owner
+                && head.author.at_ms > self.settings.accepted_ms
+                && !mutant("O31")
         })
     }
 
@@ -309,6 +322,7 @@ impl Leader {
         edits: Vec<Edit>,
         may_write: Result<(), TierError>,
     ) {
+        let is_first = self.head.as_ref().is_none_or(|head| head.sequence == 0);
         match (may_write, self.settings.permission) {
             (_, Permission::Recovered) => self.stay_closed(cx, &TierError::Recovered),
             (Err(error), _) => self.stay_closed(cx, &error),
@@ -321,6 +335,11 @@ impl Leader {
                 self.close(cx.prng);
                 self.retry_ns = cx.writes_from_ns;
             }
+            (Ok(()), Permission::Granted)
+                if is_first && self.settings.awaits_catalog && !mutant("O32") =>
+            {
+                self.wait_for_catalog(cx)
+            }
             (Ok(()), Permission::Granted) => {
                 if let (Some(&Edit::Cut(from, _)), Some(head)) = (edits.get(1), &self.head) {
                     cx.out
@@ -330,6 +349,21 @@ impl Leader {
                 self.stage = Stage::Opening;
             }
         }
+    }
+
+    /// An upload lets the local log drop records, and a restore finds only the partitions of the catalog.
+    fn wait_for_catalog(&mut self, cx: &mut Context<'_>) {
+        let deadline_ns = self
+            .behind_since_ns
+            .map(|ns| ns + CATALOG_WAIT_MS * 1_000_000);
+        if deadline_ns.is_some_and(|ns| cx.now.reached(ns)) {
+            let problem =
+                "the catalog does not list this partition; the controller's log has the reason";
+            return self.wait_for_operator(cx, problem.to_owned());
+        }
+
+        self.close(cx.prng);
+        self.retry_ns = cx.now.plus_ms(CATALOG_WAIT_MS);
     }
 
     fn report_mismatch(
@@ -370,6 +404,10 @@ impl Leader {
         if !self.settings.has_history {
             problem += ", but run `highwater cluster upgrade` first";
         }
+        if self.has_unused_acceptance() && self.is_acceptance_outdated() {
+            problem +=
+                ". The last acceptance is void, because another cluster has written there since";
+        }
         if let Err(error) = may_write {
             problem = format!("{error}. Also, {problem}");
         }
@@ -409,7 +447,7 @@ impl Leader {
 
     /// The log has reached the offset at which it resumes, so the comparison can succeed now.
     pub fn compare_again(&mut self) {
-        self.resumes_at = None;
+        self.coverage = Coverage::Unknown;
         self.retry_ns = 0;
     }
 }
