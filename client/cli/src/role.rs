@@ -1,5 +1,7 @@
 //! `highwater role`: groups of users that the cluster keeps.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use highwater_client::calls::{AlterRoles, ListRoles, Target};
 use highwater_security::groups::{GROUP, Membership};
@@ -9,7 +11,7 @@ use crate::CommandError;
 use crate::acl::principal;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, deleted};
-use crate::output::{Lean, Table, counted, print_either};
+use crate::output::{Lean, Table, counted, print_either, warn};
 use crate::watch::{Report, Watched};
 
 pub(crate) const HELP: &str = "Examples:
@@ -81,6 +83,19 @@ fn report(memberships: &[Membership]) -> Report {
     Report::new(json!(memberships), table.render())
 }
 
+/// A role as a member looks as if its members had the outer role's rights and denials.
+fn warn_of_nesting(changed_role: &str, all: &[Membership]) {
+    let roles = BTreeSet::from_iter(all.iter().map(|it| &it.role));
+    for Membership { role, member } in BTreeSet::from_iter(all) {
+        if roles.contains(member) && (role == changed_role || member == changed_role) {
+            warn(&format!(
+                "roles do not nest: the ACLs of {role:?}, denials included, do not apply to the members of \
+                 the role {member:?}; add them to {role:?} directly"
+            ));
+        }
+    }
+}
+
 /// Without `members`, it removes all.
 async fn remove(
     common: &Common,
@@ -147,12 +162,15 @@ pub(crate) async fn run(command: RoleCommand) -> Result<(), CommandError> {
                 memberships,
                 is_present: true,
             };
-            common
-                .connect
-                .connect()
-                .await?
-                .call(Target::Any, &call)
-                .await?;
+            let client = common.connect.connect().await?;
+            // The list serves only the warning, so the change goes ahead without it.
+            let mut all = client
+                .call(Target::Any, &ListRoles)
+                .await
+                .unwrap_or_default();
+            client.call(Target::Any, &call).await?;
+            all.extend_from_slice(&call.memberships);
+            warn_of_nesting(&role, &all);
             report(&call.memberships).print(common.json)
         }
         RoleCommand::Remove {
