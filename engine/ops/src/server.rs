@@ -26,8 +26,9 @@ use places::{Places, Seat};
 
 /// Connections served at once; one more takes the place of another (`places`).
 const CONNECTIONS_MAX: usize = 64;
-/// Bytes of a request's head. Only the console reads bodies.
-const HEAD_BYTES_MAX: usize = 16 * 1024;
+/// Bytes of a request's head: a token of the 64 KiB that SASL allows, and the other headers. Only the
+/// console reads bodies.
+const HEAD_BYTES_MAX: usize = 80 * 1024;
 const HEADERS_MAX: usize = 64;
 /// How long a request's head may take to arrive, an idle connection included.
 const HEAD_WITHIN: Duration = Duration::from_secs(10);
