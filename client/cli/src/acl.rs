@@ -65,6 +65,9 @@ pub enum AclCommand {
         /// A group that the user's token or certificate brings. The user's roles count without it.
         #[arg(long, value_name = "NAME")]
         member_of: Vec<String>,
+        /// The user's token has no list of groups. PREFIX is its issuer's `oauth_groups_prefix`.
+        #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = "")]
+        unknown_groups: Option<String>,
     },
 }
 
@@ -320,7 +323,11 @@ fn explain(question: &Acl, verdict: Verdict<'_>, text: &mut String) -> serde_jso
 }
 
 /// Runs the broker's authorizer on the broker's ACLs.
-async fn check(selection: &Selection, member_of: &[String]) -> Result<(), CommandError> {
+async fn check(
+    selection: &Selection,
+    member_of: &[String],
+    unknown_groups: Option<&str>,
+) -> Result<(), CommandError> {
     if selection.deny || selection.prefixed {
         return Err(CommandError::Usage(
             "--deny and --prefixed describe ACLs, not requests; leave them out".into(),
@@ -344,7 +351,8 @@ async fn check(selection: &Selection, member_of: &[String]) -> Result<(), Comman
         let names = member_of
             .iter()
             .map(|it| it.strip_prefix(GROUP).unwrap_or(it).to_owned());
-        let groups = Groups::named(names).map_err(|why| CommandError::Usage(why.into()))?;
+        let groups =
+            Groups::new(names, unknown_groups).map_err(|why| CommandError::Usage(why.into()))?;
         let subject = Subject::new(
             question.principal.clone(),
             groups,
@@ -378,7 +386,8 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
         AclCommand::Check {
             selection,
             member_of,
-        } => check(selection, member_of).await,
+            unknown_groups,
+        } => check(selection, member_of, unknown_groups.as_deref()).await,
         AclCommand::Delete {
             selection,
             confirmation,

@@ -1,6 +1,6 @@
 //! Verdicts with the semantics of Kafka's `StandardAuthorizer`: a denial wins, and no match denies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
@@ -9,7 +9,7 @@ use highwater_base::mutants::mutant;
 use crate::acl::{
     ALL_USERS, Acl, AclFilter, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
-use crate::groups::{GROUP, Groups, Roles};
+use crate::groups::{GROUP, Groups, Roles, set_in_index};
 
 /// The broker key of [`Mode`].
 pub const MODE_KEY: &str = "authorization.mode";
@@ -130,12 +130,17 @@ type ByName = BTreeMap<String, Vec<Acl>>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Acls {
     by_principal: BTreeMap<(ResourceType, PatternType), BTreeMap<String, ByName>>,
+    /// The denials of groups again, by the name of their resource, for logins whose groups are unknown.
+    group_denials: BTreeMap<(ResourceType, PatternType), BTreeMap<String, BTreeSet<Acl>>>,
     count: usize,
     pub roles: Roles,
 }
 
 /// The entries whose names are prefixes of `name`.
-fn prefixes<'a>(names: &'a ByName, name: &str) -> impl Iterator<Item = &'a Acl> {
+fn prefixes<'a, Entries>(
+    names: &'a BTreeMap<String, Entries>,
+    name: &str,
+) -> impl Iterator<Item = &'a Entries> {
     let mut bound = Bound::Included(name);
     std::iter::from_fn(move || {
         loop {
@@ -155,7 +160,6 @@ fn prefixes<'a>(names: &'a ByName, name: &str) -> impl Iterator<Item = &'a Acl> 
             bound = Bound::Included(shared);
         }
     })
-    .flatten()
 }
 
 impl Acls {
@@ -194,6 +198,14 @@ impl Acls {
         if names.is_empty() {
             principals.remove(&acl.principal);
         }
+
+        let denials = self
+            .group_denials
+            .entry((acl.resource_type, acl.pattern_type))
+            .or_default();
+        if acl.permission == Permission::Deny && acl.principal.starts_with(GROUP) {
+            set_in_index(denials, &acl.name, acl, is_present);
+        }
     }
 
     /// The entries that a filter selects.
@@ -228,19 +240,13 @@ impl Acls {
     /// change. A login can bring hundreds of groups, and a listing needs a verdict for each name.
     #[must_use]
     pub fn narrowed(&self, subject: &Subject) -> Subject {
-        let is_named = |group: &&str| {
-            self.by_principal.values().any(|it| it.contains_key(*group))
+        let is_named = |group: &str| {
+            self.by_principal.values().any(|it| it.contains_key(group))
                 || self.roles.of(group).next().is_some()
                 || subject.super_groups.iter().any(|it| it == group)
         };
-        let lines = subject
-            .groups
-            .principals()
-            .filter(is_named)
-            .flat_map(|it| [it, "\n"]);
         Subject {
-            // Without spare capacity, which the memory budget does not count.
-            groups: Groups(Vec::from_iter(lines).concat()),
+            groups: subject.groups.filtered(is_named),
             ..subject.clone()
         }
     }
@@ -292,7 +298,7 @@ impl Acls {
             .flatten();
         let prefixed = self
             .names_for(subject, kind, PatternType::Prefixed)
-            .flat_map(|it| prefixes(it, name));
+            .flat_map(|it| prefixes(it, name).flatten());
         let mut verdict = Verdict::NoMatch;
         for acl in literal
             .chain(prefixed)
@@ -304,7 +310,37 @@ impl Acls {
                 Permission::Allow => verdict = Verdict::Allowed(acl),
             }
         }
+
+        if verdict.allows()
+            && let Some(denial) = self.possible_denial(subject, operation, (kind, name), wildcard)
+            && !mutant("I40")
+        {
+            return Verdict::Denied(denial);
+        }
         verdict
+    }
+
+    /// A denial of a group that may be among the subject's unknown groups, or of such a group's role.
+    fn possible_denial(
+        &self,
+        subject: &Subject,
+        operation: Operation,
+        (kind, name): (ResourceType, &str),
+        wildcard: &str,
+    ) -> Option<&Acl> {
+        let prefix = subject.groups.unknown_prefix()?;
+        let may_be_in =
+            |group: &str| group.starts_with(prefix) || self.roles.has_group(group, prefix);
+
+        let names_of = |pattern| self.group_denials.get(&(kind, pattern)).into_iter();
+        let literal = names_of(PatternType::Literal)
+            .flat_map(|names| [names.get(name), names.get(wildcard)])
+            .flatten();
+        let prefixed = names_of(PatternType::Prefixed).flat_map(|names| prefixes(names, name));
+        literal
+            .chain(prefixed)
+            .flatten()
+            .find(|acl| acl.applies(subject.host, operation) && may_be_in(&acl.principal))
     }
 
     /// Whether the subject may write to some topic, which need not exist.

@@ -1,6 +1,7 @@
 //! A login brings [`Groups`] from its token or certificate, and the cluster keeps [`Roles`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,11 +10,16 @@ use crate::sasl::Failure;
 
 /// Begins the principal of a group.
 pub const GROUP: &str = "Group:";
-const GROUPS_MAX: usize = 256;
-/// Entra sends up to 200 ids of 36 characters.
-pub const GROUPS_BYTES_MAX: usize = 16 * 1024;
+const GROUPS_MAX: usize = 1024;
+/// Enough for 300 distinguished names of 99 bytes. It fits a string in the record of a group's member.
+pub const GROUPS_BYTES_MAX: usize = 32_000;
+/// Begins the line of [`Groups`] that stands for unknown groups.
+const UNKNOWN: char = '?';
 
 /// The groups of one login: `Group:NAME` on sorted lines, in one allocation.
+///
+/// A first line `?Group:PREFIX` says that the login may also be in any group that begins so. It is part of
+/// the text, so that it survives wherever the groups are stored or relayed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Groups(pub String);
 
@@ -21,21 +27,53 @@ impl Groups {
     /// # Errors
     /// A name is invalid, or there are too many. Leaving one out could evade a denial.
     pub fn named(names: impl IntoIterator<Item = String>) -> Result<Groups, Failure> {
-        let all = BTreeSet::from_iter(names.into_iter().map(|name| format!("{GROUP}{name}\n")));
+        Groups::new(names, None)
+    }
+
+    /// With `unknown_prefix`, the login may be in further groups whose names begin with it.
+    ///
+    /// # Errors
+    /// As [`Groups::named`].
+    pub fn new(
+        names: impl IntoIterator<Item = String>,
+        unknown_prefix: Option<&str>,
+    ) -> Result<Groups, Failure> {
+        let mut all = BTreeSet::from_iter(names.into_iter().map(|name| format!("{GROUP}{name}\n")));
+        all.extend(unknown_prefix.map(|prefix| format!("{UNKNOWN}{GROUP}{prefix}\n")));
+
         if all.iter().any(|line| line.matches('\n').count() > 1) {
             return Err("the name of a group has a line break");
         }
         if all.len() > GROUPS_MAX || all.iter().map(String::len).sum::<usize>() > GROUPS_BYTES_MAX {
             return Err(
-                "the login has more than 256 groups, or 16 KiB of them; filter them at the issuer",
+                "the login has more than 1,024 groups, or 32,000 bytes of them; filter them at the issuer",
             );
         }
         Ok(Groups(Vec::from_iter(all).concat()))
     }
 
-    /// Each as `Group:NAME`.
+    /// Each known group as `Group:NAME`.
     pub fn principals(&self) -> impl Iterator<Item = &str> + Clone {
-        self.0.split_terminator('\n')
+        self.0
+            .split_terminator('\n')
+            .filter(|line| !line.starts_with(UNKNOWN))
+    }
+
+    /// `Group:PREFIX`, if the login may be in unknown groups that begin so.
+    #[must_use]
+    pub fn unknown_prefix(&self) -> Option<&str> {
+        self.0.strip_prefix(UNKNOWN)?.split('\n').next()
+    }
+
+    /// The known groups that `keeps` selects. Unknown groups stay unknown.
+    pub(crate) fn filtered(&self, keeps: impl Fn(&str) -> bool) -> Groups {
+        let lines = self
+            .0
+            .split_terminator('\n')
+            .filter(|line| line.starts_with(UNKNOWN) || keeps(line))
+            .flat_map(|line| [line, "\n"]);
+        // Without spare capacity, which the memory budget does not count.
+        Groups(Vec::from_iter(lines).concat())
     }
 }
 
@@ -75,6 +113,8 @@ impl Membership {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Roles {
     by_member: BTreeMap<String, BTreeSet<String>>,
+    /// Only the members that are groups.
+    groups_by_role: BTreeMap<String, BTreeSet<String>>,
     count: usize,
 }
 
@@ -104,6 +144,19 @@ impl Roles {
         if roles.is_empty() {
             self.by_member.remove(&it.member);
         }
+
+        if it.member.starts_with(GROUP) {
+            set_in_index(&mut self.groups_by_role, &it.role, &it.member, is_present);
+        }
+    }
+
+    /// Whether a group whose principal begins with `prefix` is a member of the role.
+    pub(crate) fn has_group(&self, role: &str, prefix: &str) -> bool {
+        let from_prefix = (Bound::Included(prefix), Bound::Unbounded);
+        self.groups_by_role
+            .get(role)
+            .and_then(|groups| groups.range::<str, _>(from_prefix).next())
+            .is_some_and(|group| group.starts_with(prefix))
     }
 
     /// The roles of one principal.
@@ -120,5 +173,23 @@ impl Roles {
         self.by_member
             .keys()
             .flat_map(|member| self.of(member).map(|role| (role, &member[..])))
+    }
+}
+
+/// Adds or removes a value, and leaves no empty set behind.
+pub(crate) fn set_in_index<T: Clone + Ord>(
+    index: &mut BTreeMap<String, BTreeSet<T>>,
+    key: &str,
+    value: &T,
+    is_present: bool,
+) {
+    let values = index.entry(key.to_owned()).or_default();
+    if is_present {
+        values.insert(value.clone());
+    } else {
+        values.remove(value);
+    }
+    if values.is_empty() {
+        index.remove(key);
     }
 }

@@ -265,3 +265,45 @@ fn leaving_out_unnamed_groups_changes_no_verdict() {
         assert_eq!(decide(&narrowed), decide(&whole), "seed {seed}");
     }
 }
+
+#[test]
+fn unknown_groups_allow_only_what_every_possible_group_allows() {
+    const NAMES: [&str; 6] = ["a1", "a2", "b1", "b2", "c1", "c2"];
+    for seed in 0..500 {
+        let random = &mut Prng::new(seed);
+        let mut pick = |count: usize| random.below(count as u64) as usize;
+        let mut acls = Acls::default();
+        acls.set(
+            &Acl::from_parts([2, 4, 3, 3], ["t", "User:*", "*"]).unwrap(),
+            true,
+        );
+        for _ in 0..8 {
+            let [group, role, member] = [(); 3].map(|()| format!("Group:{}", NAMES[pick(6)]));
+            let (pattern, name) = [(3, "t1"), (3, "*"), (3, "u"), (4, "t"), (4, "t2")][pick(5)];
+            let codes = [2, pattern, [3, 4][pick(2)], [2, 3][pick(2)]];
+            let acl = Acl::from_parts(codes, [name, &group, "*"]).unwrap();
+            let membership = Membership { role, member };
+            for is_present in [true, pick(2) == 0] {
+                acls.set(&acl, is_present);
+                acls.roles.set(&membership, is_present);
+            }
+        }
+
+        let allows = |groups: Groups, topic| {
+            let subject = acls.narrowed(&Subject::new("User:a".into(), groups, [0; 4].into(), &[]));
+            acls.decide(&subject, Operation::Read, (ResourceType::Topic, topic))
+                .allows()
+        };
+        let prefix = ["", "b"][pick(2)];
+        for topic in ["t1", "t22", "u"] {
+            let mut possible = NAMES.into_iter().filter(|name| name.starts_with(prefix));
+            let expected = allows(Groups::default(), topic)
+                && possible.all(|name| allows(Groups::named([name.into()]).unwrap(), topic));
+            assert_eq!(
+                allows(Groups::new([], Some(prefix)).unwrap(), topic),
+                expected,
+                "seed {seed}, {topic}"
+            );
+        }
+    }
+}
