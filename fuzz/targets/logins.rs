@@ -69,7 +69,7 @@ fuzz_target!(|input: &[u8]| {
             for header in ["", "eyJhbGciOiJFZERTQSJ9."] {
                 assert!(
                     TOKENS
-                        .verify(&Secret::new(format!("{header}{text}")), None, 0)
+                        .verify(&Secret::new(format!("{header}{text}")), None, 0, None)
                         .is_err()
                 );
             }

@@ -257,7 +257,7 @@ async fn identify(console: &Console, visit: &Visit) -> Outcome<(Subject, Box<Acc
         .find(facts, &visit.head.headers);
     match session.map(|it| (it.user, it.proof)) {
         Some((_, Proof::Grant { grant, .. })) => {
-            if let Some(holder) = sso::current(console, visit, &grant).await {
+            if let Some(holder) = sso::current(console, visit, &grant).await? {
                 return Ok((
                     subject_of(console, visit, holder),
                     rules_for(console, "").await?,
@@ -359,11 +359,10 @@ async fn log_in(console: &Console, visit: &Visit, arguments: &Arguments) -> Outc
         return Err(Failure::invalid("this console needs no login"));
     }
     let facts = &console.node.facts;
-    let groups = subject.groups.principals().collect();
     facts.security.record(
         &subject.principal,
         &source_of(visit),
-        Event::Login { mechanism, groups },
+        Event::login(mechanism, &subject.groups),
     );
     let cookie = console
         .sessions

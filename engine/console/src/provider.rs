@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use highwater_http::oauth::{OauthClient, check_url, with_query};
 use highwater_security::Secret;
+use highwater_security::sasl::LoginError;
 use highwater_security::token::openid::{Attempt, Binding, IdToken};
-use highwater_security::token::{CLOCK_SKEW_MS, Holder, Issuers};
+use highwater_security::token::{CLOCK_SKEW_MS, Holder, Issuers, KEY_POLL_MS, TokenError};
 use serde::Deserialize;
 
 const DISCOVERY_LIFETIME: Duration = Duration::from_secs(300);
@@ -43,6 +44,8 @@ pub(crate) struct Grant {
     refresh_token: Option<Secret>,
     /// Where the browser ends its session at the provider.
     pub logout_url: Option<String>,
+    /// When a renewal last found the provider unavailable.
+    pub postponed: Option<Instant>,
 }
 
 impl Grant {
@@ -105,7 +108,7 @@ impl Provider {
         ))
     }
 
-    pub fn login_url(&self, attempt: &Attempt) -> Result<String, String> {
+    pub fn login_url(&self, attempt: &Attempt) -> Result<String, LoginError> {
         let fields = [
             ("response_type", "code"),
             ("client_id", &self.settings.client.id),
@@ -117,7 +120,10 @@ impl Provider {
             ("code_challenge_method", "S256"),
         ];
         Ok(with_query(
-            &self.discover()?.authorization_endpoint,
+            &self
+                .discover()
+                .map_err(LoginError::Unchecked)?
+                .authorization_endpoint,
             &fields,
         ))
     }
@@ -128,8 +134,8 @@ impl Provider {
         attempt: &Attempt,
         code: &str,
         issuer: Option<&str>,
-    ) -> Result<Grant, String> {
-        let known = self.discover()?;
+    ) -> Result<Grant, LoginError> {
+        let known = self.discover().map_err(LoginError::Unchecked)?;
         if issuer.map_or(known.authorization_response_iss_parameter_supported, |it| {
             it != known.issuer
         }) {
@@ -145,7 +151,7 @@ impl Provider {
     }
 
     /// The new grant has the person's present groups.
-    pub fn renew(&self, old: Grant) -> Result<Grant, String> {
+    pub fn renew(&self, old: Grant) -> Result<Grant, LoginError> {
         let token = old
             .refresh_token
             .ok_or("the ID token has expired, and there is no refresh token")?;
@@ -158,19 +164,39 @@ impl Provider {
         Ok(new)
     }
 
-    fn request(&self, fields: &[(&str, &str)], binding: Binding<'_>) -> Result<Grant, String> {
-        let SsoSettings {
-            client,
-            issuer,
-            url,
-            ..
-        } = &*self.settings;
-        let known = self.discover()?;
+    /// Waits for the issuer's keys, if the token's key is new.
+    fn verify(&self, token: &str, binding: Binding<'_>) -> Result<IdToken<'_>, LoginError> {
+        let issuer = &self.issuers.0[self.settings.issuer];
+        let client_id = &self.settings.client.id;
+        let mut waited = None;
+        loop {
+            let wait = match IdToken::verify(
+                issuer,
+                token,
+                client_id,
+                binding,
+                crate::wall_ms(),
+                waited,
+            ) {
+                Ok(token) => return Ok(token),
+                Err(TokenError::Failed(error)) => return Err(error),
+                Err(TokenError::AwaitsKeys(wait)) => wait,
+            };
+            while !wait.is_due(crate::wall_ms()) {
+                std::thread::park_timeout(Duration::from_millis(KEY_POLL_MS));
+            }
+            waited = Some(wait);
+        }
+    }
+
+    fn request(&self, fields: &[(&str, &str)], binding: Binding<'_>) -> Result<Grant, LoginError> {
+        let SsoSettings { client, url, .. } = &*self.settings;
+        let known = self.discover().map_err(LoginError::Unchecked)?;
         let response = client.grant(&known.token_endpoint, fields)?;
         let text = response["id_token"]
             .as_str()
             .ok_or("the provider has sent no ID token")?;
-        let mut token = IdToken::verify(&self.issuers.0[*issuer], text, &client.id, binding)?;
+        let mut token = self.verify(text, binding)?;
         if let Some(endpoint) = &known.userinfo_endpoint
             && token.lacks_claims()
         {
@@ -178,8 +204,9 @@ impl Provider {
         }
         let logout = [("id_token_hint", text), ("post_logout_redirect_uri", url)];
         Ok(Grant {
-            holder: token.holder(crate::wall_ms())?,
+            holder: token.holder(&self.issuers, crate::wall_ms())?,
             received: Instant::now(),
+            postponed: None,
             subject: token.subject,
             refresh_token: response["refresh_token"].as_str().map(Secret::new),
             logout_url: known

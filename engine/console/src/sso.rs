@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::http::{StatusCode, Uri, header};
@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use highwater_ops::visit::Visit;
 use highwater_security::Secret;
 use highwater_security::audit::Event;
+use highwater_security::sasl::LoginError;
 use highwater_security::token::Holder;
 use highwater_security::token::openid::{ATTEMPT_MS, Attempt};
 use serde_json::json;
@@ -26,8 +27,12 @@ use crate::{Console, wall_ms};
 pub(crate) const MECHANISM: &str = "OIDC";
 /// Logins that wait for the provider. Strangers must not occupy all places of the console.
 const WAITING_MAX: usize = 8;
+/// After an unavailable provider, so that the requests of a page do not each wait for its timeout.
+const RENEWAL_BACK_OFF: Duration = Duration::from_secs(5);
+const UNAVAILABLE: &str =
+    "single sign-on is unavailable; try again, or find the cause in the node's log";
 
-/// The lock lets only one request use a refresh token. `None` after a failed renewal.
+/// The lock lets only one request use a refresh token. `None` after a rejected renewal.
 pub(crate) type SharedGrant = Rc<Mutex<Option<Grant>>>;
 
 pub(crate) struct Sso {
@@ -47,12 +52,12 @@ impl Sso {
 
     async fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Provider) -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
+        work: impl FnOnce(&Provider) -> Result<T, LoginError> + Send + 'static,
+    ) -> Result<T, LoginError> {
         let provider = Arc::clone(&self.provider);
         tokio::task::spawn_blocking(move || work(&provider))
             .await
-            .map_err(|it| it.to_string())?
+            .map_err(|error| LoginError::Unchecked(error.to_string()))?
     }
 }
 
@@ -70,6 +75,17 @@ fn reject(console: &Console, visit: &Visit, principal: &str, reason: &str) -> Fa
         StatusCode::UNAUTHORIZED,
         "single sign-on has failed; try again, or find the cause in the node's log".into(),
     )
+}
+
+fn failure_of(console: &Console, visit: &Visit, error: LoginError) -> Failure {
+    match error {
+        LoginError::Rejected(why) => reject(console, visit, "", &why),
+        LoginError::Unchecked(why) => {
+            let health = &console.node.facts.security.login_health;
+            health.note_unchecked(wall_ms(), MECHANISM, &why);
+            Failure::unavailable(UNAVAILABLE)
+        }
+    }
 }
 
 /// A cookie of another host would not come back with the redirect.
@@ -111,7 +127,7 @@ pub(crate) async fn begin(console: &Console, visit: &Visit) -> Outcome<Response>
     let url = sso
         .ask(move |it| it.login_url(&attempt))
         .await
-        .map_err(|why| Failure::unavailable(reject(console, visit, "", &why).1))?;
+        .map_err(|error| failure_of(console, visit, error))?;
     Ok(([(header::SET_COOKIE, cookie)], Json(json!({"url": url}))).into_response())
 }
 
@@ -143,7 +159,7 @@ pub(crate) async fn finish(
     let grant = sso
         .ask(move |it| it.redeem(&attempt, &code, issuer.as_deref()))
         .await
-        .map_err(|why| failed(&why))?;
+        .map_err(|error| failure_of(console, visit, error))?;
     Ok((
         grant.holder.clone(),
         Proof::Grant {
@@ -153,22 +169,38 @@ pub(crate) async fn finish(
     ))
 }
 
-/// Renews a grant whose ID token has expired. `None` ends the session.
+/// Renews a grant whose ID token has expired. `None` ends the session. While the provider is unavailable,
+/// the session stays but gives no access.
 pub(crate) async fn current(
     console: &Console,
     visit: &Visit,
     shared: &SharedGrant,
-) -> Option<Holder> {
-    let mut grant = shared.lock().await;
-    if let Some(old) = grant.take_if(|it| it.has_expired()) {
-        let principal = format!("User:{}", old.holder.user);
-        *grant = console
-            .sso
-            .as_ref()?
-            .ask(move |it| it.renew(old))
-            .await
-            .map_err(|why| reject(console, visit, &principal, &why))
-            .ok();
+) -> Outcome<Option<Holder>> {
+    let mut slot = shared.lock().await;
+    let (Some(grant), Some(sso)) = (slot.as_mut(), &console.sso) else {
+        return Ok(None);
+    };
+    if !grant.has_expired() {
+        return Ok(Some(grant.holder.clone()));
     }
-    Some(grant.as_ref()?.holder.clone())
+    if grant
+        .postponed
+        .is_some_and(|at| at.elapsed() < RENEWAL_BACK_OFF)
+    {
+        return Err(Failure::unavailable(UNAVAILABLE));
+    }
+
+    let old = grant.clone();
+    match sso.ask(move |provider| provider.renew(old)).await {
+        Ok(new) => *grant = new,
+        Err(LoginError::Rejected(why)) => {
+            reject(console, visit, &format!("User:{}", grant.holder.user), &why);
+            *slot = None;
+        }
+        Err(error @ LoginError::Unchecked(_)) => {
+            grant.postponed = Some(Instant::now());
+            return Err(failure_of(console, visit, error));
+        }
+    }
+    Ok(slot.as_ref().map(|grant| grant.holder.clone()))
 }

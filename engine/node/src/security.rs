@@ -3,6 +3,7 @@
 
 mod audit_log;
 mod authority;
+mod groups_claim;
 pub mod init;
 mod kerberos;
 mod key_files;
@@ -24,6 +25,7 @@ use highwater_cli::text_file::SETTINGS_BYTES_MAX;
 use highwater_console::SsoSettings;
 use highwater_meta::config::{Advertise, NodeConfig, Origin};
 use highwater_ops::access::OpsSecurity;
+use highwater_ops::login_health::LoginHealth;
 use highwater_reactor::{ListenerSecurity, PeerSecurity, PeerStep, TransportSecurity, now};
 use highwater_security::Secret;
 use highwater_security::sasl::{Mechanism, Protocol};
@@ -45,6 +47,7 @@ pub(crate) struct Material {
     tokens: Arc<Issuers>,
     sso: Option<Arc<SsoSettings>>,
     kerberos: Option<Arc<KerberosService>>,
+    login_health: Arc<LoginHealth>,
     first_user: Option<User>,
 }
 
@@ -131,15 +134,34 @@ pub(crate) fn open_ports(config: &NodeConfig) -> Vec<String> {
         .collect()
 }
 
-/// The listeners that offer PLAIN without TLS.
-pub(crate) fn cleartext_listeners(config: &NodeConfig) -> Vec<&str> {
-    let without_tls = config.listeners().filter(|(_, it)| !it.protocol().has_tls);
-    without_tls
-        .filter(|(_, it)| {
-            it.mechanisms(config)
-                .is_some_and(|all| all.contains(&Mechanism::Plain))
-        })
-        .map(|(name, _)| name)
+/// The listeners that offer PLAIN or OAUTHBEARER without TLS, each with that mechanism's name.
+pub(crate) fn cleartext_listeners(config: &NodeConfig) -> Vec<(&str, &'static str)> {
+    let mut found = Vec::new();
+    for (name, listener) in config.listeners().filter(|(_, it)| !it.protocol().has_tls) {
+        for mechanism in listener.mechanisms(config).unwrap_or_default() {
+            if let Mechanism::Plain | Mechanism::OauthBearer = mechanism {
+                found.push((name, mechanism.name()));
+            }
+        }
+    }
+    found
+}
+
+/// The keys of the prefixes that let an issuer's tokens name the users of another source.
+pub(crate) fn shared_prefixes(config: &NodeConfig) -> Vec<String> {
+    let issuers = config.issuers();
+    let is_shared = |prefix: &str| {
+        prefix.is_empty()
+            || issuers
+                .iter()
+                .filter(|it| it.rules.prefix == prefix)
+                .count()
+                > 1
+    };
+    issuers
+        .iter()
+        .filter(|issuer| is_shared(&issuer.rules.prefix))
+        .map(|issuer| issuer.key("oauth_principal_prefix"))
         .collect()
 }
 
@@ -150,10 +172,17 @@ fn warn_about_exposure(config: &NodeConfig, open_ports: &[String]) {
             "anyone who reaches this port can use it without credentials; see docs/security.md"
         );
     }
-    for listener in cleartext_listeners(config) {
+    for (listener, mechanism) in cleartext_listeners(config) {
         tracing::warn!(
             listener,
-            "PLAIN without TLS sends passwords in the clear; let only a proxy that ends TLS reach this port"
+            "{mechanism} without TLS sends credentials in the clear; let only a proxy that ends TLS reach \
+             this port"
+        );
+    }
+    for key in shared_prefixes(config) {
+        tracing::warn!(
+            key,
+            "this prefix is empty or shared, so a token has the rights of any other user with its name"
         );
     }
 }
@@ -194,14 +223,25 @@ impl Material {
         let first_user = (!config.first_user_file.is_empty())
             .then(|| read_first_user(config))
             .transpose()?;
+        if let Some(User { name, .. }) = &first_user {
+            tokens
+                .check_user(name, "")
+                .map_err(|why| format!("first_user_file names {name:?}, but {why}"))?;
+        }
         Ok(Material {
             certificates,
             peers,
             tokens,
             sso,
             kerberos: kerberos::load(config)?,
+            login_health: Arc::default(),
             first_user,
         })
+    }
+
+    /// Checks that a certificate may name this user.
+    pub fn check_user(&self, user: &str) -> Result<(), &'static str> {
+        self.tokens.check_user(user, "")
     }
 
     /// The days until the first certificate or trusted CA expires.
@@ -291,6 +331,7 @@ impl Material {
             checks_host: config.ops_login || !config.ops_hosts.is_empty(),
             super_users: config.super_users.clone(),
             tokens: Arc::clone(&self.tokens),
+            login_health: Arc::clone(&self.login_health),
             audit: audit.clone(),
             repeats: Arc::default(),
             denials: Arc::default(),
@@ -310,6 +351,7 @@ impl Material {
             certificate_rules: config.certificate_rules().map_err(|it| it.to_string())?,
             tokens: self.tokens,
             kerberos: self.kerberos,
+            login_health: self.login_health,
             first_user: self.first_user,
             audit,
         };

@@ -211,6 +211,26 @@ tests:
             exp_annotations:
               summary: a cannot reload its keys
               description: "It uses the previous ones. Its log has the reason."
+  - name: logins
+    interval: 1m
+    input_series:
+      - series: highwater_login_methods_failing{instance="a"}
+        values: 0x10 1x10
+      - series: highwater_logins_unchecked_total{instance="b"}
+        values: 0x2 9x7 9+9x10
+    alert_rule_test:
+      - {eval_time: 6m, alertname: HighwaterCannotCheckLogins, exp_alerts: []}
+      - eval_time: 18m
+        alertname: HighwaterCannotCheckLogins
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: a cannot check logins
+              description: "Clients retry until it can. Its log has the reason."
+          - exp_labels: {severity: critical, instance: b}
+            exp_annotations:
+              summary: b cannot check logins
+              description: "Clients retry until it can. Its log has the reason."
   - name: tiered storage
     interval: 1m
     input_series:

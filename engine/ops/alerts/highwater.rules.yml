@@ -249,6 +249,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload its keys"
           description: "It uses the previous ones. Its log has the reason."
+      - alert: HighwaterCannotCheckLogins
+        expr: highwater_login_methods_failing > 0 or rate(highwater_logins_unchecked_total[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot check logins"
+          description: "Clients retry until it can. Its log has the reason."
       - alert: HighwaterAuthorizationModeConflict
         expr: highwater_authorization_mode_conflict > 0
         for: 15m

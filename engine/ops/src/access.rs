@@ -16,16 +16,18 @@ use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_security::audit::{Action, AuditLog, Event, Repeats};
 use highwater_security::authorizer::{Acls, Mode, Subject};
 use highwater_security::groups::Groups;
-use highwater_security::sasl::decode_basic;
+use highwater_security::sasl::{LoginError, decode_basic};
 use highwater_security::scram::{Credential, WRONG_PASSWORD};
-use highwater_security::token::{Issuers, NO_KEYS};
+use highwater_security::token::{Holder, Issuers, KEY_POLL_MS, TokenError};
 use highwater_security::{ANONYMOUS, Secret};
 use highwater_tls::keys::Keys;
 use serde::Serialize;
 use serde_json::json;
+use tokio::sync::Semaphore;
 
 use crate::audit::Source;
 use crate::collect::query;
+use crate::login_health::LoginHealth;
 use crate::view::{Restriction, View};
 use crate::{Answer, Node, Question};
 
@@ -41,6 +43,8 @@ pub const CUT_OFF: &str = "this node is cut off from its cluster, so its users a
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
 /// Passwords that need no second PBKDF2.
 const REMEMBERED_MAX: usize = 256;
+/// Requests that wait for the keys of an issuer. Strangers must not occupy all connections.
+static KEY_WAITS: Semaphore = Semaphore::const_new(8);
 
 /// What a core has counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -100,6 +104,7 @@ pub struct OpsSecurity {
     pub checks_host: bool,
     pub super_users: Vec<String>,
     pub tokens: Arc<Issuers>,
+    pub login_health: Arc<LoginHealth>,
     pub audit: Option<Arc<dyn AuditLog>>,
     pub repeats: Arc<Mutex<Repeats>>,
     /// Requests that lacked their right on the cluster.
@@ -122,6 +127,13 @@ pub struct Expiry<'a> {
 }
 
 impl OpsSecurity {
+    pub(crate) fn tokens_with_unknown_groups(&self) -> u64 {
+        let issuers = self.tokens.0.iter();
+        issuers
+            .map(|issuer| issuer.with_unknown_groups.load(Ordering::Relaxed))
+            .sum()
+    }
+
     pub(crate) fn expiries(&self) -> Vec<Expiry<'_>> {
         let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
         self.certificates
@@ -370,10 +382,33 @@ pub fn check_right(
     Ok(())
 }
 
+fn wall_ms() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
+}
+
+async fn verify_token(issuers: &Issuers, token: &Secret) -> Result<Holder, LoginError> {
+    let mut waited = None;
+    loop {
+        let wait = match issuers.verify(token, None, wall_ms(), waited) {
+            Ok(holder) => return Ok(holder),
+            Err(TokenError::Failed(error)) => return Err(error),
+            Err(TokenError::AwaitsKeys(wait)) => wait,
+        };
+
+        let _place = KEY_WAITS
+            .try_acquire()
+            .map_err(|_| LoginError::Unchecked("too many requests wait for oauth_keys".into()))?;
+        while !wait.is_due(wall_ms()) {
+            tokio::time::sleep(Duration::from_millis(KEY_POLL_MS)).await;
+        }
+        waited = Some(wait);
+    }
+}
+
 /// Finds out who has made a claim. `rules` are those for its user.
 ///
 /// # Errors
-/// The password or token is wrong.
+/// The password or token is wrong, or the node cannot check it.
 pub async fn verify(
     node: &Node,
     source: &Source,
@@ -386,36 +421,43 @@ pub async fn verify(
     }
     let login = match claim {
         Claim::Nothing => Ok((ANONYMOUS.to_owned(), Groups::default())),
-        Claim::Password(user, password) => accepts(node, user, password, &rules.credential)
-            .then(|| (format!("User:{user}"), Groups::default()))
-            .ok_or(WRONG_PASSWORD),
-        Claim::Token(token) => {
-            let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
-            security
-                .tokens
-                .verify(token, None, now_ms)
-                .map(|it| (format!("User:{}", it.user), it.groups))
+        Claim::Password(user, password) if !accepts(node, user, password, &rules.credential) => {
+            Err(WRONG_PASSWORD.into())
         }
+        Claim::Password(user, _) => security
+            .tokens
+            .check_user(user, "")
+            .map(|()| (format!("User:{user}"), Groups::default()))
+            .map_err(LoginError::from),
+        Claim::Token(token) => verify_token(&security.tokens, token)
+            .await
+            .map(|holder| (format!("User:{}", holder.user), holder.groups)),
     };
+
     let subject = match login {
         Ok((principal, groups)) => {
             Subject::new(principal, groups, source.address, &security.super_users)
         }
-        Err(NO_KEYS) => return Err((StatusCode::SERVICE_UNAVAILABLE, NO_KEYS.into())),
-        Err(reason) => {
+        Err(LoginError::Unchecked(why)) => {
+            security
+                .login_health
+                .note_unchecked(wall_ms(), "HTTP", &why);
+            return Err((StatusCode::SERVICE_UNAVAILABLE, why));
+        }
+        Err(LoginError::Rejected(reason)) => {
             security.record(
                 &format!("User:{user}"),
                 source,
                 Event::LoginFailed {
                     mechanism: "HTTP",
-                    reason,
+                    reason: &reason,
                 },
             );
             tokio::time::sleep(FAILURE_DELAY).await;
             let told = if let Claim::Token(_) = claim {
                 "the token is rejected; the node's log says why"
             } else {
-                reason
+                WRONG_PASSWORD
             };
             return Err((StatusCode::UNAUTHORIZED, told.into()));
         }

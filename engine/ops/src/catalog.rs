@@ -215,6 +215,18 @@ metrics! {
     /// Failed TLS handshakes and SASL logins.
     Counter "highwater_logins_failed_total" core(|it| it.security.failed_logins)
         "Failed TLS handshakes and SASL logins."
+    /// Logins that the node could not check. Their clients retry.
+    Counter "highwater_logins_unchecked_total"
+        node(|it| it.node.security.login_health.unchecked.load(Ordering::Relaxed))
+        "Logins that the node could not check; their clients retry."
+    /// Token issuers without any keys, plus 1 while the keytab or the replay cache is unusable.
+    Gauge "highwater_login_methods_failing"
+        node(|it| it.node.security.login_health.failing_methods(&it.node.security.tokens))
+        "Token issuers without any keys, plus 1 while the keytab or the replay cache is unusable."
+    /// Accepted tokens without a list of groups at `oauth_groups_claim`.
+    Counter "highwater_tokens_with_unknown_groups_total"
+        node(|it| it.node.security.tokens_with_unknown_groups())
+        "Accepted tokens without a list of groups; the denials of groups apply to them."
     /// Operations that ACLs deny, also in the mode `audit`.
     Counter "highwater_authorization_denials_total" denials()
         "Operations that the ACLs deny, in the mode audit too."

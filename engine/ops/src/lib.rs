@@ -16,6 +16,7 @@ pub mod collect;
 pub mod figures;
 pub mod group_walk;
 pub mod inspection;
+pub mod login_health;
 pub mod metrics;
 pub mod node;
 pub mod refusals;

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::acl::{Operation, ResourceType};
+use crate::groups::Groups;
 
 /// A denial that recurs is logged again after this time.
 pub const REPEAT_NS: u64 = 20_000_000_000;
@@ -37,6 +38,9 @@ pub enum Event<'a> {
         mechanism: &'a str,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         groups: Vec<&'a str>,
+        /// The token does not list its groups, so the denials of groups apply to the login.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        groups_unknown: bool,
     },
     LoginFailed {
         mechanism: &'a str,
@@ -61,6 +65,18 @@ pub enum Event<'a> {
         object: &'a Value,
         status: u16,
     },
+}
+
+impl<'a> Event<'a> {
+    /// A successful login that brings these groups.
+    #[must_use]
+    pub fn login(mechanism: &'a str, groups: &'a Groups) -> Event<'a> {
+        Event::Login {
+            mechanism,
+            groups: groups.principals().collect(),
+            groups_unknown: groups.unknown_prefix().is_some(),
+        }
+    }
 }
 
 /// An operation on a resource.

@@ -12,6 +12,8 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use highwater_base::mutants::mutant;
 
+use crate::sasl::LoginError;
+
 /// As in Kafka, only TLS protects later messages. The size of their buffer has to be 0 then.
 const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
 const NEEDS_LAYER: &str = "the other end requires a SASL security layer; use SASL_SSL instead";
@@ -33,6 +35,10 @@ pub trait Context: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     fn sign(&mut self, message: &[u8]) -> Result<Vec<u8>, String>;
     /// `GSS_Unwrap`.
     fn verify(&mut self, token: &[u8]) -> Result<Vec<u8>, String>;
+    /// Whether a server's last step has failed because of its own keytab or replay cache.
+    fn has_local_fault(&self) -> bool {
+        false
+    }
 }
 
 /// Has the keys of a service.
@@ -88,7 +94,7 @@ impl Server {
 
     /// # Errors
     /// Why the login fails, for the log.
-    pub fn receive(mut self, message: &[u8]) -> Result<Progress, String> {
+    pub fn receive(mut self, message: &[u8]) -> Result<Progress, LoginError> {
         match self.client {
             Some(principal) if self.has_offered => {
                 if !mutant("I08") {
@@ -98,7 +104,12 @@ impl Server {
             }
             Some(_) => {}
             None => {
-                let step = self.context.step(message)?;
+                let step = match self.context.step(message) {
+                    Err(why) if self.context.has_local_fault() && !mutant("I44") => {
+                        return Err(LoginError::Unchecked(why));
+                    }
+                    step => step?,
+                };
                 // Kerberos needs one round. The library asks for more after a token of another mechanism.
                 if !step.is_complete {
                     return Err("the message is no Kerberos ticket".into());
@@ -110,7 +121,10 @@ impl Server {
             }
         }
         self.has_offered = true;
-        let offer = self.context.sign(&NO_LAYER)?;
+        let offer = self
+            .context
+            .sign(&NO_LAYER)
+            .map_err(LoginError::Unchecked)?;
         Ok(Progress::Challenge(self.into(), offer))
     }
 }

@@ -76,6 +76,34 @@ impl Mechanism {
 /// Why a login failed. It is a constant, so it cannot quote a secret.
 pub type Failure = &'static str;
 
+/// Why a login has no principal. The text is for the node's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoginError {
+    /// The credentials are wrong. Clients treat that as final.
+    Rejected(String),
+    /// The node cannot check the credentials at present. The client has to get an outcome that it retries.
+    Unchecked(String),
+}
+
+impl From<String> for LoginError {
+    fn from(why: String) -> LoginError {
+        LoginError::Rejected(why)
+    }
+}
+
+impl From<&str> for LoginError {
+    fn from(why: &str) -> LoginError {
+        LoginError::Rejected(why.to_owned())
+    }
+}
+
+impl From<LoginError> for String {
+    fn from(error: LoginError) -> String {
+        let (LoginError::Rejected(why) | LoginError::Unchecked(why)) = error;
+        why
+    }
+}
+
 pub(crate) const MALFORMED: Failure = "the SASL message is malformed";
 pub(crate) const OTHER_IDENTITY: Failure = "the authorization id differs from the user";
 

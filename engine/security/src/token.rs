@@ -1,30 +1,49 @@
 //! Verifies the JSON Web Tokens of OAUTHBEARER. There is no unsigned mode and no shared-key mode.
 
 mod claims;
+mod fetches;
 mod key;
 pub mod openid;
+pub mod path;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-
+use highwater_base::mutants::mutant;
 use serde_json::Value;
 
 pub use self::claims::{CLOCK_SKEW_MS, Holder, TokenRules};
+use self::fetches::Miss;
+pub use self::fetches::{Fetches, KEY_POLL_MS, KEY_WAIT_MS, KeyWait};
 use self::key::Key;
-use crate::Secret;
-use crate::sasl::{Failure, OTHER_IDENTITY};
+use crate::sasl::{Failure, LoginError, OTHER_IDENTITY};
+use crate::{ANONYMOUS, Secret};
 
 const KEYS_MAX: usize = 1024;
 /// The most signatures that one token can make the node check.
 const ATTEMPTS_MAX: usize = 64;
 
-/// The node cannot judge any token. This is no verdict: the client should try again, or try another node.
-pub const NO_KEYS: Failure = "this node has not loaded oauth_keys yet; its log says why";
+const MALFORMED: Failure = "the token is not a signed JWT";
+const NO_KEYS: Failure =
+    "this node lacks the token's key, and cannot load oauth_keys; its log says why";
 /// All that a client learns about a rejected token (RFC 7628, 3.2.2).
 pub const INVALID_TOKEN: Failure = r#"{"status":"invalid_token"}"#;
+
+/// Why a token has no holder.
+#[derive(Debug)]
+pub enum TokenError {
+    Failed(LoginError),
+    /// Verify the token again with this value, once it is due.
+    AwaitsKeys(KeyWait),
+}
+
+impl From<Failure> for TokenError {
+    fn from(why: Failure) -> TokenError {
+        TokenError::Failed(why.into())
+    }
+}
 
 /// A token in the compact form of RFC 7515, not yet verified.
 struct Parts<'a> {
@@ -54,11 +73,14 @@ fn split(token: &Secret) -> Option<Parts<'_>> {
 pub struct TokenVerifier {
     pub rules: TokenRules,
     keys: RwLock<Vec<Key>>,
-    wants_keys: AtomicBool,
+    pub fetches: Arc<Fetches>,
+    /// The accepted tokens that have listed their groups, and those that have not.
+    pub with_known_groups: AtomicU64,
+    pub with_unknown_groups: AtomicU64,
 }
 
 impl TokenVerifier {
-    /// It returns [`NO_KEYS`] until it has keys.
+    /// A verifier without keys.
     #[must_use]
     pub fn new(rules: TokenRules) -> TokenVerifier {
         TokenVerifier {
@@ -98,13 +120,21 @@ impl TokenVerifier {
         Ok(())
     }
 
-    /// Whether a token has matched no key since the last call.
-    pub fn take_key_request(&self) -> bool {
-        self.wants_keys.swap(false, Ordering::Relaxed)
+    /// Whether keys were ever loaded.
+    pub fn has_keys(&self) -> bool {
+        !self
+            .keys
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_empty()
     }
 
-    fn signed_claims(&self, token: &Secret) -> Result<Value, Failure> {
-        const MALFORMED: Failure = "the token is not a signed JWT";
+    fn signed_claims(
+        &self,
+        token: &Secret,
+        now_ms: i64,
+        waited: Option<KeyWait>,
+    ) -> Result<Value, TokenError> {
         let Parts {
             header,
             claims,
@@ -113,12 +143,15 @@ impl TokenVerifier {
         } = split(token).ok_or(MALFORMED)?;
         let algorithm = header["alg"].as_str().ok_or(MALFORMED)?;
         if !header["crit"].is_null() {
-            return Err("the token's header has `crit`, but no extension is supported");
+            return Err("the token's header has `crit`, but no extension is supported".into());
         }
+        if algorithm == "none" || algorithm.starts_with("HS") {
+            return Err("the token's signature algorithm uses no public key".into());
+        }
+        let claims = decode_json(claims).ok_or(MALFORMED)?;
+
+        let seen = self.fetches.seen();
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
-        if keys.is_empty() && !self.rules.issuer.is_empty() {
-            return Err(NO_KEYS);
-        }
         let id = header["kid"].as_str();
         let named = || {
             keys.iter()
@@ -126,17 +159,29 @@ impl TokenVerifier {
         };
         let fitting = || named().filter(|it| it.allows(algorithm)).take(ATTEMPTS_MAX);
         if fitting().any(|it| it.has_signed(algorithm, signed.as_bytes(), signature)) {
-            return decode_json(claims).ok_or(MALFORMED);
+            return Ok(claims);
         }
-        // Some issuers replace a key and keep its id, or use no ids.
-        self.wants_keys.store(true, Ordering::Relaxed);
-        Err(match (named().next(), fitting().next()) {
+
+        // No key would make a foreign or an expired token valid, so it causes no fetch.
+        self.rules.check_validity(&claims, now_ms)?;
+        // A known id causes one too, because some issuers replace a key and keep its id.
+        let is_id_known = id.is_some() && keys.iter().any(|key| key.id.as_deref() == id);
+        match self.fetches.miss(seen, waited, now_ms) {
+            Miss::Pending(wait) if !mutant("I41") => return Err(TokenError::AwaitsKeys(wait)),
+            Miss::Unconfirmed if !is_id_known && !mutant("I42") => {
+                return Err(TokenError::Failed(LoginError::Unchecked(NO_KEYS.into())));
+            }
+            Miss::Pending(_) | Miss::Unconfirmed | Miss::Confirmed => {}
+        }
+
+        let why = match (named().next(), fitting().next()) {
             (None, _) => "the token's key is not among oauth_keys, or is weak or unsupported",
             (_, None) => {
                 "the token's signature algorithm does not fit the type or the `alg` of its key"
             }
             _ => "the token's signature is invalid",
-        })
+        };
+        Err(why.into())
     }
 }
 
@@ -145,14 +190,56 @@ impl TokenVerifier {
 pub struct Issuers(pub Vec<TokenVerifier>);
 
 impl Issuers {
+    /// Keeps the users of different sources apart: a name belongs to the issuer with the longest prefix of
+    /// it. `own_prefix` is that of the login's issuer, and empty for a password, ticket or certificate.
+    ///
     /// # Errors
-    /// Why the token is rejected, for the log.
+    /// The name belongs to another source.
+    pub fn check_user(&self, user: &str, own_prefix: &str) -> Result<(), Failure> {
+        if ANONYMOUS.strip_prefix("User:") == Some(user) {
+            return Err("the name ANONYMOUS is reserved for connections without a login");
+        }
+
+        let mut prefixes = self.0.iter().map(|issuer| &issuer.rules.prefix);
+        if prefixes.any(|prefix| prefix.len() > own_prefix.len() && user.starts_with(prefix))
+            && !mutant("I43")
+        {
+            return Err(
+                "the name begins with an oauth_principal_prefix, which is reserved for that issuer's tokens",
+            );
+        }
+        Ok(())
+    }
+
+    /// The holder of claims that `issuer` has signed.
+    fn holder(
+        &self,
+        issuer: &TokenVerifier,
+        claims: &Value,
+        now_ms: i64,
+    ) -> Result<Holder, Failure> {
+        let holder = issuer.rules.holder(claims, now_ms)?;
+        self.check_user(&holder.user, &issuer.rules.prefix)?;
+
+        let count = match holder.groups.unknown_prefix() {
+            Some(_) => &issuer.with_unknown_groups,
+            None => &issuer.with_known_groups,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        Ok(holder)
+    }
+
+    /// `waited` comes from an earlier call for the same token.
+    ///
+    /// # Errors
+    /// The token is rejected, or cannot be checked yet.
     pub fn verify(
         &self,
         token: &Secret,
         authorization_id: Option<&str>,
         now_ms: i64,
-    ) -> Result<Holder, Failure> {
+        waited: Option<KeyWait>,
+    ) -> Result<Holder, TokenError> {
         let issuer = match &self.0[..] {
             [only] => only,
             all => {
@@ -164,12 +251,12 @@ impl Issuers {
                     .ok_or("the token is no JWT, or its issuer is not an oauth_issuer")?
             }
         };
-        let claims = issuer.signed_claims(token)?;
+
+        let claims = issuer.signed_claims(token, now_ms, waited)?;
         issuer.rules.check_audience(&claims)?;
-        let holder = issuer.rules.holder(&claims, now_ms)?;
-        if authorization_id.is_some_and(|it| claims[&issuer.rules.claim] != it) {
-            return Err(OTHER_IDENTITY);
+        if authorization_id.is_some_and(|id| issuer.rules.user_in(&claims) != id) {
+            return Err(OTHER_IDENTITY.into());
         }
-        Ok(holder)
+        Ok(self.holder(issuer, &claims, now_ms)?)
     }
 }

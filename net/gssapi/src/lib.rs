@@ -6,6 +6,7 @@
 mod library;
 
 use std::ffi::{CStr, CString, c_int};
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::ptr::null_mut;
@@ -77,6 +78,55 @@ pub fn default_realm() -> Option<String> {
     api().ok()?.default_realm()
 }
 
+/// The file in which the library remembers the tickets that this user's processes have accepted. `None` if
+/// there is none, or if only the library can expand its name.
+#[must_use]
+pub fn replay_cache(user_id: u32) -> Option<PathBuf> {
+    let variable = |name| std::env::var(name).ok();
+    let name = variable("KRB5RCACHENAME")
+        .or_else(|| variable("KRB5RCACHETYPE").map(|kind| kind + ":"))
+        .or_else(|| api().ok()?.setting(c"default_rcache_name"));
+
+    match name.as_deref().unwrap_or("dfl:").split_once(':')? {
+        ("dfl", _) => {
+            let directory = variable("KRB5RCACHEDIR").or_else(|| variable("TMPDIR"));
+            let directory = directory.as_deref().unwrap_or("/var/tmp");
+            Some(format!("{directory}/krb5_{user_id}.rcache2").into())
+        }
+        ("file2", path) if !path.contains("%{") => Some(path.into()),
+        _ => None,
+    }
+}
+
+/// Whether a server has failed to accept a ticket because of its own keytab or replay cache. The minor
+/// status is an error of `krb5.h` or of the operating system.
+fn is_local_fault(minor: i32, message: &str, service: &str) -> bool {
+    const NOT_US: i32 = -1_765_328_349;
+    const BAD_KEY_VERSION: i32 = -1_765_328_340;
+    const NO_KEY: i32 = -1_765_328_339;
+    const UNKNOWN_REPLAY_CACHE_TYPE: i32 = -1_765_328_223;
+    /// EIO, ENFILE and EMFILE, which have no `ErrorKind`.
+    const OTHER_FILE_ERRORS: [i32; 3] = [5, 23, 24];
+
+    match minor {
+        BAD_KEY_VERSION | NO_KEY | UNKNOWN_REPLAY_CACHE_TYPE => true,
+        // The keytab lacks a host of our service. Only the message tells that from another service's ticket.
+        NOT_US => message.starts_with(&format!("Request ticket server {service}/")),
+        _ if OTHER_FILE_ERRORS.contains(&minor) => true,
+        _ => matches!(
+            io::Error::from_raw_os_error(minor).kind(),
+            ErrorKind::NotFound
+                | ErrorKind::PermissionDenied
+                | ErrorKind::NotADirectory
+                | ErrorKind::IsADirectory
+                | ErrorKind::ReadOnlyFilesystem
+                | ErrorKind::StorageFull
+                | ErrorKind::QuotaExceeded
+                | ErrorKind::FileTooLarge
+        ),
+    }
+}
+
 /// Accepts tickets for `SERVICE/HOST`, with any host that has a key in the keytab.
 #[derive(Debug)]
 pub struct Acceptor {
@@ -99,6 +149,8 @@ impl kerberos::Acceptor for Acceptor {
             handle: null_mut(),
             credentials,
             target: None,
+            service: self.service.clone(),
+            has_local_fault: false,
         }))
     }
 }
@@ -147,6 +199,8 @@ impl Kerberos {
             handle: null_mut(),
             credentials,
             target,
+            service: self.service.clone(),
+            has_local_fault: false,
         }))
     }
 }
@@ -158,6 +212,8 @@ struct Context {
     credentials: Handle,
     /// Only of a client.
     target: Option<Handle>,
+    service: String,
+    has_local_fault: bool,
 }
 
 // SAFETY: the library's objects may move between threads, and this value is their only owner.
@@ -179,12 +235,15 @@ impl kerberos::Context for Context {
             handle,
             credentials,
             target,
+            service,
+            has_local_fault,
         } = self;
         let (input, mut output) = (&Input::of(token), Output::default());
         let mut client = Handle(null_mut(), api.gss_release_name);
+        let mut status = 0;
         // SAFETY: the handles are valid or null, the buffers live for the call, and the nulls are optional.
-        let is_complete = api.call(|minor| unsafe {
-            match target {
+        let result = api.call(|minor| unsafe {
+            let major = match target {
                 Some(target) => (api.gss_init_sec_context)(
                     minor,
                     credentials.0,
@@ -213,8 +272,15 @@ impl kerberos::Context for Context {
                     null_mut(),
                     null_mut(),
                 ),
-            }
-        })?;
+            };
+            status = (*minor).cast_signed();
+            major
+        });
+        *has_local_fault = result
+            .as_ref()
+            .is_err_and(|why| is_local_fault(status, why, service));
+        let is_complete = result?;
+
         let mut name = Output::default();
         if is_complete && target.is_none() {
             // SAFETY: a complete context has returned a name.
@@ -227,6 +293,10 @@ impl kerberos::Context for Context {
             is_complete,
             client: String::from_utf8(name.to_vec()).map_err(|_| "the principal is not UTF-8")?,
         })
+    }
+
+    fn has_local_fault(&self) -> bool {
+        self.has_local_fault
     }
 
     fn sign(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {

@@ -1,6 +1,6 @@
 //! The functions and types of RFC 2744 that a login needs, from MIT's library.
 
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_long, c_void};
 use std::marker::PhantomData;
 use std::ptr::{null, null_mut};
 use std::sync::LazyLock;
@@ -10,6 +10,7 @@ const FILE: &str = "libgssapi_krb5.so.2";
 pub type Pointer = *mut c_void;
 /// Receives the minor status, flags or a time.
 type Number = *mut u32;
+type Text = *const c_char;
 
 #[repr(C)]
 pub struct Oid(u32, *const u8);
@@ -114,6 +115,10 @@ functions! {
     krb5_init_context(*mut Pointer) -> i32;
     krb5_get_default_realm(Pointer, *mut *mut c_char) -> i32;
     krb5_free_default_realm(Pointer, *mut c_char);
+    krb5_get_profile(Pointer, *mut Pointer) -> i32;
+    profile_get_string(Pointer, Text, Text, Text, Text, *mut *mut c_char) -> c_long;
+    profile_release_string(*mut c_char);
+    profile_release(Pointer);
     krb5_free_context(Pointer);
 }
 
@@ -146,6 +151,36 @@ impl Api {
             FAILURE => describe(minor, 2),
             _ => format!("{}: {}", describe(major, 1), describe(minor, 2)),
         })
+    }
+
+    /// A key of `[libdefaults]` in `krb5.conf`.
+    pub fn setting(&self, key: &CStr) -> Option<String> {
+        let (mut context, mut profile, mut value) = (null_mut(), null_mut(), null_mut());
+        // SAFETY: each object is used only after the call that made it has succeeded, and is freed once.
+        unsafe {
+            if (self.krb5_init_context)(&mut context) != 0 {
+                return None;
+            }
+            if (self.krb5_get_profile)(context, &mut profile) == 0 {
+                let section = c"libdefaults".as_ptr();
+                (self.profile_get_string)(
+                    profile,
+                    section,
+                    key.as_ptr(),
+                    null(),
+                    null(),
+                    &mut value,
+                );
+                (self.profile_release)(profile);
+            }
+            (self.krb5_free_context)(context);
+
+            (!value.is_null()).then(|| {
+                let text = CStr::from_ptr(value).to_string_lossy().into_owned();
+                (self.profile_release_string)(value);
+                text
+            })
+        }
     }
 
     /// From `krb5.conf`.

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_security::Secret;
+use highwater_security::sasl::LoginError;
 use highwater_tls::pem::Pem;
 use serde_json::Value;
-use ureq::http::{Response, Uri};
+use ureq::http::{Response, StatusCode, Uri};
 use ureq::{Agent, Body, Proxy};
 
 /// Below the ten seconds that a broker allows for a login.
 const TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSE_BYTES_MAX: u64 = 64 * 1024;
+/// A response can have three tokens, each of the 64 KiB that a login allows.
+const RESPONSE_BYTES_MAX: u64 = 256 * 1024;
 
 /// Whether nobody on the network can read or alter a request to this URL.
 #[must_use]
@@ -48,8 +50,8 @@ pub fn with_query(url: &str, fields: &[(&str, &str)]) -> String {
     format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' })
 }
 
-fn document(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result<Value, String> {
-    let failed = |error| format!("{url} is unavailable: {error}");
+fn document(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result<Value, LoginError> {
+    let failed = |error| LoginError::Unchecked(format!("{url} is unavailable: {error}"));
     let mut response = response.map_err(failed)?;
     let body = Secret::new(
         response
@@ -69,11 +71,21 @@ fn document(url: &str, response: Result<Response<Body>, ureq::Error>) -> Result<
             .filter_map(|it| document[it].as_str()),
     )
     .join(": ");
-    Err(format!(
-        "{url} has responded with {} and no result: {:?}",
-        response.status(),
+    let status = response.status();
+    let why = format!(
+        "{url} has responded with {status} and no result: {:?}",
         &cause[..cause.floor_char_boundary(300)]
-    ))
+    );
+
+    // `invalid_client` is about the registration at the provider, not about the person who logs in.
+    let is_verdict = status.is_client_error()
+        && status != StatusCode::TOO_MANY_REQUESTS
+        && document["error"] != "invalid_client";
+    Err(if is_verdict {
+        LoginError::Rejected(why)
+    } else {
+        LoginError::Unchecked(why)
+    })
 }
 
 /// A client that is registered with a provider.
@@ -115,7 +127,7 @@ impl OauthClient {
 
     /// # Errors
     /// The response is no JSON object, or an error.
-    pub fn get(&self, url: &str, bearer: Option<&str>) -> Result<Value, String> {
+    pub fn get(&self, url: &str, bearer: Option<&str>) -> Result<Value, LoginError> {
         let mut request = self.prepare(url, self.agent.get(url));
         if let Some(token) = bearer {
             request = request.header("Authorization", format!("Bearer {token}"));
@@ -127,7 +139,7 @@ impl OauthClient {
     ///
     /// # Errors
     /// As [`OauthClient::get`].
-    pub fn grant(&self, url: &str, fields: &[(&str, &str)]) -> Result<Value, String> {
+    pub fn grant(&self, url: &str, fields: &[(&str, &str)]) -> Result<Value, LoginError> {
         let mut request = self.prepare(url, self.agent.post(url));
         let mut fields = fields.to_vec();
         match &self.secret {

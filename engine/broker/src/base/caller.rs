@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use highwater_base::TopicId;
 use highwater_meta::image::LookupMap;
+use highwater_security::Secret;
 use highwater_security::authorizer::Subject;
 use highwater_security::groups::Groups;
 use highwater_security::kerberos;
 use highwater_security::quota::Limit;
-use highwater_security::sasl::{Failure, Mechanism};
+use highwater_security::sasl::{Failure, LoginError, Mechanism};
 use highwater_security::scram::{Credential, Server};
+use highwater_security::token::KeyWait;
 use highwater_wire::ApiKey;
 
 use crate::base::request::Request;
@@ -61,9 +63,11 @@ pub struct Verified {
     pub user: String,
     pub groups: Groups,
     /// The server's last message.
-    pub result: Result<Vec<u8>, String>,
+    pub result: Result<Vec<u8>, LoginError>,
     /// The message is a challenge, and the exchange goes on.
     pub pending: Option<Box<kerberos::Server>>,
+    /// There is no result yet: the client's message has to be verified again after this wait.
+    pub awaits_keys: Option<(KeyWait, Secret)>,
     /// What a password was checked against.
     pub credential: Option<Credential>,
     pub lifetime_ms: Option<u64>,
@@ -76,8 +80,9 @@ impl Verified {
             request,
             user: String::new(),
             groups: Groups::default(),
-            result: Err(String::new()),
+            result: Err(LoginError::Rejected(String::new())),
             pending: None,
+            awaits_keys: None,
             credential: None,
             lifetime_ms: None,
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use highwater_base::{ClusterId, CoreId};
 use highwater_meta::config::listeners::PLAINTEXT;
 use highwater_meta::config::{Advertise, NodeConfig};
+use highwater_ops::login_health::LoginHealth;
 use highwater_port::VolumeGauge;
 use highwater_security::Secret;
 use highwater_security::audit::AuditLog;
@@ -104,6 +105,8 @@ pub struct Listener {
 pub struct KerberosService {
     pub acceptor: Box<dyn Acceptor>,
     pub rules: KerberosRules,
+    /// The operator has chosen the rules, so a ticket may name a user who has a password.
+    pub shares_names: bool,
 }
 
 /// What a node has loaded at its start. The default is one open listener.
@@ -116,6 +119,7 @@ pub struct NodeSecurity {
     pub certificate_rules: CertificateRules,
     pub tokens: Arc<Issuers>,
     pub kerberos: Option<Arc<KerberosService>>,
+    pub login_health: Arc<LoginHealth>,
     pub first_user: Option<User>,
     pub audit: Option<Arc<dyn AuditLog>>,
 }
@@ -133,6 +137,7 @@ impl Default for NodeSecurity {
             certificate_rules: CertificateRules::default(),
             tokens: Arc::default(),
             kerberos: None,
+            login_health: Arc::default(),
             first_user: None,
             audit: None,
         }

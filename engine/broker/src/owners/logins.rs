@@ -5,7 +5,8 @@
 //!                                                                        └──> Failed ──delay──> closed
 //! ```
 //!
-//! GSSAPI alternates between Verifying and Kerberos.
+//! GSSAPI alternates between Verifying and Kerberos. A token stays in Verifying while it waits for its
+//! issuer's keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,9 +20,9 @@ use highwater_security::audit::{Entry, Event};
 use highwater_security::authorizer::{NODE_PRINCIPAL, Subject};
 use highwater_security::groups::Groups;
 use highwater_security::kerberos::{self, Progress};
-use highwater_security::sasl::{Mechanism, decode_bearer, decode_plain};
+use highwater_security::sasl::{Failure, LoginError, Mechanism, decode_bearer, decode_plain};
 use highwater_security::scram::{Server, WRONG_PASSWORD};
-use highwater_security::token::{INVALID_TOKEN, NO_KEYS};
+use highwater_security::token::{INVALID_TOKEN, KEY_POLL_MS, KeyWait, TokenError};
 use highwater_security::{ANONYMOUS, Nonces, Secret};
 use highwater_wire::sasl_authenticate::SaslAuthenticateResponse;
 use highwater_wire::sasl_handshake::SaslHandshakeResponse;
@@ -37,8 +38,18 @@ use crate::core::Core;
 const FAILURE_DELAY_MS: u64 = 100;
 /// Passwords and tokens of one core that wait for verification.
 const VERIFYING_MAX: usize = 1024;
+/// Tokens of one core that wait for their issuers' keys. They take no place of those that can be verified.
+const PARKED_MAX: usize = 128;
 /// The reader limits only the first login of a connection.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// A login that waits for the keys of its token's issuer.
+#[derive(Debug)]
+struct ParkedToken {
+    request: Request,
+    message: Secret,
+    wait: KeyWait,
+}
 
 /// The logins in progress on one core.
 #[derive(Debug)]
@@ -48,6 +59,9 @@ pub struct Logins {
     timers: BTreeSet<(u64, ConnectionId)>,
     /// Passwords and tokens that are with other threads.
     verifying: usize,
+    parked: Vec<ParkedToken>,
+    /// When to look at `parked` next. `None` while it is empty.
+    poll_at_ns: Option<u64>,
     user_generation: u64,
     logged_conflict: Option<String>,
 }
@@ -58,13 +72,18 @@ impl Logins {
             nonces: Nonces::new(node.secret.clone(), core.0),
             timers: BTreeSet::new(),
             verifying: 0,
+            parked: Vec::new(),
+            poll_at_ns: None,
             user_generation: 0,
             logged_conflict: None,
         }
     }
 
     pub fn deadline_ns(&self) -> Option<u64> {
-        self.timers.first().map(|(at_ns, _)| *at_ns)
+        let Some(&(rejection_ns, _)) = self.timers.first() else {
+            return self.poll_at_ns;
+        };
+        Some(rejection_ns.min(self.poll_at_ns.unwrap_or(u64::MAX)))
     }
 
     pub fn with<'a>(&'a mut self, core: &'a mut Core, out: &'a mut Outbox<Message>) -> Login<'a> {
@@ -113,9 +132,11 @@ impl Login<'_> {
 
     fn note_login(&self, id: ConnectionId, subject: &Subject, mechanism: &str) {
         self.core.audit.counts.borrow_mut().logins += 1;
-        let groups = subject.groups.principals().collect();
-        self.core
-            .audit(id, &subject.principal, Event::Login { mechanism, groups });
+        self.core.audit(
+            id,
+            &subject.principal,
+            Event::login(mechanism, &subject.groups),
+        );
     }
 
     fn note_failure(&self, id: ConnectionId, claimed: &str, mechanism: &str, reason: &str) {
@@ -130,6 +151,18 @@ impl Login<'_> {
         (caller.exchange, caller.valid_until_ns, caller.subject) = (Exchange::Closed, 0, None);
         caller.verdicts.take();
         self.out.close(id, CloseReason::of(CloseKind::Login, why));
+    }
+
+    /// Ends a login that the node cannot check. Clients treat every error code of a login as final, but
+    /// retry after a lost connection.
+    fn end_unchecked(&mut self, now: Now, id: ConnectionId, why: &str) {
+        let mechanism = self.core.caller(id).mechanism.map_or("", Mechanism::name);
+        self.core
+            .node
+            .security
+            .login_health
+            .note_unchecked(now.wall_ms, mechanism, why);
+        self.end_login(id, "the node cannot check the login at present");
     }
 
     /// A client has connected.
@@ -149,7 +182,15 @@ impl Login<'_> {
         if !self.core.listener_of(id).mechanisms.is_empty() {
             return;
         }
-        match self.core.node.security.certificate_rules.apply(name, names) {
+        let security = &self.core.node.security;
+        let identity = security
+            .certificate_rules
+            .apply(name, names)
+            .and_then(|(user, groups)| {
+                security.tokens.check_user(&user, "")?;
+                Ok((user, groups))
+            });
+        match identity {
             Ok((user, groups)) => {
                 let subject = self.subject(id, format!("User:{user}"), groups);
                 self.note_login(id, &subject, "TLS");
@@ -304,14 +345,13 @@ impl Login<'_> {
                 }
             }
             Exchange::Scram(server) => {
-                verified.result = server.finish(message).map(Vec::from).map_err(String::from);
+                verified.result = server.finish(message).map(Vec::from).map_err(Into::into);
                 (verified.user, verified.credential) = (server.user, Some(server.credential));
             }
-            // Clients treat a failed login as final, but retry after a lost connection.
             Exchange::Chosen(_) | Exchange::Kerberos(_)
                 if self.state.verifying >= VERIFYING_MAX =>
             {
-                return self.end_login(id, "too many logins wait for verification");
+                return self.end_unchecked(now, id, "too many logins wait for verification");
             }
             Exchange::Chosen(Mechanism::Plain) => match decode_plain(message) {
                 Ok((user, password)) => {
@@ -326,7 +366,7 @@ impl Login<'_> {
                 return self.verify_ticket(verified, Some(server), message);
             }
             Exchange::Chosen(Mechanism::OauthBearer) => {
-                return self.verify_token(now, verified, Secret::new(message));
+                return self.verify_token(now, verified, Secret::new(message), None);
             }
         }
         self.conclude(now, verified);
@@ -348,20 +388,66 @@ impl Login<'_> {
         });
     }
 
-    fn verify_token(&mut self, now: Now, mut verified: Verified, message: Secret) {
+    fn verify_token(
+        &mut self,
+        now: Now,
+        mut verified: Verified,
+        message: Secret,
+        waited: Option<KeyWait>,
+    ) {
         let tokens = Arc::clone(&self.core.node.security.tokens);
         self.state.verifying += 1;
         self.out.offload(move || {
             let found = decode_bearer(message.expose())
-                .and_then(|(id, token)| tokens.verify(&token, id.as_deref(), now.wall_ms));
-            verified.result = found.map_err(String::from).map(|it| {
-                verified.user = it.user;
-                verified.groups = it.groups;
-                verified.lifetime_ms = Some(it.left_ms.min(u32::MAX.into()));
-                Vec::new()
-            });
+                .map_err(TokenError::from)
+                .and_then(|(id, token)| tokens.verify(&token, id.as_deref(), now.wall_ms, waited));
+            match found {
+                Ok(holder) => {
+                    verified.user = holder.user;
+                    verified.groups = holder.groups;
+                    verified.lifetime_ms = Some(holder.left_ms.min(u32::MAX.into()));
+                    verified.result = Ok(Vec::new());
+                }
+                Err(TokenError::Failed(error)) => verified.result = Err(error),
+                Err(TokenError::AwaitsKeys(wait)) => verified.awaits_keys = Some((wait, message)),
+            }
             Message::Verified(Box::new(verified))
         });
+    }
+
+    fn park(&mut self, now: Now, token: ParkedToken) {
+        if self.state.parked.len() >= PARKED_MAX {
+            return self.end_unchecked(
+                now,
+                token.request.connection,
+                "too many logins wait for oauth_keys",
+            );
+        }
+        self.state.parked.push(token);
+        self.state
+            .poll_at_ns
+            .get_or_insert(now.plus_ms(KEY_POLL_MS));
+    }
+
+    #[cold]
+    fn poll_parked(&mut self, now: Now) {
+        self.state.poll_at_ns = None;
+        for token in std::mem::take(&mut self.state.parked) {
+            // The client may have left in the meantime.
+            if !self.is_verifying(token.request.connection) {
+                continue;
+            }
+            if token.wait.is_due(now.wall_ms) && self.state.verifying < VERIFYING_MAX {
+                self.verify_token(
+                    now,
+                    Verified::of(token.request),
+                    token.message,
+                    Some(token.wait),
+                );
+            } else {
+                self.park(now, token);
+            }
+        }
     }
 
     fn verify_ticket(
@@ -384,41 +470,82 @@ impl Login<'_> {
                 || service.acceptor.accept().map(kerberos::Server::new),
                 |it| Ok(*it),
             );
-            verified.result = server.and_then(|it| match it.receive(&message)? {
-                Progress::Challenge(server, token) => {
-                    verified.pending = Some(server);
-                    Ok(token)
-                }
-                Progress::Authenticated { principal } => {
-                    verified.user = service.rules.apply(&principal)?;
-                    Ok(Vec::new())
+            verified.result = server.map_err(LoginError::Unchecked).and_then(|it| {
+                match it.receive(&message)? {
+                    Progress::Challenge(server, token) => {
+                        verified.pending = Some(server);
+                        Ok(token)
+                    }
+                    Progress::Authenticated { principal } => {
+                        verified.user = service.rules.apply(&principal)?;
+                        Ok(Vec::new())
+                    }
                 }
             });
             Message::Verified(Box::new(verified))
         });
     }
 
+    fn is_verifying(&self, id: ConnectionId) -> bool {
+        let connection = self.core.connections.get(id);
+        connection.is_some_and(|it| matches!(it.caller.exchange, Exchange::Verifying))
+    }
+
     /// Another thread has checked a password, a token or a ticket.
     pub fn verified(&mut self, now: Now, verified: Verified) {
         self.state.verifying -= 1;
-        if self
-            .core
-            .connections
-            .get(verified.request.connection)
-            .is_some_and(|it| matches!(it.caller.exchange, Exchange::Verifying))
-        {
-            let Verified {
+        let request = verified.request;
+        if !self.is_verifying(request.connection) {
+            return;
+        }
+
+        match verified {
+            Verified {
+                awaits_keys: Some((wait, message)),
+                ..
+            } => {
+                self.park(
+                    now,
+                    ParkedToken {
+                        request,
+                        message,
+                        wait,
+                    },
+                );
+            }
+            Verified {
                 pending: Some(server),
                 result: Ok(challenge),
-                request,
                 ..
-            } = verified
-            else {
-                return self.conclude(now, verified);
-            };
-            self.core.caller(request.connection).exchange = Exchange::Kerberos(server);
-            self.reply(&request, Ok((&challenge, 0)));
-            self.core.resume_deferred(request.connection, self.out);
+            } => {
+                self.core.caller(request.connection).exchange = Exchange::Kerberos(server);
+                self.reply(&request, Ok((&challenge, 0)));
+                self.core.resume_deferred(request.connection, self.out);
+            }
+            _ => self.conclude(now, verified),
+        }
+    }
+
+    /// Rejects a name that belongs to another way of logging in.
+    fn check_user(&self, user: &str, mechanism: Mechanism) -> Result<(), Failure> {
+        let security = &self.core.node.security;
+        let users = &self.core.image.security.users;
+        match (mechanism, &security.kerberos) {
+            // Its verifier has checked the name against the prefix of its own issuer.
+            (Mechanism::OauthBearer, _) => Ok(()),
+            (Mechanism::Gssapi, Some(service))
+                if !service.shares_names
+                    && users
+                        .find(user, None, security.first_user.as_ref())
+                        .is_some()
+                    && !mutant("I45") =>
+            {
+                Err(
+                    "the ticket names a user who has a password; if they are the same, set \
+                     kerberos_principal_rules = \"DEFAULT\", and otherwise a rule that adds a prefix",
+                )
+            }
+            _ => security.tokens.check_user(user, ""),
         }
     }
 
@@ -434,17 +561,26 @@ impl Login<'_> {
         } = verified;
         let id = request.connection;
         let subject = self.subject(id, format!("User:{user}"), groups);
-        if result.as_ref().is_err_and(|it| it == NO_KEYS) {
-            // Clients treat a failed login as final, but retry after a lost connection.
-            return self.end_login(id, NO_KEYS);
-        }
+        let mechanism = self
+            .core
+            .caller(id)
+            .mechanism
+            .expect("a handshake has chosen it");
+        let result = match result {
+            Ok(message) => self
+                .check_user(&user, mechanism)
+                .map(|()| message)
+                .map_err(String::from),
+            Err(LoginError::Rejected(why)) => Err(why),
+            Err(LoginError::Unchecked(why)) => return self.end_unchecked(now, id, &why),
+        };
         if crate::core::freshness::excludes(self.core, &subject) {
             return self.end_login(id, highwater_ops::access::CUT_OFF);
         }
+
         let is_stale =
             credential.is_some_and(|it| it != self.core.credential_or_decoy(&user, Some(it.hash)));
         let caller = self.core.caller(id);
-        let mechanism = caller.mechanism.expect("a handshake has chosen it");
         let why = match (&result, &caller.subject) {
             (Err(why), _) => why,
             _ if is_stale && !mutant("A16") => "the password changed during the login",
@@ -471,19 +607,26 @@ impl Login<'_> {
                 return self.core.resume_deferred(id, self.out);
             }
         };
-        // As in Kafka, only the log has the cause.
-        let told = match mechanism {
-            Mechanism::Scram(_) | Mechanism::Plain => WRONG_PASSWORD,
-            Mechanism::OauthBearer => INVALID_TOKEN,
-            Mechanism::Gssapi => "the Kerberos credentials are invalid",
-        };
-        (caller.exchange, caller.valid_until_ns) = (Exchange::Failed(request, told), 0);
         let claimed = if user.is_empty() {
             ""
         } else {
             &subject.principal
         };
         self.note_failure(id, claimed, mechanism.name(), why);
+        self.reject_later(now, request, mechanism);
+    }
+
+    fn reject_later(&mut self, now: Now, request: Request, mechanism: Mechanism) {
+        // As in Kafka, only the log has the cause.
+        let told = match mechanism {
+            Mechanism::Scram(_) | Mechanism::Plain => WRONG_PASSWORD,
+            Mechanism::OauthBearer => INVALID_TOKEN,
+            Mechanism::Gssapi => "the Kerberos credentials are invalid",
+        };
+        let id = request.connection;
+        let caller = self.core.caller(id);
+        caller.exchange = Exchange::Failed(request, told);
+        caller.valid_until_ns = 0;
         self.state
             .timers
             .insert((now.plus_ms(FAILURE_DELAY_MS), id));
@@ -524,6 +667,13 @@ impl Login<'_> {
     }
 
     pub fn tick(&mut self, now: Now) {
+        if self
+            .state
+            .poll_at_ns
+            .is_some_and(|at_ns| now.reached(at_ns))
+        {
+            self.poll_parked(now);
+        }
         while let Some(&(at_ns, id)) = self.state.timers.first()
             && now.reached(at_ns)
         {

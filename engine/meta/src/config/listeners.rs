@@ -73,17 +73,18 @@ impl ListenerSettings {
     }
 
     /// `None` if a name is unknown. The default is every mechanism that the listener can offer, except
-    /// PLAIN without TLS.
+    /// PLAIN and OAUTHBEARER without TLS.
     #[must_use]
     pub fn mechanisms(&self, node: &NodeConfig) -> Option<Vec<Mechanism>> {
         let Protocol { has_tls, has_sasl } = self.protocol();
+        let may_carry_secrets = has_tls || !self.sasl_mechanisms.is_empty();
         let is_possible = |it: &Mechanism| {
             has_sasl
                 && match it {
                     Mechanism::Scram(_) => true,
                     Mechanism::Gssapi => !node.kerberos_keytab.is_empty(),
-                    Mechanism::Plain => has_tls || !self.sasl_mechanisms.is_empty(),
-                    Mechanism::OauthBearer => has_tls && !node.issuers().is_empty(),
+                    Mechanism::Plain => may_carry_secrets,
+                    Mechanism::OauthBearer => may_carry_secrets && !node.issuers().is_empty(),
                 }
         };
         match &self.sasl_mechanisms[..] {
@@ -106,8 +107,8 @@ impl ListenerSettings {
             matches!(&self.client_auth[..], "requested" | "required"),
             "the path of a PEM or PKCS #12 file, here or as a node key",
         );
-        let mechanisms = "on a SASL listener SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN, with SASL_SSL \
-            and oauth_keys also OAUTHBEARER, and with kerberos_keytab GSSAPI";
+        let mechanisms = "on a SASL listener SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN, with \
+            oauth_keys also OAUTHBEARER, and with kerberos_keytab GSSAPI";
         let checks = [
             (
                 "address",

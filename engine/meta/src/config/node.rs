@@ -199,6 +199,7 @@ pub struct NodeConfig {
     pub oauth_proxy: String,
     pub oauth_issuer: String,
     pub oauth_audience: String,
+    pub oauth_audience_required: bool,
     pub oauth_principal_claim: String,
     pub oauth_principal_prefix: String,
     pub oauth_groups_claim: String,

@@ -6,7 +6,7 @@ use highwater_meta::config::NodeConfig;
 use highwater_tls::pem::Pem;
 
 use super::{Check, DoctorArgs, advice, ok, problem};
-use crate::security::{Material, cleartext_listeners, open_ports};
+use crate::security::{Material, cleartext_listeners, open_ports, shared_prefixes};
 
 const SECURITY: &str = "security";
 const CLIENT: &str = "client certificate";
@@ -49,12 +49,19 @@ fn check_settings(config: &NodeConfig, material: &Material) -> Vec<Check> {
             "follow docs/security.md, or restrict the network",
         ));
     }
-    for listener in cleartext_listeners(config) {
-        let found = format!("{listener} offers PLAIN without TLS");
+    for (listener, mechanism) in cleartext_listeners(config) {
+        let found = format!("{listener} offers {mechanism} without TLS");
         checks.push(advice(
             SECURITY,
             found,
             "let only a proxy that ends TLS reach its port",
+        ));
+    }
+    for key in shared_prefixes(config) {
+        checks.push(advice(
+            SECURITY,
+            format!("{key} is empty or shared, so tokens can name other users"),
+            "give the issuer a prefix of its own, unless equal names are the same users",
         ));
     }
     if checks.is_empty() {
@@ -87,6 +94,9 @@ fn check_client(config: &NodeConfig, material: &Material, file: &Path) -> Vec<Ch
             let (user, groups) = rules
                 .apply(subject, &it.names)
                 .map_err(|why| format!("{why}: {subject:?}, {:?}", it.names))?;
+            material
+                .check_user(&user)
+                .map_err(|why| format!("{why}: {user:?}"))?;
             Ok(groups
                 .principals()
                 .fold(format!("it as User:{user}"), |text, group| {

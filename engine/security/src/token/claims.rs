@@ -3,6 +3,7 @@
 use highwater_base::mutants::mutant;
 use serde_json::Value;
 
+use super::path;
 use crate::NAME_BYTES_MAX;
 use crate::groups::Groups;
 use crate::sasl::Failure;
@@ -16,7 +17,9 @@ pub struct TokenRules {
     pub issuer: String,
     /// The accepted audiences, separated by commas.
     pub audience: String,
-    /// The claim that names the user.
+    /// A token without any audience is accepted too.
+    pub is_audience_optional: bool,
+    /// The path of the claim that names the user.
     pub claim: String,
     /// Put before that name.
     pub prefix: String,
@@ -55,23 +58,29 @@ impl TokenRules {
     }
 
     pub(super) fn check_audience(&self, claims: &Value) -> Result<(), Failure> {
-        let is_for_us = values(&claims["aud"]).iter().any(|it| self.is_audience(it));
+        let audiences = values(&claims["aud"]);
+        if audiences.is_empty() {
+            return self.is_audience_optional.then_some(()).ok_or(
+                "the token has no audience; have the issuer add one, or see oauth_audience_required",
+            );
+        }
+
+        let is_for_us = audiences.iter().any(|it| self.is_audience(it));
         (is_for_us || mutant("A06"))
             .then_some(())
             .ok_or("the token's audience is not among oauth_audience")
     }
 
-    /// A name may have dots itself: some issuers name their claims by URLs.
-    pub(crate) fn groups_in<'a>(&self, claims: &'a Value) -> &'a Value {
-        claims.get(&self.groups_claim).unwrap_or_else(|| {
-            self.groups_claim
-                .split('.')
-                .fold(claims, |it, name| &it[name])
-        })
+    pub(super) fn user_in<'a>(&self, claims: &'a Value) -> &'a Value {
+        path::find(claims, &self.claim)
+    }
+
+    pub(super) fn groups_in<'a>(&self, claims: &'a Value) -> &'a Value {
+        path::find(claims, &self.groups_claim)
     }
 
     fn groups(&self, claims: &Value) -> Result<Groups, Failure> {
-        let claim = &self.groups_claim[..];
+        let claim = path::without_root(&self.groups_claim);
         if claim.is_empty() {
             return Ok(Groups::default());
         }
@@ -83,22 +92,28 @@ impl TokenRules {
                 "the issuer has left the groups out of the token; have it send fewer groups",
             );
         }
-        let names =
-            Option::<Vec<_>>::from_iter(values(self.groups_in(claims)).iter().map(Value::as_str))
-                .ok_or("the claim of oauth_groups_claim is neither a text nor a list of texts")?;
+
+        let found = self.groups_in(claims);
+        let names = Option::<Vec<_>>::from_iter(values(found).iter().map(Value::as_str))
+            .ok_or("the claim of oauth_groups_claim is neither a text nor a list of texts")?;
         let is_scope = matches!(claim, "scope" | "scp");
         let names = names
             .iter()
             .flat_map(|name| name.split(|it| is_scope && it == ' '))
-            .filter(|it| !it.is_empty());
-        Groups::named(names.map(|it| format!("{}{it}", self.groups_prefix)))
+            .filter(|it| !it.is_empty())
+            .map(|it| format!("{}{it}", self.groups_prefix));
+
+        // One text with separators may be a name, or a list in which a denied group would go unnoticed.
+        let may_be_list = !is_scope
+            && found
+                .as_str()
+                .is_some_and(|text| text.contains([',', ';', ' ', '[']));
+        let is_unknown = found.is_null() || may_be_list;
+        Groups::new(names, is_unknown.then_some(&self.groups_prefix))
     }
 
-    /// Checks everything but the audience.
-    ///
-    /// # Errors
-    /// Why the token is rejected.
-    pub fn holder(&self, claims: &Value, now_ms: i64) -> Result<Holder, Failure> {
+    /// Checks the issuer and the times. Returns for how many milliseconds the token is still accepted.
+    pub(super) fn check_validity(&self, claims: &Value, now_ms: i64) -> Result<u64, Failure> {
         if claims["iss"] != self.issuer && !mutant("A05") {
             return Err("the token's issuer is not oauth_issuer");
         }
@@ -114,14 +129,24 @@ impl TokenRules {
         if ms_until("nbf").is_some_and(|ms| ms > CLOCK_SKEW_MS) {
             return Err("the token is not valid yet");
         }
-        let user = claims[&self.claim]
+        Ok(left_ms.saturating_add(CLOCK_SKEW_MS) as u64)
+    }
+
+    /// Checks everything but the audience.
+    ///
+    /// # Errors
+    /// Why the token is rejected.
+    pub fn holder(&self, claims: &Value, now_ms: i64) -> Result<Holder, Failure> {
+        let left_ms = self.check_validity(claims, now_ms)?;
+        let user = self
+            .user_in(claims)
             .as_str()
             .filter(|it| (1..=NAME_BYTES_MAX).contains(&it.len()))
             .ok_or("the token lacks the claim of oauth_principal_claim")?;
         Ok(Holder {
             user: format!("{}{user}", self.prefix),
             groups: self.groups(claims)?,
-            left_ms: left_ms.saturating_add(CLOCK_SKEW_MS) as u64,
+            left_ms,
         })
     }
 }

@@ -6,7 +6,7 @@ use highwater_base::mutants::mutant;
 use serde_json::Value;
 
 use super::claims::values;
-use super::{Holder, TokenRules, TokenVerifier};
+use super::{Holder, Issuers, KeyWait, TokenError, TokenVerifier};
 use crate::Secret;
 use crate::sasl::Failure;
 
@@ -85,7 +85,7 @@ pub enum Binding<'a> {
 
 /// The signed claims of an ID token.
 pub struct IdToken<'a> {
-    rules: &'a TokenRules,
+    issuer: &'a TokenVerifier,
     claims: Value,
     pub subject: String,
 }
@@ -94,14 +94,16 @@ impl<'a> IdToken<'a> {
     /// With [`IdToken::holder`], the checks of OpenID Connect Core, 3.1.3.7.
     ///
     /// # Errors
-    /// Why the token is rejected.
+    /// As [`Issuers::verify`].
     pub fn verify(
         issuer: &'a TokenVerifier,
         token: &str,
         client_id: &str,
         binding: Binding<'_>,
-    ) -> Result<IdToken<'a>, Failure> {
-        let claims = issuer.signed_claims(&Secret::new(token))?;
+        now_ms: i64,
+        waited: Option<KeyWait>,
+    ) -> Result<IdToken<'a>, TokenError> {
+        let claims = issuer.signed_claims(&Secret::new(token), now_ms, waited)?;
         let rules = &issuer.rules;
         let audiences = values(&claims["aud"]);
         let is_ours = audiences.iter().any(|it| it == client_id)
@@ -110,7 +112,7 @@ impl<'a> IdToken<'a> {
                 .all(|it| it == client_id || rules.is_audience(it))
             && claims.get("azp").is_none_or(|it| it == client_id);
         if !is_ours && !mutant("I11") {
-            return Err("the ID token's audience or azp is not ops_sso_client_id");
+            return Err("the ID token's audience or azp is not ops_sso_client_id".into());
         }
         let subject = claims["sub"]
             .as_str()
@@ -118,13 +120,13 @@ impl<'a> IdToken<'a> {
             .to_owned();
         match binding {
             Binding::Nonce(nonce) if claims["nonce"] != nonce && !mutant("I12") => {
-                Err("the ID token's nonce is of another login")
+                Err("the ID token's nonce is of another login".into())
             }
             Binding::Subject(first) if first != subject => {
-                Err("the renewed ID token has another subject")
+                Err("the renewed ID token has another subject".into())
             }
             _ => Ok(IdToken {
-                rules,
+                issuer,
                 claims,
                 subject,
             }),
@@ -134,8 +136,9 @@ impl<'a> IdToken<'a> {
     /// Providers may send the claims of scopes only from their UserInfo endpoint (Core, 5.4), as Okta does.
     #[must_use]
     pub fn lacks_claims(&self) -> bool {
-        self.claims[&self.rules.claim].is_null()
-            || !self.rules.groups_claim.is_empty() && self.rules.groups_in(&self.claims).is_null()
+        let rules = &self.issuer.rules;
+        rules.user_in(&self.claims).is_null()
+            || !rules.groups_claim.is_empty() && rules.groups_in(&self.claims).is_null()
     }
 
     /// Takes the claims that the token lacks.
@@ -156,7 +159,7 @@ impl<'a> IdToken<'a> {
 
     /// # Errors
     /// The issuer, the times, the user or the groups are invalid.
-    pub fn holder(&self, now_ms: i64) -> Result<Holder, Failure> {
-        self.rules.holder(&self.claims, now_ms)
+    pub fn holder(&self, issuers: &Issuers, now_ms: i64) -> Result<Holder, Failure> {
+        issuers.holder(self.issuer, &self.claims, now_ms)
     }
 }
