@@ -8,6 +8,7 @@ import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import parse_qs
 
 AUDIENCE = "highwater"
 
@@ -26,7 +27,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def reply(self, document: object) -> None:
         body = json.dumps(document).encode()
-        self.send_response_only(200)
+        self.send_response_only(503 if self.server.is_down else 200)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -40,12 +41,22 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header("Content-Length", "0")
             self.send_header("Connection", "close")
             self.end_headers()
+        elif self.path.endswith("openid-configuration"):
+            fields = ("issuer", "authorization_endpoint", "token_endpoint")
+            self.reply(dict.fromkeys(fields, self.server.url))
         else:
+            self.server.fetches += 1
             self.reply({"keys": self.server.published})
 
     def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["Content-Length"]))
-        self.reply({"access_token": self.server.token(), "token_type": "Bearer"})
+        """For single sign-on, the code is the nonce."""
+        form = parse_qs(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        with self.server.signing:
+            response = {"access_token": self.server.token(), "token_type": "Bearer"}
+        if self.server.id_claims:
+            claims = self.server.id_claims | {"nonce": form.get("code", [""])[0]}
+            response |= {"id_token": self.server.token(None, **claims), "refresh_token": "again"}
+        self.reply(response)
 
 
 class TokenIssuer(ThreadingHTTPServer):
@@ -55,21 +66,30 @@ class TokenIssuer(ThreadingHTTPServer):
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_side=True)
             self.url = self.url.replace("http", "https")
+        self.signing = threading.Lock()
         self.published = [self.new_key()]
+        self.fetches = 0
+        self.lifetime_s = 3600
+        self.is_down = False
+        self.id_claims: dict[str, object] = {}
         self.sets = [
             f"oauth_keys={self.url}", f"oauth_issuer={self.url}", f"oauth_audience={AUDIENCE}"]
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def new_key(self) -> dict[str, str]:
         """Later tokens are signed with it."""
-        openssl("genrsa", "-out", self.key, 2048)
-        modulus = openssl("rsa", "-in", self.key, "-noout", "-modulus").decode().partition("=")[2]
-        self.key_id = modulus[:8]
+        new = self.key.with_suffix(".new")
+        openssl("genrsa", "-out", new, 2048)
+        modulus = openssl("rsa", "-in", new, "-noout", "-modulus").decode().partition("=")[2]
+        with self.signing:
+            new.replace(self.key)
+            self.key_id = modulus[:8]
         return {"kty": "RSA", "kid": self.key_id, "e": "AQAB", "n": encoded(bytes.fromhex(modulus))}
 
     def token(self, header: dict[str, str] | None = None, **claims: object) -> str:
         header = {"alg": "RS256", "kid": self.key_id} | (header or {})
-        usual = {"iss": self.url, "aud": AUDIENCE, "sub": "app", "exp": int(time.time()) + 3600}
+        expiry = int(time.time()) + self.lifetime_s
+        usual = {"iss": self.url, "aud": AUDIENCE, "sub": "app", "exp": expiry}
         signed = ".".join(encoded(json.dumps(it).encode()) for it in (header, usual | claims))
         signature = openssl("dgst", "-sha256", "-sign", self.key, stdin=signed.encode())
         return f"{signed}.{encoded(signature)}"

@@ -1,18 +1,21 @@
 """Groups of tokens, roles, and several issuers."""
 
 import json
+import subprocess
 from argparse import Namespace
 from pathlib import Path
 
 from kit import groups, kafka, logins
 from kit.checks import in_directory
 from kit.connection import Connection
+from kit.highwater import refused_start
 from kit.messages import call, errors, values
 from kit.records import record_batch
 from kit.secure import PASSWORD, Site
 from kit.token_issuer import TokenIssuer
 from kit.waiting import until
 
+from .authorization import http
 from .requests import set_password
 from .setup import CLUSTER_DENIED, TOPIC_DENIED, audited, new_site, outcome, serving
 
@@ -75,7 +78,8 @@ def tokens_bring_groups(args: Namespace, path: Path) -> None:
             assert may_write(holder(site, issuer.token(groups=named))) == allows, named
         for reason, token in (
             ("left the groups out", issuer.token(_claim_names={"groups": "src1"})),
-            ("more than 256", issuer.token(groups=[str(it) for it in range(257)])),
+            ("1,024 groups", issuer.token(groups=[str(it) for it in range(1025)])),
+            ("32,000 bytes", issuer.token(groups=["a" * 32_000])),
             ("line break", issuer.token(groups="a\nGroup:desk")),
             ("list of texts", issuer.token(groups=[{}])),
         ):
@@ -111,3 +115,68 @@ def one_issuer_cannot_speak_for_another(args: Namespace, path: Path) -> None:
             assert audited(site, "login", "User:partner:app")["groups"] == ["Group:partner:desk"]
             assert "oauth_keys" in outcome(site, partner.token(iss=own.url))
             assert "oauth_issuer" in outcome(site, partner.token(iss="third"))
+
+
+@in_directory
+def unknown_groups_keep_their_denials(args: Namespace, path: Path) -> None:
+    site = new_site(args, path)
+    sets = ("oauth_groups_claim=$.access.kafka.prod", "oauth_groups_prefix=idp:")
+    with TokenIssuer(path) as issuer, serving(site, *issuer.sets, *sets) as node:
+        site.admin("topic", "create", "t", "t2")
+        site.allow("*", "read,write", "--topic=*", "--group=g")
+        site.allow("Group:banned", "all", "--topic=t", "--deny")
+        unknown = holder(site, issuer.token())
+        assert may_write(unknown), "no group of this issuer is denied"
+        assert audited(site, "login", "oauth:app")["groups_unknown"]
+        node.line(lambda it: "oauth_groups_claim" in it and "never matched" in it, 30, "warn")
+
+        site.admin("role", "add", "banned", "Group:idp:desk")
+        until(lambda: not may_write(unknown), "the denial of a possible role applies")
+        question = ("acl", "check", "--user=oauth:app", "--operation=write", "--topic=t")
+        site.admin(*question, "--unknown-groups=idp:", code=1)
+        site.admin(*question, "--unknown-groups=other:")
+        for named, allows in (
+            (["risk"], True), ("risk", True), ([], True), (["desk"], False), (None, False),
+            ("risk,desk", False), ("risk desk", False), ('["desk"]', False),
+        ):
+            token = issuer.token(access={"kafka.prod": named})
+            assert may_write(holder(site, token)) == allows, named
+
+        until(lambda: not groups.find_coordinator_error(unknown, "g"), "the coordinator is there")
+        join = {"group_id": "g", "member_id": "m", "subscribed_topic_regex": "t.*",
+                "topic_partitions": [], "rebalance_timeout_ms": 9}
+        assert len(until(
+            lambda: [*values(call(unknown, "ConsumerGroupHeartbeat", 1, **join), "topic_id")],
+            "the pattern matches only the other topic")) == 1
+        refused_start(args.binary, path / "2", "JSONPath",
+                      sets=[*issuer.sets, "oauth_groups_claim=$.groups[*]"])
+
+
+@in_directory
+def nested_roles_get_a_warning(args: Namespace, path: Path) -> None:
+    with serving(site := new_site(args, path)):
+        for role, member, warns in (
+            ("outer", "Group:inner", False), ("inner", "app", True), ("top", "Group:inner", True),
+            ("apart", "app", False),
+        ):
+            words = [args.binary, "role", "add", role, member, "--command-config", site.properties]
+            said = subprocess.run(words, capture_output=True, text=True, check=True).stderr
+            assert ("roles do not nest" in said) == warns, (role, said)
+
+
+@in_directory
+def a_large_token_with_300_groups_works_everywhere(args: Namespace, path: Path) -> None:
+    site = new_site(args, path)
+    names = [f"CN={it:071},OU=Groups,DC=bank,DC=org" for it in range(300)]
+    sets = ("oauth_groups_claim=groups", "oauth_principal_claim=kubernetes.io.account.name")
+    with TokenIssuer(path) as issuer, serving(site, *issuer.sets, *sets) as node:
+        site.admin("topic", "create", "t")
+        site.admin("role", "add", "desk", f"Group:{names[-1]}")
+        site.allow("Group:desk", "all", "--topic=t", "--cluster")
+        claims = {"kubernetes.io": {"account": {"name": "pod"}}}
+        token = issuer.token(None, groups=names, padding="a" * 17_000, **claims)
+        assert len(token) > 64_000 and may_write(holder(site, token)), len(token)
+        audited(site, "login", "User:oauth:pod")
+        for route in ("/metrics", "/v1/cluster/topics"):
+            status, text = http(site, node.operations + route, Authorization=f"Bearer {token}")
+            assert status == 200, text

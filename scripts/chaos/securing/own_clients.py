@@ -1,5 +1,6 @@
 """Tickets and client credentials on one node, with raw connections and our own client."""
 
+import os
 import random
 from argparse import Namespace
 from pathlib import Path
@@ -10,7 +11,9 @@ from kit.highwater import refused_start
 from kit.kerberos import REALM, Kdc, Ticket
 from kit.openid_provider import Provider
 from kit.secure import Site
+from kit.waiting import until
 
+from .endpoint import metric
 from .setup import audited, new_site, serving, verdict
 
 LOAD = ("bench", "produce", "--rate=200", "--seconds=3", "--warm-up-seconds=0")
@@ -42,7 +45,7 @@ def one_node_explains_bad_tickets_only_in_its_log(args: Namespace, path: Path) -
             assert reason in (found := outcome(site, messages)), found
         for length in (0, *random.Random(args.seed).sample(range(len(good[0])), 10)):
             assert outcome(site, [Ticket().token[:length]]) not in ("accepted", "closed")
-        for keytab, expected in (("elsewhere", "keytab"), ("nodes", "accepted")):
+        for keytab, expected in (("elsewhere", "closed"), ("nodes", "accepted")):
             kdc.keytab(keytab, "kafka/127.0.0.1")
             kdc.kinit("App")
             assert expected in outcome(site, Ticket().messages()), keytab
@@ -64,11 +67,52 @@ def one_node_names_no_user_of_another_realm(args: Namespace, path: Path) -> None
 
 
 @in_directory
+def one_node_keeps_tickets_from_naming_local_users(args: Namespace, path: Path) -> None:
+    site = new_site(args, path)
+    with Kdc(path) as kdc, serving(site, *kdc.sets):
+        for user, expected in (
+            ("app", "accepted"), ("admin", "has a password"), ("ANONYMOUS", "reserved"),
+        ):
+            kdc.kinit(user)
+            assert expected in outcome(site, Ticket().messages()), user
+
+
+@in_directory
+def one_node_blames_no_ticket_for_its_own_files(args: Namespace, path: Path) -> None:
+    site, replays = new_site(args, path), path / "replays"
+    with Kdc(path) as kdc:
+        kdc.kinit("app")
+        os.environ["KRB5RCACHEDIR"] = str(replays)
+        refused_start(args.binary, path / "2", "replay cache", sets=kdc.sets)
+        replays.mkdir()
+
+        with serving(site, *kdc.sets) as node:
+            for needed in (replays, path / "nodes.keytab"):
+                moved = needed.rename(path / "moved")
+                assert outcome(site, Ticket().messages()) == "closed", needed
+                until(lambda: metric(site, node, "login_methods_failing"), "the alert begins")
+                moved.rename(needed)
+                assert outcome(site, Ticket().messages()) == "accepted", needed
+                until(lambda: not metric(site, node, "login_methods_failing"), "the alert ends")
+            kdc.keytab("elsewhere", "kafka/127.0.0.4")
+            assert outcome(site, Ticket("kafka/127.0.0.4").messages()) == "closed"
+            assert metric(site, node, "logins_unchecked_total") == 3
+
+        settings = kdc.settings.read_text()
+        for replacement, reason in (
+            ("#", "default_realm"), (f"default_rcache_name = file2:{path}/no/file\n#", "no/file"),
+        ):
+            kdc.settings.write_text(settings.replace("default_realm", replacement))
+            refused_start(args.binary, path / "2", reason, sets=kdc.sets)
+
+
+@in_directory
 def one_node_serves_our_client_with_kerberos(args: Namespace, path: Path) -> None:
     site = new_site(args, path)
     with serving(site) as node:
         assert "gssapi" not in Path(f"/proc/{node.process.pid}/maps").read_text()
-    with Kdc(path) as kdc, serving(site, *kdc.sets, "connections_max_reauth_ms=1000"):
+    sets = ("kerberos_principal_rules=DEFAULT", "connections_max_reauth_ms=1000")
+    with Kdc(path) as kdc, serving(site, *kdc.sets, *sets):
         configure(site, "sasl.mechanism=GSSAPI")
         assert "kinit" in site.admin("user", "list", code=1)
         kdc.kinit("admin")

@@ -15,9 +15,11 @@ from kit.openid_provider import Provider
 from kit.secure import PASSWORD, SecureCluster
 from kit.secure_clients import JAVA
 from kit.server import Server
+from kit.token_issuer import TokenIssuer
 from kit.waiting import until
 
 from .authority import CA, LEAF, issue, revocation_list, store
+from .endpoint import metric
 from .setup import SETTINGS
 
 Settings = dict[str, object]
@@ -25,6 +27,10 @@ Settings = dict[str, object]
 
 class Rounds(Server):
     NAME, READY = "Rounds.java", re.compile("^round")
+
+    def expect_progress(self) -> None:
+        before = self.log.count("round\n")
+        until(lambda: self.log.count("round\n") > before + 3, self.output.tail)
 
 
 class Company(SecureCluster):
@@ -37,7 +43,7 @@ class Company(SecureCluster):
         self.rdkafka = self.common | {"ssl.ca.location": self.site.authority}
 
     @contextlib.contextmanager
-    def java(self, settings: Settings, failure: str, *flags: str) -> Iterator[None]:
+    def java(self, settings: Settings, failure: str, *flags: str) -> Iterator[Rounds]:
         """It works before the block, and has to fail after it. Our client takes the same file."""
         packages.run([ROOT / "scripts" / "interop" / "install.py", "java"])
         file, trusted = self.site.directory / "java", self.site.directory / "trust.p12"
@@ -45,7 +51,7 @@ class Company(SecureCluster):
                       "-keystore", trusted, "-storepass", PASSWORD])
         settings = self.common | settings | {
             "ssl.truststore.location": trusted, "ssl.truststore.password": PASSWORD,
-            "group.id": "java", "request.timeout.ms": 10_000, "delivery.timeout.ms": 15_000}
+            "group.id": "java", "request.timeout.ms": 10_000, "delivery.timeout.ms": 30_000}
         file.write_text("".join(f"{key}={it}\n" for key, it in settings.items()))
         assert "java" in commands.output(self.binary, "topic", "list", "--command-config", file)
         jars = next((packages.CACHE / "java").rglob("kafka-clients*.jar")).with_name("*")
@@ -53,10 +59,13 @@ class Company(SecureCluster):
                      "-cp", jars, Path(__file__).with_name("Rounds.java"), file]) as rounds:
             until(lambda: rounds.log.count("round\n") > 15, rounds.output.tail)
             assert rounds.is_running(), rounds.output.tail()
-            yield
+            yield rounds
             rounds.line(re.compile("^ended").match, 60, "fail")
             assert failure in rounds.output.tail(200), rounds.output.tail()
             rounds.process.wait()
+
+    def unchecked_logins(self) -> float:
+        return sum(metric(self.site, it, "logins_unchecked_total") for it in self.nodes.values())
 
     def confluent(self, settings: Settings) -> Any:
         """Produces and consumes. Returns the producer."""
@@ -95,7 +104,11 @@ def three_nodes_with_kerberos_and_a_role(args: Namespace, path: Path) -> None:
         kcat = ["kcat", "-Xsasl.kerberos.min.time.before.relogin=0", "-t", "rdkafka",
                 *(f"-X{key}={value}" for key, value in it.rdkafka.items())]
         with it.java({"sasl.jaas.config": jaas}, "AuthorizationException",
-                     f"-Djava.security.krb5.conf={kdc.settings}"):
+                     f"-Djava.security.krb5.conf={kdc.settings}") as rounds:
+            keytab = (path / "nodes.keytab").rename(path / "moved")
+            until(lambda: it.unchecked_logins() >= 6, "Java tries again")
+            keytab.rename(path / "nodes.keytab")
+            rounds.expect_progress()
             for partition in range(3):
                 commands.output(*kcat, "-P", "-p", partition, stdin="a")
             assert commands.output(*kcat, "-C", "-c3") == "a\n" * 3
@@ -119,6 +132,30 @@ def three_nodes_with_the_group_of_a_token(args: Namespace, path: Path) -> None:
                 f"{key}.client.secret": "plain"})
             provider.change(groups={})
             until(lambda: str(write(producer)).count("TOPIC_AUTHORIZATION") == 3, "denials", 60, 1)
+
+
+@in_directory
+def three_nodes_that_lack_a_key_are_retried(args: Namespace, path: Path) -> None:
+    key, classes = "sasl.oauthbearer", f"{JAVA}.oauthbearer.OAuthBearerLogin"
+    with (TokenIssuer(path) as issuer,
+          Company(args, path, [*issuer.sets, "connections_max_reauth_ms=3000"], "SASL_SSL") as it):
+        it.site.admin("role", "add", "desk", "oauth:app")
+        issuer.lifetime_s = 5
+        common: Settings = {
+            "sasl.mechanism": "OAUTHBEARER", f"{key}.token.endpoint.url": issuer.url}
+        java = {"sasl.jaas.config": f"{classes}Module required clientId=app clientSecret=plain;",
+                "sasl.login.callback.handler.class": f"{classes}CallbackHandler"}
+        with it.java(common | java, "AuthorizationException",
+                     f"-Dorg.apache.kafka.{key}.allowed.urls={issuer.url}") as rounds:
+            producer = it.confluent(common | {
+                f"{key}.method": "oidc", f"{key}.client.id": "app", f"{key}.client.secret": "-"})
+            issuer.published = []
+            new_key = issuer.new_key()
+            until(lambda: it.unchecked_logins() >= 12, "the clients try again", 60, 0.5)
+            issuer.published = [new_key]
+            rounds.expect_progress()
+            until(lambda: write(producer) == [None] * 3, "librdkafka goes on")
+            it.site.admin("role", "remove", "desk", "oauth:app", "--yes")
 
 
 @in_directory

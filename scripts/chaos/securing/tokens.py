@@ -14,7 +14,11 @@ from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from kit import logins
 from kit.checks import in_directory
+from kit.connection import Connection
+from kit.highwater import refused_start
+from kit.messages import errors
 from kit.secure import SecureNode
 from kit.token_issuer import TokenIssuer, encoded, openssl
 from kit.waiting import until
@@ -144,3 +148,31 @@ def keys_come_through_a_proxy(args: Namespace, path: Path) -> None:
                 result, log = outcome(site, issuer.token()), node.output.tail(1000)
                 assert result == ("closed" if failure else "accepted") and failure in log, log
                 assert set(requests) == {f"{target} {it}" for it in logins_seen}, requests
+
+
+@in_directory
+def a_token_without_audience_is_accepted_on_request(args: Namespace, path: Path) -> None:
+    site = new_site(args, path)
+    with TokenIssuer(path) as strict, TokenIssuer(site.directory) as lenient:
+        table = [f"issuer.b.{it}" for it in (*lenient.sets, "oauth_audience=")]
+        key = "issuer.b.oauth_audience_required"
+        refused_start(args.binary, path / "2", "true or false", sets=[*table, f"{key}=never"])
+        with serving(site, *strict.sets, *table, f"{key}=false"):
+            assert outcome(site, lenient.token(aud=None)) == "accepted"
+            assert "not among oauth_audience" in outcome(site, lenient.token(aud="other"))
+            assert "oauth_audience_required" in outcome(site, strict.token(aud=None))
+
+
+@in_directory
+def tokens_without_tls_have_to_be_named(args: Namespace, path: Path) -> None:
+    site, unsupported = new_site(args, path), 33
+    with TokenIssuer(path) as issuer:
+        def log_in() -> set[int]:
+            return errors(logins.bearer(Connection("127.0.0.1", site.port + 2), issuer.token()))
+
+        with serving(site, *issuer.sets, *site.listener("SASL_PLAINTEXT")):
+            assert log_in() == {unsupported}
+        named = site.listener("SASL_PLAINTEXT", "sasl_mechanisms=OAUTHBEARER")
+        with serving(site, *issuer.sets, *named) as node:
+            assert not log_in()
+            node.line(lambda it: "OAUTHBEARER without TLS" in it, 5, "warn")
