@@ -8,7 +8,11 @@ use highwater_tls::ClientTls;
 use highwater_tls::certificate::Certificate;
 use highwater_tls::keys::{ClientAuth, KeyFiles, Keys};
 use highwater_tls::pem::Pem;
+use highwater_tls::trust::Approval;
 use libfuzzer_sys::fuzz_target;
+
+/// A CA with name constraints.
+const CONSTRAINED: &[u8] = include_bytes!("../../net/tls/samples/constrained.der");
 
 static ENDS: LazyLock<(Keys, ClientTls, Vec<u8>)> = LazyLock::new(|| {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
@@ -64,6 +68,11 @@ fuzz_target!(|input: &[u8]| {
                     .expect("valid");
             }
             bytes.to_vec()
+        }
+        168..200 => {
+            let intermediate = changed(CONSTRAINED.to_vec(), bytes);
+            let chain = [CONSTRAINED.into(), intermediate.into()];
+            return assert!(keys.current().review(&chain, Approval::default()).is_err());
         }
         _ => bytes.to_vec(),
     };

@@ -7,7 +7,7 @@ use highwater_security::kerberos_rules::KerberosRules;
 use highwater_security::token::TokenRules;
 use highwater_security::token::openid::Attempt;
 use highwater_tls::key_store::KeyStore;
-use highwater_tls::revocation::{Revocations, Serial};
+use highwater_tls::trust::Trust;
 use libfuzzer_sys::fuzz_target;
 
 const STORE: &[u8] = include_bytes!("../../net/tls/samples/store.p12");
@@ -36,10 +36,10 @@ fn run(input: &[u8]) {
         0 => drop(over(STORE).open(b"sample", "")),
         1 => {
             let pem = KeyStore::new("", STORE).open(b"sample", "").expect("valid");
-            let serial = Serial::parse(&pem.certificates().expect("valid")[0]).expect("valid");
-            assert!(
-                !Revocations::load(&over(LIST), &pem).is_ok_and(|it| it.check(&[serial]).is_ok())
-            );
+            let certificate = &pem.certificates().expect("valid")[0];
+            let trust = Trust::load(&pem, &Some(Ok(over(LIST))), None).expect("valid");
+            let why = trust.verify(certificate, &[], 0).err().unwrap_or_default();
+            assert!(trust.problem().is_some() || why.contains("is revoked"));
         }
         // Longer patterns only exercise the regular expression library.
         2 if bytes.len() < 24 => drop(
@@ -57,6 +57,14 @@ fn run(input: &[u8]) {
                 groups_claim: "a.b".into(),
                 ..Default::default()
             };
+            let by_input = TokenRules {
+                groups_claim: text.to_string(),
+                ..rules.clone()
+            };
+            let nested =
+                serde_json::json!({"iss": "", "sub": "a", "exp": 9, "a": {"b.c": {"": []}}});
+            drop(by_input.holder(&nested, 0));
+
             if let Ok(claims) = serde_json::from_str(&format!(
                 r#"{{"iss":"","sub":"a","exp":9,"a":{{"b":{text}}}}}"#
             )) && let Ok(holder) = rules.holder(&claims, 0)

@@ -11,7 +11,7 @@ use highwater_base::mutants::mutant;
 use highwater_port::{CloseKind, CloseReason, ConnectionClass, Service};
 use highwater_tls::Session;
 use highwater_tls::certificate::Certificate;
-use highwater_tls::keys::{Keys, Loaded};
+use highwater_tls::keys::Keys;
 use monoio::net::TcpStream;
 use monoio::time::{Instant, timeout_at};
 
@@ -86,7 +86,7 @@ impl Wire {
 async fn exchange<S: Service>(
     core: &Core<S>,
     socket: &mut Socket,
-    keys: &Keys,
+    port: &Arc<Keys>,
     limit: Duration,
 ) -> Result<Established, CloseReason> {
     let stream = socket
@@ -99,7 +99,7 @@ async fn exchange<S: Service>(
             stream,
             deadline: Instant::now() + limit,
         },
-        keys.current(),
+        port.current(),
         socket.info.class,
     );
     let (is_dialled, is_peer) = (
@@ -126,11 +126,12 @@ async fn exchange<S: Service>(
         });
     }
     let established = loop {
+        let port = Arc::clone(port);
         let result;
         (session, result) = core
             .offload
             .run(class, move || {
-                let result = receive_flight(&mut session, &mut bytes);
+                let result = receive_flight(&port, &mut session, &mut bytes);
                 (session, result)
             })
             .await;
@@ -143,7 +144,7 @@ async fn exchange<S: Service>(
         bytes = wire.read().await?;
     };
     if is_peer {
-        let node = node_of(&keys, &session, &established);
+        let node = keys.node_of(established.certificate.as_ref()).map(NodeId);
         socket.info.certified_node = Some(node.map_err(of_tls)?);
     }
     socket.tls = Some(Box::new(session));
@@ -154,7 +155,7 @@ async fn exchange<S: Service>(
 pub(crate) async fn run<S: Service>(
     core: &Core<S>,
     socket: &mut Socket,
-    keys: &Keys,
+    keys: &Arc<Keys>,
     limit: Duration,
 ) -> Result<Established, CloseReason> {
     exchange(core, socket, keys, limit)
@@ -218,27 +219,27 @@ pub(crate) fn accept<S: Service>(core: &Rc<Core<S>>, mut socket: Socket) {
     });
 }
 
-/// Only the accepting end's verifier has the revocation lists.
-fn node_of(keys: &Loaded, session: &Session, established: &Established) -> Result<NodeId, String> {
-    if let Some(lists) = keys.revocations() {
-        lists
-            .check(&session.serials)
-            .map_err(|why| format!("its certificate {why}"))?;
-    }
-    keys.node_of(established.certificate.as_ref()).map(NodeId)
-}
-
-fn receive_flight(session: &mut Session, bytes: &mut [u8]) -> Result<Established, String> {
+fn receive_flight(
+    keys: &Keys,
+    session: &mut Session,
+    bytes: &mut [u8],
+) -> Result<Established, String> {
     let mut unread = Vec::new();
-    let received = session.receive(bytes, &mut |plaintext| unread.extend_from_slice(plaintext));
-    received.and_then(|()| {
-        session.note_serials();
-        let parsed = session
-            .peer_certificate()
-            .map(|it| Certificate::parse(it).ok_or("its certificate is malformed"));
-        Ok(Established {
-            unread,
-            certificate: parsed.transpose()?,
-        })
+    session.receive(bytes, &mut |plaintext| unread.extend_from_slice(plaintext))?;
+    let certificate = session
+        .peer_certificate()
+        .map(|it| Certificate::parse(it).ok_or("its certificate is malformed"))
+        .transpose()?;
+
+    // The files may have changed during the handshake, and the verifier of a dialling end has no lists.
+    if certificate.is_some() {
+        session.approval.handshake_s = crate::clock::now().wall_ms / 1000;
+        session.approval = keys
+            .current()
+            .review(session.peer_chain(), session.approval)?;
+    }
+    Ok(Established {
+        unread,
+        certificate,
     })
 }

@@ -32,6 +32,8 @@ pub struct Certificate {
     /// Whether it counts as a CA in a trust file.
     pub(crate) may_sign: bool,
     pub(crate) has_weak_key: bool,
+    /// Whether `names` may lack an alternative name.
+    pub(crate) has_malformed_name: bool,
     /// Seconds since 1970.
     pub validity: std::ops::RangeInclusive<i64>,
     /// The cluster and the node, if the subject has `O=CLUSTER` and `CN=node-ID`.
@@ -108,6 +110,14 @@ fn alternative_names(certificate: &X509Certificate<'_>) -> Vec<String> {
         .collect()
 }
 
+fn has_malformed_name(certificate: &X509Certificate<'_>) -> bool {
+    let Ok(extension) = certificate.subject_alternative_name() else {
+        return true;
+    };
+    let mut names = extension.iter().flat_map(|it| &it.value.general_names);
+    names.any(|name| matches!(name, GeneralName::Invalid(..)))
+}
+
 /// Old roots have no basic constraints: they have version 1, or only a key usage.
 fn may_sign(certificate: &X509Certificate<'_>) -> bool {
     match (certificate.basic_constraints(), certificate.key_usage()) {
@@ -144,6 +154,7 @@ impl Certificate {
                 Ok(PublicKey::RSA(key)) => 8 * key.modulus.len() < RSA_BITS_MIN,
                 other => matches!(other, Ok(PublicKey::DSA(_))),
             },
+            has_malformed_name: has_malformed_name(&parsed),
             validity: validity.not_before.timestamp()..=validity.not_after.timestamp(),
             node,
         })

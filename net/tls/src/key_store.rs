@@ -4,10 +4,11 @@ use std::ffi::CStr;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
-use crate::decrypt;
+use crate::aws_lc;
 use crate::pem::Pem;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -18,7 +19,7 @@ const JAVA_MAGIC: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct KeyStore {
     origin: String,
-    pub(crate) bytes: Zeroizing<Vec<u8>>,
+    pub(crate) bytes: Arc<Zeroizing<Vec<u8>>>,
 }
 
 impl std::fmt::Debug for KeyStore {
@@ -42,7 +43,7 @@ impl KeyStore {
     pub fn new(origin: &str, bytes: &[u8]) -> KeyStore {
         KeyStore {
             origin: origin.into(),
-            bytes: bytes.to_vec().into(),
+            bytes: Arc::new(bytes.to_vec().into()),
         }
     }
 
@@ -57,7 +58,10 @@ impl KeyStore {
             Ok(count) if count as u64 > FILE_BYTES_MAX => {
                 Err(format!("{origin} is larger than 4 MiB"))
             }
-            Ok(_) => Ok(KeyStore { origin, bytes }),
+            Ok(_) => Ok(KeyStore {
+                origin,
+                bytes: bytes.into(),
+            }),
             Err(error) => Err(format!("cannot read {origin}: {error}")),
         }
     }
@@ -82,19 +86,26 @@ impl KeyStore {
                 "MULTIPLE_PRIVATE_KEYS_IN_PKCS12" => {
                     "copy one key to a new store with `keytool -importkeystore -srcalias`"
                 }
-                "MISSING_MAC" => "export it with a password",
+                "BAD_PKCS12_DATA" => "it is truncated or corrupt, so copy it again",
+                "UNKNOWN_HASH" => "export it with a MAC of SHA-256 instead of PBMAC1",
                 _ if password.is_empty() => &format!("set {setting}"),
                 _ => &format!("check {setting}, and that `openssl` can read the file"),
             };
             // AWS-LC has no name for a wrong MAC.
-            let cause = cause.replace("unknown error", "a wrong password, or corruption");
+            let cause = match &cause[..] {
+                "" | "unknown error" => "a wrong password, or corruption",
+                named => named,
+            };
             format!("cannot decrypt {self:?} ({cause}); {remedy}")
         };
         if is_pkcs12(&self.bytes) {
-            return Ok(Pem::new(
-                &self.origin,
-                &decrypt::pkcs12(&self.bytes, password).map_err(explain)?,
-            ));
+            let text = match aws_lc::pkcs12(&self.bytes, password) {
+                // Such a store is as well protected as a PEM file. Java reads it with any password too.
+                Err(cause) if cause == "MISSING_MAC" => aws_lc::with_mac(&self.bytes, password)
+                    .and_then(|store| aws_lc::pkcs12(&store, password)),
+                result => result,
+            };
+            return Ok(Pem::new(&self.origin, &text.map_err(explain)?));
         }
         let text = String::from_utf8_lossy(&self.bytes);
         let pem = Pem::new(&self.origin, &text);
@@ -105,7 +116,7 @@ impl KeyStore {
             text if text.contains("ENCRYPTED PRIVATE KEY") => &pem.wrapped(),
             _ => return Ok(pem),
         };
-        let mut plain = decrypt::key(encrypted, password).map_err(explain)?;
+        let mut plain = aws_lc::key(encrypted, password).map_err(explain)?;
         plain.extend(
             text.split_inclusive("-----END CERTIFICATE-----")
                 .filter_map(|it| it.get(it.find("-----BEGIN CERTIFICATE")?..)),

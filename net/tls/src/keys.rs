@@ -1,11 +1,14 @@
 //! The certificate, key and trusted CAs of a listener. They follow their files.
+//!
+//! The identity, the trust file and the revocation file reload independently, so that a broken one does not
+//! delay a revocation or the removal of a CA.
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
 
+use highwater_base::mutants::mutant;
 use rustls::ServerConfig;
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
 use rustls::sign::SingleCertAndKey;
 
@@ -15,6 +18,7 @@ use crate::key_store::KeyStore;
 use crate::pem::Pem;
 use crate::revocation::Revocations;
 use crate::session::Side;
+use crate::trust::{Approval, RevocationFile, Trust};
 use crate::{ClientTls, Session, TlsPolicy};
 
 /// The DNS name in the certificate of every node. Its subject tells which node it is.
@@ -45,14 +49,23 @@ pub struct KeyFiles {
     pub policy: TlsPolicy,
 }
 
-#[derive(Debug, PartialEq)]
+/// A store and the file with its password, or why one of them cannot be read.
+type Protected = Result<(KeyStore, KeyStore), String>;
+
+#[derive(Clone, Debug, PartialEq)]
 struct Contents {
-    chain: KeyStore,
-    key: KeyStore,
-    key_password: KeyStore,
-    authorities: Option<KeyStore>,
-    authorities_password: KeyStore,
-    revocations: Option<KeyStore>,
+    chain: Protected,
+    key: Protected,
+    authorities: Option<Protected>,
+    revocations: RevocationFile,
+}
+
+/// What a port presents.
+#[derive(Clone, Debug)]
+struct Identity {
+    chain: Pem,
+    key: Pem,
+    certificate: Certificate,
 }
 
 /// When the first certificate of a file expires.
@@ -64,22 +77,27 @@ fn expiry_s(file: &Pem) -> Option<i64> {
 }
 
 impl KeyFiles {
-    fn read(&self) -> Result<Contents, String> {
-        let read = |path: Option<&PathBuf>| path.map(KeyStore::read).transpose();
-        let of_trust =
-            |path: Option<&PathBuf>| read(path.filter(|_| self.client_auth != ClientAuth::None));
-        Ok(Contents {
-            chain: KeyStore::read(&self.chain)?,
-            key: KeyStore::read(&self.key)?,
-            key_password: read(self.key_password.as_ref())?.unwrap_or_default(),
-            authorities: of_trust(Some(&self.authorities))?,
-            authorities_password: of_trust(self.authorities_password.as_ref())?.unwrap_or_default(),
-            revocations: of_trust(self.revocations.as_ref())?,
-        })
+    fn read(&self) -> Contents {
+        let read = |store: &PathBuf, password: &Option<PathBuf>| {
+            let password = password.as_ref().map(KeyStore::read).transpose()?;
+            Ok((KeyStore::read(store)?, password.unwrap_or_default()))
+        };
+        let verifies = self.client_auth != ClientAuth::None;
+        Contents {
+            chain: read(&self.chain, &self.key_password),
+            key: read(&self.key, &self.key_password),
+            authorities: verifies.then(|| read(&self.authorities, &self.authorities_password)),
+            revocations: self
+                .revocations
+                .as_ref()
+                .filter(|_| verifies)
+                .map(KeyStore::read),
+        }
     }
 
     /// The password is the first line of its file, as for `openssl`.
-    fn open(&self, store: &KeyStore, password: &KeyStore, kind: &str) -> Result<Pem, String> {
+    fn open(&self, files: &Protected, kind: &str) -> Result<Pem, String> {
+        let (store, password) = files.as_ref()?;
         let prefix = if self.client_auth == ClientAuth::Nodes {
             "peer"
         } else {
@@ -96,47 +114,15 @@ impl KeyFiles {
         store.open(line, &format!("{prefix}_{kind}_password_file"))
     }
 
-    fn verifier(
-        &self,
-        contents: &Contents,
-        authorities: &Pem,
-    ) -> Result<Arc<ClientVerifier>, String> {
-        let mut verifier =
-            ClientVerifier::new(authorities, self.client_auth != ClientAuth::Requested)?;
-        if let Some(file) = &contents.revocations {
-            verifier.revocations = Revocations::load(file, authorities)?;
-        }
-        Ok(verifier.into())
-    }
-}
-
-/// The keys at one time.
-#[derive(Debug)]
-pub struct Loaded {
-    contents: Contents,
-    pub server: Arc<ServerConfig>,
-    verifier: Option<Arc<ClientVerifier>>,
-    /// For connections to other nodes.
-    client: Option<ClientTls>,
-    pub certificate: Certificate,
-    /// When the first certificate of the chain expires, in seconds since 1970.
-    pub expires_s: i64,
-    /// The same for the trust file.
-    pub authorities_expire_s: Option<i64>,
-}
-
-impl Loaded {
-    fn new(contents: Contents, files: &KeyFiles, now_s: i64) -> Result<Loaded, String> {
-        let is_node = files.client_auth == ClientAuth::Nodes;
-        let chain = &files.open(&contents.chain, &contents.key_password, "key")?;
+    fn identity(&self, contents: &Contents, now_s: i64) -> Result<Identity, String> {
+        let chain = self.open(&contents.chain, "key")?;
         let key = if contents.key == contents.chain {
-            chain
+            chain.clone()
         } else {
-            &files.open(&contents.key, &contents.key_password, "key")?
+            self.open(&contents.key, "key")?
         };
-        let open = |it| files.open(it, &contents.authorities_password, "ca");
-        let authorities = contents.authorities.as_ref().map(open).transpose()?;
-        let pair = chain.with_key(key)?;
+
+        let pair = chain.with_key(&key)?;
         let parsed: Option<Vec<_>> = pair.cert.iter().map(|it| Certificate::parse(it)).collect();
         let parsed = parsed.ok_or_else(|| format!("{chain:?} has an invalid certificate"))?;
         let certificate = parsed[0].clone();
@@ -150,46 +136,144 @@ impl Loaded {
                 "the certificate in {chain:?} {state}; renew it, or correct the clock"
             ));
         }
-        let verifier = authorities
-            .as_ref()
-            .map(|it| files.verifier(&contents, it))
-            .transpose()?;
+        Ok(Identity {
+            chain,
+            key,
+            certificate,
+        })
+    }
+
+    fn trust(
+        &self,
+        contents: &Contents,
+        former: Option<&Arc<Trust>>,
+    ) -> Result<Option<Arc<Trust>>, String> {
+        let load = |files| Trust::load(&self.open(files, "ca")?, &contents.revocations, former);
+        contents.authorities.as_ref().map(load).transpose()
+    }
+}
+
+/// The keys at one time.
+#[derive(Debug)]
+pub struct Loaded {
+    /// The files, if all of them are in use. Others are tried again: a certificate may become valid.
+    contents: Option<Contents>,
+    identity: Identity,
+    trust: Option<Arc<Trust>>,
+    pub server: Arc<ServerConfig>,
+    /// For connections to other nodes.
+    client: Option<ClientTls>,
+    pub certificate: Certificate,
+    /// When the first certificate of the chain expires, in seconds since 1970.
+    pub expires_s: i64,
+    /// The same for the trust file.
+    pub authorities_expire_s: Option<i64>,
+}
+
+impl Loaded {
+    fn new(
+        files: &KeyFiles,
+        identity: &Identity,
+        trust: Option<Arc<Trust>>,
+    ) -> Result<Loaded, String> {
+        let Identity {
+            chain,
+            key,
+            certificate,
+        } = identity;
+        let is_node = files.client_auth == ClientAuth::Nodes;
         let mut policy = files.policy.clone();
         policy.requires_1_3 |= is_node;
+
         let builder = ServerConfig::builder_with_provider(policy.provider()?)
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?;
-        let builder = match verifier.clone() {
-            Some(verifier) => builder.with_client_cert_verifier(verifier),
+        let is_required = files.client_auth != ClientAuth::Requested;
+        let builder = match trust.clone() {
+            Some(trust) => {
+                builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(trust, is_required)))
+            }
             None => builder.with_no_client_auth(),
         };
-        let mut server = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
-        // A resumed session would skip a changed list of CAs.
-        (server.session_storage, server.send_tls13_tickets) =
-            (Arc::new(NoServerSessionStorage {}), 0);
+        let mut server =
+            builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(chain.with_key(key)?)));
         server.ignore_client_order = true;
-        let client = is_node
-            .then(|| ClientTls::with_policy(authorities.as_ref(), Some((chain, key)), &policy))
-            .transpose()?;
 
-        let loaded = Loaded {
-            contents,
+        // A resumed session would skip a changed list of CAs.
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+
+        let authorities = trust.as_ref().map(|it| &it.file);
+        Ok(Loaded {
+            contents: None,
+            identity: identity.clone(),
             server: Arc::new(server),
-            verifier,
-            client,
-            certificate,
+            client: is_node
+                .then(|| ClientTls::with_policy(authorities, Some((chain, key)), &policy))
+                .transpose()?,
+            certificate: certificate.clone(),
             expires_s: expiry_s(chain).unwrap_or(0),
-            authorities_expire_s: authorities.as_ref().and_then(expiry_s),
-        };
-        if is_node {
-            loaded.connect_to_itself().map_err(|why| {
-                format!(
-                    "other nodes would reject {:?}: {why}; see docs/pki.md",
-                    loaded.contents.chain
-                )
-            })?;
+            authorities_expire_s: authorities.and_then(expiry_s),
+            trust,
+        })
+    }
+
+    /// Rejects keys with which a node would cut itself off from its cluster.
+    fn checked(self) -> Result<Loaded, String> {
+        if self.client.is_some()
+            && let Err(why) = self.connect_to_itself()
+        {
+            let chain = &self.identity.chain;
+            return Err(format!(
+                "other nodes would reject {chain:?}: {why}; see docs/pki.md"
+            ));
         }
-        Ok(loaded)
+        Ok(self)
+    }
+
+    /// Takes as much of `contents` as is usable. `problems` gets the reasons for the rest.
+    fn successor(
+        &self,
+        files: &KeyFiles,
+        contents: &Contents,
+        now_s: i64,
+        problems: &mut Vec<String>,
+    ) -> Result<Loaded, String> {
+        let identity = files.identity(contents, now_s).and_then(|new| {
+            if self.client.is_some() && new.certificate.node != self.certificate.node {
+                return Err(format!(
+                    "{:?} is for {}, not {}",
+                    new.chain, new.certificate.subject, self.certificate.subject
+                ));
+            }
+            Ok(new)
+        });
+        let identity = identity.map_err(|why| problems.push(why)).ok();
+
+        let former = self.trust.as_ref();
+        let only_new_lists = || {
+            former
+                .map(|it| Trust::load(&it.file, &contents.revocations, former))
+                .transpose()
+        };
+        let trust = files.trust(contents, former).or_else(|why| {
+            problems.push(why);
+            only_new_lists()
+        })?;
+
+        for identity in identity.iter().chain([&self.identity]) {
+            match Loaded::new(files, identity, trust.clone()).and_then(Loaded::checked) {
+                Ok(loaded) => return Ok(loaded),
+                Err(why) => problems.push(why),
+            }
+        }
+        // The new files reject this node's own certificate. Revocations apply even so.
+        drop(trust);
+        Loaded::new(files, &self.identity, only_new_lists()?)
+    }
+
+    fn revocation_problem(&self) -> Option<String> {
+        self.trust.as_ref()?.problem().map(String::from)
     }
 
     fn connect_to_itself(&self) -> Result<i32, String> {
@@ -204,11 +288,28 @@ impl Loaded {
     /// `None` without a file of them.
     #[must_use]
     pub fn revocations(&self) -> Option<&Revocations> {
-        self.contents
-            .revocations
+        self.trust.as_ref()?.revocations.as_ref()
+    }
+
+    /// See [`Trust::generation`]. It is 0 for a port that asks for no certificate.
+    #[must_use]
+    pub fn trust_generation(&self) -> u64 {
+        self.trust.as_ref().map_or(0, |it| it.generation)
+    }
+
+    /// See [`Trust::review`].
+    ///
+    /// # Errors
+    /// Why the connection has to end.
+    pub fn review(
+        &self,
+        chain: &[CertificateDer<'_>],
+        approval: Approval,
+    ) -> Result<Approval, String> {
+        self.trust
             .as_ref()
-            .and(self.verifier.as_ref())
-            .map(|it| &it.revocations)
+            .ok_or("client_auth is none")?
+            .review(chain, approval)
     }
 
     /// Checks a client's chain as a handshake would, and returns its first certificate.
@@ -216,10 +317,9 @@ impl Loaded {
     /// # Errors
     /// Why it would be rejected.
     pub fn verify_client(&self, chain: &Pem, now_s: i64) -> Result<Certificate, String> {
-        let verifier = self.verifier.as_ref().ok_or("client_auth is none")?;
+        let trust = self.trust.as_ref().ok_or("client_auth is none")?;
         let chain = chain.certificates()?;
-        let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s.max(0).cast_unsigned()));
-        verifier.verify(&chain[0], &chain[1..], now)
+        trust.verify(&chain[0], &chain[1..], now_s)
     }
 
     /// Begins the session of an accepted connection.
@@ -228,9 +328,10 @@ impl Loaded {
     /// rustls rejects the settings.
     pub fn accept(&self) -> Result<Session, String> {
         let connection = UnbufferedServerConnection::new(Arc::clone(&self.server));
-        Ok(Session::new(Side::Server(
-            connection.map_err(|error| error.to_string())?,
-        )))
+        let mut session =
+            Session::new(Side::Server(connection.map_err(|error| error.to_string())?));
+        session.approval.generation = self.trust_generation();
+        Ok(session)
     }
 
     /// Begins a session with another node.
@@ -273,8 +374,20 @@ impl Keys {
     /// # Errors
     /// A file is missing or invalid, the key does not match, or the certificate is not valid now.
     pub fn load(files: KeyFiles, now_s: i64) -> Result<Keys, String> {
-        let loaded = RwLock::new(Arc::new(Loaded::new(files.read()?, &files, now_s)?));
-        Ok(Keys { files, loaded })
+        let contents = files.read();
+        let identity = files.identity(&contents, now_s)?;
+        let mut loaded =
+            Loaded::new(&files, &identity, files.trust(&contents, None)?)?.checked()?;
+
+        // No former lists make up for an incomplete file.
+        if let Some(why) = loaded.revocation_problem() {
+            return Err(why);
+        }
+        loaded.contents = Some(contents);
+        Ok(Keys {
+            files,
+            loaded: RwLock::new(Arc::new(loaded)),
+        })
     }
 
     /// For a new connection.
@@ -285,20 +398,28 @@ impl Keys {
     /// Returns whether the files have changed.
     ///
     /// # Errors
-    /// As [`Keys::load`], or the certificate is for another node. The previous keys stay.
+    /// As [`Keys::load`], or the certificate is for another node, or a revocation list is missing. The
+    /// previous version of that part stays in use, and the other changes apply.
     pub fn reload(&self, now_s: i64) -> Result<bool, String> {
-        let (contents, current) = (self.files.read()?, self.current());
-        if contents == current.contents {
-            return Ok(false);
+        let contents = self.files.read();
+        let current = self.current();
+        if current.contents.as_ref() == Some(&contents) {
+            return current.revocation_problem().map_or(Ok(false), Err);
         }
-        let loaded = Loaded::new(contents, &self.files, now_s)?;
-        if loaded.client.is_some() && loaded.certificate.node != current.certificate.node {
-            return Err(format!(
-                "{:?} is for {}, not {}",
-                loaded.contents.chain, loaded.certificate.subject, current.certificate.subject
-            ));
+
+        let mut problems = Vec::new();
+        let mut loaded = current.successor(&self.files, &contents, now_s, &mut problems)?;
+        loaded.contents = problems.is_empty().then_some(contents);
+        problems.extend(loaded.revocation_problem());
+        problems.dedup();
+
+        if problems.is_empty() || !mutant("I66") {
+            *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
         }
-        *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
-        Ok(true)
+        if problems.is_empty() {
+            Ok(true)
+        } else {
+            Err(problems.join(". Also, "))
+        }
     }
 }

@@ -2,16 +2,19 @@
 
 #![deny(unsafe_code)]
 
+#[allow(unsafe_code)]
+mod aws_lc;
 #[cfg(feature = "server")]
 pub mod certificate;
 mod client;
 #[cfg(feature = "server")]
 mod client_verifier;
-#[allow(unsafe_code)]
-mod decrypt;
+mod der;
 pub mod key_store;
 #[cfg(feature = "server")]
 pub mod keys;
+mod name_constraints;
+mod path;
 pub mod pem;
 mod policy;
 mod rejection;
@@ -21,13 +24,24 @@ mod server_verifier;
 mod session;
 #[cfg(all(test, feature = "server"))]
 mod tests;
+#[cfg(feature = "server")]
+pub mod trust;
 mod version_1;
 
 use std::sync::Arc;
 
+#[cfg(feature = "server")]
+use highwater_base::mutants::mutant;
+
 pub use client::ClientTls;
 pub use policy::TlsPolicy;
 pub use session::{ENCRYPTED_BYTES_MAX, KeyWear, PLAINTEXT_BYTES_MAX, Session};
+
+/// A build for clients has no mutants.
+#[cfg(not(feature = "server"))]
+fn mutant(_id: &str) -> bool {
+    false
+}
 
 /// The cryptography for every use of rustls. AES-128 comes first, because it is the fastest.
 #[must_use]

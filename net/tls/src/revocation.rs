@@ -1,162 +1,194 @@
-//! Certificate revocation lists.
+//! The certificate revocation lists that are in force.
 //!
-//! Their signatures are verified once, so a handshake or an open connection costs one look-up for each
-//! certificate. webpki would hash a whole list every time, and rejects OpenSSL's default version 1.
+//! * A list revokes only certificates that its own key has signed.
+//! * A list stays in force until a later one of that key replaces it, whatever happens to the file.
+//!
+//! Signatures of lists are verified once, so a handshake costs one look-up per certificate. webpki would
+//! hash a whole list every time, and rejects OpenSSL's default version 1.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod list;
+
+use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
-use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::CertificateDer;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::revocation_list::CertificateRevocationList;
-use x509_parser::x509::ReasonCode;
 
+use self::list::{List, Signer};
+use crate::aws_lc::has_signed;
 use crate::certificate::print_name;
 use crate::key_store::KeyStore;
 use crate::pem::Pem;
 
-/// The extension with which an entry names another issuer.
-const CERTIFICATE_ISSUER: &str = "2.5.29.29";
+/// The lists of the file and those that it has lost, in DER. That is twice the largest file.
+const IN_FORCE_BYTES_MAX: usize = 8 << 20;
 
-/// What a list names a certificate by.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Serial {
-    issuer: String,
-    number: Vec<u8>,
-}
-
-impl Serial {
-    fn of(certificate: &X509Certificate<'_>) -> Serial {
-        Serial {
-            issuer: print_name(certificate.issuer()).unwrap_or_default(),
-            number: certificate.serial.to_bytes_be(),
-        }
-    }
-
-    /// `None` unless the bytes are a certificate.
-    #[must_use]
-    pub fn parse(der: &[u8]) -> Option<Serial> {
-        Some(Serial::of(
-            &x509_parser::parse_x509_certificate(der).ok()?.1,
-        ))
-    }
-}
-
-/// All lists of one file. A list stays in force after its next update was due.
+/// The lists of one port. A list stays in force after its next update was due.
 #[derive(Debug, Default)]
 pub struct Revocations {
-    by_issuer: BTreeMap<String, BTreeSet<Vec<u8>>>,
-    /// The revoked CAs of the trust file, which a chain need not include.
-    authorities: BTreeSet<String>,
-    /// When the first update is due, in seconds since 1970.
+    lists: Vec<Arc<List>>,
+    /// For each certificate of the trust file, why it is revoked. A chain need not include these.
+    pub(crate) of_trusted: Vec<Option<String>>,
+    /// Why the file is incomplete.
+    pub problem: Option<String>,
+    /// The names of the trusted CAs that have no list.
+    pub unlisted: Vec<String>,
+    /// When the first update of a trusted CA is due, in seconds since 1970.
     pub next_update_s: Option<i64>,
 }
 
-fn has_signed(authority: &X509Certificate<'_>, list: &CertificateRevocationList<'_>) -> bool {
-    let key = &authority.public_key().subject_public_key.data;
-    let mut algorithms = crate::provider()
-        .signature_verification_algorithms
-        .all
-        .iter();
-    print_name(authority.subject()) == print_name(list.issuer())
-        && algorithms.any(|it| {
-            it.verify_signature(key, list.tbs_cert_list.as_ref(), &list.signature_value.data)
-                .is_ok()
-        })
+fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
+    x509_parser::parse_x509_certificate(der)
+        .map(|(_, certificate)| certificate)
+        .map_err(|_| "includes a certificate that is not valid X.509; reissue it".into())
 }
 
 impl Revocations {
-    /// Reads lists in PEM or in DER.
+    /// Applies the usable lists of `file`, and keeps those of `former` that they do not replace.
     ///
     /// # Errors
-    /// The file has no list, or one that is corrupt or not signed by one of `authorities`.
-    pub fn load(file: &KeyStore, authorities: &Pem) -> Result<Revocations, String> {
-        let corrupt =
-            || format!("{file:?} is no intact revocation list; check it with `openssl crl`");
-        let text = Pem::new("", &String::from_utf8_lossy(&file.bytes));
-        let mut decoded = Vec::new();
-        for list in CertificateRevocationListDer::pem_slice_iter(text.expose().as_bytes()) {
-            decoded.extend_from_slice(&list.map_err(|_| corrupt())?);
+    /// The trust file is invalid. A fault of `file` goes into [`Revocations::problem`] instead.
+    pub(crate) fn load(
+        file: &Result<KeyStore, String>,
+        trust_file: &Pem,
+        former: Option<&Revocations>,
+    ) -> Result<Revocations, String> {
+        let encoded = trust_file.certificates()?;
+        let trusted = Result::<Vec<_>, _>::from_iter(encoded.iter().map(|it| parse(it)))
+            .map_err(|why| format!("{trust_file:?} {why}"))?;
+        let (read, problem) = match file {
+            Ok(file) => list::read(file, &trusted, trust_file),
+            Err(why) => (Vec::new(), Some(why.clone())),
+        };
+
+        // The list of a removed CA stays too: a path to its root may still lead over it.
+        let former = former.map_or(&[][..], |it| &it.lists);
+        let is_lost =
+            |old: &&Arc<List>| !read.iter().any(|new| new.replaces(old, &read)) && !mutant("I63");
+        let lost = Vec::from_iter(former.iter().filter(is_lost).cloned());
+        let mut all = Revocations {
+            lists: read.into_iter().map(Arc::new).chain(lost.clone()).collect(),
+            problem,
+            ..Revocations::default()
+        };
+        if all.lists.iter().map(|list| list.bytes).sum::<usize>() > IN_FORCE_BYTES_MAX {
+            all.lists = former.to_vec();
+            all.problem = Some(
+                "the new revocation lists and the former ones that they do not replace exceed 8 MiB; check \
+                 that the file is complete, and restart the node".into(),
+            );
         }
-        let is_der = decoded.is_empty() || file.bytes.contains(&0);
-        let mut rest = if is_der { &file.bytes[..] } else { &decoded };
-        let trusted = authorities.certificates()?;
-        let trusted = Vec::from_iter(
+        all.of_trusted = all.revoked_among(&trusted);
+
+        // A revoked or removed CA owes no further list.
+        let active = Vec::from_iter(
             trusted
                 .iter()
-                .filter_map(|it| Some(x509_parser::parse_x509_certificate(it).ok()?.1)),
+                .zip(&all.of_trusted)
+                .filter(|(_, why)| why.is_none())
+                .map(|(it, _)| (Signer::of(it), it.is_ca())),
         );
-        let mut all = Revocations::default();
-        while !rest.is_empty() || all.by_issuer.is_empty() {
-            let list;
-            (rest, list) = x509_parser::parse_x509_crl(rest).map_err(|_| corrupt())?;
-            let issuer = print_name(list.issuer()).ok_or_else(corrupt)?;
-            if !trusted.iter().any(|it| has_signed(it, &list)) && !mutant("I05") {
-                return Err(format!(
-                    "no CA in {authorities:?} has signed the list of {issuer:?} in {file:?}; add that CA"
-                ));
-            }
-            all.add(issuer, &list)
-                .map_err(|why| format!("{file:?} {why}"))?;
+        let is_owed = |list: &&Arc<List>| active.iter().any(|(signer, _)| *signer == list.signer);
+        all.next_update_s = all
+            .lists
+            .iter()
+            .filter(is_owed)
+            .filter_map(|list| list.next_update_s)
+            .min();
+        if let (Some(list), Ok(file), None) = (lost.iter().find(is_owed), file, &all.problem) {
+            all.problem = Some(format!(
+                "{file:?} lacks a list of {:?} that the node has loaded, or has an older one; add the \
+                 current list",
+                list.signer.name
+            ));
         }
-        // The CAs below a revoked one are revoked too.
-        while trusted.iter().filter(|it| it.is_ca()).any(|it| {
-            all.check(&[Serial::of(it)]).is_err()
-                && all
-                    .authorities
-                    .insert(print_name(it.subject()).unwrap_or_default())
-        }) {}
+        all.unlisted = active
+            .into_iter()
+            .filter(|(signer, is_ca)| *is_ca && all.lists.iter().all(|list| list.signer != *signer))
+            .map(|(signer, _)| signer.name)
+            .collect();
         Ok(all)
     }
 
-    fn add(
-        &mut self,
-        issuer: String,
-        list: &CertificateRevocationList<'_>,
-    ) -> Result<(), &'static str> {
-        let numbers = self.by_issuer.entry(issuer).or_default();
-        for entry in list.iter_revoked_certificates() {
-            if entry
-                .extensions()
-                .iter()
-                .any(|it| it.oid.to_id_string() == CERTIFICATE_ISSUER)
-            {
-                return Err("has an indirect list; use each CA's own list");
-            }
-            if entry
-                .reason_code()
-                .is_none_or(|(_, code)| code != ReasonCode::RemoveFromCRL)
-            {
-                numbers.insert(entry.serial().to_bytes_be());
-            }
-        }
-        self.next_update_s = self
-            .next_update_s
-            .into_iter()
-            .chain(list.next_update().map(|it| it.timestamp()))
-            .min();
-        Ok(())
+    /// Names the entry for `certificate`, if a list of its issuer has one.
+    fn entry_for(
+        &self,
+        certificate: &X509Certificate<'_>,
+        is_of_issuer: impl Fn(&List) -> bool,
+    ) -> Option<String> {
+        let serial = certificate.serial.to_bytes_be();
+        let issuer = print_name(certificate.issuer()).unwrap_or_default();
+        let is_listed = self.lists.iter().any(|list| {
+            list.signer.name == issuer
+                && list.contains(&serial)
+                && (is_of_issuer(list) || mutant("I64"))
+        });
+
+        is_listed.then(|| {
+            let hex = String::from_iter(serial.iter().map(|it| format!("{it:02X}")));
+            format!("serial number {hex} of {issuer:?}")
+        })
     }
 
+    /// For each trusted certificate, the entry that revokes it or a CA above it.
+    fn revoked_among(&self, trusted: &[X509Certificate<'_>]) -> Vec<Option<String>> {
+        let mut revoked = Vec::from_iter(trusted.iter().map(|certificate| {
+            self.entry_for(certificate, |list| {
+                has_signed(&list.signer_der, certificate.as_raw())
+            })
+        }));
+        let signers = Vec::from_iter(trusted.iter().map(Signer::of));
+        let parents = Vec::from_iter(trusted.iter().map(|child| {
+            let issuer = print_name(child.issuer()).unwrap_or_default();
+            let is_parent = |&at: &usize| {
+                signers[at].name == issuer && has_signed(trusted[at].as_raw(), child.as_raw())
+            };
+            Vec::from_iter((0..trusted.len()).filter(is_parent))
+        }));
+
+        // A CA that was renewed with the same key has two certificates, and either vouches for those below.
+        while let Some(child) = (0..trusted.len()).find(|&at| {
+            revoked[at].is_none()
+                && !parents[at].is_empty()
+                && parents[at].iter().all(|&parent| revoked[parent].is_some())
+        }) {
+            revoked[child] = revoked[parents[child][0]].clone();
+        }
+        revoked
+    }
+
+    /// Whether a list may revoke a certificate of the chain. It verifies no signature, so it is cheap.
+    pub(crate) fn may_concern(&self, chain: &[CertificateDer<'_>]) -> bool {
+        !chain
+            .iter()
+            .all(|der| parse(der).is_ok_and(|it| self.entry_for(&it, |_| true).is_none()))
+    }
+
+    /// Checks a valid path from a peer's certificate to the one at the index `anchor` of the trust file.
+    ///
     /// # Errors
-    /// A certificate of the chain is revoked. The text continues a sentence about the first one.
-    pub fn check(&self, chain: &[Serial]) -> Result<(), String> {
-        for Serial { issuer, number } in chain {
-            if self.authorities.contains(issuer) && !mutant("I06") {
-                return Err(format!(
-                    "is from the revoked CA {issuer:?}; get one from another CA"
-                ));
-            }
-            if self
-                .by_issuer
-                .get(issuer)
-                .is_some_and(|it| it.contains(number))
-            {
-                let hex = String::from_iter(number.iter().map(|it| format!("{it:02X}")));
-                return Err(format!(
-                    "is revoked, as serial number {hex} of {issuer:?}; get a new one"
-                ));
+    /// A certificate of the path is revoked. The text continues a sentence about the first one.
+    pub(crate) fn check(&self, path: &[&[u8]], anchor: usize) -> Result<(), String> {
+        let path = Result::<Vec<_>, _>::from_iter(path.iter().map(|it| parse(it)))?;
+
+        for (depth, certificate) in path.iter().enumerate() {
+            let entry = match path.get(depth + 1) {
+                Some(issuer) => {
+                    self.entry_for(certificate, |list| list.signer == Signer::of(issuer))
+                }
+                None => self.of_trusted[anchor].clone().filter(|_| !mutant("I06")),
+            };
+            match entry {
+                None => {}
+                Some(entry) if depth == 0 => {
+                    return Err(format!("is revoked, as {entry}; get a new one"));
+                }
+                Some(entry) => {
+                    let name = Signer::of(certificate).name;
+                    return Err(format!(
+                        "is from the revoked CA {name:?} ({entry}); get one from another CA"
+                    ));
+                }
             }
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Decides about the certificate of a server as rustls does, but also accepts one that is marked as a CA if
-//! it is in the trust file itself. `openssl req -x509` makes such certificates.
+//! it is in the trust file itself. `openssl req -x509` makes such certificates. Name constraints that
+//! rustls cannot evaluate go through `path`.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -8,7 +9,9 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
+use crate::path::{Anchors, Rejection};
 use crate::pem::{Pem, root_store};
+use crate::rejection::as_tls_error;
 
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
@@ -50,7 +53,20 @@ impl ServerCertVerifier for ServerVerifier {
             Err(Error::InvalidCertificate(CertificateError::Other(error)))
                 if error.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity)
                     && self.trusted.contains(certificate) => {}
-            result => result?,
+            Err(error) => {
+                let anchors = Anchors::new(
+                    self.authorities.roots.clone(),
+                    webpki::KeyUsage::server_auth(),
+                );
+                anchors
+                    .verify(certificate, intermediates, now, &|_, _| Ok(()))
+                    .map_err(|rejection| match rejection {
+                        Rejection::Forbidden(why) => as_tls_error(format!("its certificate {why}")),
+                        // The error of rustls selects the alert for the server.
+                        Rejection::Invalid(_) => error,
+                    })?;
+            }
+            Ok(()) => {}
         }
         verify_server_name(&parsed, name)?;
         Ok(ServerCertVerified::assertion())

@@ -1,6 +1,7 @@
 //! One TLS connection, over the unbuffered API of rustls.
 
 use rustls::client::UnbufferedClientConnection;
+use rustls::pki_types::CertificateDer;
 use rustls::unbuffered::{ConnectionState, EncodeError};
 use rustls::{CertificateError, CommonState, Error, InvalidMessage, SupportedCipherSuite};
 
@@ -73,9 +74,9 @@ pub struct Session {
     pub is_closed_by_peer: bool,
     has_failed: bool,
     records_sent: u64,
-    /// Of the other end's chain, after [`Session::note_serials`].
+    /// Which trust of its port has last accepted [`Session::peer_chain`].
     #[cfg(feature = "server")]
-    pub serials: Vec<crate::revocation::Serial>,
+    pub approval: crate::trust::Approval,
 }
 
 impl std::fmt::Debug for Session {
@@ -153,7 +154,7 @@ impl Session {
             has_failed: false,
             records_sent: 0,
             #[cfg(feature = "server")]
-            serials: Vec::new(),
+            approval: crate::trust::Approval::default(),
         }
     }
 
@@ -182,14 +183,10 @@ impl Session {
         )
     }
 
-    /// Parses the chain now, so that later checks for a revocation are cheap.
-    #[cfg(feature = "server")]
-    pub fn note_serials(&mut self) {
-        let chain = self.common().peer_certificates().unwrap_or_default();
-        self.serials = chain
-            .iter()
-            .filter_map(|it| crate::revocation::Serial::parse(it))
-            .collect();
+    /// The certificates that the other end has sent, its own first.
+    #[must_use]
+    pub fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        self.common().peer_certificates().unwrap_or_default()
     }
 
     /// Tells the caller when to close the connection, so that it does not end within a message.

@@ -15,9 +15,9 @@ use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, Tls12CipherSuite}
 use crate::client_verifier::ClientVerifier;
 use crate::key_store::KeyStore;
 use crate::pem::Pem;
-use crate::revocation::{Revocations, Serial};
 use crate::server_verifier::ServerVerifier;
 use crate::session::Side;
+use crate::trust::Trust;
 use crate::{KeyWear, Session, provider};
 
 const TLS_12: SupportedCipherSuite = TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256;
@@ -66,7 +66,10 @@ fn connect(
         .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client)));
     let server = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[suite.version()])?
-        .with_client_cert_verifier(Arc::new(ClientVerifier::new(trusted, true)?))
+        .with_client_cert_verifier(Arc::new(ClientVerifier::new(
+            Trust::load(trusted, &None, None)?,
+            true,
+        )))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(server)));
     let client = UnbufferedClientConnection::new(client.into(), "host".try_into()?)?;
     let mut client = Session::new(Side::Client(client));
@@ -177,9 +180,15 @@ fn a_corrupt_store_or_list_is_rejected_or_means_the_same() {
     let list = include_bytes!("../samples/revoked.crl");
     let open = |bytes: &[u8]| KeyStore::new("", bytes).open(b"sample", "");
     let pem = open(store).unwrap();
-    let chain = [Serial::parse(&pair(&pem).cert[0]).unwrap()];
+    let certificate = &pair(&pem).cert[0];
     let revokes = |bytes: &[u8]| {
-        Revocations::load(&KeyStore::new("", bytes), &pem).map(|it| it.check(&chain).is_err())
+        let trust = Trust::load(&pem, &Some(Ok(KeyStore::new("", bytes))), None).unwrap();
+        match trust.problem() {
+            Some(why) => Err(why.to_owned()),
+            None => Ok(trust
+                .verify(certificate, &[], 0)
+                .is_err_and(|why| why.contains("is revoked"))),
+        }
     };
     assert_eq!(revokes(list), Ok(true));
     for seed in 0..500 {

@@ -69,7 +69,7 @@ pub const UNSAFE_ALLOWED: &[&str] = &[
     "engine/base/src/buffer/",
     "net/reactor/",
     "perf/floor/",
-    "net/tls/src/decrypt.rs",
+    "net/tls/src/aws_lc.rs",
     "net/gssapi/",
     "bench-harness/load/src/clock.rs",
     "/tests/allocations.rs",

@@ -1,4 +1,4 @@
-//! Has AWS-LC turn PKCS #12 stores and encrypted keys into plain PEM. aws-lc-rs does not expose that.
+//! What AWS-LC can do and aws-lc-rs does not expose: PKCS #12, encrypted keys, and checks of certificates.
 
 use std::ffi::CStr;
 use std::ptr::{null, null_mut};
@@ -109,5 +109,78 @@ pub(crate) fn key(text: &str, password: &CStr) -> Decrypted {
             password.as_ptr().cast_mut().cast(),
         );
         encode(Some(&owned(key, lc::EVP_PKEY_free)?), &[])
+    }
+}
+
+/// Adds a MAC to a store that has none, because AWS-LC reads no such store.
+pub(crate) fn with_mac(store: &[u8], password: &CStr) -> Result<Zeroizing<Vec<u8>>, String> {
+    // SAFETY: the inputs outlive the calls. -1 means that the password ends at its zero byte. Without a
+    // buffer `i2d_PKCS12` returns the length that it then writes.
+    unsafe {
+        let parsed = owned(
+            lc::d2i_PKCS12(null_mut(), &mut store.as_ptr(), store.len()),
+            lc::PKCS12_free,
+        )?;
+        if lc::PKCS12_set_mac(parsed.0, password.as_ptr(), -1, null_mut(), 0, 1, null()) != 1 {
+            return Err(cause());
+        }
+
+        let len = usize::try_from(lc::i2d_PKCS12(parsed.0, null_mut())).map_err(|_| cause())?;
+        let mut bytes = Zeroizing::new(vec![0; len]);
+        lc::i2d_PKCS12(parsed.0, &mut bytes.as_mut_ptr());
+        Ok(bytes)
+    }
+}
+
+fn certificate(der: &[u8]) -> Option<Owned<lc::X509>> {
+    let len = der.len().try_into().ok()?;
+    // SAFETY: the call reads at most `len` bytes, and copies them.
+    let parsed = unsafe { lc::d2i_X509(null_mut(), &mut der.as_ptr(), len) };
+    owned(parsed, lc::X509_free).ok()
+}
+
+/// Whether the key of `issuer` has signed `subject`, even with SHA-1: such a CA can be trusted and revoked.
+#[cfg(feature = "server")]
+pub(crate) fn has_signed(issuer: &[u8], subject: &[u8]) -> bool {
+    let Some((issuer, subject)) = certificate(issuer).zip(certificate(subject)) else {
+        return false;
+    };
+    // SAFETY: both certificates are alive, and `issuer` owns the key.
+    unsafe {
+        let key = lc::X509_get0_pubkey(issuer.0);
+        let is_valid = !key.is_null() && lc::X509_verify(subject.0, key) == 1;
+        lc::ERR_clear_error();
+        is_valid
+    }
+}
+
+/// Compares the names of a certificate with a CA's constraints. The error is an `X509_V_ERR` code.
+pub(crate) fn check_names(der: &[u8], constraints: &[u8]) -> Result<(), i32> {
+    const MALFORMED: i32 = lc::X509_V_ERR_INVALID_EXTENSION;
+    let subject = certificate(der).ok_or(MALFORMED)?;
+    let len = constraints.len().try_into().map_err(|_| MALFORMED)?;
+
+    // SAFETY: the parser reads at most `len` bytes, and returns the type that its last argument describes.
+    let code = unsafe {
+        let parsed = lc::ASN1_item_d2i(
+            null_mut(),
+            &mut constraints.as_ptr(),
+            len,
+            &raw const lc::NAME_CONSTRAINTS_it,
+        );
+        let parsed = owned(parsed.cast(), lc::NAME_CONSTRAINTS_free).map_err(|_| MALFORMED)?;
+
+        // The purpose -1 only decodes the extensions. Otherwise the check would see no alternative name.
+        let code = match lc::X509_check_purpose(subject.0, -1, 0) {
+            1 => lc::NAME_CONSTRAINTS_check(subject.0, parsed.0),
+            _ => MALFORMED,
+        };
+        lc::ERR_clear_error();
+        code
+    };
+    if code == lc::X509_V_OK {
+        Ok(())
+    } else {
+        Err(code)
     }
 }
